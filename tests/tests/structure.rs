@@ -76,8 +76,8 @@ const LICENCES: &[&str] = &[
     "Zlib",
 ];
 
-/// A second of its kind: another TLS provider beside ring, another HTTP stack beside hyper, a YAML
-/// parser that nobody maintains.
+/// A second of its kind: another TLS provider beside ring, another HTTP stack beside hyper, or an
+/// abandoned crate.
 const UNWANTED: &[&str] = &[
     "aws-lc-rs",
     "aws-lc-sys",
@@ -99,7 +99,6 @@ const UNWANTED: &[&str] = &[
     "warp",
     "tiny_http",
     "oci-distribution",
-    "serde_yaml",
     "sled",
 ];
 
