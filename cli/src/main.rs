@@ -5,19 +5,19 @@
 
 mod access;
 mod ago;
+mod all_nodes;
 mod args;
 mod client;
 mod cp;
 mod daemon;
 mod error;
 mod events;
-mod everywhere;
 mod filter;
 mod flags;
-mod here;
 mod image;
 mod info;
 mod inspect;
+mod local_tasks;
 mod logs;
 mod network;
 mod node;
@@ -139,8 +139,8 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Image(verb) => image::run(client, verb).await,
         Verb::Info(args) => info::info(client, &args).await,
         Verb::Version(args) => info::version(client, &args).await,
-        Verb::Ps { all, list } => here::ps(client, &list, all).await,
-        Verb::Logs(args) => here::read_logs(client, &args).await,
+        Verb::Ps { all, list } => local_tasks::ps(client, &list, all).await,
+        Verb::Logs(args) => local_tasks::read_logs(client, &args).await,
         Verb::Daemon(_) => daemon::restart(client).await,
         Verb::Up(_) | Verb::Completion { .. } | Verb::Login { .. } | Verb::Logout { .. } => {
             Err(CliError::new("this command needs no daemon"))

@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::out::{self, Column, List, row};
 use crate::service::text;
-use crate::{everywhere, filter, flags, inspect, pretty, system, tasks};
+use crate::{all_nodes, filter, flags, inspect, pretty, system, tasks};
 
 const COLUMNS: &[Column] =
     &[("ID", "NETWORK ID"), ("Name", "NAME"), ("Driver", "DRIVER"), ("Scope", "SCOPE")];
@@ -153,7 +153,7 @@ async fn prune(client: &Client, filters: &[String], force: bool) -> CliResult<()
 /// Has every node try the way to all others, and shows those that are not as they should be.
 async fn check(client: &Client) -> CliResult<()> {
     let request = pb::LogsRequest { ways: true, ..Default::default() };
-    let (answers, names) = everywhere::ask(client, request).await?;
+    let (answers, names) = all_nodes::ask(client, request).await?;
     let name = |id: &str| names.get(id).map_or_else(|| id.to_owned(), Clone::clone);
     let ways = answers.into_iter().flat_map(|answer| answer.ways);
     let mut ways: Vec<_> = ways.map(|way| (name(&way.from), name(&way.to), way)).collect();

@@ -7,7 +7,7 @@ use crate::args::{self, ListArgs};
 use crate::client::Client;
 use crate::error::{CliResult, Errors};
 use crate::out::{self, Column, List, row};
-use crate::{everywhere, filter, inspect, pretty, system};
+use crate::{all_nodes, filter, inspect, pretty, system};
 
 const COLUMNS: &[Column] = &[("Driver", "DRIVER"), ("Name", "VOLUME NAME")];
 /// A volume is on one node: the same name elsewhere is another one.
@@ -97,7 +97,7 @@ async fn of_all_nodes(
     wanted: &pb::ListVolumesRequest,
 ) -> CliResult<Vec<pb::Volume>> {
     let request = pb::LogsRequest { volumes: true, ..Default::default() };
-    let (answers, names) = everywhere::ask(client, request).await?;
+    let (answers, names) = all_nodes::ask(client, request).await?;
     let mut volumes: Vec<_> = answers.into_iter().flat_map(|answer| answer.volumes).collect();
     volumes.retain(|volume| fits(volume, wanted));
     for volume in &mut volumes {

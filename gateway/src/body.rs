@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::failure::Failure;
-use crate::loose;
+use crate::field_case;
 
 /// A config of full size (1 MB) in base64 takes 1.4 MB.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -80,7 +80,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     if !value.is_object() {
         return Err(Failure::invalid("invalid JSON: the body of a request must be an object"));
     }
-    loose::read(value).map_err(|error| Failure::invalid(format!("invalid JSON: {error}")))
+    field_case::read(value).map_err(|error| Failure::invalid(format!("invalid JSON: {error}")))
 }
 
 fn drop_nulls(value: &mut Value, depth: usize) -> Result<(), Failure> {

@@ -17,13 +17,12 @@ mod body;
 mod container;
 mod events;
 mod failure;
+mod field_case;
 mod filters;
 mod generic;
 mod image;
 mod json;
-mod later;
 mod logs;
-mod loose;
 mod network;
 mod node;
 mod object;
@@ -34,6 +33,7 @@ mod swarm;
 mod system;
 mod task;
 mod tls;
+mod unsupported;
 mod usage;
 mod version;
 mod volume;
@@ -74,8 +74,8 @@ pub fn router(channel: Channel) -> Router {
         .merge(networks_and_volumes())
         .merge(images())
         .merge(containers())
-        .fallback(later::answer)
-        .method_not_allowed_fallback(later::answer)
+        .fallback(unsupported::answer)
+        .method_not_allowed_fallback(unsupported::answer)
         // Each body has its own limit: a component is larger than any spec.
         .layer(DefaultBodyLimit::disable())
         .with_state(Api::new(channel));

@@ -37,7 +37,7 @@ pub(crate) async fn plugins() -> impl IntoResponse {
 /// it is not there.
 pub(crate) async fn plugin(Path(path): Path<String>) -> Failure {
     match path.strip_suffix("/json") {
-        None => crate::later::refuse("GET", &format!("/plugins/{path}")),
+        None => crate::unsupported::refuse("GET", &format!("/plugins/{path}")),
         Some(name) => {
             let shown: String = name.chars().take(128).collect();
             Failure::new(StatusCode::NOT_FOUND, format!("plugin {shown:?} not found"))

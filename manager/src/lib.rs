@@ -8,7 +8,6 @@
 //! Knows nothing of workers: it is reached over gRPC, on one node too.
 
 mod access;
-mod answer;
 mod backup;
 mod ca;
 mod clock;
@@ -27,6 +26,7 @@ mod lock;
 mod logs;
 mod manager;
 mod raft;
+mod response;
 mod roles;
 mod storage;
 #[cfg(test)]

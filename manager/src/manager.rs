@@ -1,6 +1,6 @@
 //! A manager: its data folder, its seat in the raft group, its services and its loop.
 
-mod rescue;
+mod recovery;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::restore::Restore;
 use crate::swarm::{Force as Leaving, Init, Join, Swarm};
-use crate::{here, images, tasks, upkeep};
+use crate::{disk_usage, images, local_tasks, tasks};
 
 /// The service for one node.
 pub(crate) struct Service {
@@ -150,13 +150,16 @@ impl NodeControl for Service {
         &self,
         _: Request<pb::ListTasksHereRequest>,
     ) -> Answer<pb::ListTasksHereResponse> {
-        let tasks = self.swarm.tasks_here().await.iter().map(here::task).collect();
+        let tasks = self.swarm.tasks_here().await.iter().map(local_tasks::task).collect();
         Ok(Response::new(pb::ListTasksHereResponse { tasks }))
     }
 
-    type ReadLogsHereStream = here::Lines;
+    type ReadLogsHereStream = local_tasks::Lines;
 
-    async fn read_logs_here(&self, request: Request<pb::LogsRequest>) -> Answer<here::Lines> {
+    async fn read_logs_here(
+        &self,
+        request: Request<pb::LogsRequest>,
+    ) -> Answer<local_tasks::Lines> {
         let logs = self.swarm.logs_here().await.map_err(status)?;
         Ok(Response::new(Box::pin(logs.messages(request.into_inner())?)))
     }
@@ -268,7 +271,7 @@ impl NodeControl for Service {
     }
 
     async fn create_volume(&self, request: Request<pb::CreateVolumeRequest>) -> Answer<pb::Volume> {
-        let made = upkeep::create_volume(&self.swarm, request.into_inner()).await;
+        let made = disk_usage::create_volume(&self.swarm, request.into_inner()).await;
         made.map(Response::new).map_err(status)
     }
 
@@ -276,7 +279,7 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::PruneVolumesRequest>,
     ) -> Answer<pb::PruneVolumesResponse> {
-        let pruned = upkeep::prune_volumes(&self.swarm, request.into_inner()).await;
+        let pruned = disk_usage::prune_volumes(&self.swarm, request.into_inner()).await;
         pruned.map(Response::new).map_err(status)
     }
 
@@ -284,12 +287,12 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::PruneImagesRequest>,
     ) -> Answer<pb::PruneImagesResponse> {
-        let pruned = upkeep::prune_images(&self.swarm, request.into_inner()).await;
+        let pruned = disk_usage::prune_images(&self.swarm, request.into_inner()).await;
         pruned.map(Response::new).map_err(status)
     }
 
     async fn disk_usage(&self, _: Request<pb::DiskUsageRequest>) -> Answer<pb::DiskUsageResponse> {
-        let usage = upkeep::disk_usage(&self.swarm, self.swarm.cache()).await;
+        let usage = disk_usage::disk_usage(&self.swarm, self.swarm.cache()).await;
         usage.map(Response::new).map_err(status)
     }
 
@@ -319,13 +322,13 @@ impl NodeControl for Service {
         Ok(Response::new(pb::TagImageResponse {}))
     }
 
-    type SaveImagesStream = upkeep::Archive;
+    type SaveImagesStream = disk_usage::Archive;
 
     async fn save_images(
         &self,
         request: Request<pb::SaveImagesRequest>,
-    ) -> Answer<upkeep::Archive> {
-        let chunks = upkeep::save_images(self.swarm.images(), request.into_inner().names);
+    ) -> Answer<disk_usage::Archive> {
+        let chunks = disk_usage::save_images(self.swarm.images(), request.into_inner().names);
         chunks.map(Response::new).map_err(status)
     }
 
@@ -333,7 +336,8 @@ impl NodeControl for Service {
         &self,
         request: Request<Streaming<pb::Chunk>>,
     ) -> Answer<pb::LoadImagesResponse> {
-        let loaded = upkeep::load_images(&self.swarm, caller(&request), request.into_inner()).await;
+        let loaded =
+            disk_usage::load_images(&self.swarm, caller(&request), request.into_inner()).await;
         loaded.map(Response::new).map_err(status)
     }
 

@@ -29,8 +29,8 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes as Services;
 
 use crate::addr::host_of;
+use crate::data_directory::Place;
 use crate::dialer::Dialer;
-use crate::folder::Place;
 use crate::identity::{Identity, Told, keep_renewed};
 use crate::port::{Bound, Port};
 use crate::remotes::{self, Remotes};

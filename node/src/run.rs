@@ -11,12 +11,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::NodeConfig;
-use crate::folder::Folder;
+use crate::data_directory::Folder;
 use crate::restart::Ending;
 use crate::routes::Routes;
 use crate::swarm::{Machine, Swarm};
 use crate::ui::Ui;
-use crate::{listen, metrics, system, tidy};
+use crate::{garbage_collection, listen, metrics, system};
 
 /// Completes when the process is told to stop, by SIGTERM or SIGINT.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
@@ -66,7 +66,7 @@ pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<E
     let mut ending = tokio::select! {
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,
-        never = tidy::keep(&swarm) => match never {},
+        never = garbage_collection::keep(&swarm) => match never {},
     };
     match ending {
         Ending::Stopped => {

@@ -11,18 +11,18 @@
 mod act;
 mod api;
 mod assets;
+mod auth;
 mod deploy;
-mod door;
 mod failure;
 mod guard;
 mod hues;
 mod live;
 mod logs;
-mod room;
+mod resources;
 mod rotate;
 mod rows;
 mod scene;
-mod things;
+mod session;
 mod usage;
 
 use std::sync::Arc;
@@ -31,15 +31,15 @@ use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::{any, get};
 
-pub use door::{Door, Guest};
+pub use auth::{Door, Guest};
 pub use guard::{Place, Transport};
 
 /// The page for who has a key to that door.
 pub fn router(door: Arc<Door>, place: Place) -> Router {
     Router::new()
-        .route("/api/{*what}", any(door::pass))
+        .route("/api/{*what}", any(auth::pass))
         .with_state(door.clone())
-        .route("/api/session", get(door::who).post(door::enter).delete(door::leave))
+        .route("/api/session", get(auth::who).post(auth::enter).delete(auth::leave))
         .with_state((door, place.transport))
         .merge(assets::router())
         .layer(from_fn_with_state(Arc::new(place), guard::keep_out))

@@ -19,9 +19,9 @@ use tokio::sync::watch;
 use tonic::{Code, Status};
 
 use crate::api::Api;
-use crate::room::Brush;
 use crate::rows::{Rows, difference, trouble};
 use crate::scene;
+use crate::session::Brush;
 use crate::usage::Hour;
 
 /// After a picture comes a rest of so many times what it took.

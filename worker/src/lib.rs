@@ -1,10 +1,15 @@
 //! The worker: runs on a node what managers assign to it.
 //!
-//! An *agent* keeps the session with the managers' dispatcher; a *supervisor* asks
-//! `skep-worker-core` for each task's next step and carries it out with the image store and the
-//! sandbox; a *fabric* connects the tasks with each other, and *published ports* connect the world
-//! with them; the *mesh* leads to the tasks of other nodes; *volumes* and *logs* are what tasks leave on
-//! the disk; *otlp* tells a collector of all that, if there is one. What managers said last is kept there too, for a start while none of them is in reach.
+//! | module | job |
+//! |---|---|
+//! | `agent` | the session with the managers' dispatcher: assignments in, status reports out |
+//! | `tasks` | prepares, starts, checks and stops tasks, as `skep-worker-core` decides |
+//! | `ingress` | published ports, and load balancing across a service's tasks |
+//! | `fabric` | the virtual networks between tasks: names, addresses, in-memory connections |
+//! | `mesh` | connections to the tasks of other nodes |
+//! | `egress` | connections that leave the swarm, and the rules that deny them |
+//! | `storage` | volumes, bind mounts and cached assignments |
+//! | `telemetry` | logs, usage history, traffic counters and OTLP export |
 //!
 //! Invariants:
 //! - a task is given what its own grant names and nothing else of what this node knows;
@@ -19,48 +24,31 @@
 //! as cheaply as it can: an idle worker is three futures that wait, and no open file.
 
 mod agent;
-mod answer;
-mod ask;
-mod balance;
-mod binds;
 mod clock;
-#[cfg(not(feature = "compiler"))]
-mod compiled;
-mod engine;
-#[cfg(test)]
-mod escape_tests;
+mod egress;
 mod fabric;
-mod health;
-mod history;
-mod keep;
-mod logs;
-mod membership;
+mod ingress;
 mod mesh;
-mod otlp;
-mod outside;
-mod plan;
-mod present;
-mod publish;
-mod reports;
-mod sleepers;
-mod supervisor;
+mod storage;
+mod tasks;
+mod telemetry;
 #[cfg(test)]
 mod testing;
-mod traffic;
-mod volumes;
 mod worker;
 
-pub use binds::Binds;
+pub use agent::membership::{Membership, Parting, Standing};
 pub use clock::Clock;
-pub use history::process_use;
-pub use keep::SealKey;
-pub use logs::{Follow, LOG_MAX_DEFAULT, LogLine, LogOptions, LogSelection, LogStream, Logs};
-pub use membership::{Membership, Parting, Standing};
+pub use egress::is_dual_stack;
 pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad};
-pub use otlp::{Exported, Exporter};
-pub use outside::is_dual_stack;
-pub use present::{ServiceLoad, Usage};
 pub use skep_runtime::TaskFile;
-pub use traffic::Traffic;
-pub use volumes::{VolumeError, VolumeInfo, Volumes};
+pub use storage::assignment_cache::SealKey;
+pub use storage::binds::Binds;
+pub use storage::volumes::{VolumeError, VolumeInfo, Volumes};
+pub use tasks::inventory::{ServiceLoad, Usage};
+pub use telemetry::history::process_use;
+pub use telemetry::logs::{
+    Follow, LOG_MAX_DEFAULT, LogLine, LogOptions, LogSelection, LogStream, Logs,
+};
+pub use telemetry::otlp::{Exported, Exporter};
+pub use telemetry::traffic::Traffic;
 pub use worker::{TaskHere, Worker, WorkerConfig};

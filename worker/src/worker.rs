@@ -17,24 +17,24 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
 
+use crate::agent::membership::{Parting, Standing};
+use crate::agent::reports::Reports;
 use crate::agent::{Agent, Ends, Line, Place};
-use crate::binds::Binds;
 use crate::clock::Clock;
-use crate::engine::{Engine, Sandboxes};
 use crate::fabric::Fabric;
-use crate::history::History;
-use crate::keep::{Keep, SealKey};
-use crate::logs::Logs;
-use crate::logs::publish::Kept;
-use crate::membership::{Parting, Standing};
+use crate::ingress::Publisher;
 use crate::mesh::{Alone, Links, MeshConfig, PeerLoad};
-use crate::otlp::{Exporter, Tracer};
-use crate::present::{Present, ServiceLoad, Usage};
-use crate::publish::Publisher;
-use crate::reports::Reports;
-use crate::supervisor::{Parts, Supervisor};
-use crate::traffic::{Meters, Traffic};
-use crate::volumes::Volumes;
+use crate::storage::assignment_cache::{Keep, SealKey};
+use crate::storage::binds::Binds;
+use crate::storage::volumes::Volumes;
+use crate::tasks::engine::{Engine, Sandboxes};
+use crate::tasks::inventory::{Present, ServiceLoad, Usage};
+use crate::tasks::supervisor::{Parts, Supervisor};
+use crate::telemetry::history::History;
+use crate::telemetry::logs::Logs;
+use crate::telemetry::logs::publish::Kept;
+use crate::telemetry::otlp::{Exporter, Tracer};
+use crate::telemetry::traffic::{Meters, Traffic};
 
 /// How many messages of the assignments stream may wait for the loop; more wait in the stream.
 const ASSIGNMENTS_MAX: usize = 4;

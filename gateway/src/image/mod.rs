@@ -51,7 +51,7 @@ pub(crate) async fn get(
     if let Some(name) = path.strip_suffix("/get") {
         return transfer::archive(&api, vec![name.to_owned()]).await;
     }
-    Err(crate::later::refuse("GET", &format!("/images/{path}")))
+    Err(crate::unsupported::refuse("GET", &format!("/images/{path}")))
 }
 
 async fn find(api: &Api, name: &str) -> Result<ImageInfo, Failure> {

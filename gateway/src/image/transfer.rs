@@ -17,8 +17,8 @@ use crate::body::registry_auth;
 use crate::failure::Failure;
 use crate::filters::{Filters, Params, flag, refuse_until};
 use crate::json::Json;
-use crate::later;
 use crate::stream::{body, line};
+use crate::unsupported;
 
 /// How much of an archive goes into one message.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -63,7 +63,7 @@ pub(crate) async fn post(
     if let Some(name) = path.strip_suffix("/tag") {
         return Ok(tag(&api, name, &params).await?.into_response());
     }
-    Err(later::refuse("POST", &format!("/images/{path}")))
+    Err(unsupported::refuse("POST", &format!("/images/{path}")))
 }
 
 async fn push(
@@ -176,7 +176,7 @@ pub(crate) async fn distribution(
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Failure> {
     let Some(name) = path.strip_suffix("/json") else {
-        return Err(later::refuse("GET", &format!("/distribution/{path}")));
+        return Err(unsupported::refuse("GET", &format!("/distribution/{path}")));
     };
     let registry_auth = registry_auth(&headers)?;
     let request = pb::PullImageRequest { image: name.to_owned(), registry_auth };

@@ -28,6 +28,7 @@ mod assign;
 mod change;
 mod decide;
 mod draft;
+mod events;
 mod expand;
 mod explain;
 mod path;
@@ -36,7 +37,6 @@ pub mod planted;
 mod revise;
 mod status;
 mod store;
-mod tell;
 #[cfg(test)]
 mod testing;
 
@@ -58,6 +58,7 @@ pub use decide::{
     decide, demand, is_up_to_date, renew_at, root_digest, rotation_progress, start_at, unseated,
     waits_for, wake_at,
 };
+pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};
 pub use revise::REVISIONS_MAX;
 pub use status::{ServiceStatus, service_status, service_status_of};
@@ -65,4 +66,3 @@ pub use store::{
     ApplyError, Event, Happened, KeptSpec, RestoreError, Snapshot, Store, TaskEvent, TaskHappened,
     View,
 };
-pub use tell::{Told, tell};

@@ -26,9 +26,9 @@ pub use self::leaf::role_name;
 pub(crate) use self::root::{make_root, prepare_next, read_root};
 pub use self::token::{JoinToken, parse_unlock_key};
 pub(crate) use self::token::{SECRET_LEN, UNLOCK_KEY_LEN, reveal_unlock_key};
-use crate::answer::{Answer, answer};
 use crate::crypt::random;
 use crate::raft::Group;
+use crate::response::{Answer, answer};
 
 /// What Swarm says of a manager whose keys are sealed and that was given no unlock key.
 pub fn locked() -> Error {

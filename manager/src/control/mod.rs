@@ -4,8 +4,8 @@
 //! come from the view that is there. No answer carries a secret's content or credentials.
 
 mod access;
+mod authorized;
 mod backup;
-mod called;
 mod events;
 mod image;
 mod list;
@@ -34,11 +34,11 @@ use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
-pub(crate) use self::called::Called;
+pub(crate) use self::authorized::Called;
 pub use self::image::{CompiledImage, ResolveImage, ResolvedImage};
-use crate::answer::{Answer, Messages, answer};
 use crate::ca::{self, UNLOCK_KEY_LEN};
 use crate::raft::Group;
+use crate::response::{Answer, Messages, answer};
 
 /// The control service. Cheap to copy.
 #[derive(Clone)]

@@ -6,11 +6,11 @@
 
 mod assign;
 mod clocks;
+mod reachability;
 mod reports;
 mod session;
 mod sessions;
 mod uses;
-mod ways;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,9 +29,9 @@ use tonic::{Request, Status};
 use self::reports::{REPORTS_MAX, Reports};
 use self::sessions::{Goodbye, Lost, Session, SessionError, Sessions};
 use self::uses::Uses;
-use crate::answer::{Answer, Messages, answer};
 use crate::clock;
 use crate::raft::{Group, ProposeError};
+use crate::response::{Answer, Messages, answer};
 
 /// How often a node's object is written again because another writer was first. More than a few
 /// times in a row does not happen.
@@ -308,7 +308,7 @@ impl Inner {
     /// Notes where a node's tasks reach others over TCP alone, for who looks at the node.
     fn note_ways(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
         let view = self.group.board().view();
-        let message = ways::message(&view, around);
+        let message = reachability::message(&view, around);
         if view.node(node).is_some_and(|node| node.status.message != message) {
             self.note(node, move |status| status.message.clone_from(&message));
         }

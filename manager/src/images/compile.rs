@@ -8,8 +8,8 @@ use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{from_status, pb};
 
 use super::{Blobs, digest, pieces, run_by};
-use crate::answer::Messages;
 use crate::control::CompiledImage;
+use crate::response::Messages;
 
 impl Blobs {
     /// The code of an image that the caller's tasks run, with the proof of who made it.

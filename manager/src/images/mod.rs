@@ -24,9 +24,9 @@ use tonic::{Request, Response};
 
 pub(crate) use self::follow::{fetch_listed, follow, listed};
 pub(crate) use self::hold::hold_by_most;
-use crate::answer::{Answer, Messages, answer};
 use crate::control::ResolveImage;
 use crate::raft::Group;
+use crate::response::{Answer, Messages, answer};
 
 /// How many bytes a piece of a blob has.
 const PIECE_BYTES: usize = 64 << 10;

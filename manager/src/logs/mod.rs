@@ -21,9 +21,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::broker::{Broker, Reading};
 use crate::access;
-use crate::answer::{Answer, Messages, answer};
 use crate::load::Queue;
 use crate::raft::Group;
+use crate::response::{Answer, Messages, answer};
 
 /// The log services: of those who read, and of the nodes that publish. Cheap to copy.
 #[derive(Clone)]

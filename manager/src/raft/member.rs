@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use skep_api::{Error, Id, Node};
 use tokio::sync::watch;
 
-use super::circle::Circle;
 use super::links::Links;
-use super::recall::Progress;
+use super::peer_state::Circle;
+use super::rollback_detection::Progress;
 use crate::level::too_old;
 use crate::storage::Known;
 

@@ -5,18 +5,18 @@
 //! members tell each other (`ask`, `service`, `network`), and what they remember of each other so
 //! that a disk that was set back does no harm (`recall`).
 
-mod alone;
-mod ask;
-mod circle;
-mod handover;
+mod force_new_cluster;
+mod heartbeat;
+mod leader_transfer;
 mod links;
 mod member;
 mod membership;
 mod network;
+mod peer_rpc;
+mod peer_state;
 mod propose;
-mod pulse;
 mod read;
-mod recall;
+mod rollback_detection;
 mod service;
 mod start;
 #[cfg(test)]
@@ -34,14 +34,14 @@ use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::alone::{begin_from, stand_alone};
+pub(crate) use self::force_new_cluster::{begin_from, stand_alone};
 pub use self::links::Dial;
 pub(crate) use self::links::Links;
 pub(crate) use self::member::Member;
 pub(crate) use self::membership::Membership;
 use self::propose::PROPOSALS_MAX;
 pub(crate) use self::propose::{ProposeError, no_leader};
-use self::recall::Progress;
+use self::rollback_detection::Progress;
 pub(crate) use self::service::RaftService;
 pub(crate) use self::start::{Seat, StartError};
 use self::timing::lease;

@@ -23,9 +23,9 @@ use skep_wire::pb::raft_client::RaftClient;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::circle::{question_limit, transfer_limit};
 use super::member::Member;
-use super::recall::Progress;
+use super::peer_state::{question_limit, transfer_limit};
+use super::rollback_detection::Progress;
 use crate::encode::{DecodeError, need};
 use crate::storage::{
     APPEND_BYTES_MAX, Types, Vote, log_entry_to_pb, log_id_from_pb, log_id_to_pb,

@@ -11,8 +11,8 @@ use skep_wire::{pb, to_status};
 use tonic::{Code, Request, Response, Status};
 
 use super::Group;
-use super::ask::REMOVED;
-use super::recall::Progress;
+use super::peer_rpc::REMOVED;
+use super::rollback_detection::Progress;
 use crate::encode::{DecodeError, need};
 use crate::level;
 use crate::storage::{

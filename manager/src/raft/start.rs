@@ -14,16 +14,16 @@ use skep_wire::pb;
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::ask::{Heard, Why, removed};
-use super::circle::Circle;
 use super::links::Links;
 use super::member::Member;
 use super::network::{Peers, SNAPSHOT_CHUNK_BYTES};
+use super::peer_rpc::{Heard, Why, removed};
+use super::peer_state::Circle;
 use super::propose::PROPOSALS_MAX;
 use super::read::Rounds;
-use super::recall::Recall;
+use super::rollback_detection::Recall;
 use super::timing::majority;
-use super::{Group, Standing, pulse};
+use super::{Group, Standing, heartbeat};
 use crate::load::Counted;
 use crate::storage::{Board, Db, DbError, LogStore, Machine, Membership, Raft, record};
 
@@ -160,7 +160,7 @@ impl Group {
         let raft = raft.map_err(|e| StartError::Raft(e.to_string()))?;
         // It is set once.
         let raft = self.raft.get_or_init(|| raft).clone();
-        self.spawn(pulse::pulse(self.clone(), raft.clone(), own));
+        self.spawn(heartbeat::pulse(self.clone(), raft.clone(), own));
         self.spawn(compact(self.clone(), raft.clone()));
         Ok(raft)
     }

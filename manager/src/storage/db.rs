@@ -20,7 +20,7 @@ use skep_wire::pb;
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
-use super::held::Held;
+use super::deferred_writes::Held;
 use crate::crypt::{Place, Sealer, Unsealable};
 use crate::keys::KeyError;
 use crate::level::of_snapshot;

@@ -3,14 +3,14 @@
 //! Everything on the disk is protobuf, sealed before it is written. A log append and a vote are
 //! answered when they are there for good.
 
-mod anew;
 #[cfg(test)]
 mod crash_tests;
 mod db;
-mod held;
+mod deferred_writes;
 mod log;
 mod machine;
 mod raft_pb;
+mod reencrypt;
 #[cfg(test)]
 mod tests;
 

@@ -10,11 +10,11 @@
 
 mod certificate;
 mod clock;
+mod credentials;
 mod dial;
 mod files;
 mod join;
 mod key;
-mod passport;
 mod renewal;
 mod signature;
 #[cfg(test)]

@@ -5,22 +5,22 @@
 //! one at a time, each of which may take so much and no more, and is gone when it is done. Programs that
 //! know what they run compile themselves, and a build without a compiler has managers do it.
 
-mod elsewhere;
 #[cfg(feature = "compiler")]
 mod inside;
 mod limit;
 #[cfg(feature = "compiler")]
 mod limits;
+mod precompiled;
 #[cfg(feature = "compiler")]
 mod process;
 
-pub(crate) use self::elsewhere::compile_elsewhere;
-pub use self::elsewhere::{CompileElsewhere, Compiled};
 #[cfg(feature = "compiler")]
 pub(crate) use self::inside::compile;
 pub use self::limit::CompileLimit;
 #[cfg(feature = "compiler")]
 pub use self::limits::CompileLimits;
+pub(crate) use self::precompiled::compile_elsewhere;
+pub use self::precompiled::{CompileElsewhere, Compiled};
 #[cfg(feature = "compiler")]
 pub(crate) use self::process::compile_aside;
 #[cfg(feature = "compiler")]

@@ -12,6 +12,7 @@
 //! `..` is resolved by name before anything is looked up. Links inside a volume are the volume's own:
 //! they lead to its files, also where a config hides one of them under another name.
 
+mod copy;
 mod descriptor;
 mod host;
 mod hosted;
@@ -20,7 +21,6 @@ mod listing;
 mod memory;
 mod memory_streams;
 mod opened;
-mod outside;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod read_stream;
@@ -34,10 +34,10 @@ use std::sync::Arc;
 use wasmtime::component::HasData;
 use wasmtime_wasi::filesystem::WasiFilesystemCtxView;
 
+pub(crate) use copy::Access;
+pub use copy::TaskFile;
 pub use memory::MEMORY_ENTRY_COST;
 pub use opened::OPEN_FILES_MAX;
-pub(crate) use outside::Access;
-pub use outside::TaskFile;
 pub use resolve::PATH_MAX;
 pub use space::{DiskReserve, Space};
 pub(crate) use tree::Tree;

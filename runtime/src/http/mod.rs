@@ -8,17 +8,17 @@ mod holders;
 mod instance;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
+mod permit;
 mod serve;
 mod tls;
-mod visit;
 mod warm;
 
 pub(crate) use client::Client;
 pub(crate) use handler::Handler;
 pub use handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError};
 pub(crate) use instance::Linked;
+pub use permit::Visit;
 pub use serve::http_server;
-pub use visit::Visit;
 /// What can be wrong with a body.
 pub use wasmtime_wasi_http::Error as HttpError;
 /// The body of a request for a handler, or of its answer.

@@ -4,7 +4,7 @@
 //! more, secrets and configs above all, is dropped at once (semantics part 8). A node that starts while
 //! no manager is in reach goes by what it kept of their last word.
 
-mod kept;
+mod assignment_cache;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use skep_api::{
     Network, Node, PeerNode, PortRoute, Protocol, Secret, SecretBytes, Task, Time,
 };
 
-pub use self::kept::{Kept, RECALL_AFTER, Withheld};
+pub use self::assignment_cache::{Kept, RECALL_AFTER, Withheld};
 use crate::Wanted;
 
 /// What the managers said last.

@@ -12,9 +12,9 @@ use skep_runtime::{
 use tokio::net::UdpSocket;
 
 use super::datagrams::{Answer, Flow, Port};
-use crate::balance::Load;
-use crate::engine::{Running, Visit};
+use crate::ingress::balance::Load;
 use crate::mesh::To;
+use crate::tasks::engine::{Running, Visit};
 
 /// How many connections wait for a guest to accept them, until it says otherwise. Linux's default.
 const BACKLOG_DEFAULT: usize = 128;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use skep_api::{CallingTask, Id, NameTable, Node, Task};
 
-use crate::balance::{Loads, Targets};
-use crate::traffic::Meters;
+use crate::ingress::balance::{Loads, Targets};
+use crate::telemetry::traffic::Meters;
 
 /// Resolves, beside the services' names, to all tasks of a service: `tasks.db`.
 const TASKS_PREFIX: &str = "tasks.";

@@ -19,10 +19,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::body::{Heard, send};
 use super::message::{BUSY, Purpose, TAKEN};
-use crate::answer::{TOO_MANY, plain};
-use crate::ask::{Silence, ask_over, empty, is_repeatable};
-use crate::engine::Stream;
 use crate::fabric::Taken;
+use crate::ingress::request::{Silence, ask_over, empty, is_repeatable};
+use crate::ingress::response::{TOO_MANY, plain};
+use crate::tasks::engine::Stream;
 
 /// How long the head of a request may take, which the caller has at hand.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,14 +4,14 @@
 //! |---|---|
 //! | a task calls one of a node that there is no link to | one is made; others wait for the same |
 //! | the other node connects meanwhile | both links work; in the end the lower id's is used |
-//! | it answers over TCP alone | UDP is blocked: its tasks are reached over TCP ([`around`]) |
+//! | it answers over TCP alone | UDP is blocked: its tasks are reached over TCP ([`fallback`]) |
 //! | a node does not answer | calls to it fail at once for a moment, so that others are tried |
 //! | a link was not used for a minute | it is closed |
 //! | a node was removed | its links are closed, and it gets no other |
 
-mod around;
+mod fallback;
 mod load;
-mod ways;
+mod reachability;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,15 +34,15 @@ use tokio_util::sync::CancellationToken;
 
 use self::load::Counted;
 pub use self::load::PeerLoad;
-use super::detour::{self, Lifeline};
 use super::exchange::{self, Called};
 use super::link::{CallError, Closed, Link};
 use super::message::{self, Asked, Purpose, REFUSED, TAKEN};
 use super::stream::join;
+use super::tcp_fallback::{self, Lifeline};
 use super::{Call, Mesh, MeshConfig, Packet, Passport, transport};
-use crate::ask::Silence;
-use crate::engine::Stream;
 use crate::fabric::{Fabric, Refusal, Taken};
+use crate::ingress::request::Silence;
+use crate::tasks::engine::Stream;
 
 /// How long connecting to a node may take, with the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -116,7 +116,7 @@ impl Links {
         let endpoint = transport::open(&config)?;
         Ok(Self(Arc::new(Inner {
             node,
-            listener: Mutex::new(detour::listen(endpoint.local_addr()?)),
+            listener: Mutex::new(tcp_fallback::listen(endpoint.local_addr()?)),
             stop: CancellationToken::new(),
             endpoint,
             passport: config.passport,
@@ -334,7 +334,7 @@ impl Links {
         let (call, purpose) = match asked {
             Asked::Task(call, purpose) => (call, purpose),
             Asked::Packets => {
-                let ended = detour::receive(stream, |packet| self.0.take(node, packet)).await;
+                let ended = tcp_fallback::receive(stream, |packet| self.0.take(node, packet)).await;
                 return tracing::debug!(%node, ?ended, "a connection for datagrams ended");
             }
             Asked::Manager(manager) => {

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
 use tokio::runtime::Handle;
 
 use super::exchange::Called;
-use crate::engine::Stream;
+use crate::tasks::engine::Stream;
 
 /// A stream of a link. As with TCP, each direction ends by itself; dropped before it was shut down, it
 /// is reset, and so it is if the link breaks.

@@ -18,8 +18,8 @@ use crate::fabric::tests::{BACK, FRONT, accept, assignment, at, ip, named, table
 use crate::fabric::{Fabric, TaskNetwork};
 use crate::testing::FakeRun;
 
-mod around;
 mod datagrams;
+mod fallback;
 mod requests;
 mod streams;
 

@@ -11,7 +11,7 @@ use quinn::{
 };
 use skep_runtime::PIPE_BUFFER_MAX;
 
-use super::unhurried::Unhurried;
+use super::coalesce::Unhurried;
 use super::{MeshConfig, Passport};
 
 /// How many bytes of one connection may be on their way or unread: as many as wait in a pipe. A task

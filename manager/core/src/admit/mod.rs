@@ -7,16 +7,16 @@
 
 mod access;
 mod action;
+mod audit;
 mod authority;
 mod config;
-mod deed;
 mod differ;
 mod image;
 mod name;
 mod network;
 mod node;
 mod option;
-mod own;
+mod ownership;
 mod port;
 mod reference;
 mod rotate;
@@ -32,17 +32,17 @@ mod version;
 
 pub use self::access::{admit_create_access, admit_remove_access};
 pub use self::action::{Action, Verb};
+pub use self::audit::note_deed;
 pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
-pub use self::deed::note_deed;
 pub use self::image::{admit_put_image, admit_remove_image};
 pub use self::network::{
     INGRESS_NETWORK, admit_create_network, admit_remove_network, refuse_predefined,
 };
 pub use self::node::{Force, admit_remove_node, admit_update_node};
-pub use self::own::admit_owner;
+pub use self::ownership::admit_owner;
 pub use self::port::closed_ports;
 pub(crate) use self::port::open_port;
 pub use self::rotate::{admit_rotate_config, admit_rotate_secret};

@@ -11,8 +11,8 @@ use skep_api::{
     Availability, Compat, Node, NodeState, PortConfig, Protocol, Service, ServiceSpec, Task,
 };
 
+use super::candidate::Seats;
 use super::constraint::Constraint;
-use super::seat::Seats;
 use crate::store::{View, host_ports};
 
 /// What a node can fail at, in the order in which it is asked.

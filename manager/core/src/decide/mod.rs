@@ -6,11 +6,11 @@
 //! task is running two status reports later. Applying what it returned and deciding again gives
 //! nothing new.
 
+mod candidate;
 pub(crate) mod constraint;
 mod dirty;
 mod endpoint;
 mod filter;
-mod flight;
 pub(crate) mod gate;
 mod generic;
 pub(crate) mod global;
@@ -26,12 +26,12 @@ mod replicated;
 pub(crate) mod restart;
 mod role;
 mod rotation;
-mod seat;
-mod sleep;
+mod scale_to_zero;
 mod subnet;
 #[cfg(test)]
 mod tests;
 mod update;
+mod update_progress;
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ pub(crate) use self::place::{is_forgotten, verdicts};
 pub use self::restart::start_at;
 pub use self::role::unseated;
 pub use self::rotation::{RotationProgress, renew_at, root_digest, rotation_progress};
-pub use self::sleep::{RETURN_PERIODS, demand};
+pub use self::scale_to_zero::{RETURN_PERIODS, demand};
 pub(crate) use self::subnet::first_subnet;
 pub(crate) use self::update::outdated_slots;
 pub use self::update::{UpdateReason, UpdateWait, waits_for};
@@ -111,7 +111,7 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         restart::wake_at(view),
         update::wake_at(view),
         nodes::wake_at(view),
-        sleep::wake_at(view),
+        scale_to_zero::wake_at(view),
         rebalance::wake_at(view),
     ];
     deadlines.into_iter().flatten().min()
@@ -196,7 +196,7 @@ impl Pass<'_> {
 
     /// Decides about services; returns those that it looked at.
     fn services(&mut self) -> BTreeSet<Id<Service>> {
-        self.step(|view, now, _| sleep::reconcile(view, now));
+        self.step(|view, now, _| scale_to_zero::reconcile(view, now));
         let view = self.draft.view();
         self.dirty.nodes.extend(nodes::due(&view, self.draft.now()));
         for node in &self.dirty.nodes {

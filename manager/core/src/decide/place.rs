@@ -22,10 +22,10 @@ use skep_api::{
 };
 
 use super::SlotKey;
+use super::candidate::Seats;
 use super::endpoint::{Allocation, Given};
 use super::filter::{Filter, Want, is_stranded};
 use super::rank::Ranking;
-use super::seat::Seats;
 use crate::change::Change;
 use crate::store::{Room, View};
 

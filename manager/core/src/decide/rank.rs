@@ -21,8 +21,8 @@ use skep_api::{
     Digest, Node, PlacementStrategy, Preference, ServiceOptions, ServiceSpec, Task, Time,
 };
 
+use super::candidate::{Seat, Seats};
 use super::filter::Want;
-use super::seat::{Seat, Seats};
 use crate::store::{Field, FieldBranch, FieldKey, View};
 
 /// So many failures make a node the last choice for a service...

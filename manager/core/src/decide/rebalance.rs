@@ -20,11 +20,11 @@ use skep_api::{
     Time, UpdateOrder, UpdateState,
 };
 
+use super::candidate::Seats;
 use super::filter::Want;
 use super::outdated::Outdated;
 use super::rank::{FAILURES_WINDOW, Ranking, field};
 use super::restart;
-use super::seat::Seats;
 use crate::change::Change;
 use crate::draft::{Making, new_task};
 use crate::store::View;

@@ -11,7 +11,7 @@
 //! | more slots stand than replicas | every task of the surplus slots: desired REMOVE (part 3.3) |
 //! | a dead slot that gets no new task | its tasks: desired REMOVE |
 //!
-//! Replicas are those of the spec, unless the service sleeps or has grown with its clients ([`super::sleep`]).
+//! Replicas are those of the spec, unless the service sleeps or has grown with its clients ([`super::scale_to_zero`]).
 //!
 //! Slots that stay are brought up to date by [`super::update`], and what ends in them is replaced by
 //! [`super::restart`]. Where Swarm deletes the tasks of dead slots outright, these are told to end

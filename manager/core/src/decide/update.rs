@@ -31,8 +31,8 @@ use skep_api::{
     UpdateFailureAction, UpdateOrder, UpdateState, UpdateStatus,
 };
 
-use super::flight::{Flights, Pace};
 use super::outdated::{Difference, Outdated};
+use super::update_progress::{Flights, Pace};
 use super::{global, restart};
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};

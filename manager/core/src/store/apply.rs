@@ -9,7 +9,7 @@ use skep_api::{
     TaskStatus, Time,
 };
 
-use super::field::Fields;
+use super::eligibility::Fields;
 use super::table::{Record, Table};
 use super::{SharedSpec, Tables};
 use crate::change::{Change, Key, Object};

@@ -7,11 +7,11 @@
 //! state only moves forward, and a task's spec is there as long as the task.
 
 mod apply;
-mod field;
+mod eligibility;
 mod index;
 mod map;
-mod part;
 mod snapshot;
+mod stack_view;
 mod table;
 mod tasks;
 #[cfg(test)]
@@ -26,13 +26,13 @@ use skep_api::{
 };
 
 pub use apply::{ApplyError, Event, Happened, TaskEvent, TaskHappened};
-pub(crate) use field::{Field, FieldBranch, FieldKey, Room};
+pub(crate) use eligibility::{Field, FieldBranch, FieldKey, Room};
 pub(crate) use index::{Load, Progress, held_until, host_ports, networks};
 pub use snapshot::{KeptSpec, RestoreError, Snapshot};
 pub(crate) use table::not_found;
 pub use view::View;
 
-use self::field::Fields;
+use self::eligibility::Fields;
 use self::index::Indexes;
 use self::map::Map;
 use self::table::Table;

@@ -114,7 +114,7 @@ impl Heard {
 
     /// What follows the head.
     pub(super) fn into_body(self) -> HttpBody {
-        if self.length == Some(0) { crate::ask::empty() } else { self.boxed_unsync() }
+        if self.length == Some(0) { crate::ingress::request::empty() } else { self.boxed_unsync() }
     }
 
     async fn fill(&mut self, length: usize) -> io::Result<()> {

@@ -7,8 +7,8 @@ use skep_worker_core::Usage;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::ask::Silence;
-use crate::engine::{Running, Visit};
+use crate::ingress::request::Silence;
+use crate::tasks::engine::{Running, Visit};
 
 const PORT: u16 = 8080;
 

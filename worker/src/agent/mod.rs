@@ -1,0 +1,453 @@
+//! The session with the managers' dispatcher (semantics part 8).
+//!
+//! While a session lives it beats, takes assignments in, and sends reports, one request at a time.
+//! Whatever of these fails ends the session, and another is opened, later each time up to a limit;
+//! so does a change of what the node says of itself.
+//! Tasks run on meanwhile; what became of them is told when managers are back. A node that could
+//! not open another session is cut off, and decides by itself about tasks that fail.
+
+pub(crate) mod membership;
+pub(crate) mod reports;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::error::Error as _;
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use skep_api::{Assignments, Id, Node, NodeDescription};
+use skep_wire::pb::dispatcher_client::DispatcherClient;
+use skep_wire::pb::log_broker_client::LogBrokerClient;
+use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, WireError, from_status, pb};
+use skep_worker_core::Contact;
+use tokio::sync::{Notify, mpsc, watch};
+use tonic::transport::Channel;
+use tonic::{Code, Status, Streaming};
+
+use crate::agent::membership::{Membership, Parting, Standing};
+use crate::agent::reports::Reports;
+use crate::ingress::scale_to_zero::Sleepers;
+use crate::mesh::Links;
+use crate::tasks::engine::Engine;
+use crate::telemetry::logs::publish::{self, Kept};
+
+/// How long an answer may take. Swarm's number; what takes longer is not there.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long managers may take to write what became of a thousand tasks. Beats tell meanwhile whether they
+/// are there: a session that ended for a slow disk would only give them more to do.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait before the second try; each further one waits twice as long. A manager that begins
+/// to lead gives nodes six periods to come back, six seconds as a rule: Swarm's longest pause, 8 s, would be
+/// too long for that.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// How long managers have at least before they are told again which services are used: clients that find no
+/// task have them told at once, and there may be many.
+const USE_PAUSE: Duration = Duration::from_millis(50);
+/// The shortest pause between two beats, whatever a manager asks for.
+const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(10);
+
+/// A node's side of the session.
+pub(crate) struct Agent<E> {
+    client: DispatcherClient<Channel>,
+    node: Id<Node>,
+    place: Place,
+    description: watch::Receiver<NodeDescription>,
+    engine: Arc<E>,
+    ends: Ends,
+    session: Line,
+    /// What managers may ask for, and the way to bring it.
+    kept: (Kept, LogBrokerClient<Channel>),
+    /// Tries since the last session that worked.
+    tries: AtomicU32,
+}
+
+/// Where others reach the node, as it tells managers.
+pub(crate) struct Place {
+    /// Its IP address.
+    pub(crate) addr: String,
+    /// The port for connections between tasks; 0 if it takes none.
+    pub(crate) mesh_port: u16,
+}
+
+/// What leads from the agent to the loop that runs tasks, and back.
+pub(crate) struct Ends {
+    /// What is to be told.
+    pub(crate) reports: Arc<Reports>,
+    /// Which services are used that sleep otherwise.
+    pub(crate) sleepers: Arc<Sleepers>,
+    /// Where assignments go.
+    pub(crate) assignments: mpsc::Sender<Assignments>,
+    /// Whether managers can be reached.
+    pub(crate) contact: watch::Sender<Contact>,
+    /// What managers say of the node itself.
+    pub(crate) standing: watch::Sender<Standing>,
+    /// Notified when the manager that is connected to can't serve.
+    pub(crate) unserved: Arc<Notify>,
+}
+
+/// The session that is open, for a goodbye.
+#[derive(Debug, Clone)]
+pub(crate) struct Line {
+    client: DispatcherClient<Channel>,
+    session: Arc<Mutex<Option<String>>>,
+}
+
+impl Line {
+    /// Says why the session ends. Managers who can't be reached find out by themselves.
+    pub(crate) async fn goodbye(&self, parting: Parting) {
+        let returns = match parting {
+            Parting::Silent => return,
+            Parting::Stops => false,
+            Parting::Returns => true,
+        };
+        let Some(session_id) = self.set(None) else { return };
+        let request = pb::GoodbyeRequest { session_id, returns };
+        if let Err(error) = answer(self.client.clone().goodbye(request)).await {
+            tracing::warn!(%error, "managers were not told that this node stops");
+        }
+    }
+
+    fn set(&self, session: Option<String>) -> Option<String> {
+        let mut known = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut known, session)
+    }
+}
+
+/// Why a session ended.
+#[derive(Debug, thiserror::Error)]
+enum SessionError {
+    #[error("{}", refusal(.0))]
+    Refused(Status),
+    #[error("the manager ended the session")]
+    Closed,
+    #[error("the manager did not answer in time")]
+    TimedOut,
+    #[error("the manager sent what can't be read")]
+    Message(#[source] WireError),
+    #[error("assignments are missing: expected those after {expected}, got those after {got}")]
+    OutOfSequence { expected: u64, got: u64 },
+    #[error("the first assignments are not complete")]
+    Incomplete,
+    #[error("the node is stopping")]
+    Stopping,
+    #[error("the node is another than it said")]
+    Changed,
+}
+
+impl SessionError {
+    /// Whether managers can't be reached: who says that it does not know this node is there.
+    fn is_silence(&self) -> bool {
+        match self {
+            Self::Refused(status) => !matches!(
+                status.code(),
+                Code::NotFound | Code::PermissionDenied | Code::Unauthenticated
+            ),
+            Self::Changed => false,
+            _ => true,
+        }
+    }
+
+    /// Whether the manager that answers, or does not, can't serve anybody: another one may. A new leader
+    /// is waited for there first.
+    fn is_unserved(&self) -> bool {
+        match self {
+            Self::Refused(status) => status.code() == Code::Unavailable,
+            Self::TimedOut => true,
+            _ => false,
+        }
+    }
+
+    /// Whether managers say that the node is none of theirs any more. Swarm's words tell it from
+    /// other refusals.
+    fn is_removal(&self) -> bool {
+        match self {
+            Self::Refused(status) => match status.code() {
+                Code::NotFound => status.message() == "node not found",
+                Code::PermissionDenied => status.message().contains("removed from swarm"),
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+}
+
+impl<E: Engine> Agent<E> {
+    /// An agent of a node that says that of itself, and what it has compiled.
+    pub(crate) fn new(
+        channel: Channel,
+        (node, place): (Id<Node>, Place),
+        description: watch::Receiver<NodeDescription>,
+        engine: Arc<E>,
+        kept: Kept,
+        ends: Ends,
+    ) -> Self {
+        let kept = (kept, LogBrokerClient::new(channel.clone()));
+        let client = DispatcherClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let session = Line { client: client.clone(), session: Arc::default() };
+        let tries = AtomicU32::new(0);
+        Self { client, node, place, description, engine, ends, session, kept, tries }
+    }
+
+    /// How the node says goodbye.
+    pub(crate) fn line(&self) -> Line {
+        self.session.clone()
+    }
+
+    /// Keeps a session open for as long as it is polled.
+    pub(crate) async fn run(mut self) -> Infallible {
+        loop {
+            self.description.mark_unchanged();
+            let Err(error) = Box::pin(self.session()).await;
+            self.session.set(None);
+            if error.is_removal() {
+                self.ends.standing.send_replace(Standing::Removed);
+            }
+            if error.is_unserved() {
+                self.ends.unserved.notify_one();
+            }
+            let tries = self.tries.fetch_add(1, Ordering::Relaxed);
+            let pause = backoff(tries);
+            // The end of a session alone says little: the next may open at once.
+            if tries > 0 {
+                self.set_contact(match error.is_silence() {
+                    true => Contact::CutOff,
+                    false => Contact::Managed,
+                });
+            }
+            // The first failure is news; that it goes on is not.
+            if tries == 0 {
+                tracing::warn!(%error, "no session with a manager");
+            } else {
+                tracing::debug!(%error, ?pause, "no session with a manager");
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn session(&self) -> Result<Infallible, SessionError> {
+        // What the session before sent last may be lost with it.
+        self.ends.reports.lost();
+        let description = self.describe().await;
+        let request = pb::SessionRequest {
+            node_id: self.node.to_string(),
+            description: Some((&description).into()),
+            addr: self.place.addr.clone(),
+            mesh_port: self.place.mesh_port.into(),
+        };
+        let mut messages = answer(self.client.clone().session(request)).await?;
+        let first = answer_in_time(messages.message()).await?.ok_or(SessionError::Closed)?;
+        let id = first.session_id.clone();
+        self.session.set(Some(id.clone()));
+        self.hear(first)?;
+        let (secrets, secrets_key) = SecretOpener::new();
+        let request = pb::AssignRequest { session_id: id.clone(), secrets_key };
+        let assignments = answer(self.client.clone().assign(request)).await?;
+        let (never, ..) = tokio::try_join!(
+            self.watch(messages),
+            self.watch_description(),
+            self.beat(&id),
+            self.take_assignments(assignments, secrets),
+            self.send_reports(&id),
+            self.tell_use(&id),
+            self.publish_logs(),
+        )?;
+        Ok(never)
+    }
+
+    /// What the node says of itself now.
+    async fn describe(&self) -> NodeDescription {
+        let engine = self.engine.clone();
+        let compiled = tokio::task::spawn_blocking(move || engine.compiled()).await;
+        let compiled = compiled.unwrap_or_else(|panic| {
+            tracing::error!(%panic, "what is compiled here is not known");
+            BTreeSet::new()
+        });
+        NodeDescription { compiled, ..self.description.borrow().clone() }
+    }
+
+    /// Later messages tell of changes of what managers want of the node itself.
+    async fn watch(
+        &self,
+        mut messages: Streaming<pb::SessionMessage>,
+    ) -> Result<Infallible, SessionError> {
+        while let Some(message) = messages.message().await.map_err(SessionError::Refused)? {
+            self.hear(message)?;
+        }
+        Err(SessionError::Closed)
+    }
+
+    fn hear(&self, message: pb::SessionMessage) -> Result<(), SessionError> {
+        let membership = Membership::try_from(message).map_err(SessionError::Message)?;
+        let standing = Standing::Member(membership);
+        self.ends.standing.send_if_modified(|known| {
+            let news = *known != standing;
+            *known = standing;
+            news
+        });
+        Ok(())
+    }
+
+    /// Reading logs is worth no session: if it fails, it is tried again by itself.
+    async fn publish_logs(&self) -> Result<Infallible, SessionError> {
+        let (kept, broker) = &self.kept;
+        loop {
+            let Err(error) = publish::serve(kept, broker.clone()).await;
+            tracing::debug!(error = %from_status(&error), "no log readings from the managers");
+            tokio::time::sleep(BACKOFF_MAX).await;
+        }
+    }
+
+    async fn watch_description(&self) -> Result<Infallible, SessionError> {
+        let mut description = self.description.clone();
+        if description.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        Err(SessionError::Changed)
+    }
+
+    fn set_contact(&self, contact: Contact) {
+        self.ends.contact.send_if_modified(|known| std::mem::replace(known, contact) != contact);
+    }
+
+    async fn beat(&self, session: &str) -> Result<Infallible, SessionError> {
+        loop {
+            let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let clock = u64::try_from(clock.as_nanos()).unwrap_or(u64::MAX);
+            let around = self.kept.0.links.as_ref().map(Links::around).unwrap_or_default();
+            let around = around.iter().map(ToString::to_string).collect();
+            let request = pb::HeartbeatRequest { session_id: session.to_owned(), clock, around };
+            let beat = answer(self.client.clone().heartbeat(request)).await?;
+            let period = Duration::from_nanos(beat.period_ns).max(HEARTBEAT_PERIOD_MIN);
+            tokio::time::sleep(period).await;
+        }
+    }
+
+    async fn take_assignments(
+        &self,
+        mut stream: Streaming<pb::AssignmentsMessage>,
+        mut secrets: SecretOpener,
+    ) -> Result<Infallible, SessionError> {
+        let mut last = None;
+        loop {
+            let message = stream.message().await.map_err(SessionError::Refused)?;
+            let mut message = message.ok_or(SessionError::Closed)?;
+            match last {
+                _ if message.complete => {}
+                None => return Err(SessionError::Incomplete),
+                Some(expected) if expected == message.applies_to => {}
+                Some(expected) => {
+                    let got = message.applies_to;
+                    return Err(SessionError::OutOfSequence { expected, got });
+                }
+            }
+            last = Some(message.results_in);
+            secrets.open(&mut message).map_err(SessionError::Message)?;
+            let assignments = message.try_into().map_err(SessionError::Message)?;
+            let taken = self.ends.assignments.send(assignments).await;
+            taken.map_err(|_| SessionError::Stopping)?;
+            self.tries.store(0, Ordering::Relaxed);
+            self.set_contact(Contact::Managed);
+        }
+    }
+
+    async fn send_reports(&self, session: &str) -> Result<Infallible, SessionError> {
+        loop {
+            let reports = self.ends.reports.next().await;
+            let request = pb::UpdateTaskStatusRequest {
+                session_id: session.to_owned(),
+                reports: reports.iter().map(Into::into).collect(),
+            };
+            answer_within(REPORT_TIMEOUT, self.client.clone().update_task_status(request)).await?;
+            self.ends.reports.arrived();
+        }
+    }
+}
+
+impl<E: Engine> Agent<E> {
+    /// It is worth no session either: as long as a service is used, it is told again.
+    async fn tell_use(&self, session: &str) -> Result<Infallible, SessionError> {
+        loop {
+            let used = self.ends.sleepers.next().await.into_iter();
+            let used = used.map(|(id, open)| pb::ServiceUse { service: id.to_string(), open });
+            let (session_id, services) = (session.to_owned(), used.collect());
+            let request = pb::TellUseRequest { session_id, services };
+            if let Err(error) = answer(self.client.clone().tell_use(request)).await {
+                tracing::debug!(%error, "managers were not told which services are used");
+            }
+            tokio::time::sleep(USE_PAUSE).await;
+        }
+    }
+}
+
+async fn answer<T>(
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, SessionError> {
+    Ok(answer_in_time(call).await?.into_inner())
+}
+
+async fn answer_in_time<T>(
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, SessionError> {
+    answer_within(ANSWER_TIMEOUT, call).await
+}
+
+async fn answer_within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, SessionError> {
+    let result = tokio::time::timeout(limit, call).await;
+    result.map_err(|_| SessionError::TimedOut)?.map_err(|status| match status.code() {
+        Code::DeadlineExceeded => SessionError::TimedOut,
+        _ => SessionError::Refused(status),
+    })
+}
+
+/// What a manager said, or what the system says of the connection to it: what TLS and HTTP/2 say of
+/// one that ended helps nobody.
+fn refusal(status: &Status) -> String {
+    let Some(cause) = status.source() else {
+        return format!("the manager refused: {}", from_status(status));
+    };
+    let mut causes = std::iter::successors(Some(cause), |cause| (**cause).source());
+    let of_system = causes.find_map(|cause| {
+        cause.downcast_ref::<io::Error>().filter(|error| error.raw_os_error().is_some())
+    });
+    match of_system {
+        Some(error) => format!("the connection to the manager failed: {error}"),
+        None => "the connection to the manager was lost".to_owned(),
+    }
+}
+
+fn backoff(tries: u32) -> Duration {
+    BACKOFF_MIN.saturating_mul(1_u32.checked_shl(tries).unwrap_or(u32::MAX)).min(BACKOFF_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tries_come_later_each_time_up_to_a_limit() {
+        let pauses: Vec<u128> = [0, 1, 2, 4, 5, 40].map(|n| backoff(n).as_millis()).to_vec();
+        assert_eq!(pauses, [100, 200, 400, 1600, 2000, 2000]);
+    }
+
+    #[test]
+    fn a_connection_that_ended_is_told_from_a_refusal() {
+        let closed = io::Error::new(io::ErrorKind::UnexpectedEof, "no close_notify: https://...");
+        let refused = io::Error::from_raw_os_error(111);
+        for (status, text) in [
+            (Status::not_found("node not found"), "the manager refused: node not found"),
+            (Status::from_error(closed.into()), "the connection to the manager was lost"),
+            (
+                Status::from_error(refused.into()),
+                "the connection to the manager failed: Connection refused (os error 111)",
+            ),
+        ] {
+            assert_eq!(refusal(&status), text);
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The world outside the swarm, as tasks reach it: names, connections and datagrams that leave from
+//! the node, as far as a task's grant allows.
+//!
+//! The fabric comes here with what none of a task's networks knows. Whether it goes out is decided by
+//! [`rule`] alone, at every connection and for every datagram, about the address that is used then.
+//!
+//! Invariants:
+//! - no spelling of an address and no answer of a name server leads to what is the node's own, but for
+//!   published ports, nor to the swarm's managers;
+//! - a task has no more sockets out there than its grant says, and all tasks together leave the node
+//!   half of what it may open.
+
+mod address;
+mod datagrams;
+#[cfg(test)]
+mod escape_tests;
+mod lookup;
+mod node;
+mod rule;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rustix::process::{Resource, getrlimit};
+use skep_api::{Destination, Grant, Id, PeerNode, Protocol, Task};
+use skep_runtime::{NetworkError, Pipe};
+use tokio::net::TcpSocket;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+pub use self::node::is_dual_stack;
+
+use self::address::{is_reserved, meant};
+use self::datagrams::Socket;
+use self::node::ThisNode;
+use self::rule::{Allowed, judge};
+use crate::agent::membership::Standing;
+use crate::fabric::{Member, Table};
+
+/// How many addresses are remembered with the names that led a task there.
+const NAMED_MAX: usize = 1024;
+/// How many names of one address.
+const NAMES_MAX: usize = 16;
+/// How long a name counts for an address since the two were last used: programs keep addresses for as
+/// long as they like.
+const NAMED_IDLE: Duration = Duration::from_secs(24 * 3600);
+/// How many files a process may open where the system sets no limit.
+const FILES_DEFAULT: u64 = 65_536;
+
+/// The way out of a node.
+pub(crate) struct Outside {
+    node: ThisNode,
+    sockets: Arc<Semaphore>,
+    lookups: Arc<Semaphore>,
+    exits: Mutex<BTreeMap<Id<Task>, Weak<Exit>>>,
+}
+
+/// One task's way out.
+pub(crate) struct Exit {
+    outside: Arc<Outside>,
+    task: Id<Task>,
+    allowed: RwLock<Allowed>,
+    /// Which names led the task to an address.
+    names: Mutex<Table<IpAddr, BTreeSet<Arc<str>>>>,
+    sockets: Arc<Semaphore>,
+    lookups: Arc<Semaphore>,
+    datagrams: Mutex<BTreeMap<SocketAddr, Socket>>,
+}
+
+/// The right to a socket of the node: the task's share, and the node's.
+struct Permits {
+    _task: OwnedSemaphorePermit,
+    _node: OwnedSemaphorePermit,
+}
+
+impl Outside {
+    pub(crate) fn new() -> Arc<Self> {
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(FILES_DEFAULT);
+        let sockets = usize::try_from(files / 2).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+        Arc::new(Self {
+            node: ThisNode::default(),
+            sockets: Arc::new(Semaphore::new(sockets)),
+            lookups: Arc::new(Semaphore::new(lookup::LOOKUPS_MAX)),
+            exits: Mutex::default(),
+        })
+    }
+
+    /// The address that other nodes reach this one by, and where its managers are told.
+    pub(crate) fn know(&self, advertised: Option<IpAddr>, standing: watch::Receiver<Standing>) {
+        self.node.know(advertised, standing);
+    }
+
+    /// Where other nodes take connections between tasks: no task goes there by itself.
+    pub(crate) fn set_peers<'a>(&self, peers: impl Iterator<Item = &'a PeerNode>) {
+        self.node.set_peers(peers);
+    }
+
+    /// These ports are open on the node's address `entrance` because services publish them: tasks may
+    /// connect there, as everybody may.
+    pub(crate) fn set_published(&self, entrance: IpAddr, ports: BTreeSet<(Protocol, u16)>) {
+        self.node.set_published(entrance, ports);
+    }
+
+    /// The way out of a task that is about to run.
+    pub(crate) fn exit(self: &Arc<Self>, task: Id<Task>, grant: &Grant) -> Arc<Exit> {
+        let sockets = usize::try_from(grant.limits.sockets).unwrap_or(Semaphore::MAX_PERMITS);
+        let exit = Arc::new(Exit {
+            outside: self.clone(),
+            task,
+            allowed: RwLock::new(allowed(grant)),
+            names: Mutex::new(Table::new(NAMED_MAX)),
+            sockets: Arc::new(Semaphore::new(sockets)),
+            lookups: Arc::new(Semaphore::new(lookup::TASK_LOOKUPS_MAX)),
+            datagrams: Mutex::default(),
+        });
+        let mut exits = lock(&self.exits);
+        exits.retain(|_, exit| exit.strong_count() > 0);
+        exits.insert(task, Arc::downgrade(&exit));
+        exit
+    }
+
+    /// A task's grant is another one: what it opens from now on goes by that.
+    pub(crate) fn regrant(&self, task: Id<Task>, grant: &Grant) {
+        if let Some(exit) = lock(&self.exits).get(&task).and_then(Weak::upgrade) {
+            *exit.allowed.write().unwrap_or_else(PoisonError::into_inner) = allowed(grant);
+        }
+    }
+}
+
+impl Exit {
+    /// The addresses of a name in lower case that no network of the task knows.
+    pub(crate) async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
+        let egress = self.allowed().egress;
+        if !egress.iter().any(|destination| destination.names(name)) {
+            return Err(NetworkError::NameUnknown);
+        }
+        let mut addrs = lookup::resolve(name, &self.lookups, &self.outside.lookups).await?;
+        // They could not be connected to; what is on this machine is none of the task's business.
+        addrs.retain(|addr| meant(*addr).is_some_and(|addr| !is_reserved(addr)));
+        if addrs.is_empty() {
+            return Err(NetworkError::NameUnknown);
+        }
+        if *egress != [Destination::ANYWHERE] {
+            let name: Arc<str> = name.into();
+            addrs.iter().filter_map(|addr| meant(*addr)).for_each(|addr| self.led(&name, addr));
+        }
+        Ok(addrs)
+    }
+
+    /// A connection to an address that no network of the task has.
+    pub(crate) async fn connect(&self, to: SocketAddr) -> Result<Pipe, NetworkError> {
+        let to = self.permitted(Protocol::Tcp, to)?;
+        let permits = self.permits()?;
+        let connect = async {
+            let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+            // Small requests must not wait for more to come, and who vanished is to be noticed.
+            socket.set_nodelay(true)?;
+            socket.set_keepalive(true)?;
+            socket.connect(to).await
+        };
+        let socket = connect.await.map_err(|failed| error(&failed))?;
+        let (near, far) = Pipe::pair();
+        tokio::spawn(async move {
+            stream::carry(socket, far).await;
+            drop(permits);
+        });
+        Ok(near)
+    }
+
+    /// Sends a datagram from a task's socket to an address that none of its networks has.
+    pub(crate) fn send(
+        &self,
+        member: &Arc<Member>,
+        from: SocketAddr,
+        to: SocketAddr,
+        data: &Bytes,
+    ) -> Result<(), NetworkError> {
+        let to = self.permitted(Protocol::Udp, to)?;
+        let mut sockets = lock(&self.datagrams);
+        if let Some(socket) = sockets.get(&from)
+            && socket.send(to, data)?
+        {
+            return Ok(());
+        }
+        // Before the new one: it may need what the old one held.
+        sockets.remove(&from);
+        sockets.retain(|_, socket| socket.is_open());
+        let socket = Socket::open(from, member, self.permits()?)?;
+        socket.send(to, data)?;
+        sockets.insert(from, socket);
+        Ok(())
+    }
+
+    fn permitted(&self, protocol: Protocol, to: SocketAddr) -> Result<SocketAddr, NetworkError> {
+        let allowed = self.allowed();
+        let names = match meant(to.ip()) {
+            Some(addr) => lock(&self.names).recent(&addr, NAMED_IDLE).cloned(),
+            None => None,
+        };
+        judge(protocol, to, names.as_ref(), &allowed, &self.outside.node).map_err(|why| {
+            tracing::debug!(task = %self.task, %to, %why, "a task does not go outside");
+            NetworkError::AccessDenied
+        })
+    }
+
+    fn allowed(&self) -> Allowed {
+        self.allowed.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// A name led the task to an address.
+    fn led(&self, name: &Arc<str>, addr: IpAddr) {
+        let mut table = lock(&self.names);
+        let mut names = table.recent(&addr, NAMED_IDLE).cloned().unwrap_or_default();
+        if names.len() >= NAMES_MAX && !names.contains(name) {
+            names.clear();
+        }
+        names.insert(name.clone());
+        table.set(addr, names);
+    }
+
+    fn permits(&self) -> Result<Permits, NetworkError> {
+        let own = self.sockets.clone().try_acquire_owned();
+        let shared = self.outside.sockets.clone().try_acquire_owned();
+        match (own, shared) {
+            (Ok(task), Ok(node)) => Ok(Permits { _task: task, _node: node }),
+            _ => Err(NetworkError::LimitReached),
+        }
+    }
+}
+
+fn allowed(grant: &Grant) -> Allowed {
+    let subnets = grant.networks.iter().filter_map(|network| network.subnet);
+    Allowed { egress: grant.egress.clone().into(), subnets: subnets.collect() }
+}
+
+/// What a guest is told of an error of the node's own sockets.
+fn error(error: &io::Error) -> NetworkError {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => NetworkError::ConnectionRefused,
+        io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionAborted => {
+            NetworkError::ConnectionReset
+        }
+        io::ErrorKind::TimedOut => NetworkError::TimedOut,
+        io::ErrorKind::PermissionDenied => NetworkError::AccessDenied,
+        _ => NetworkError::Unreachable,
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

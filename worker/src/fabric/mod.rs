@@ -1,0 +1,553 @@
+//! The network between tasks: names, addresses, and connections in memory between those of this node.
+//!
+//! There is no host network in here. A task resolves the names of the services it shares a network
+//! with, and connects to their addresses and its own; what these do not know is the matter of
+//! [`outside`](crate::egress). What the names mean comes from the managers' tables alone, and is replaced whole when one changes. A connection
+//! leads to the task that [`balance`](crate::ingress::balance) chooses, or to another one of its service if that
+//! does not take it: by a pipe, or by a stream to another node. Datagrams go the same ways: those of one
+//! socket to one virtual address go to one task as long as it takes them. What other nodes lead here is
+//! in [`remote`].
+
+mod datagrams;
+mod member;
+mod names;
+mod remote;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Instant;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::{Request, Response, StatusCode};
+use skep_api::{Assignment, Id, NameTable, Network, NetworkGrant, Node, Service, Task};
+use skep_runtime::{Answerer, Connection, HttpBody, Inbox, Listener, NetworkError, Pipe, Server};
+use tokio::sync::watch;
+
+use datagrams::{Answer, Flow};
+pub(crate) use datagrams::{CLIENT_IDLE, Table};
+pub(crate) use member::Member;
+use names::Names;
+use remote::Entrances;
+pub(crate) use remote::{Refusal, Taken};
+
+use crate::egress::{Exit, Outside};
+use crate::ingress::balance::{Loads, Place, Target, Targets, Turn};
+use crate::ingress::request::{Silence, ask_over};
+use crate::ingress::response::{Held, TOO_MANY, plain};
+use crate::ingress::scale_to_zero::Patience;
+use crate::mesh::{Call, Mesh, Origin, Packet, To, join};
+use crate::tasks::engine::{Stream, Visit};
+use crate::telemetry::traffic::Meters;
+
+/// The network between the tasks of this node.
+pub(crate) struct Fabric {
+    mesh: Arc<dyn Mesh>,
+    outside: Arc<Outside>,
+    state: RwLock<State>,
+    loads: Loads,
+    /// What the tasks here have to do with services.
+    calls: Meters,
+    /// Tells when names changed.
+    tables: watch::Sender<()>,
+    entrances: Entrances,
+}
+
+/// The way to a task that takes a connection.
+pub(crate) enum Way {
+    /// Into an http task of this node.
+    Http(Box<dyn Visit>),
+    /// To a task of this node that listens.
+    Pipe(Pipe),
+    /// To a task of another node.
+    Stream(Box<dyn Stream>),
+}
+
+#[derive(Default)]
+struct State {
+    names: BTreeMap<Id<Network>, Arc<Names>>,
+    members: BTreeMap<Id<Task>, Arc<Member>>,
+}
+
+/// A task's way into the fabric.
+pub(crate) struct TaskNetwork {
+    fabric: Arc<Fabric>,
+    member: Arc<Member>,
+    exit: Arc<Exit>,
+    service: Id<Service>,
+    /// Whose services it means first.
+    stack: String,
+}
+
+impl Fabric {
+    /// The fabric of `node`, which reaches others by `mesh`.
+    pub(crate) fn new(node: Id<Node>, mesh: Arc<dyn Mesh>) -> Arc<Self> {
+        let (outside, state, loads) = (Outside::new(), RwLock::default(), Loads::new(node));
+        let (tables, entrances) = (watch::Sender::default(), Entrances::default());
+        let calls = Meters::default();
+        Arc::new(Self { mesh, outside, state, loads, calls, tables, entrances })
+    }
+
+    /// The way to tasks on other nodes.
+    pub(crate) fn mesh(&self) -> &dyn Mesh {
+        &*self.mesh
+    }
+
+    /// What this node has open with tasks.
+    pub(crate) const fn loads(&self) -> &Loads {
+        &self.loads
+    }
+
+    /// The meters of what the tasks here have to do with services.
+    pub(crate) const fn calls(&self) -> &Meters {
+        &self.calls
+    }
+
+    /// The way to the world outside the swarm.
+    pub(crate) fn outside(&self) -> &Arc<Outside> {
+        &self.outside
+    }
+
+    /// What the names of a network mean from now on.
+    pub(crate) fn set_names(&self, table: &NameTable) {
+        let names = Arc::new(Names::new(table, &self.loads, &self.calls));
+        let before = self.write().names.insert(table.network, names);
+        drop(before);
+        self.calls.retain_used();
+        self.tables.send_replace(());
+    }
+
+    /// No task here is on that network any more.
+    pub(crate) fn remove_names(&self, network: Id<Network>) {
+        let before = self.write().names.remove(&network);
+        drop(before);
+        self.calls.retain_used();
+    }
+
+    /// A task is about to run here.
+    pub(crate) fn join(self: &Arc<Self>, task: &Assignment) -> TaskNetwork {
+        let (networks, ports) = (task.grant.networks.clone(), task.ports.clone());
+        let identity = (task.task, self.loads.load(task.task));
+        let member = Arc::new(Member::new(identity, networks, ports));
+        self.write().members.insert(task.task, member.clone());
+        let exit = self.outside.exit(task.task, &task.grant);
+        let (service, stack) = (task.service, task.grant.stack.clone());
+        TaskNetwork { fabric: self.clone(), member, exit, service, stack }
+    }
+
+    /// A task has ended: nothing reaches it any more.
+    pub(crate) fn leave(&self, task: Id<Task>) {
+        let member = self.write().members.remove(&task);
+        if let Some(member) = member {
+            member.leave();
+        }
+    }
+
+    /// The members among these tasks, the one chosen least recently first.
+    pub(crate) fn members(&self, tasks: impl Iterator<Item = Id<Task>>) -> Vec<Arc<Member>> {
+        let state = self.read();
+        let mut members: Vec<_> = tasks.filter_map(|t| state.members.get(&t).cloned()).collect();
+        drop(state);
+        members.sort_by_key(|member| member.load.used());
+        members
+    }
+
+    /// A member was chosen for datagrams, which are over as soon as they are taken.
+    pub(crate) fn choose(&self, member: &Member) {
+        drop(self.loads.begin(&member.load));
+    }
+
+    /// Has a task take a connection, which is open with it as long as the turn is kept. One that does
+    /// not was touched by nothing.
+    pub(crate) async fn reach(
+        &self,
+        target: &Target,
+        port: u16,
+        origin: Origin,
+    ) -> Result<(Way, Turn), NetworkError> {
+        let turn = self.loads.begin(target.load());
+        let way = match target.place {
+            Place::Here => {
+                self.enter(target, port, origin.addr()).ok_or(NetworkError::ConnectionRefused)
+            }
+            Place::Elsewhere => {
+                let call = Call { task: target.task, port, origin };
+                self.mesh.open(target.node, call).await.map(Way::Stream)
+            }
+        };
+        if way.is_err() {
+            self.loads.refused(target);
+        }
+        Ok((way?, turn))
+    }
+
+    /// Has a task answer a request, and says what it has to do until the answer has ended.
+    pub(crate) async fn ask(
+        &self,
+        target: &Target,
+        port: u16,
+        origin: Origin,
+        request: Request<HttpBody>,
+    ) -> Result<(Response<HttpBody>, Turn), Silence> {
+        let turn = self.loads.begin(target.load());
+        let answered = match target.place {
+            Place::Here => match self.enter(target, port, origin.addr()) {
+                Some(Way::Http(visit)) => {
+                    let answered = visit.answer(request, origin.addr()).await;
+                    answered.map_err(|back| Silence::Busy(Box::new(back)))
+                }
+                Some(Way::Pipe(pipe)) => ask_over(pipe, request).await,
+                Some(Way::Stream(_)) | None => Err(Silence::Refused(Box::new(request))),
+            },
+            Place::Elsewhere => {
+                let call = Call { task: target.task, port, origin };
+                self.mesh.ask(target.node, call, request).await
+            }
+        };
+        if answered.is_err() {
+            self.loads.refused(target);
+        }
+        Ok((answered?, turn))
+    }
+
+    fn enter(&self, target: &Target, port: u16, peer: SocketAddr) -> Option<Way> {
+        let member = self.read().members.get(&target.task).cloned()?;
+        if let Some(visit) = member.http(port) {
+            return Some(Way::Http(visit));
+        }
+        let addr = target.addr.unwrap_or_else(|| member.any_addr());
+        member.accept(SocketAddr::new(addr, port), peer).map(Way::Pipe)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TaskNetwork {
+    /// The task as a place that connections come to.
+    pub(crate) fn member(&self) -> &Arc<Member> {
+        &self.member
+    }
+
+    /// The tables of its networks, the first network's first; none for one that has not come yet.
+    fn names(&self) -> Vec<(&NetworkGrant, Option<Arc<Names>>)> {
+        let state = self.fabric.read();
+        let networks = self.member.networks.iter();
+        networks.map(|network| (network, state.names.get(&network.id).cloned())).collect()
+    }
+
+    fn connect_own(&self, to: SocketAddr) -> Result<Connection, NetworkError> {
+        let local = self.member.ephemeral(to.ip());
+        let pipe = self.member.accept(to, local).ok_or(NetworkError::ConnectionRefused)?;
+        Ok(Connection { pipe, local, peer: to })
+    }
+
+    /// The network that other tasks have an address on, and what that knows.
+    fn find(&self, ip: IpAddr) -> Option<(&NetworkGrant, Arc<Names>)> {
+        if self.is_own(ip) {
+            return None;
+        }
+        let networks = self.names().into_iter();
+        let mut known = networks.filter_map(|(network, names)| Some((network, names?)));
+        known.find(|(_, names)| names.targets(ip).is_some())
+    }
+
+    fn is_own(&self, ip: IpAddr) -> bool {
+        ip.is_loopback() || self.member.has_addr(ip)
+    }
+
+    /// Has one of the tasks behind an address take a connection, or a request. A service that sleeps is
+    /// woken, and waited for.
+    async fn reach(
+        &self,
+        targets: &Targets,
+        network: &NetworkGrant,
+        to: SocketAddr,
+    ) -> Result<(Way, Turn, SocketAddr), NetworkError> {
+        let mut tables = self.fabric.tables.subscribe();
+        let began = Instant::now();
+        targets.meter.connection_from(self.service);
+        let mut reached = self.try_reach(targets, network, to).await;
+        if let (Err(_), Some(sleeper)) = (&reached, &targets.sleeper) {
+            let mut patience = Patience::new(sleeper.wait(), Some(sleeper.clone()));
+            while reached.is_err() && patience.next(tables.changed()).await.is_some() {
+                // Its tasks are others by now.
+                let Some((network, names)) = self.find(to.ip()) else { break };
+                let Some(targets) = names.targets(to.ip()) else { break };
+                reached = self.try_reach(targets, network, to).await;
+            }
+        }
+        match &reached {
+            Ok(_) => targets.meter.success(began.elapsed()),
+            Err(_) => targets.meter.failure(),
+        }
+        reached
+    }
+
+    async fn try_reach(
+        &self,
+        targets: &Targets,
+        network: &NetworkGrant,
+        to: SocketAddr,
+    ) -> Result<(Way, Turn, SocketAddr), NetworkError> {
+        let local = self.member.ephemeral(network.addr);
+        let origin = Origin::Task { task: self.member.task, network: network.id, addr: local };
+        let mut refused = NetworkError::ConnectionRefused;
+        for target in self.fabric.loads.order(targets) {
+            match self.fabric.reach(target, to.port(), origin).await {
+                Ok((way, turn)) => return Ok((way, turn, local)),
+                Err(error) => refused = error,
+            }
+        }
+        Err(refused)
+    }
+}
+
+/// A guest's end of a connection, which ends the turn.
+fn pipe(way: Way, turn: Turn, local: SocketAddr) -> Pipe {
+    match way {
+        Way::Pipe(pipe) => {
+            pipe.keep(turn);
+            pipe
+        }
+        Way::Http(visit) => {
+            let (near, far) = Pipe::pair();
+            tokio::spawn(async move {
+                visit.serve(Box::new(far), local).await;
+                drop(turn);
+            });
+            near
+        }
+        Way::Stream(stream) => {
+            let (near, far) = Pipe::pair();
+            tokio::spawn(async move {
+                join(far, stream).await;
+                drop(turn);
+            });
+            near
+        }
+    }
+}
+
+/// A task that was let in by an http task of this node, with one request.
+struct Guest {
+    visit: Box<dyn Visit>,
+    turn: Turn,
+    addr: SocketAddr,
+}
+
+#[async_trait]
+impl Answerer for Guest {
+    async fn answer(self: Box<Self>, request: Request<HttpBody>) -> Response<HttpBody> {
+        let Self { visit, turn, addr } = *self;
+        match visit.answer(request, addr).await {
+            Ok(answer) => answer.map(|body| Held::new(body, turn).boxed_unsync()),
+            Err(_) => plain(StatusCode::SERVICE_UNAVAILABLE, TOO_MANY),
+        }
+    }
+}
+
+/// Datagrams.
+impl TaskNetwork {
+    /// Sends to one of the tasks behind an address. Nobody is told if none takes it.
+    fn send_to(
+        &self,
+        targets: &Targets,
+        (from, network): (SocketAddr, &NetworkGrant),
+        to: SocketAddr,
+        data: &Bytes,
+    ) -> Result<(), NetworkError> {
+        if let Some(sleeper) = &targets.sleeper {
+            sleeper.touch();
+        }
+        let here = targets.all.iter().filter(|target| target.place == Place::Here);
+        let here: BTreeMap<_, _> = here.map(|t| (t.task, t.addr.unwrap_or(to.ip()))).collect();
+        if !from.ip().is_unspecified() && from.ip() != network.addr {
+            // Its address means nothing on that network.
+            return Err(NetworkError::Unreachable);
+        }
+        let peer = SocketAddr::new(network.addr, from.port());
+        let flow = self.member.flow(from, to);
+        let is_afar = |target: &&Target| target.place == Place::Elsewhere;
+        let mut afar = targets.all.iter().filter(is_afar);
+        if let Some(kept) = afar.find(|target| flow.is_some_and(|flow| flow.task == target.task)) {
+            return self.send_afar(kept, (peer, network), to, data);
+        }
+        if let Some(flow) = flow.filter(|flow| here.contains_key(&flow.task))
+            && let [member] = &self.fabric.members([flow.task].into_iter())[..]
+            && member.take(flow.real, (&self.member, peer), data.clone())
+        {
+            return Ok(());
+        }
+        for member in self.fabric.members(here.keys().copied()) {
+            let addr = here.get(&member.task).copied().unwrap_or(to.ip());
+            let real = SocketAddr::new(addr, to.port());
+            if !member.take(real, (&self.member, peer), data.clone()) {
+                continue;
+            }
+            self.fabric.choose(&member);
+            if real != to {
+                self.member.set_flow(from, to, Flow { task: member.task, real });
+            }
+            return Ok(());
+        }
+        // Nobody says whether another node's task takes it: its flow stays there as long as it runs.
+        let target = self.fabric.loads.order(targets).find(is_afar);
+        let Some(target) = target else {
+            // Datagrams don't wait; who expects an answer sends another.
+            targets.sleeper.iter().for_each(|sleeper| drop(sleeper.wake()));
+            return Err(NetworkError::ConnectionRefused);
+        };
+        drop(self.fabric.loads.begin(target.load()));
+        let real = SocketAddr::new(target.addr.unwrap_or(to.ip()), to.port());
+        if real != to {
+            self.member.set_flow(from, to, Flow { task: target.task, real });
+        }
+        self.send_afar(target, (peer, network), to, data)
+    }
+
+    fn send_afar(
+        &self,
+        target: &Target,
+        (addr, network): (SocketAddr, &NetworkGrant),
+        to: SocketAddr,
+        data: &Bytes,
+    ) -> Result<(), NetworkError> {
+        let origin = Origin::Task { task: self.member.task, network: network.id, addr };
+        let to = To::Task(Call { task: target.task, port: to.port(), origin });
+        self.fabric.mesh.send(target.node, Packet { to, data: data.clone() })
+    }
+
+    fn send_own(&self, from: SocketAddr, to: SocketAddr, data: Bytes) -> Result<(), NetworkError> {
+        // The sender's address as the receiver sees it: where it has none of its own, the receiver's.
+        let ip = if from.ip().is_unspecified() { to.ip() } else { from.ip() };
+        let peer = SocketAddr::new(ip, from.port());
+        let taken = self.member.take(to, (&self.member, peer), data);
+        if taken { Ok(()) } else { Err(NetworkError::ConnectionRefused) }
+    }
+
+    fn send_back(&self, answer: Answer, to: SocketAddr, data: Bytes) {
+        match answer {
+            Answer::Task { member, asked } => {
+                member.take(to, (&self.member, asked), data);
+            }
+            Answer::Client { entrance, addr } => {
+                // What the kernel has no room for is lost.
+                let _ = entrance.try_send_to(&data, addr);
+            }
+            // Lost, if that node is gone meanwhile.
+            Answer::Afar { node, back } => {
+                let _ = self.fabric.mesh.send(node, Packet { to: back, data });
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl skep_runtime::Network for TaskNetwork {
+    async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
+        let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+        if name == "localhost" {
+            return Ok(vec![Ipv4Addr::LOCALHOST.into()]);
+        }
+        let networks = self.names();
+        let among = |stack: &str| {
+            let known =
+                networks.iter().filter_map(|(_, names)| names.as_ref()?.resolve(stack, &name));
+            let mut found: Option<Vec<IpAddr>> = None;
+            for addrs in known {
+                let found = found.get_or_insert_default();
+                found.extend(addrs.iter().filter(|addr| !found.contains(addr)).collect::<Vec<_>>());
+            }
+            found
+        };
+        // Its own stack's services first: others on a shared network may be called the same.
+        let own = Some(&self.stack).filter(|stack| !stack.is_empty());
+        match own.and_then(|stack| among(stack)).or_else(|| among("")) {
+            Some(addrs) if !addrs.is_empty() => Ok(addrs),
+            // A service without running tasks and without a virtual address.
+            Some(_) => Err(NetworkError::NameUnavailable),
+            None if networks.iter().any(|(_, names)| names.is_none()) => {
+                tracing::warn!(task = %self.member.task, name, "the names of a network are missing");
+                Err(NetworkError::NameUnavailable)
+            }
+            None => self.exit.resolve(&name).await,
+        }
+    }
+
+    async fn connect(&self, to: SocketAddr) -> Result<Connection, NetworkError> {
+        if self.is_own(to.ip()) {
+            return self.connect_own(to);
+        }
+        if let Some((network, names)) = self.find(to.ip())
+            && let Some(targets) = names.targets(to.ip())
+        {
+            let (way, turn, local) = self.reach(targets, network, to).await?;
+            return Ok(Connection { pipe: pipe(way, turn, local), local, peer: to });
+        }
+        // Its end has an address of the task's; of IPv6 it has none.
+        let own = if to.is_ipv4() { self.member.any_addr() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let pipe = self.exit.connect(to).await?;
+        Ok(Connection { pipe, local: self.member.ephemeral(own), peer: to })
+    }
+
+    async fn request_to(&self, to: SocketAddr) -> Result<Server, NetworkError> {
+        if let Some((network, names)) = self.find(to.ip())
+            && let Some(targets) = names.targets(to.ip())
+        {
+            let (way, turn, local) = self.reach(targets, network, to).await?;
+            return Ok(match way {
+                Way::Http(visit) => Server::Handler(Box::new(Guest { visit, turn, addr: local })),
+                way => {
+                    let pipe = pipe(way, turn, local);
+                    Server::Connection(Connection { pipe, local, peer: to })
+                }
+            });
+        }
+        self.connect(to).await.map(Server::Connection)
+    }
+
+    fn listen(&self, at: SocketAddr) -> Result<Listener, NetworkError> {
+        self.member.listen(at)
+    }
+
+    fn receive_at(&self, at: SocketAddr) -> Result<Inbox, NetworkError> {
+        self.member.receive_at(at)
+    }
+
+    fn send(&self, from: SocketAddr, to: SocketAddr, data: Bytes) -> Result<(), NetworkError> {
+        // First: a client of a published port may well be on this machine's loopback.
+        if !from.ip().is_loopback()
+            && let Some(answer) = self.member.answer(from, to)
+        {
+            self.send_back(answer, to, data);
+            return Ok(());
+        }
+        if to.ip().is_loopback() || self.member.has_addr(to.ip()) {
+            return self.send_own(from, to, data);
+        }
+        // From its loopback a socket reaches nobody else.
+        if from.ip().is_loopback() {
+            return Err(NetworkError::Unreachable);
+        }
+        for (network, names) in self.names() {
+            let Some(names) = names else { continue };
+            if let Some(targets) = names.targets(to.ip()) {
+                return self.send_to(targets, (from, network), to, &data);
+            }
+        }
+        self.exit.send(&self.member, from, to, &data)
+    }
+}
+
+#[cfg(test)]
+mod datagram_tests;
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,327 @@
+//! Which task of a service gets a connection or a request.
+//!
+//! | tasks | chosen |
+//! |---|---|
+//! | some have nothing to do for this node | of these the one that was chosen least recently |
+//! | all have something to do | the one with the least, which on another node counts twice |
+//! | one refused a moment ago | it is tried after all others |
+//! | under `--compat=swarm` | the one that was chosen least recently, whatever it has to do |
+//!
+//! What a task has to do is what this node has open with it, through all ports and addresses; nodes tell
+//! each other nothing. So four calls in a row show four replicas, wherever they run, and a busy node
+//! gives its own tasks more than those that it reaches over the network.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use skep_api::{Balance, Id, Node, Service, Sleeps, Task};
+
+use crate::ingress::scale_to_zero::{Sleeper, Sleepers, Using};
+use crate::telemetry::traffic::Meter;
+
+/// How much more something costs that is open with a task of another node.
+const ELSEWHERE_COST: usize = 2;
+/// How long a task that refused is tried last: it is stopping, or does not listen yet, or its node is
+/// not reached.
+const REFUSED_FOR: Duration = Duration::from_secs(1);
+
+/// What speaks for a task, and against it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Candidate {
+    /// Connections and requests that are open with it.
+    pub(crate) open: usize,
+    /// When it was last chosen: a count of all choices.
+    pub(crate) used: u64,
+    pub(crate) place: Place,
+    /// Whether it refused a moment ago.
+    pub(crate) refused: bool,
+}
+
+/// Where a task runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    Here,
+    Elsewhere,
+}
+
+impl Candidate {
+    /// The least of these is the best.
+    pub(crate) fn cost(&self, balance: Balance) -> impl Ord + Copy + use<> {
+        let open = match (balance, self.place) {
+            (Balance::RoundRobin, _) => 0,
+            (Balance::LeastLoaded, Place::Here) => self.open,
+            (Balance::LeastLoaded, Place::Elsewhere) => self.open.saturating_mul(ELSEWHERE_COST),
+        };
+        (self.refused, open, self.used)
+    }
+}
+
+/// What this node has open with each task. A task that no table and no connection names is forgotten.
+pub(crate) struct Loads {
+    node: Id<Node>,
+    began: Instant,
+    choices: AtomicU64,
+    tasks: Mutex<Tasks>,
+    sleepers: Arc<Sleepers>,
+}
+
+#[derive(Default)]
+struct Tasks {
+    loads: BTreeMap<Id<Task>, Weak<Load>>,
+    /// How many there may be before those that are gone are taken out.
+    full: usize,
+}
+
+/// What this node has open with a task.
+#[derive(Debug, Default)]
+pub(crate) struct Load {
+    open: AtomicUsize,
+    used: AtomicU64,
+    /// Until when it is tried last, in milliseconds since the fabric began.
+    refused_until: AtomicU64,
+    /// Its service, if that sleeps while nobody uses it.
+    sleeper: OnceLock<Arc<Sleeper>>,
+}
+
+/// A task that a port or an address leads to.
+#[derive(Debug, Clone)]
+pub(crate) struct Target {
+    pub(crate) task: Id<Task>,
+    /// Where it runs.
+    pub(crate) node: Id<Node>,
+    /// Its own address on the network, if it was reached by one.
+    pub(crate) addr: Option<IpAddr>,
+    pub(crate) place: Place,
+    load: Arc<Load>,
+}
+
+/// All tasks that a port or an address leads to.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Targets {
+    pub(crate) balance: Balance,
+    pub(crate) all: Vec<Target>,
+    /// What is counted of the way there.
+    pub(crate) meter: Arc<Meter>,
+    /// The service, if it sleeps while nobody uses it.
+    pub(crate) sleeper: Option<Arc<Sleeper>>,
+}
+
+/// Something that is open with a task, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    load: Arc<Load>,
+    _using: Option<Using>,
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.load.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Loads {
+    /// Nothing is open yet on `node`.
+    pub(crate) fn new(node: Id<Node>) -> Self {
+        let (began, choices, tasks) = (Instant::now(), AtomicU64::new(0), Mutex::default());
+        Self { node, began, choices, tasks, sleepers: Arc::default() }
+    }
+
+    /// The services that sleep while nobody uses them.
+    pub(crate) const fn sleepers(&self) -> &Arc<Sleepers> {
+        &self.sleepers
+    }
+
+    /// A task as a target, with what is open with it already.
+    pub(crate) fn target(&self, task: Id<Task>, node: Id<Node>, addr: Option<IpAddr>) -> Target {
+        let place = if node == self.node { Place::Here } else { Place::Elsewhere };
+        Target { task, node, addr, place, load: self.load(task) }
+    }
+
+    /// What is open with a task.
+    pub(crate) fn load(&self, task: Id<Task>) -> Arc<Load> {
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(load) = tasks.loads.get(&task).and_then(Weak::upgrade) {
+            return load;
+        }
+        if tasks.loads.len() >= tasks.full {
+            tasks.loads.retain(|_, load| load.strong_count() > 0);
+            // Each look at all of them is paid for by as many that came since the last.
+            tasks.full = 64 + 2 * tasks.loads.len();
+        }
+        let load = Arc::<Load>::default();
+        tasks.loads.insert(task, Arc::downgrade(&load));
+        load
+    }
+
+    /// The tasks in the order in which they are to be tried. The first is found by one look at each;
+    /// the others are put in order only if it refuses.
+    pub(crate) fn order<'a>(&self, targets: &'a Targets) -> impl Iterator<Item = &'a Target> {
+        let now = self.now();
+        let cost = move |target: &&Target| target.candidate(now).cost(targets.balance);
+        let first = targets.all.iter().min_by_key(cost);
+        let others = std::iter::once_with(move || {
+            let is_other = |target: &&Target| first.is_some_and(|first| first.task != target.task);
+            let mut others: Vec<&Target> = targets.all.iter().filter(is_other).collect();
+            others.sort_by_cached_key(cost);
+            others
+        });
+        first.into_iter().chain(others.flatten())
+    }
+
+    /// A task is chosen: it has something more to do for as long as the answer is kept.
+    pub(crate) fn begin(&self, load: &Arc<Load>) -> Turn {
+        load.open.fetch_add(1, Ordering::Relaxed);
+        load.used.store(self.choices.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+        Turn { load: load.clone(), _using: load.sleeper.get().map(Sleeper::enter) }
+    }
+
+    /// A task that was chosen took nothing: others come first for a moment.
+    pub(crate) fn refused(&self, target: &Target) {
+        let until = self.now() + u64::try_from(REFUSED_FOR.as_millis()).unwrap_or(u64::MAX);
+        target.load.refused_until.store(until, Ordering::Relaxed);
+    }
+
+    fn now(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+impl Targets {
+    /// Says how their service sleeps, if it does: what is open with them keeps it awake.
+    pub(crate) fn may_sleep(&mut self, loads: &Loads, service: Id<Service>, how: Option<Sleeps>) {
+        self.sleeper = how.map(|how| loads.sleepers.of(service, how));
+        let Some(sleeper) = &self.sleeper else { return };
+        for target in &self.all {
+            target.load.sleeper.get_or_init(|| sleeper.clone());
+        }
+    }
+}
+
+impl Load {
+    /// When it was last chosen.
+    pub(crate) fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+}
+
+impl Target {
+    pub(crate) const fn load(&self) -> &Arc<Load> {
+        &self.load
+    }
+
+    fn candidate(&self, now: u64) -> Candidate {
+        Candidate {
+            open: self.load.open.load(Ordering::Relaxed),
+            used: self.load.used(),
+            place: self.place,
+            refused: self.load.refused_until.load(Ordering::Relaxed) > now,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HERE: u128 = 1;
+
+    /// `h3@7` is a task of this node with three things open that was chosen as the seventh; `e` is one of
+    /// another node, and an `!` says that it refused.
+    fn candidate(text: &str) -> Candidate {
+        let (place, rest) = text.split_at(1);
+        let (rest, refused) = match rest.strip_suffix('!') {
+            Some(rest) => (rest, true),
+            None => (rest, false),
+        };
+        let (open, used) = rest.split_once('@').expect("an @");
+        let place = if place == "h" { Place::Here } else { Place::Elsewhere };
+        let (open, used) = (open.parse().expect("a number"), used.parse().expect("a number"));
+        Candidate { open, used, place, refused }
+    }
+
+    #[test]
+    fn the_task_with_the_least_to_do_is_chosen_and_of_equals_the_one_that_waited_longest() {
+        for (tasks, by_load, in_turn) in [
+            ("h0@1 h0@2", "h0@1", "h0@1"),
+            ("h0@2 e0@1", "e0@1", "e0@1"),
+            ("h1@1 h0@2", "h0@2", "h1@1"),
+            // An idle task elsewhere comes before a busy one here, a busy one after it.
+            ("h1@1 e0@2", "e0@2", "h1@1"),
+            ("h1@2 e1@1", "h1@2", "e1@1"),
+            ("h3@2 e1@1", "e1@1", "e1@1"),
+            ("h2@3 e1@1", "e1@1", "e1@1"),
+            ("h2@1 e1@3", "h2@1", "h2@1"),
+            // Who refused is left for last.
+            ("h0@1! e5@2", "e5@2", "e5@2"),
+            ("h3@1! e0@2!", "e0@2!", "h3@1!"),
+        ] {
+            let all: Vec<Candidate> = tasks.split(' ').map(candidate).collect();
+            let best = |balance| all.iter().min_by_key(|task| task.cost(balance)).copied();
+            assert_eq!(best(Balance::LeastLoaded), Some(candidate(by_load)), "{tasks}");
+            assert_eq!(best(Balance::RoundRobin), Some(candidate(in_turn)), "{tasks}, in turn");
+        }
+    }
+
+    fn targets(loads: &Loads, balance: Balance, nodes: &[u128]) -> Targets {
+        let target = |(task, node): (usize, &u128)| {
+            loads.target(Id::from_u128(task as u128), Id::from_u128(*node), None)
+        };
+        let all = nodes.iter().enumerate().map(target).collect();
+        Targets { balance, all, ..Targets::default() }
+    }
+
+    fn choose(loads: &Loads, targets: &Targets) -> (u128, Turn) {
+        let target = loads.order(targets).next().expect("a task");
+        (target.task.as_u128(), loads.begin(target.load()))
+    }
+
+    #[test]
+    fn calls_in_a_row_show_every_task() {
+        for balance in [Balance::LeastLoaded, Balance::RoundRobin] {
+            let loads = Loads::new(Id::from_u128(HERE));
+            let targets = targets(&loads, balance, &[HERE, 2, HERE, 3]);
+            let seen: Vec<u128> = (0..8).map(|_| choose(&loads, &targets).0).collect();
+            assert_eq!(seen, [0, 1, 2, 3, 0, 1, 2, 3]);
+        }
+    }
+
+    #[test]
+    fn under_load_the_tasks_of_this_node_get_twice_as_much() {
+        let loads = Loads::new(Id::from_u128(HERE));
+        let targets = targets(&loads, Balance::LeastLoaded, &[HERE, 2, 3]);
+        let open: Vec<_> = (0..400).map(|_| choose(&loads, &targets)).collect();
+        let count = |task| open.iter().filter(|(chosen, _)| *chosen == task).count();
+        assert_eq!([count(0), count(1), count(2)], [200, 100, 100]);
+        drop(open);
+        assert!(targets.all.iter().all(|target| target.candidate(0).open == 0));
+    }
+
+    #[test]
+    fn all_are_tried_once_and_those_that_refused_last() {
+        let loads = Loads::new(Id::from_u128(HERE));
+        let targets = targets(&loads, Balance::LeastLoaded, &[HERE, HERE, HERE]);
+        loads.refused(&targets.all[0]);
+        let order =
+            || loads.order(&targets).map(|target| target.task.as_u128()).collect::<Vec<_>>();
+        assert_eq!(order(), [1, 2, 0]);
+        let _busy = choose(&loads, &targets);
+        assert_eq!(order(), [2, 1, 0]);
+        assert_eq!(loads.order(&Targets::default()).count(), 0);
+    }
+
+    #[test]
+    fn a_task_is_known_as_long_as_somebody_names_it() {
+        let loads = Loads::new(Id::from_u128(HERE));
+        let kept = loads.load(Id::from_u128(0));
+        let _turn = loads.begin(&kept);
+        for task in 1..10_000 {
+            loads.load(Id::from_u128(task));
+        }
+        let known = loads.tasks.lock().expect("lock").loads.len();
+        assert!(known < 200, "{known}");
+        assert_eq!(loads.load(Id::from_u128(0)).open.load(Ordering::Relaxed), 1);
+    }
+}

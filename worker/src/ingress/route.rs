@@ -1,0 +1,49 @@
+//! Where a published port leads.
+
+use std::sync::Arc;
+
+use skep_api::PortRoute;
+use tokio::sync::watch;
+
+use super::Entrance;
+use crate::ingress::balance::Targets;
+use crate::ingress::scale_to_zero::Patience;
+
+/// Where a published port leads now.
+pub(super) struct Route {
+    pub(super) port: Arc<PortRoute>,
+    pub(super) targets: Targets,
+}
+
+impl Route {
+    pub(super) fn new(port: Arc<PortRoute>, entrance: &Entrance) -> Self {
+        let loads = entrance.fabric.loads();
+        let tasks = port.tasks.iter().map(|task| loads.target(task.task, task.node, None));
+        let meter = entrance.meters.of(port.service, &port.name);
+        let mut targets =
+            Targets { balance: port.balance, all: tasks.collect(), meter, sleeper: None };
+        targets.may_sleep(loads, port.service, port.sleeps);
+        Self { targets, port }
+    }
+}
+
+/// A client's wait for a task.
+pub(super) struct Waiting {
+    route: watch::Receiver<Arc<Route>>,
+    patience: Patience,
+}
+
+impl Waiting {
+    /// It begins now, for as long as the route says.
+    pub(super) fn new(route: watch::Receiver<Arc<Route>>) -> Self {
+        let now = route.borrow().clone();
+        Self { route, patience: Patience::new(now.port.wait, now.targets.sleeper.clone()) }
+    }
+
+    /// Waits until the port may lead somewhere, and says where; none once it was long enough, or the
+    /// port is closed.
+    pub(super) async fn next(&mut self) -> Option<Arc<Route>> {
+        self.patience.next(self.route.changed()).await?;
+        Some(self.route.borrow_and_update().clone())
+    }
+}

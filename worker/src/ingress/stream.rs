@@ -1,0 +1,74 @@
+//! Connections that are led whole: to the one task that takes them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use skep_api::Protocol;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use super::proxy;
+use super::route::{Route, Waiting};
+use crate::fabric::{Fabric, Way};
+use crate::ingress::balance::Turn;
+use crate::mesh::Origin;
+use crate::telemetry::traffic::Metered;
+
+/// Leads a connection of a client, which asked for an address of this node, to a task. If none takes it
+/// in time, it is closed.
+pub(super) async fn lead(
+    fabric: Arc<Fabric>,
+    route: watch::Receiver<Arc<Route>>,
+    socket: Metered<TcpStream>,
+    (peer, at): (SocketAddr, SocketAddr),
+) {
+    let mut now = route.borrow().clone();
+    now.targets.meter.connection();
+    let began = Instant::now();
+    let mut waiting = Waiting::new(route);
+    let (way, turn) = loop {
+        if let Some(found) = reach(&fabric, &now, peer).await {
+            break found;
+        }
+        match waiting.next().await {
+            Some(next) => now = next,
+            None => return now.targets.meter.failure(),
+        }
+    };
+    // Whoever has a task does not wait for one.
+    drop(waiting);
+    now.targets.meter.success(began.elapsed());
+    let _turn: Turn = turn;
+    let header = now.port.proxy_protocol.then(|| proxy::header(peer, at));
+    match way {
+        Way::Http(visit) => visit.serve(Box::new(socket), peer).await,
+        Way::Pipe(pipe) => join(socket, pipe, header).await,
+        Way::Stream(stream) => join(socket, stream, header).await,
+    }
+}
+
+async fn reach(fabric: &Fabric, route: &Route, addr: SocketAddr) -> Option<(Way, Turn)> {
+    let origin = Origin::Client { addr, protocol: Protocol::Tcp, published: route.port.published };
+    for target in fabric.loads().order(&route.targets) {
+        if let Ok(found) = fabric.reach(target, route.port.target, origin).await {
+            return Some(found);
+        }
+    }
+    None
+}
+
+async fn join(
+    mut socket: Metered<TcpStream>,
+    mut task: impl AsyncRead + AsyncWrite + Unpin,
+    header: Option<Vec<u8>>,
+) {
+    if let Some(header) = header
+        && task.write_all(&header).await.is_err()
+    {
+        return;
+    }
+    // Either end may break off; there is nobody to tell.
+    let _ = copy_bidirectional(&mut socket, &mut task).await;
+}

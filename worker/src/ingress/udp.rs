@@ -1,0 +1,97 @@
+//! Published ports for datagrams.
+//!
+//! The first datagram of a client chooses a task; those that follow go to the same one, as with a
+//! connection, until it takes none any more or the client was silent for some time. The task answers
+//! through the same port. What nobody here takes is led to a task of another node; what that does not
+//! take is lost.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use skep_api::{Id, RoutedTask, Task};
+use skep_runtime::DATAGRAM_MAX;
+use tokio::net::UdpSocket;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::{ACCEPT_PAUSE, Entrance, OpenPort, Route};
+use crate::fabric::{CLIENT_IDLE, Table};
+use crate::ingress::balance::{Place, Target};
+
+/// How many clients of one port keep their task; the least recent one is chosen a task for anew.
+const CLIENTS_MAX: usize = 4096;
+
+impl Entrance {
+    pub(super) fn open_udp(&self, addr: IpAddr, route: Arc<Route>) -> io::Result<OpenPort> {
+        let socket = std::net::UdpSocket::bind(SocketAddr::new(addr, route.port.published))?;
+        socket.set_nonblocking(true)?;
+        let socket = Arc::new(UdpSocket::from_std(socket)?);
+        let (route, changes) = watch::channel(route);
+        let receiving = self.clone().receive(socket, changes);
+        Ok(OpenPort::new(route, CancellationToken::new(), receiving))
+    }
+
+    async fn receive(self, socket: Arc<UdpSocket>, route: watch::Receiver<Arc<Route>>) {
+        let mut clients = Table::new(CLIENTS_MAX);
+        let mut buffer = vec![0; DATAGRAM_MAX];
+        loop {
+            match socket.recv_from(&mut buffer).await {
+                Ok((len, client)) => {
+                    let data = Bytes::copy_from_slice(&buffer[..len]);
+                    self.deliver(&socket, &route.borrow(), &mut clients, client, data);
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "a datagram could not be received");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn deliver(
+        &self,
+        socket: &Arc<UdpSocket>,
+        route: &Route,
+        clients: &mut Table<SocketAddr, Id<Task>>,
+        client: SocketAddr,
+        data: Bytes,
+    ) {
+        if let Some(sleeper) = &route.targets.sleeper {
+            sleeper.touch();
+        }
+        let lead = |target: &Target| {
+            let task = RoutedTask { task: target.task, node: target.node };
+            self.fabric.send_for_client((&route.port, task), (socket, client), data.clone())
+        };
+        let before = clients.recent(&client, CLIENT_IDLE).copied();
+        let is_afar = |target: &&Target| target.place == Place::Elsewhere;
+        let mut afar = route.targets.all.iter().filter(is_afar);
+        if let Some(kept) = afar.find(|target| before == Some(target.task)) {
+            lead(kept);
+            return;
+        }
+        let targets = route.targets.all.iter();
+        let here = || targets.clone().filter(|t| t.place == Place::Here).map(|t| t.task);
+        let before = before.filter(|before| here().any(|task| task == *before));
+        let kept = self.fabric.members(before.into_iter());
+        for member in kept.iter().chain(&self.fabric.members(here())) {
+            if member.take_from_client(route.port.target, client, data.clone(), socket) {
+                if before != Some(member.task) {
+                    self.fabric.choose(member);
+                    clients.set(client, member.task);
+                }
+                return;
+            }
+        }
+        let loads = self.fabric.loads();
+        if let Some(target) = loads.order(&route.targets).find(is_afar).filter(|t| lead(t)) {
+            drop(loads.begin(target.load()));
+            clients.set(client, target.task);
+        } else if let Some(sleeper) = &route.targets.sleeper {
+            // Datagrams don't wait; the client will send another.
+            drop(sleeper.wake());
+        }
+    }
+}

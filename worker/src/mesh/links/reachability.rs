@@ -1,0 +1,75 @@
+//! Whether the way to other nodes is open: for managers, who are told, and for users who ask. And nodes
+//! that lost sight of the managers are told over it where one is.
+
+use std::net::SocketAddr;
+
+use futures_util::{StreamExt, stream};
+use quinn::Side;
+use skep_api::{Id, Node, PeerNode, PeerPlace};
+use skep_wire::pb;
+
+use super::fallback::KNOCK_TIMEOUT;
+use super::{CONNECT_TIMEOUT, Links, Other};
+use crate::mesh::message;
+use crate::mesh::tcp_fallback::{self, Lifeline};
+
+/// How many nodes are tried at once: each costs a handshake.
+const TRIES_MAX: usize = 64;
+
+impl Links {
+    /// The nodes whose tasks are reached over TCP, because UDP does not get there.
+    pub(crate) fn around(&self) -> Vec<Id<Node>> {
+        let is_around = |other: &Other| {
+            other.around_until.is_some() && !other.links.iter().any(|link| link.is_open())
+        };
+        let nodes = self.0.nodes();
+        nodes.iter().filter(|(_, other)| is_around(other)).map(|(node, _)| *node).collect()
+    }
+
+    /// Tries the way from here to each of these nodes.
+    pub(crate) async fn try_ways(&self, others: Vec<PeerNode>) -> Vec<pb::Way> {
+        let tries = self.places(others).map(|(node, addr)| async move {
+            let kind = self.try_way(node, addr).await.into();
+            pb::Way { from: String::new(), to: node.to_string(), addr: addr.to_string(), kind }
+        });
+        stream::iter(tries).buffer_unordered(TRIES_MAX).collect().await
+    }
+
+    /// Tells these nodes that a manager is there.
+    pub(crate) async fn tell_manager(&self, others: Vec<PeerNode>, manager: SocketAddr) {
+        let told = &message::manager_bytes(manager);
+        let telling = self.places(others).map(|place| async move {
+            let line = Lifeline::default();
+            let telling = async {
+                tcp_fallback::connect(place, &*self.0.passport, &line).await?.ask(told).await
+            };
+            // Whoever does not answer is off, most likely.
+            let _ = tokio::time::timeout(CONNECT_TIMEOUT, telling).await;
+        });
+        stream::iter(telling).buffer_unordered(TRIES_MAX).collect().await
+    }
+
+    fn places(&self, others: Vec<PeerNode>) -> impl Iterator<Item = (Id<Node>, SocketAddr)> {
+        others.into_iter().filter_map(|PeerNode { node, place }| match place {
+            PeerPlace::At(addr) if node != self.0.node => Some((node, addr)),
+            _ => None,
+        })
+    }
+
+    async fn try_way(&self, node: Id<Node>, addr: SocketAddr) -> pb::WayKind {
+        // A link that the other node opened says nothing of this direction.
+        let is_open = self.0.nodes().get(&node).is_some_and(|other| {
+            let mut links = other.links.iter();
+            links.any(|link| link.is_open() && link.connection.side() == Side::Client)
+        });
+        if is_open || self.dial(node, addr).await.is_ok() {
+            return pb::WayKind::WayUdp;
+        }
+        let line = Lifeline::default();
+        let connecting = tcp_fallback::connect((node, addr), &*self.0.passport, &line);
+        match tokio::time::timeout(KNOCK_TIMEOUT, connecting).await {
+            Ok(Ok(_)) => pb::WayKind::WayTcp,
+            _ => pb::WayKind::WayNone,
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The way to the tasks of other nodes, and from them.
+//!
+//! The fabric and the published ports choose a task; where that runs on another node, its connection is
+//! opened here. The node that is asked decides by its own tables whether the caller may speak to the
+//! task ([`Fabric::take_call`](crate::fabric::Fabric::take_call)), and refuses before any byte is sent,
+//! so that another task can be tried.
+//!
+//! Two nodes share one QUIC connection, a *link*, under mutual TLS: a stream for each connection of a
+//! task and for each http request ([`exchange`]), datagrams for datagrams. Where UDP is blocked they go over TCP ([`tcp_fallback`]). What a certificate says is the node's matter ([`Passport`]).
+
+mod coalesce;
+mod exchange;
+mod link;
+mod links;
+mod message;
+mod stream;
+mod tcp_fallback;
+#[cfg(test)]
+pub(crate) mod tests;
+mod transport;
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use hyper::{Request, Response};
+use rustls::{ClientConfig, ServerConfig};
+use skep_api::{Id, Network, Node, PeerNode, Protocol, Task};
+use skep_runtime::{HttpBody, NetworkError};
+
+pub(crate) use self::links::Links;
+pub use self::links::PeerLoad;
+pub(crate) use self::stream::join;
+use crate::ingress::request::Silence;
+use crate::tasks::engine::Stream;
+
+/// What is spoken over the links, as TLS names it.
+pub const MESH_ALPN: &[u8] = b"skep-mesh/1";
+/// Where nodes take connections between tasks, unless that is taken: Swarm's port for the same.
+pub const MESH_PORT: u16 = 7946;
+
+/// Where and as whom a node takes part in the mesh.
+#[derive(Clone)]
+pub struct MeshConfig {
+    /// The address to listen on.
+    pub addr: IpAddr,
+    /// The port to listen on; another one if it is taken.
+    pub port: u16,
+    /// Who the node is.
+    pub passport: Arc<dyn Passport>,
+    /// Hears from other nodes where a manager is. Whoever is there has to prove to be one.
+    pub hear_of: Arc<dyn Fn(SocketAddr) + Send + Sync>,
+}
+
+impl fmt::Debug for MeshConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MeshConfig").field("addr", &self.addr).field("port", &self.port).finish()
+    }
+}
+
+/// How the node proves who it is, and finds out who others are. Asked for each new link: certificates
+/// are renewed, and roots exchanged.
+pub trait Passport: Send + Sync + 'static {
+    /// How others are let in: with a certificate of the swarm, for [`MESH_ALPN`].
+    fn server(&self) -> Arc<ServerConfig>;
+
+    /// How it shows itself to others, whose names are their ids, for [`MESH_ALPN`].
+    fn client(&self) -> Arc<ClientConfig>;
+
+    /// The node of this swarm whose certificate that is, X.509 DER.
+    fn node_of(&self, certificate: &[u8]) -> Option<Id<Node>>;
+
+    /// Refuses a signature unless a manager of this swarm made it over these bytes, whenever that was.
+    #[cfg(not(feature = "compiler"))]
+    fn check_manager(
+        &self,
+        signed: &[u8],
+        proof: &skep_wire::pb::CodeProof,
+    ) -> Result<(), skep_api::Error>;
+}
+
+/// A connection to a task on another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Call {
+    /// The task.
+    pub(crate) task: Id<Task>,
+    /// The port that it is to listen on.
+    pub(crate) port: u16,
+    /// On whose behalf.
+    pub(crate) origin: Origin,
+}
+
+/// Who connects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A task of the calling node, over a network that both tasks are on, where it has that address.
+    Task { task: Id<Task>, network: Id<Network>, addr: SocketAddr },
+    /// A client outside, through a published port of the calling node.
+    Client { addr: SocketAddr, protocol: Protocol, published: u16 },
+}
+
+impl Origin {
+    /// The address that connects.
+    pub(crate) const fn addr(&self) -> SocketAddr {
+        match self {
+            Self::Task { addr, .. } | Self::Client { addr, .. } => *addr,
+        }
+    }
+}
+
+/// A datagram between two nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Packet {
+    pub(crate) to: To,
+    pub(crate) data: Bytes,
+}
+
+/// Whom a datagram is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum To {
+    /// A task.
+    Task(Call),
+    /// A client outside, which asked that task at a published port of the receiving node.
+    Client { task: Id<Task>, published: u16, addr: SocketAddr },
+}
+
+/// Connections to other nodes.
+#[async_trait]
+pub(crate) trait Mesh: Send + Sync {
+    /// Opens a connection to a task of `node`. [`NetworkError::ConnectionRefused`] says that the node
+    /// took no such call, [`NetworkError::Unreachable`] that it can't be reached: neither the task nor
+    /// the caller's bytes were touched then.
+    async fn open(&self, node: Id<Node>, call: Call) -> Result<Box<dyn Stream>, NetworkError>;
+
+    /// Has a task of `node` answer a request.
+    async fn ask(
+        &self,
+        node: Id<Node>,
+        call: Call,
+        request: Request<HttpBody>,
+    ) -> Result<Response<HttpBody>, Silence>;
+
+    /// Sends a datagram. Never waits; what gets lost is lost without a word.
+    fn send(&self, node: Id<Node>, packet: Packet) -> Result<(), NetworkError>;
+
+    /// These are the other nodes that tasks here have to do with, and those that were removed.
+    fn set_peers(&self, peers: Vec<PeerNode>);
+}
+
+/// No other node can be reached.
+pub(crate) struct Alone;
+
+#[async_trait]
+impl Mesh for Alone {
+    async fn open(&self, _: Id<Node>, _: Call) -> Result<Box<dyn Stream>, NetworkError> {
+        Err(NetworkError::Unreachable)
+    }
+
+    async fn ask(
+        &self,
+        _: Id<Node>,
+        _: Call,
+        request: Request<HttpBody>,
+    ) -> Result<Response<HttpBody>, Silence> {
+        Err(Silence::Refused(Box::new(request)))
+    }
+
+    fn send(&self, _: Id<Node>, _: Packet) -> Result<(), NetworkError> {
+        Err(NetworkError::Unreachable)
+    }
+
+    fn set_peers(&self, _: Vec<PeerNode>) {}
+}

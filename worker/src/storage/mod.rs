@@ -1,0 +1,5 @@
+//! Task data and cached assignments on this node's disk.
+
+pub(crate) mod assignment_cache;
+pub(crate) mod binds;
+pub(crate) mod volumes;

@@ -1,0 +1,134 @@
+//! Asks a running task for its health, as often as the core's rules say.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Collected, Empty, Limited};
+use hyper::client::conn::http1;
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, USER_AGENT};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use skep_api::{HealthGrant, Probe, WorkloadKind};
+use skep_runtime::Pipe;
+use skep_worker_core::{Health, HealthState};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::clock;
+use crate::fabric::Member;
+use crate::tasks::engine::Running;
+use crate::telemetry::otlp::UNRECORDED;
+
+/// How much of an answer is read: a check is about the status, and a body that is read to its end
+/// lets the task end its answer as it would for anybody.
+const BODY_MAX: usize = 64 << 10;
+/// How much of what a check said is kept: Docker keeps as much.
+const SAID_MAX: usize = 4096;
+/// How much of the first line of a bad answer is told: it stands in a column of `service ps`.
+const LINE_CHARS_MAX: usize = 200;
+
+/// A task that is asked.
+pub(crate) struct Patient {
+    pub(crate) kind: WorkloadKind,
+    pub(crate) member: Arc<Member>,
+    pub(crate) running: Arc<dyn Running>,
+}
+
+/// Asks until the task is unhealthy, and tells each change of its state, with what the last check
+/// that failed said.
+pub(crate) async fn watch(
+    grant: HealthGrant,
+    patient: Patient,
+    tell: impl AsyncFn(HealthState, String),
+) {
+    let mut health = Health::new(clock::now());
+    let mut said = String::new();
+    while let Some(at) = health.ask_at(&grant) {
+        tokio::time::sleep(clock::until(at)).await;
+        let asked = clock::now();
+        let answer = tokio::time::timeout(grant.timeout, patient.ask(&grant.probe)).await;
+        let answer = answer.unwrap_or_else(|_| {
+            Err(format!("no answer within {}", skep_api::format_duration(grant.timeout)))
+        });
+        let before = health.state;
+        health.answered(&grant, answer.is_ok(), asked, clock::now());
+        if let Err(error) = answer {
+            tracing::debug!(task = %patient.member.task, error, "a health check failed");
+            said = shorten(error);
+        }
+        if health.state != before {
+            tell(health.state, said.clone()).await;
+        }
+    }
+}
+
+impl Patient {
+    async fn ask(&self, probe: &Probe) -> Result<(), String> {
+        match (probe, self.kind) {
+            (Probe::Command(args), _) => self.running.check(args.clone()).await,
+            (Probe::Http { path, port }, _) => self.get(path, self.port(*port)?).await,
+            (Probe::Default, WorkloadKind::Http) => self.get("/", self.port(None)?).await,
+            (Probe::Default, WorkloadKind::Command) => self.connect(self.port(None)?).map(drop),
+            (Probe::Tcp { port }, _) => self.connect(*port).map(drop),
+        }
+    }
+
+    fn port(&self, stated: Option<u16>) -> Result<u16, String> {
+        let found = stated.or_else(|| self.member.main_port(self.kind));
+        found.ok_or_else(|| "it listens at no port".to_owned())
+    }
+
+    /// A connection, as one that the task opens to itself.
+    fn connect(&self, port: u16) -> Result<Pipe, String> {
+        let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let peer = self.member.ephemeral(loopback);
+        let addresses = [loopback, self.member.any_addr()];
+        let mut pipes =
+            addresses.iter().filter_map(|ip| self.member.accept(SocketAddr::new(*ip, port), peer));
+        pipes.next().ok_or_else(|| format!("nothing listens at port {port}"))
+    }
+
+    async fn get(&self, path: &str, port: u16) -> Result<(), String> {
+        let failed = |error: hyper::Error| format!("GET {path}: {error}");
+        let pipe = TokioIo::new(self.connect(port)?);
+        let (mut sender, connection) = http1::handshake(pipe).await.map_err(failed)?;
+        let _driving = AbortOnDropHandle::new(tokio::spawn(connection));
+        let request = Request::get(path)
+            .header(HOST, format!("localhost:{port}"))
+            .header(USER_AGENT, "skep-health")
+            // Among all the checks nobody would find what users do.
+            .header("traceparent", UNRECORDED)
+            .body(Empty::<Bytes>::new())
+            .map_err(|error| format!("GET {path}: {error}"))?;
+        let answer = sender.send_request(request).await.map_err(failed)?;
+        let (head, body) = answer.into_parts();
+        // Longer bodies, and those that break off, are left where they are.
+        let body = Limited::new(body, BODY_MAX).collect().await;
+        if head.status < StatusCode::BAD_REQUEST {
+            return Ok(());
+        }
+        let body = body.map(Collected::to_bytes).unwrap_or_default();
+        let status = head.status.as_u16();
+        Err(match reason(&head.headers, &body) {
+            Some(reason) => format!("GET {path}: status {status}: {reason}"),
+            None => format!("GET {path}: status {status}"),
+        })
+    }
+}
+
+/// The first line of an answer that is plain text: there a task says what is wrong with it.
+fn reason(headers: &HeaderMap, body: &[u8]) -> Option<String> {
+    let kind = headers.get(CONTENT_TYPE)?.to_str().ok()?;
+    let line = std::str::from_utf8(body).ok()?.lines().next()?;
+    let printable = line.chars().filter(|letter| !letter.is_control());
+    let line: String = printable.take(LINE_CHARS_MAX).collect();
+    (kind.starts_with("text/plain") && !line.is_empty()).then_some(line)
+}
+
+fn shorten(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(SAID_MAX));
+    text
+}
+
+#[cfg(test)]
+mod tests;

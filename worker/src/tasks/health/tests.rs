@@ -1,0 +1,126 @@
+//! What is asked, over connections in memory to a task that answers as the test says.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hyper::Response;
+use skep_api::{Assignment, Grant, Id, PortConfig, TaskState, TaskStatus, Time};
+use skep_runtime::{HttpBody, Outcome};
+use skep_worker_core::Usage;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::*;
+use crate::fabric::Fabric;
+use crate::mesh::Alone;
+use crate::tasks::engine::{Stream, Visit};
+
+/// Answers a request with that text, whatever it was.
+struct Page(&'static str);
+
+#[async_trait]
+impl Running for Page {
+    async fn wait(&self) -> Outcome {
+        std::future::pending().await
+    }
+
+    async fn stop(&self, _: Duration) -> Outcome {
+        Outcome::Stopped
+    }
+
+    async fn check(&self, _: Vec<String>) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn usage(&self) -> Usage {
+        Usage::default()
+    }
+
+    fn enter(&self) -> Option<Box<dyn Visit>> {
+        Some(Box::new(Self(self.0)))
+    }
+}
+
+#[async_trait]
+impl Visit for Page {
+    async fn serve(self: Box<Self>, mut io: Box<dyn Stream>, _: SocketAddr) {
+        let mut request = [0; 1024];
+        if io.read(&mut request).await.is_ok() && io.write_all(self.0.as_bytes()).await.is_ok() {
+            let _ = io.read_to_end(&mut Vec::new()).await;
+        }
+    }
+
+    async fn answer(
+        self: Box<Self>,
+        request: Request<HttpBody>,
+        _: SocketAddr,
+    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+        Err(request)
+    }
+}
+
+fn patient(kind: WorkloadKind, says: &'static str, published: &[u16]) -> Patient {
+    let port = |target: &u16| PortConfig { target: *target, ..PortConfig::default() };
+    let task = Assignment {
+        task: Id::from_u128(1),
+        service: Id::from_u128(2),
+        name: "web.1".to_owned(),
+        desired: TaskState::Running,
+        status: TaskStatus::default(),
+        grant: Grant::default(),
+        ports: published.iter().map(port).collect(),
+        registry_auth: None,
+        restart: None,
+        kill: None,
+        created_at: Time::ZERO,
+    };
+    let member = Fabric::new(Id::from_u128(9), Arc::new(Alone)).join(&task).member().clone();
+    let running: Arc<dyn Running> = Arc::new(Page(says));
+    if kind == WorkloadKind::Http {
+        member.serve_http(running.clone());
+    }
+    Patient { kind, member, running }
+}
+
+fn http(path: &str, port: Option<u16>) -> Probe {
+    Probe::Http { path: path.to_owned(), port }
+}
+
+const FINE: &str = "HTTP/1.1 204 No Content\r\n\r\n";
+const MOVED: &str = "HTTP/1.1 302 Found\r\nlocation: /x\r\ncontent-length: 0\r\n\r\n";
+const SICK: &str = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 2\r\n\r\nno";
+const WHY: &str = "HTTP/1.1 500 Internal Server Error\r\ncontent-type: text/plain\r\n\
+                   content-length: 21\r\n\r\nno \x1b[1mport\r\nset PORT";
+
+#[tokio::test]
+async fn a_handler_is_asked_for_a_page() {
+    for (says, probe, published, expected) in [
+        (FINE, Probe::Default, &[][..], Ok(())),
+        (FINE, Probe::Default, &[8080], Ok(())),
+        (FINE, http("/up", None), &[8080, 80], Ok(())),
+        (FINE, Probe::Tcp { port: 8080 }, &[8080], Ok(())),
+        (MOVED, http("/up", Some(80)), &[], Ok(())),
+        (SICK, http("/up?x", None), &[], Err("GET /up?x: status 503")),
+        (WHY, http("/up", None), &[], Err("GET /up: status 500: no [1mport")),
+        (FINE, http("/up", Some(81)), &[], Err("nothing listens at port 81")),
+        (FINE, Probe::Tcp { port: 81 }, &[], Err("nothing listens at port 81")),
+    ] {
+        let answer = patient(WorkloadKind::Http, says, published).ask(&probe).await;
+        assert_eq!(answer, expected.map_err(str::to_owned), "{probe:?}");
+    }
+    let garbage = patient(WorkloadKind::Http, "hello\r\n\r\n", &[]).ask(&Probe::Default).await;
+    assert!(garbage.expect_err("no http").starts_with("GET /: "));
+}
+
+#[tokio::test]
+async fn a_server_is_asked_for_a_connection_where_it_listens() {
+    let silent = patient(WorkloadKind::Command, "", &[]);
+    let listens_nowhere = Err("it listens at no port".to_owned());
+    assert_eq!(silent.ask(&Probe::Default).await, listens_nowhere);
+    let _other = silent.member.listen(([127, 0, 0, 1], 5432).into()).expect("listens");
+    assert_eq!(silent.ask(&Probe::Default).await, Ok(()));
+    // What the service publishes counts first.
+    let silent = patient(WorkloadKind::Command, "", &[80]);
+    let _other = silent.member.listen(([0, 0, 0, 0], 5432).into()).expect("listens");
+    let answer = silent.ask(&Probe::Default).await;
+    assert_eq!(answer, Err("nothing listens at port 80".to_owned()));
+}

@@ -1,0 +1,220 @@
+//! The tasks that are on this node, for who asks from outside of the loop.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::AddAssign;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use skep_api::{Assignment, Bytes, Id, Service, Task};
+use skep_runtime::{RequestCounts, Sandbox};
+
+use crate::tasks::engine::Running;
+
+/// What a task uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Usage {
+    /// The CPU time that it has used since its start.
+    pub cpu: Duration,
+    /// The memory that it holds.
+    pub memory: Bytes,
+    /// The memory that it may hold.
+    pub memory_limit: Bytes,
+}
+
+/// What the tasks of a service have used on this node since it started, those that ended among them, and
+/// what those that run hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ServiceLoad {
+    /// How many run.
+    pub running: u64,
+    /// How often one was started.
+    pub starts: u64,
+    /// Their CPU time.
+    pub cpu: Duration,
+    /// How long their CPU limits kept them from running.
+    pub throttled: Duration,
+    /// The memory that they hold.
+    pub memory: Bytes,
+    /// The memory that they may hold.
+    pub memory_limit: Bytes,
+    /// What became of requests, where they answer http.
+    pub requests: RequestCounts,
+}
+
+impl ServiceLoad {
+    /// What a sandbox used so far, and what it holds.
+    fn add(&mut self, sandbox: &Sandbox) {
+        self.add_used(sandbox);
+        self.memory.0 += sandbox.memory().0;
+        self.memory_limit.0 = self.memory_limit.0.saturating_add(sandbox.memory_limit().0);
+    }
+
+    /// What a sandbox used so far.
+    fn add_used(&mut self, sandbox: &Sandbox) {
+        self.cpu += sandbox.cpu_time();
+        self.throttled += sandbox.throttled_time();
+        self.requests += sandbox.requests();
+    }
+}
+
+impl AddAssign for ServiceLoad {
+    fn add_assign(&mut self, other: Self) {
+        self.running += other.running;
+        self.starts += other.starts;
+        self.cpu += other.cpu;
+        self.throttled += other.throttled;
+        self.memory.0 += other.memory.0;
+        self.memory_limit.0 = self.memory_limit.0.saturating_add(other.memory_limit.0);
+        self.requests += other.requests;
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Present(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Those that run. The loop alone keeps them running.
+    running: BTreeMap<Id<Task>, Weak<dyn Running>>,
+    /// The images of those that run, or are to.
+    images: BTreeMap<Id<Task>, String>,
+    /// The services of all that managers list here: one that fails again and again has ended tasks.
+    services: BTreeMap<Id<Task>, Id<Service>>,
+    /// What is over of these services.
+    past: BTreeMap<Id<Service>, Past>,
+}
+
+#[derive(Default)]
+struct Past {
+    name: String,
+    load: ServiceLoad,
+}
+
+impl fmt::Debug for Present {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} tasks", self.count())
+    }
+}
+
+impl Present {
+    /// A task is to run here.
+    pub(crate) fn wanted(&self, task: &Assignment) {
+        let mut state = self.lock();
+        state.images.insert(task.task, task.grant.image.clone());
+        state.services.insert(task.task, task.service);
+        let name = || task.service_name().to_owned();
+        let past = state.past.entry(task.service);
+        past.or_insert_with(|| Past { name: name(), ..Past::default() });
+    }
+
+    pub(crate) fn started(&self, task: Id<Task>, running: &Arc<dyn Running>) {
+        let mut state = self.lock();
+        state.running.insert(task, Arc::downgrade(running));
+        if let Some(past) = state.past_of(task) {
+            past.load.starts += 1;
+        }
+    }
+
+    /// A task does not run any more: what it used is its service's past. To be said while it is there.
+    pub(crate) fn ended(&self, task: Id<Task>) {
+        let mut state = self.lock();
+        let running = state.running.remove(&task).and_then(|running| running.upgrade());
+        if let Some(running) = &running
+            && let Some(sandbox) = running.sandbox()
+            && let Some(past) = state.past_of(task)
+        {
+            past.load.add_used(sandbox);
+        }
+    }
+
+    /// A task is over, or none of this node's any more.
+    pub(crate) fn over(&self, task: Id<Task>) {
+        self.lock().images.remove(&task);
+    }
+
+    /// Managers don't list a task any more; with its last one a service is forgotten.
+    pub(crate) fn forget(&self, task: Id<Task>) {
+        let mut state = self.lock();
+        state.images.remove(&task);
+        let Some(service) = state.services.remove(&task) else { return };
+        if state.services.values().all(|other| *other != service) {
+            state.past.remove(&service);
+        }
+    }
+
+    /// The node stops.
+    pub(crate) fn clear(&self) {
+        *self.lock() = State::default();
+    }
+
+    /// How many run.
+    pub(crate) fn count(&self) -> usize {
+        self.lock().running.len()
+    }
+
+    /// A task that runs.
+    pub(crate) fn get(&self, task: Id<Task>) -> Option<Arc<dyn Running>> {
+        self.lock().running.get(&task).and_then(Weak::upgrade)
+    }
+
+    /// What the first so many of the tasks that run here use.
+    pub(crate) fn tasks(&self, most: usize) -> Vec<(Id<Task>, ServiceLoad)> {
+        let state = self.lock();
+        let running = state.running.iter().take(most);
+        let each = running.filter_map(|(task, running)| {
+            let mut load = ServiceLoad { running: 1, ..ServiceLoad::default() };
+            load.add(running.upgrade()?.sandbox()?);
+            Some((*task, load))
+        });
+        each.collect()
+    }
+
+    /// What the services that have tasks here use.
+    pub(crate) fn loads(&self) -> BTreeMap<Id<Service>, ServiceLoad> {
+        self.lock().loads()
+    }
+
+    /// The same by their names.
+    pub(crate) fn services(&self) -> BTreeMap<String, ServiceLoad> {
+        let state = self.lock();
+        let mut named: BTreeMap<String, ServiceLoad> = BTreeMap::new();
+        for (service, load) in state.loads() {
+            let name = state.past.get(&service).map(|past| past.name.clone()).unwrap_or_default();
+            // A service that was made anew under its name is another one.
+            *named.entry(name).or_default() += load;
+        }
+        named
+    }
+
+    /// The images of all tasks that run here or are to, some of them several times.
+    pub(crate) fn images(&self) -> Vec<String> {
+        self.lock().images.values().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // Each change is one call on a map.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn loads(&self) -> BTreeMap<Id<Service>, ServiceLoad> {
+        let past = self.past.iter().map(|(id, past)| (*id, past.load.clone()));
+        let mut loads: BTreeMap<Id<Service>, ServiceLoad> = past.collect();
+        for (task, running) in &self.running {
+            let load = self.services.get(task).and_then(|service| loads.get_mut(service));
+            let (Some(load), Some(running)) = (load, running.upgrade()) else { continue };
+            load.running += 1;
+            if let Some(sandbox) = running.sandbox() {
+                load.add(sandbox);
+            }
+        }
+        loads
+    }
+
+    fn past_of(&mut self, task: Id<Task>) -> Option<&mut Past> {
+        self.past.get_mut(self.services.get(&task)?)
+    }
+}

@@ -1,0 +1,9 @@
+//! The life cycle of the tasks on this node.
+
+pub(crate) mod engine;
+pub(crate) mod health;
+pub(crate) mod inventory;
+pub(crate) mod plan;
+#[cfg(not(feature = "compiler"))]
+mod precompiled;
+pub(crate) mod supervisor;

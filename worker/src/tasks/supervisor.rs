@@ -1,0 +1,583 @@
+//! The one loop of a worker: takes in what managers want and what became of runs, asks the core
+//! for the next steps, and carries them out.
+//!
+//! A task costs an entry here and, while it is prepared or runs, one small future that waits for
+//! that. All its reports of one turn leave together when the turn is over, so that a task that
+//! starts at once is told once.
+
+mod offline;
+mod pressure;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_api::{
+    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id,
+    Node, Task, TaskReport, TaskStatus, Time, WorkloadKind,
+};
+use skep_runtime::{Outcome, Plan, PlanDir, PlanFile, lock_secret};
+use skep_worker_core::{
+    Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet, step,
+};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::agent::reports::Reports;
+use crate::clock::{self, Clock};
+use crate::fabric::Fabric;
+use crate::ingress::{Publisher, Troubles};
+use crate::storage::assignment_cache::Keep;
+use crate::storage::binds::Binds;
+use crate::storage::volumes::Volumes;
+use crate::tasks::engine::{Engine, Ready, Running};
+use crate::tasks::health::{self, Patient};
+use crate::tasks::inventory::Present;
+use crate::tasks::plan;
+use crate::telemetry::logs::Logs;
+use crate::telemetry::otlp::Tracer;
+use crate::worker::TaskHere;
+
+use self::offline::Keeper;
+
+/// How many tasks are prepared at once: each may have a download and a file of code in memory. A
+/// few slow registries must not hold up the tasks whose component is here.
+const PREPARING_MAX: usize = 16;
+/// How many events may wait for the loop; their senders wait beyond it.
+const EVENTS_MAX: usize = 256;
+/// How long after a port could not be opened it is tried again, if nothing changes before.
+const PORT_RETRY: Duration = Duration::from_secs(5);
+
+/// What a supervisor works with.
+pub(crate) struct Parts<E> {
+    pub(crate) node: Id<Node>,
+    pub(crate) engine: Arc<E>,
+    pub(crate) fabric: Arc<Fabric>,
+    pub(crate) publisher: Publisher,
+    pub(crate) volumes: Volumes,
+    pub(crate) binds: Binds,
+    pub(crate) logs: Logs,
+    pub(crate) reports: Arc<Reports>,
+    /// Who asks for the tasks that are here.
+    pub(crate) asks: mpsc::Receiver<oneshot::Sender<Vec<TaskHere>>>,
+    /// Whether managers can be reached.
+    pub(crate) contact: watch::Receiver<Contact>,
+    /// Told which tasks are here, for whoever asks.
+    pub(crate) present: Arc<Present>,
+    /// Tells a collector, if there is one.
+    pub(crate) tracer: Option<Tracer>,
+}
+
+/// The loop and what it knows.
+pub(crate) struct Supervisor<E> {
+    parts: Parts<E>,
+    wanted: WantedSet,
+    tasks: BTreeMap<Id<Task>, Entry>,
+    outbox: BTreeMap<Id<Task>, TaskReport>,
+    preparing: Arc<Semaphore>,
+    /// Tasks to look at again at some time: few, and mostly none.
+    wakes: BTreeMap<Id<Task>, Time>,
+    port_retry: Option<Time>,
+    /// When running tasks are looked at for what holds them back.
+    look_at: Option<Time>,
+    keeper: Keeper,
+    sender: mpsc::Sender<Event>,
+    events: mpsc::Receiver<Event>,
+}
+
+/// A task as this process knows it.
+struct Entry {
+    seen: Observed,
+    prepared: Option<Prepared>,
+    running: Option<Arc<dyn Running>>,
+    /// What waits for its preparation or its end; dropped, it waits no more.
+    waiter: Option<AbortOnDropHandle<()>>,
+    /// What asks for its health; dropped, it asks no more.
+    checker: Option<AbortOnDropHandle<()>>,
+    /// How often it was started: what was found out of an earlier run is no news.
+    runs: u64,
+    /// What holds the run back, as far as it was said.
+    pressure: Pressure,
+    held: String,
+}
+
+/// All that a task needs to start.
+struct Prepared {
+    ready: Box<dyn Ready>,
+    files: Vec<PlanFile>,
+    dirs: Vec<PlanDir>,
+}
+
+/// Something that became of a run.
+enum Event {
+    Prepared(Id<Task>, Result<Prepared, Error>),
+    Ended(Id<Task>, Outcome),
+    Stopped(Id<Task>, Outcome),
+    Health { task: Id<Task>, run: u64, state: HealthState, said: String },
+}
+
+impl<E: Engine> Supervisor<E> {
+    /// `keep` is what it starts by while no manager is in reach, `clock` has the time that this is judged
+    /// by.
+    pub(crate) fn new(parts: Parts<E>, keep: Keep, clock: Clock) -> Self {
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        Self {
+            parts,
+            wanted: WantedSet::default(),
+            tasks: BTreeMap::new(),
+            outbox: BTreeMap::new(),
+            preparing: Arc::new(Semaphore::new(PREPARING_MAX)),
+            wakes: BTreeMap::new(),
+            port_retry: None,
+            look_at: None,
+            keeper: Keeper::new(keep, clock),
+            sender,
+            events,
+        }
+    }
+
+    /// Works until `stop`, then ends all runs, each within its grace, and tells nobody: for the
+    /// managers these tasks go on running, and the next start of this node starts them again.
+    pub(crate) async fn run(
+        mut self,
+        mut assignments: mpsc::Receiver<Assignments>,
+        stop: CancellationToken,
+    ) {
+        loop {
+            let wake_at = self.wakes.values().copied().chain(self.port_retry);
+            let wake_at = wake_at.chain(self.look_at).min();
+            tokio::select! {
+                () = stop.cancelled() => break,
+                Some(message) = assignments.recv() => self.assigned(message).await,
+                Some(event) = self.events.recv() => self.happened(event),
+                Ok(()) = self.parts.contact.changed() => self.contact_changed(),
+                Some(asker) = self.parts.asks.recv() => self.tell(asker),
+                due = self.keeper.due() => self.keep(due).await,
+                () = sleep_until(wake_at) => self.woken().await,
+            }
+            let reports = std::mem::take(&mut self.outbox);
+            self.keeper.note_change(!reports.is_empty());
+            self.parts.reports.put(reports.into_values());
+        }
+        self.keep_last().await;
+        self.end_all().await;
+    }
+
+    async fn assigned(&mut self, mut message: Assignments) {
+        let is_complete = message.kind == AssignmentsKind::Complete;
+        for item in &mut message.set {
+            // From here on a secret is in this memory alone.
+            if let AssignmentItem::Secret(_, bytes) = item {
+                *bytes = lock_secret(bytes);
+            }
+        }
+        let was_recalled = self.wanted.is_recalled();
+        let affected = self.wanted.apply(message);
+        self.keeper.heard();
+        if was_recalled {
+            self.meet();
+        }
+        self.look_at(affected).await;
+        if is_complete {
+            self.remove_unlisted();
+            self.tell_what_managers_missed();
+        }
+    }
+
+    /// Does what follows from another set of what is wanted.
+    async fn look_at(&mut self, affected: Affected) {
+        if affected.peers {
+            // Before the names that lead there.
+            self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());
+            self.parts.fabric.outside().set_peers(self.wanted.peers());
+        }
+        for network in affected.names {
+            match self.wanted.names(network) {
+                Some(table) => self.parts.fabric.set_names(table),
+                None => self.parts.fabric.remove_names(network),
+            }
+        }
+        for id in &affected.tasks {
+            if let Some(task) = self.wanted.task(*id) {
+                let contact = self.contact();
+                self.tasks.entry(*id).or_insert_with(|| Entry::new(task, contact));
+                self.parts.logs.know(*id, task.service);
+                self.parts.fabric.outside().regrant(*id, &task.grant);
+                if !task.status.state.is_terminal() {
+                    self.parts.present.wanted(task);
+                }
+            }
+            self.advance(*id);
+        }
+        if affected.ports {
+            let troubles = self.parts.publisher.set(self.wanted.ports().cloned()).await;
+            self.ports_tried(troubles);
+        }
+    }
+
+    /// Managers can't be reached any more, or can be again: who decides about tasks that fail.
+    fn contact_changed(&mut self) {
+        self.parts.contact.mark_unchanged();
+        let contact = self.contact();
+        tracing::debug!(?contact, "contact with managers changed");
+        for id in self.tasks.keys().copied().collect::<Vec<_>>() {
+            if let Some(entry) = self.tasks.get_mut(&id) {
+                entry.seen.contact = contact;
+                self.advance(id);
+            }
+        }
+    }
+
+    /// What is left on the disk of tasks that went while this process was not there.
+    fn remove_unlisted(&self) {
+        let listed: BTreeSet<Id<Task>> =
+            self.wanted.tasks().map(|task| task.task).chain(self.tasks.keys().copied()).collect();
+        self.parts.volumes.retain(&listed);
+        self.parts.logs.retain(&listed);
+    }
+
+    /// Statuses that managers do not have: reports may be lost with a manager or a session.
+    fn tell_what_managers_missed(&mut self) {
+        for task in self.wanted.tasks() {
+            let Some(entry) = self.tasks.get(&task.task) else { continue };
+            let status = &entry.seen.status;
+            // Those two are the store's to stamp.
+            let TaskStatus { at, started_at, .. } = task.status;
+            let is_same = TaskStatus { at, started_at, ..status.clone() } == task.status;
+            if !is_same && status.state >= task.status.state {
+                let report = report(task.task, status);
+                self.outbox.entry(task.task).or_insert(report);
+            }
+        }
+    }
+
+    fn happened(&mut self, event: Event) {
+        let id = event.task();
+        let Some(entry) = self.tasks.get_mut(&id) else { return };
+        match (event, &entry.seen.run) {
+            (Event::Prepared(_, Ok(prepared)), Run::Preparing) => {
+                entry.prepared = Some(prepared);
+                entry.seen.run = Run::Prepared;
+            }
+            (Event::Prepared(_, Err(error)), Run::Preparing) => {
+                entry.seen.run = refused(error);
+            }
+            (Event::Ended(_, outcome), Run::Running) => {
+                entry.seen.run = Run::Ended { how: ending(&outcome), at: clock::now() };
+                self.left(id);
+            }
+            (Event::Stopped(_, outcome), Run::Stopping) => {
+                entry.seen.stopped(outcome.exit_code(), clock::now());
+                self.left(id);
+            }
+            (Event::Health { run, state, said, .. }, Run::Running) if run == entry.runs => {
+                entry.seen.health = Some(state);
+                entry.seen.health_said = said;
+            }
+            // A preparation that was given up, or the end of a run that is being stopped.
+            _ => return,
+        }
+        self.advance(id);
+    }
+
+    /// A deadline has come.
+    async fn woken(&mut self) {
+        let now = clock::now();
+        if self.port_retry.is_some_and(|at| at <= now) {
+            let troubles = self.parts.publisher.retry().await;
+            self.ports_tried(troubles);
+        }
+        self.look_for_pressure(now);
+        let due = self.wakes.extract_if(.., |_, at| *at <= now);
+        for id in due.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.advance(id);
+        }
+    }
+
+    /// Ports were opened, or not: tells the tasks behind them what is wrong.
+    fn ports_tried(&mut self, troubles: Troubles) {
+        let retry = self.parts.publisher.wants_retry();
+        self.port_retry = retry.then(|| clock::now().after(PORT_RETRY));
+        if troubles == Troubles::Same {
+            return;
+        }
+        for id in self.tasks.keys().copied().collect::<Vec<_>>() {
+            let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
+                continue;
+            };
+            entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+            self.advance(id);
+        }
+    }
+
+    /// Takes the steps of a task until it has to wait.
+    fn advance(&mut self, id: Id<Task>) {
+        self.wakes.remove(&id);
+        while let Some(entry) = self.tasks.get_mut(&id) {
+            let wanted = self.wanted.wanted(id, self.keeper.now());
+            match step(wanted, &entry.seen, clock::now()) {
+                Step::Report(status) => {
+                    if status.state.is_terminal() {
+                        // It may have been held ready, with its secrets and volumes.
+                        entry.prepared = None;
+                        self.parts.volumes.release(id);
+                        self.parts.present.over(id);
+                    }
+                    self.outbox.insert(id, report(id, &status));
+                    if let (Some(tracer), Some(task)) = (&self.parts.tracer, self.wanted.task(id)) {
+                        tracer.reported(task, entry.seen.status.state, &status);
+                    }
+                    entry.seen.status = status;
+                }
+                Step::Restart(status) => {
+                    self.outbox.insert(id, report(id, &status));
+                    entry.seen.restart(status);
+                }
+                Step::Hold(status) => {
+                    entry.prepared = None;
+                    self.parts.volumes.release(id);
+                    self.outbox.insert(id, report(id, &status));
+                    entry.seen.hold(status);
+                }
+                Step::Prepare => self.prepare(id),
+                Step::Start => self.start(id),
+                Step::Stop { grace } => self.stop(id, grace),
+                Step::Remove => return self.remove(id),
+                Step::Wait(until) => {
+                    let until = until.into_iter().chain(self.secrets_return(id)).min();
+                    self.wakes.extend(until.map(|at| (id, at)));
+                    return;
+                }
+            }
+        }
+    }
+
+    fn prepare(&mut self, id: Id<Task>) {
+        let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
+            return;
+        };
+        let files = match plan::files(task, &self.wanted) {
+            Ok(files) => files,
+            Err(error) => return entry.seen.run = refused(error),
+        };
+        entry.seen.run = Run::Preparing;
+        self.parts.volumes.hold(id, &task.grant.dirs);
+        entry.held.clear();
+        entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+        let work = prepare(
+            self.parts.engine.clone(),
+            (self.parts.volumes.clone(), self.parts.binds.clone()),
+            self.preparing.clone(),
+            task.clone(),
+            files,
+        );
+        let sender = self.sender.clone();
+        entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let result = work.await;
+            // The loop is gone only when the node stops.
+            let _ = sender.send(Event::Prepared(id, result)).await;
+        })));
+    }
+
+    fn start(&mut self, id: Id<Task>) {
+        let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
+            return;
+        };
+        let Some(Prepared { ready, files, dirs }) = entry.prepared.take() else { return };
+        let kind = ready.kind();
+        let tracer = self.parts.tracer.as_ref();
+        let output = self.parts.logs.output(task, tracer);
+        let (health, output) = match health_of(task, kind).and_then(|health| Ok((health, output?)))
+        {
+            Ok(both) => both,
+            Err(error) => {
+                entry.seen.run = refused(error);
+                return self.parts.volumes.release(id);
+            }
+        };
+        let network = Arc::new(self.parts.fabric.join(task));
+        let member = network.member().clone();
+        let grant = task.grant.clone();
+        let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
+        match ready.start(Plan { grant, files, dirs, network, output, tracer }) {
+            Ok(running) => {
+                if kind == WorkloadKind::Http {
+                    member.serve_http(running.clone());
+                }
+                let (waited, sender) = (running.clone(), self.sender.clone());
+                entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                    let outcome = waited.wait().await;
+                    let _ = sender.send(Event::Ended(id, outcome)).await;
+                })));
+                entry.runs += 1;
+                entry.pressure = Pressure::default();
+                entry.seen.started(health.is_some());
+                entry.checker = health.map(|grant| {
+                    let patient = Patient { kind, member, running: running.clone() };
+                    check_health(id, entry.runs, grant, patient, self.sender.clone())
+                });
+                self.parts.present.wanted(task);
+                self.parts.present.started(id, &running);
+                entry.running = Some(running);
+                self.look_soon();
+            }
+            Err(error) => {
+                entry.seen.run = refused(error);
+                self.parts.fabric.leave(id);
+                self.parts.volumes.release(id);
+            }
+        }
+    }
+
+    fn stop(&mut self, id: Id<Task>, grace: Duration) {
+        let Some(entry) = self.tasks.get_mut(&id) else { return };
+        let Some(running) = entry.running.clone() else {
+            // It was being prepared: that is given up.
+            entry.waiter = None;
+            entry.seen.run = Run::Stopped(None);
+            self.parts.volumes.release(id);
+            return;
+        };
+        entry.seen.run = Run::Stopping;
+        entry.checker = None;
+        // Nothing new is led to it: what is under way has the grace period to be finished.
+        self.parts.fabric.leave(id);
+        let sender = self.sender.clone();
+        entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let outcome = running.stop(grace).await;
+            drop(running);
+            let _ = sender.send(Event::Stopped(id, outcome)).await;
+        })));
+    }
+
+    /// A run is over: nothing reaches it any more, and it holds nothing.
+    fn left(&mut self, id: Id<Task>) {
+        let Some(entry) = self.tasks.get_mut(&id) else { return };
+        entry.waiter = None;
+        entry.checker = None;
+        self.parts.present.ended(id);
+        entry.running = None;
+        self.parts.fabric.leave(id);
+        self.parts.volumes.release(id);
+    }
+
+    fn remove(&mut self, id: Id<Task>) {
+        self.tasks.remove(&id);
+        self.outbox.remove(&id);
+        self.parts.present.forget(id);
+        self.parts.reports.forget(id);
+        self.parts.volumes.release(id);
+        self.parts.volumes.remove_of(id);
+        self.parts.logs.remove(id);
+    }
+
+    async fn end_all(mut self) {
+        self.parts.publisher.set(std::iter::empty()).await;
+        let ends = std::mem::take(&mut self.tasks).into_iter().map(|(id, entry)| {
+            let fabric = self.parts.fabric.clone();
+            async move {
+                // What was being prepared is given up with its waiter.
+                drop((entry.waiter, entry.checker));
+                fabric.leave(id);
+                if let Some(running) = entry.running {
+                    running.stop(entry.seen.stop_grace).await;
+                }
+            }
+        });
+        futures_util::future::join_all(ends).await;
+        self.parts.publisher.finish().await;
+        self.parts.present.clear();
+    }
+}
+
+impl Entry {
+    fn new(task: &Assignment, contact: Contact) -> Self {
+        let seen = Observed { contact, ..Observed::new(task) };
+        Self {
+            seen,
+            prepared: None,
+            running: None,
+            waiter: None,
+            checker: None,
+            runs: 0,
+            pressure: Pressure::default(),
+            held: String::new(),
+        }
+    }
+}
+
+impl Event {
+    fn task(&self) -> Id<Task> {
+        match self {
+            Self::Prepared(task, _) | Self::Ended(task, _) | Self::Stopped(task, _) => *task,
+            Self::Health { task, .. } => *task,
+        }
+    }
+}
+
+/// How the health of a task is found out, now that it is known what its component is.
+fn health_of(task: &Assignment, kind: WorkloadKind) -> Result<Option<HealthGrant>, Error> {
+    let Some(grant) = task.grant.health.clone() else { return Ok(None) };
+    let probe = grant.probe.for_kind(kind)?;
+    Ok(Some(HealthGrant { probe, ..grant }))
+}
+
+fn check_health(
+    task: Id<Task>,
+    run: u64,
+    grant: HealthGrant,
+    patient: Patient,
+    sender: mpsc::Sender<Event>,
+) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(health::watch(grant, patient, async move |state, said| {
+        // The loop is gone only when the node stops.
+        let _ = sender.send(Event::Health { task, run, state, said }).await;
+    })))
+}
+
+async fn prepare<E: Engine>(
+    engine: Arc<E>,
+    (volumes, binds): (Volumes, Binds),
+    preparing: Arc<Semaphore>,
+    task: Assignment,
+    files: Vec<PlanFile>,
+) -> Result<Prepared, Error> {
+    let Ok(_permit) = preparing.acquire().await else {
+        unreachable!("the semaphore is never closed")
+    };
+    let ready = engine.prepare(&task).await?;
+    let dirs = tokio::task::spawn_blocking(move || plan::dirs(&task, &volumes, &binds)).await;
+    let dirs = dirs.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
+    Ok(Prepared { ready, files, dirs })
+}
+
+fn refused(error: Error) -> Run {
+    let cause = match error.kind {
+        ErrorKind::Unavailable => Cause::Passing,
+        _ => Cause::Lasting,
+    };
+    Run::Refused { why: error.message, cause, at: clock::now() }
+}
+
+fn ending(outcome: &Outcome) -> Ending {
+    match outcome {
+        Outcome::Exited(code) => Ending::Exited(*code),
+        Outcome::Stopped => Ending::Exited(0),
+        other => Ending::Broken { code: other.exit_code(), why: other.to_string() },
+    }
+}
+
+fn report(task: Id<Task>, status: &TaskStatus) -> TaskReport {
+    TaskReport { task, status: status.clone(), seen_at: clock::now() }
+}
+
+async fn sleep_until(moment: Option<Time>) {
+    match moment {
+        Some(moment) => tokio::time::sleep(clock::until(moment)).await,
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,51 @@
+//! Looks from time to time at what holds running tasks back, and has them say so.
+
+use std::time::Duration;
+
+use skep_api::{Id, Task, Time};
+
+use super::{Entry, Supervisor};
+use crate::clock;
+use crate::tasks::engine::Engine;
+
+/// How often running tasks are looked at: soon enough for somebody who wonders, and nothing to a node
+/// with ten thousand of them.
+const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 10_000 });
+
+impl<E: Engine> Supervisor<E> {
+    /// When they are looked at next, now that one is started.
+    pub(super) fn look_soon(&mut self) {
+        self.look_at.get_or_insert_with(|| clock::now().after(LOOK_EVERY));
+    }
+
+    /// Looks at all that run, if it is time.
+    pub(super) fn look_for_pressure(&mut self, now: Time) {
+        if self.look_at.is_none_or(|at| now < at) {
+            return;
+        }
+        let mut changed: Vec<Id<Task>> = Vec::new();
+        let mut some_run = false;
+        for (id, entry) in &mut self.tasks {
+            let (Some(running), Some(task)) = (&entry.running, self.wanted.task(*id)) else {
+                continue;
+            };
+            some_run = true;
+            let held = entry.pressure.look(now, running.usage(), &task.grant.limits);
+            if held != entry.held {
+                entry.held = held;
+                entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+                changed.push(*id);
+            }
+        }
+        self.look_at = some_run.then(|| now.after(LOOK_EVERY));
+        changed.into_iter().for_each(|id| self.advance(id));
+    }
+}
+
+impl Entry {
+    /// What is wrong around it: with its ports, and what holds it back.
+    pub(super) fn set_notice(&mut self, ports: String) {
+        let all = [ports.as_str(), self.held.as_str()].into_iter().filter(|text| !text.is_empty());
+        self.seen.notice = all.collect::<Vec<_>>().join("; ");
+    }
+}

@@ -1,0 +1,283 @@
+//! What this node and its tasks use: now, and in each minute of the last hour.
+//!
+//! A reading has all that was used since the node was started; what is told is the difference of two.
+//! Managers keep nothing of it: who wants to see it asks all nodes. An hour takes some 6 KB for each service
+//! that has tasks here.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, stream};
+use skep_api::{Bytes, Id, Node, Service, Task, Time};
+use skep_wire::pb;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::clock;
+use crate::tasks::inventory::{Present, ServiceLoad};
+use crate::telemetry::traffic::Meters;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// How many minutes are kept.
+const MINUTES_MAX: usize = 60;
+/// How many go into one message: with all that each may have, some 350 KB.
+const MINUTES_AT_ONCE: usize = 5;
+/// How long what is used is counted before it is told to who looks at the moment.
+const NOW: Duration = Duration::from_secs(2);
+/// How many services are told at most, and how many pairs of them that talk: an hour takes 6 MB then.
+const SERVICES_MAX: usize = 500;
+/// How many tasks: more than anybody looks at.
+const TASKS_MAX: usize = 1000;
+
+/// See the module. Cheap to copy.
+#[derive(Debug, Clone)]
+pub(crate) struct History {
+    node: Id<Node>,
+    present: Arc<Present>,
+    calls: Meters,
+    hour: watch::Sender<Hour>,
+}
+
+/// The last minutes.
+#[derive(Debug, Default)]
+struct Hour {
+    minutes: VecDeque<pb::NodeUsage>,
+    /// How many there were, with those that are forgotten.
+    count: usize,
+}
+
+/// All that was used up to a moment, and what is held then.
+#[derive(Debug, Clone)]
+struct Reading {
+    at: Instant,
+    process: pb::Usage,
+    services: BTreeMap<Id<Service>, pb::Usage>,
+    tasks: BTreeMap<Id<Task>, pb::Usage>,
+    calls: BTreeMap<(Id<Service>, Id<Service>), u64>,
+}
+
+impl History {
+    /// Of the tasks that are `present`, and their `calls` to services.
+    pub(crate) fn new(node: Id<Node>, present: Arc<Present>, calls: Meters) -> Self {
+        Self { node, present, calls, hour: watch::Sender::default() }
+    }
+
+    /// Keeps one minute after the other, for as long as it is polled.
+    pub(crate) async fn keep(self) -> Infallible {
+        let mut before = self.read();
+        loop {
+            let minute = next_minute(clock::now());
+            tokio::time::sleep(clock::until(minute)).await;
+            let now = self.read();
+            let usage = pb::NodeUsage {
+                until_ns: minute.as_nanos(),
+                tasks: Vec::new(),
+                ..self.between(&before, &now)
+            };
+            self.hour.send_modify(|hour| hour.add(usage));
+            before = now;
+        }
+    }
+
+    /// What is used from now on, once or as it goes on.
+    pub(crate) fn now(&self, follows: bool) -> impl Stream<Item = Vec<pb::NodeUsage>> + use<> {
+        let told = stream::unfold((self.clone(), self.read()), |(history, before)| async move {
+            tokio::time::sleep(NOW).await;
+            let now = history.read();
+            let usage = pb::NodeUsage {
+                until_ns: clock::now().as_nanos(),
+                ..history.between(&before, &now)
+            };
+            Some((vec![usage], (history, now)))
+        });
+        told.take(if follows { usize::MAX } else { 1 })
+    }
+
+    /// The minutes of the last hour; who follows gets those that come, too.
+    pub(crate) fn hour(&self, follows: bool) -> impl Stream<Item = Vec<pb::NodeUsage>> + use<> {
+        let mut hour = self.hour.subscribe();
+        let (past, seen) = hour.borrow_and_update().since(0);
+        let past: Vec<_> = past.chunks(MINUTES_AT_ONCE).map(<[_]>::to_vec).collect();
+        let later = stream::unfold((hour, seen), |(mut hour, seen)| async move {
+            hour.changed().await.ok()?;
+            let (new, seen) = hour.borrow_and_update().since(seen);
+            Some((new, (hour, seen)))
+        });
+        stream::iter(past).chain(later.take(if follows { usize::MAX } else { 0 }))
+    }
+
+    fn read(&self) -> Reading {
+        let (cpu, memory) = process_use();
+        let process =
+            pb::Usage { cpu_ns: nanos(cpu), memory_bytes: memory.0, ..pb::Usage::default() };
+        let services = self.present.loads().into_iter().map(|(id, load)| (id, usage(&load)));
+        let tasks = self.present.tasks(TASKS_MAX).into_iter().map(|(id, load)| (id, usage(&load)));
+        Reading {
+            at: Instant::now(),
+            process,
+            services: services.collect(),
+            tasks: tasks.collect(),
+            calls: self.calls.callers(),
+        }
+    }
+
+    /// What was used between two readings. Services that used nothing are left out: most of these have
+    /// tasks here that ended long ago.
+    fn between(&self, before: &Reading, now: &Reading) -> pb::NodeUsage {
+        let services = now.services.iter();
+        let services = services.map(|(id, now)| (id, since(before.services.get(id), *now)));
+        let services: Vec<_> =
+            services.filter(|(_, usage)| *usage != pb::Usage::default()).collect();
+        let mut usage = since(Some(&before.process), now.process);
+        usage.requests = services.iter().map(|(_, usage)| usage.requests).sum();
+        usage.failures = services.iter().map(|(_, usage)| usage.failures).sum();
+        let services = services.into_iter().take(SERVICES_MAX);
+        let services = services
+            .map(|(id, usage)| pb::ServiceUsage { service: id.to_string(), usage: Some(usage) });
+        let tasks = now.tasks.iter().map(|(id, now)| pb::TaskUsage {
+            task: id.to_string(),
+            usage: Some(since(before.tasks.get(id), *now)),
+        });
+        let calls = now.calls.iter().map(|(pair, now)| {
+            let count = more(before.calls.get(pair).copied().unwrap_or_default(), *now);
+            pb::Calls { from: pair.0.to_string(), to: pair.1.to_string(), count }
+        });
+        pb::NodeUsage {
+            node: self.node.to_string(),
+            until_ns: 0,
+            span_ns: nanos(now.at.duration_since(before.at)),
+            usage: Some(usage),
+            services: services.collect(),
+            tasks: tasks.collect(),
+            calls: calls.filter(|calls| calls.count > 0).take(SERVICES_MAX).collect(),
+        }
+    }
+}
+
+impl Hour {
+    fn add(&mut self, minute: pb::NodeUsage) {
+        self.minutes.push_back(minute);
+        self.count += 1;
+        let surplus = self.minutes.len().saturating_sub(MINUTES_MAX);
+        self.minutes.drain(..surplus);
+    }
+
+    /// The minutes that came after the first so many, as far as they are kept, and how many there were.
+    fn since(&self, seen: usize) -> (Vec<pb::NodeUsage>, usize) {
+        let old = self.minutes.len().saturating_sub(self.count - seen);
+        (self.minutes.iter().skip(old).cloned().collect(), self.count)
+    }
+}
+
+/// The end of the minute that is at least half to come: the same on all nodes, so that their minutes can
+/// be added up. A clock that is set back or forth makes none that is much too short.
+fn next_minute(now: Time) -> Time {
+    let minutes = now.after(MINUTE / 2).as_nanos() / nanos(MINUTE);
+    Time::from_secs((minutes + 1) * MINUTE.as_secs())
+}
+
+/// The CPU time that this process has used, and the memory that it holds.
+pub fn process_use() -> (Duration, Bytes) {
+    let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    let used = Duration::new(used.tv_sec.unsigned_abs(), used.tv_nsec.unsigned_abs() as u32);
+    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let resident = pages.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
+    (used, Bytes(resident.unwrap_or_default() * rustix::param::page_size() as u64))
+}
+
+fn usage(load: &ServiceLoad) -> pb::Usage {
+    let requests = &load.requests;
+    pb::Usage {
+        cpu_ns: nanos(load.cpu),
+        memory_bytes: load.memory.0,
+        requests: requests.served + requests.refused,
+        failures: requests.failed + requests.refused,
+    }
+}
+
+fn since(before: Option<&pb::Usage>, now: pb::Usage) -> pb::Usage {
+    let before = before.copied().unwrap_or_default();
+    pb::Usage {
+        cpu_ns: more(before.cpu_ns, now.cpu_ns),
+        memory_bytes: now.memory_bytes,
+        requests: more(before.requests, now.requests),
+        failures: more(before.failures, now.failures),
+    }
+}
+
+/// How much more a count is. One that is less than before was forgotten meanwhile, and began anew.
+const fn more(before: u64, now: u64) -> u64 {
+    if now < before { now } else { now - before }
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn history() -> History {
+        History::new(Id::from_u128(1), Arc::default(), Meters::default())
+    }
+
+    #[tokio::test]
+    async fn an_hour_is_kept_and_who_follows_gets_each_later_minute_once() {
+        let history = history();
+        let minute = |until_ns| pb::NodeUsage { until_ns, ..Default::default() };
+        let add = |until| history.hour.send_modify(|hour| hour.add(minute(until)));
+        (1..=100).for_each(add);
+        let told = history.hour(false).concat().await;
+        assert!(told.iter().map(|minute| minute.until_ns).eq(41..=100));
+        let mut told = history.hour(true).skip(MINUTES_MAX / MINUTES_AT_ONCE).boxed();
+        add(101);
+        add(102);
+        assert_eq!(told.next().await, Some(vec![minute(101), minute(102)]));
+        add(103);
+        assert_eq!(told.next().await, Some(vec![minute(103)]));
+    }
+
+    #[test]
+    fn what_was_used_is_the_difference_of_two_readings() {
+        let usage = |cpu_ns, memory_bytes, requests, failures| pb::Usage {
+            cpu_ns,
+            memory_bytes,
+            requests,
+            failures,
+        };
+        let (web, idle, anew) = (Id::from_u128(1), Id::from_u128(2), Id::from_u128(3));
+        let history = history();
+        let mut before = history.read();
+        before.services =
+            [(web, usage(5, 10, 7, 1)), (idle, usage(9, 0, 0, 0)), (anew, usage(50, 1, 0, 0))]
+                .into();
+        before.calls = [((web, anew), 4), ((web, idle), 2)].into();
+        let mut now = before.clone();
+        now.at += NOW;
+        now.services =
+            [(web, usage(25, 8, 10, 2)), (idle, usage(9, 0, 0, 0)), (anew, usage(20, 1, 1, 0))]
+                .into();
+        now.calls = [((web, anew), 9), ((web, idle), 2)].into();
+        let told = history.between(&before, &now);
+        let services = told.services.iter().map(|of| (of.service.parse(), of.usage));
+        let expected = [(Ok(web), Some(usage(20, 8, 3, 1))), (Ok(anew), Some(usage(20, 1, 1, 0)))];
+        assert!(services.eq(expected), "{told:?}");
+        let calls = pb::Calls { from: web.to_string(), to: anew.to_string(), count: 5 };
+        assert_eq!(told.calls, [calls]);
+        assert_eq!(told.span_ns, nanos(NOW));
+        let all = told.usage.expect("always said");
+        assert_eq!((all.requests, all.failures), (4, 1));
+    }
+
+    #[test]
+    fn minutes_end_where_the_clock_has_them_and_none_is_short() {
+        let next = |secs| next_minute(Time::from_secs(secs));
+        assert_eq!(next(600), Time::from_secs(660));
+        assert_eq!(next(629), Time::from_secs(660));
+        assert_eq!(next(630), Time::from_secs(720));
+        assert_eq!(next(659), Time::from_secs(720), "a timer that was a bit early");
+    }
+}

@@ -1,0 +1,284 @@
+//! The tasks' output on this node: written line by line, read back in time order, followed.
+//!
+//! A task has a folder with a few files of at most a configured size each. Their names are numbers: when
+//! the last one is full, the next one is begun and the first one goes. They outlive the task and the
+//! daemon, and go when managers list the task no more. A line is one record:
+//!
+//! ```text
+//! 01732174323000000000 o what the task wrote
+//! ```
+//!
+//! nanoseconds since 1970, `o` or `e` for stdout or stderr, and the bytes as they came. They can't
+//! hold a newline, so that no other byte needs a meaning; a record torn by a crash is one bad line.
+//!
+//! A follower is told which tasks wrote, not what: it reads the files on from where it was, so that
+//! a slow one misses nothing but what rotation took, and costs writers nothing.
+//!
+//! A log driver that leads elsewhere is told each line beside that, so that `skep service logs` reads the
+//! same whatever the driver; only with `none` there is nothing to read.
+
+mod cursor;
+mod follow;
+mod journald;
+pub(crate) mod publish;
+mod read;
+mod record;
+mod server;
+mod writer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures_util::Stream;
+use skep_api::{
+    Assignment, Bytes, Error, ErrorKind, Id, LogFiles, LogGrant, Node, Service, Task, Time,
+};
+use skep_runtime::{Output, OutputStream};
+use skep_wire::pb;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use follow::Followers;
+use journald::Journal;
+use writer::{LogLimits, TaskLog};
+
+use crate::telemetry::otlp::Tracer;
+
+/// How much one of a task's files holds unless the daemon is told otherwise.
+pub const LOG_MAX_DEFAULT: Bytes = Bytes::mib(1);
+/// How many a task has unless its service says otherwise: with two there is always one file's worth.
+const FILES_DEFAULT: u32 = 2;
+
+/// How many tasks one request may read: each keeps up to three files open.
+const READ_TASKS_MAX: usize = 1000;
+
+/// The logs of a node. Clones share them.
+#[derive(Debug, Clone)]
+pub struct Logs(Arc<Inner>);
+
+/// A line that a task wrote.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogLine {
+    /// The task.
+    pub task: Id<Task>,
+    /// Its service.
+    pub service: Id<Service>,
+    /// When, by this node's clock.
+    pub at: Time,
+    /// Where to.
+    pub stream: LogStream,
+    /// What, without the end of the line. Any bytes.
+    pub text: Vec<u8>,
+}
+
+/// Which of its two outputs a task wrote to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogStream {
+    /// Standard output.
+    Stdout,
+    /// Standard error.
+    Stderr,
+}
+
+/// Whose lines are read.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LogSelection {
+    /// These tasks.
+    pub tasks: BTreeSet<Id<Task>>,
+    /// All tasks of these services, later ones too.
+    pub services: BTreeSet<Id<Service>>,
+}
+
+/// Which lines are read.
+#[derive(Debug, Clone, Default)]
+pub struct LogOptions {
+    /// Whether to wait for more.
+    pub follow: Follow,
+    /// Only the last so many of each task.
+    pub tail: Option<u64>,
+    /// Only those since that moment.
+    pub since: Option<Time>,
+    /// Only those of one stream.
+    pub stream: Option<LogStream>,
+}
+
+/// Whether a read waits for more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Follow {
+    /// It ends with what there is.
+    #[default]
+    No,
+    /// It goes on until its stream is dropped.
+    Yes,
+}
+
+#[derive(Debug)]
+struct Inner {
+    root: PathBuf,
+    file_max: Bytes,
+    node: Id<Node>,
+    services: Mutex<BTreeMap<Id<Task>, Id<Service>>>,
+    followers: Arc<Followers>,
+    /// Where the machine's journal listens.
+    journal: PathBuf,
+}
+
+/// Lines that go to the task's files and elsewhere too.
+struct Both<T>(Arc<TaskLog>, T);
+
+impl<T: Output> Output for Both<T> {
+    fn line(&self, stream: OutputStream, text: &[u8]) {
+        self.0.line(stream, text);
+        self.1.line(stream, text);
+    }
+}
+
+/// Lines that nobody wants.
+struct Nowhere;
+
+impl Output for Nowhere {
+    fn line(&self, _stream: OutputStream, _text: &[u8]) {}
+}
+
+impl Logs {
+    /// The logs under `root`, which is made if it is not there.
+    pub(crate) fn open(root: &Path, file_max: Bytes, node: Id<Node>) -> io::Result<Self> {
+        std::fs::create_dir_all(root)?;
+        Ok(Self(Arc::new(Inner {
+            root: root.to_owned(),
+            file_max,
+            node,
+            services: Mutex::default(),
+            followers: Arc::default(),
+            journal: PathBuf::from(journald::SOCKET),
+        })))
+    }
+
+    /// The selected lines in time order, in batches. An error of the disk ends the stream.
+    pub fn read(
+        &self,
+        selection: LogSelection,
+        options: LogOptions,
+    ) -> Result<ReceiverStream<io::Result<Vec<LogLine>>>, Error> {
+        // Before the tasks are looked up: one that comes in between is then seen as a follower.
+        let follower = self.0.followers.add(selection.clone());
+        let tasks = self.selected(&selection);
+        if tasks.len() > READ_TASKS_MAX {
+            let text = format!(
+                "logs can be read of {READ_TASKS_MAX} tasks at once, this request is for {}",
+                tasks.len()
+            );
+            return Err(Error::invalid(text).hint("name single tasks: `skep service logs TASK`"));
+        }
+        Ok(read::start(self.clone(), tasks, options, follower))
+    }
+
+    /// The gRPC service that reads this node's logs.
+    pub fn server(&self) -> pb::logs_server::LogsServer<impl pb::logs_server::Logs> {
+        server::server(self.clone())
+    }
+
+    /// The lines that such a request asks for.
+    pub fn messages(
+        &self,
+        request: pb::LogsRequest,
+    ) -> Result<impl Stream<Item = Result<pb::LogsMessage, Status>> + Send + use<>, Status> {
+        server::messages(self, request)
+    }
+
+    /// Where the lines of a task go, as its grant says.
+    pub(crate) fn output(
+        &self,
+        task: &Assignment,
+        tracer: Option<&Tracer>,
+    ) -> Result<Arc<dyn Output>, Error> {
+        let files = |files| self.writer(task.task, task.service, files);
+        Ok(match &task.grant.log {
+            LogGrant::Files(stated) => files(*stated),
+            LogGrant::Journald { tag } => {
+                let journal = Journal::open(&self.0.journal, task, tag)?;
+                Arc::new(Both(files(LogFiles::default()), journal))
+            }
+            LogGrant::Otlp => {
+                let tracer = tracer.ok_or_else(|| {
+                    let text =
+                        "log driver `otlp`: this node knows no collector (`skep daemon --otlp`)";
+                    Error::new(ErrorKind::FailedPrecondition, text)
+                })?;
+                Arc::new(Both(files(LogFiles::default()), tracer.task(task)))
+            }
+            LogGrant::Nowhere => Arc::new(Nowhere),
+        })
+    }
+
+    /// The files that the lines of a task go to.
+    fn writer(&self, task: Id<Task>, service: Id<Service>, files: LogFiles) -> Arc<TaskLog> {
+        self.know(task, service);
+        let limits = LogLimits {
+            size: files.size.unwrap_or(self.0.file_max),
+            count: files.count.unwrap_or(FILES_DEFAULT),
+        };
+        let followers = self.0.followers.clone();
+        Arc::new(TaskLog::new(self.dir(task), limits, (task, service), followers))
+    }
+
+    /// A task that managers list here, whose lines may be there from before.
+    pub(crate) fn know(&self, task: Id<Task>, service: Id<Service>) {
+        self.services().insert(task, service);
+    }
+
+    /// Removes a task's lines.
+    pub(crate) fn remove(&self, task: Id<Task>) {
+        self.services().remove(&task);
+        if let Err(error) = remove_dir(&self.dir(task)) {
+            tracing::warn!(%task, %error, "the task's log stays");
+        }
+    }
+
+    /// Removes the lines of all tasks but these, the only ones that managers list here.
+    pub(crate) fn retain(&self, tasks: &BTreeSet<Id<Task>>) {
+        let entries = match std::fs::read_dir(&self.0.root) {
+            Ok(entries) => entries,
+            Err(error) => return tracing::warn!(%error, "the logs can't be listed"),
+        };
+        for entry in entries.flatten() {
+            // What is no task's folder is not ours to remove.
+            let task = entry.file_name().to_str().and_then(|name| name.parse().ok());
+            if let Some(task) = task.filter(|task| !tasks.contains(task)) {
+                self.remove(task);
+            }
+        }
+    }
+
+    fn selected(&self, selection: &LogSelection) -> Vec<(Id<Task>, Id<Service>)> {
+        let services = self.services();
+        let all = services.iter().map(|(task, service)| (*task, *service));
+        all.filter(|(task, service)| selection.has(*task, *service)).collect()
+    }
+
+    fn dir(&self, task: Id<Task>) -> PathBuf {
+        self.0.root.join(task.to_string())
+    }
+
+    fn services(&self) -> MutexGuard<'_, BTreeMap<Id<Task>, Id<Service>>> {
+        self.0.services.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LogSelection {
+    fn has(&self, task: Id<Task>, service: Id<Service>) -> bool {
+        self.tasks.contains(&task) || self.services.contains(&service)
+    }
+}
+
+fn remove_dir(dir: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests;

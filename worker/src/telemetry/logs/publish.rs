@@ -1,0 +1,154 @@
+//! Brings what is read of this node's logs to managers, who ask for it in the session, its volumes, its
+//! ways to other nodes, and what it uses.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use futures_util::{Stream, StreamExt};
+use skep_api::PeerNode;
+use skep_wire::pb::log_broker_client::LogBrokerClient;
+use skep_wire::{from_status, pb};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::{Logs, server};
+use crate::mesh::Links;
+use crate::storage::volumes::Volumes;
+use crate::telemetry::history::History;
+
+/// How many readings one node serves at once: each has files open.
+const READINGS_MAX: usize = 64;
+/// How many volumes one message has: far below gRPC's 4 MiB.
+const VOLUMES_MAX: usize = 1000;
+
+/// What managers may ask for.
+#[derive(Clone)]
+pub(crate) struct Kept {
+    logs: Logs,
+    volumes: Volumes,
+    /// None if nothing leads to other nodes.
+    pub(crate) links: Option<Links>,
+    history: History,
+}
+
+impl Kept {
+    pub(crate) fn new(
+        logs: &Logs,
+        volumes: &Volumes,
+        links: Option<&Links>,
+        history: &History,
+    ) -> Self {
+        let (logs, volumes, history) = (logs.clone(), volumes.clone(), history.clone());
+        Self { logs, volumes, links: links.cloned(), history }
+    }
+}
+
+/// Serves what managers ask for, for as long as it is polled.
+pub(crate) async fn serve(
+    kept: &Kept,
+    mut broker: LogBrokerClient<Channel>,
+) -> Result<Infallible, Status> {
+    let mut wanted = broker.subscribe(pb::SubscribeRequest {}).await?.into_inner();
+    let mut readings: BTreeMap<u64, AbortOnDropHandle<()>> = BTreeMap::new();
+    while let Some(message) = wanted.message().await? {
+        readings.retain(|id, reading| !message.end.contains(id) && !reading.is_finished());
+        for pb::Subscription { id, request } in message.begin {
+            if readings.len() >= READINGS_MAX {
+                tracing::warn!(id, "too many read this node's logs");
+                continue;
+            }
+            let (kept, broker) = (kept.clone(), broker.clone());
+            let reading = tokio::spawn(async move {
+                let request = request.unwrap_or_default();
+                let published = match (request.volumes, request.ways, request.usage()) {
+                    (true, ..) => publish_volumes(&kept.volumes, broker, id).await,
+                    (_, true, _) => publish_ways(kept.links, broker, id, request.others).await,
+                    (_, _, pb::UsageOf::UsageNone) => publish(kept.logs, broker, id, request).await,
+                    (_, _, pb::UsageOf::UsageNow) => {
+                        publish_usage(kept.history.now(request.follow), broker, id).await
+                    }
+                    (_, _, pb::UsageOf::UsageHour) => {
+                        publish_usage(kept.history.hour(request.follow), broker, id).await
+                    }
+                };
+                if let Err(error) = published {
+                    // As a rule the reader went away meanwhile.
+                    tracing::debug!(id, error = %from_status(&error), "a reading ended");
+                }
+            });
+            readings.insert(id, AbortOnDropHandle::new(reading));
+        }
+    }
+    Err(Status::new(Code::Unavailable, "the manager ended the stream"))
+}
+
+async fn publish(
+    logs: Logs,
+    mut broker: LogBrokerClient<Channel>,
+    id: u64,
+    request: pb::LogsRequest,
+) -> Result<(), Status> {
+    // Said at once: a node without a line must say that it has none.
+    let first = pb::PublishRequest { subscription: id, ..Default::default() };
+    let lines = server::messages(&logs, request)?.take_while(move |batch| {
+        if let Err(error) = batch {
+            tracing::warn!(id, %error, "the logs can't be read");
+        }
+        std::future::ready(batch.is_ok())
+    });
+    let batches = lines.filter_map(move |batch| {
+        let lines = batch.map(|batch| batch.lines).unwrap_or_default();
+        std::future::ready(Some(pb::PublishRequest {
+            subscription: id,
+            lines,
+            ..Default::default()
+        }))
+    });
+    broker.publish(futures_util::stream::iter([first]).chain(batches)).await?;
+    Ok(())
+}
+
+async fn publish_volumes(
+    volumes: &Volumes,
+    mut broker: LogBrokerClient<Channel>,
+    id: u64,
+) -> Result<(), Status> {
+    let volumes: Vec<pb::Volume> = volumes.list().into_iter().map(Into::into).collect();
+    let first = pb::PublishRequest { subscription: id, ..Default::default() };
+    let parts = volumes
+        .chunks(VOLUMES_MAX)
+        .map(|part| pb::PublishRequest { volumes: part.to_vec(), ..first.clone() });
+    let messages: Vec<_> = std::iter::once(first.clone()).chain(parts).collect();
+    broker.publish(futures_util::stream::iter(messages)).await?;
+    Ok(())
+}
+
+async fn publish_ways(
+    links: Option<Links>,
+    mut broker: LogBrokerClient<Channel>,
+    id: u64,
+    others: Vec<pb::PeerNode>,
+) -> Result<(), Status> {
+    let others = others.into_iter().filter_map(|other| PeerNode::try_from(other).ok());
+    let ways = match links {
+        Some(links) => links.try_ways(others.collect()).await,
+        None => Vec::new(),
+    };
+    let message = pb::PublishRequest { subscription: id, ways, ..Default::default() };
+    broker.publish(futures_util::stream::iter([message])).await?;
+    Ok(())
+}
+
+async fn publish_usage(
+    told: impl Stream<Item = Vec<pb::NodeUsage>> + Send + 'static,
+    mut broker: LogBrokerClient<Channel>,
+    id: u64,
+) -> Result<(), Status> {
+    // Said at once: a node that keeps nothing yet must say so.
+    let first = pb::PublishRequest { subscription: id, ..Default::default() };
+    let told =
+        told.map(move |usage| pb::PublishRequest { subscription: id, usage, ..Default::default() });
+    broker.publish(futures_util::stream::iter([first]).chain(told)).await?;
+    Ok(())
+}

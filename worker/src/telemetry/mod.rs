@@ -1,0 +1,6 @@
+//! Logs, usage history, traffic counters and their export.
+
+pub(crate) mod history;
+pub(crate) mod logs;
+pub(crate) mod otlp;
+pub(crate) mod traffic;

@@ -1,0 +1,260 @@
+//! Fakes for this crate's tests: an engine without WebAssembly, and a manager's dispatcher.
+
+mod managers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http_body_util::{BodyExt, Full};
+use hyper::{Request, Response};
+use skep_api::{Assignment, Digest, Error, Id, Node, PeerNode, Task, WorkloadKind};
+use skep_runtime::{HttpBody, NetworkError, Outcome, Plan};
+use skep_worker_core::Usage;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{Notify, watch};
+
+use crate::ingress::request::{Silence, is_repeatable};
+use crate::mesh::{Call, Mesh, Packet};
+use crate::tasks::engine::{Engine, Ready, Running, Stream, Visit};
+
+pub(crate) use managers::Managers;
+
+/// A run that ends when the test says so.
+pub(crate) struct FakeRun {
+    /// What it answers on a connection; without, what it was asked.
+    says: Option<&'static str>,
+    outcome: watch::Sender<Option<Outcome>>,
+    /// Whether it has too many requests already.
+    pub(crate) busy: AtomicBool,
+    /// What its health check says, if it fails.
+    ails: Mutex<Option<&'static str>>,
+    /// Whether its output is full.
+    pub(crate) is_full: AtomicBool,
+    /// How often it was asked for its health.
+    pub(crate) asked: watch::Sender<usize>,
+    pub(crate) plan: Option<Plan>,
+}
+
+impl FakeRun {
+    fn new(says: Option<&'static str>, plan: Option<Plan>) -> Arc<Self> {
+        let (outcome, asked) = (watch::Sender::new(None), watch::Sender::new(0));
+        let (busy, ails, is_full) = Default::default();
+        Arc::new(Self { says, outcome, busy, ails, is_full, asked, plan })
+    }
+
+    /// Answers with what it is asked.
+    pub(crate) fn echo() -> Arc<Self> {
+        Self::new(None, None)
+    }
+
+    /// Answers with that.
+    pub(crate) fn says(text: &'static str) -> Arc<Self> {
+        Self::new(Some(text), None)
+    }
+
+    /// Its health checks fail from now on, or go well.
+    pub(crate) fn ail(&self, says: Option<&'static str>) {
+        *self.ails.lock().expect("lock") = says;
+    }
+
+    /// Ends by itself.
+    pub(crate) fn end(&self, outcome: Outcome) {
+        self.outcome.send_replace(Some(outcome));
+    }
+}
+
+#[async_trait]
+impl Running for FakeRun {
+    async fn wait(&self) -> Outcome {
+        let mut outcome = self.outcome.subscribe();
+        let outcome = outcome.wait_for(Option::is_some).await.expect("its sender is `self`");
+        outcome.clone().expect("just seen")
+    }
+
+    async fn stop(&self, _grace: Duration) -> Outcome {
+        self.end(Outcome::Exited(0));
+        self.wait().await
+    }
+
+    async fn check(&self, _args: Vec<String>) -> Result<(), String> {
+        self.asked.send_modify(|asked| *asked += 1);
+        self.ails.lock().expect("lock").map_or(Ok(()), |says| Err(says.to_owned()))
+    }
+
+    fn usage(&self) -> Usage {
+        Usage { waits_to_write: self.is_full.load(Ordering::Relaxed), ..Usage::default() }
+    }
+
+    fn enter(&self) -> Option<Box<dyn Visit>> {
+        let is_over = self.outcome.borrow().is_some();
+        (!is_over).then(|| {
+            Box::new(FakeVisit { says: self.says, is_busy: self.busy.load(Ordering::SeqCst) }) as _
+        })
+    }
+}
+
+/// A visit that is served as the run says.
+struct FakeVisit {
+    says: Option<&'static str>,
+    is_busy: bool,
+}
+
+#[async_trait]
+impl Visit for FakeVisit {
+    async fn serve(self: Box<Self>, mut io: Box<dyn Stream>, _peer: SocketAddr) {
+        let Some(text) = self.says else {
+            let mut buffer = [0; 1024];
+            while let Ok(len @ 1..) = io.read(&mut buffer).await {
+                io.write_all(&buffer[..len]).await.expect("written");
+            }
+            return;
+        };
+        io.write_all(text.as_bytes()).await.expect("written");
+        let mut rest = Vec::new();
+        let _ = io.read_to_end(&mut rest).await;
+    }
+
+    async fn answer(
+        self: Box<Self>,
+        request: Request<HttpBody>,
+        _peer: SocketAddr,
+    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+        if self.is_busy {
+            return Err(request);
+        }
+        Ok(answer(self.says.unwrap_or_default(), request).await)
+    }
+}
+
+/// `NAME METHOD PATH BODY`
+async fn answer(name: &str, request: Request<HttpBody>) -> Response<HttpBody> {
+    let (head, body) = request.into_parts();
+    let body = body.collect().await.expect("a body").to_bytes();
+    let text =
+        format!("{name} {} {} {}", head.method, head.uri.path(), String::from_utf8_lossy(&body));
+    Response::new(Full::from(text).map_err(|never| match never {}).boxed_unsync())
+}
+
+/// What a task on another node does with a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Far {
+    /// It answers http requests, with its name first.
+    Says(&'static str),
+    /// It is lost as soon as it was asked something.
+    Breaks,
+}
+
+/// Tasks on other nodes; all others refuse.
+#[derive(Default)]
+pub(crate) struct FakeMesh {
+    pub(crate) tasks: Mutex<BTreeMap<Id<Task>, Far>>,
+    /// What was opened, or refused.
+    pub(crate) calls: Mutex<Vec<Call>>,
+}
+
+#[async_trait]
+impl Mesh for FakeMesh {
+    async fn open(&self, _: Id<Node>, _: Call) -> Result<Box<dyn Stream>, NetworkError> {
+        Err(NetworkError::ConnectionRefused)
+    }
+
+    async fn ask(
+        &self,
+        _: Id<Node>,
+        call: Call,
+        request: Request<HttpBody>,
+    ) -> Result<Response<HttpBody>, Silence> {
+        self.calls.lock().expect("lock").push(call);
+        let far = self.tasks.lock().expect("lock").get(&call.task).copied();
+        match far {
+            None => Err(Silence::Refused(Box::new(request))),
+            Some(Far::Says(name)) => Ok(answer(name, request).await),
+            Some(Far::Breaks) => {
+                Err(Silence::Lost(is_repeatable(&request).then(|| Box::new(request))))
+            }
+        }
+    }
+
+    fn send(&self, _: Id<Node>, _: Packet) -> Result<(), NetworkError> {
+        Err(NetworkError::Unreachable)
+    }
+
+    fn set_peers(&self, _: Vec<PeerNode>) {}
+}
+
+/// An engine whose images are what the test says.
+pub(crate) struct FakeEngine {
+    /// Errors by image; every other image is there.
+    pub(crate) missing: Mutex<BTreeMap<String, Error>>,
+    /// While it is held, nothing becomes ready.
+    pub(crate) hold: Mutex<Option<Arc<Notify>>>,
+    /// The runs so far, in the order they started.
+    pub(crate) runs: Arc<Mutex<Vec<Arc<FakeRun>>>>,
+    /// What the images are.
+    pub(crate) kind: Mutex<WorkloadKind>,
+    /// What health checks of new runs say, if they fail.
+    pub(crate) ails: Mutex<Option<&'static str>>,
+    /// The images that are compiled.
+    pub(crate) compiled: Mutex<BTreeSet<Digest>>,
+}
+
+impl Default for FakeEngine {
+    fn default() -> Self {
+        Self {
+            missing: Mutex::default(),
+            hold: Mutex::default(),
+            runs: Arc::default(),
+            kind: Mutex::new(WorkloadKind::Http),
+            ails: Mutex::default(),
+            compiled: Mutex::default(),
+        }
+    }
+}
+
+/// The test's side of a fake engine is its own: the worker has this one.
+pub(crate) struct Shared(pub(crate) Arc<FakeEngine>);
+
+struct FakeReady {
+    runs: Arc<Mutex<Vec<Arc<FakeRun>>>>,
+    kind: WorkloadKind,
+    ails: Option<&'static str>,
+}
+
+#[async_trait]
+impl Engine for Shared {
+    async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
+        let hold = self.0.hold.lock().expect("lock").clone();
+        if let Some(hold) = hold {
+            hold.notified().await;
+        }
+        match self.0.missing.lock().expect("lock").get(&task.grant.image) {
+            Some(error) => Err(error.clone()),
+            None => Ok(Box::new(FakeReady {
+                runs: self.0.runs.clone(),
+                kind: *self.0.kind.lock().expect("lock"),
+                ails: *self.0.ails.lock().expect("lock"),
+            })),
+        }
+    }
+
+    fn compiled(&self) -> BTreeSet<Digest> {
+        self.0.compiled.lock().expect("lock").clone()
+    }
+}
+
+impl Ready for FakeReady {
+    fn kind(&self) -> WorkloadKind {
+        self.kind
+    }
+
+    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error> {
+        let run = FakeRun::new(None, Some(plan));
+        run.ail(self.ails);
+        self.runs.lock().expect("lock").push(run.clone());
+        Ok(run)
+    }
+}
