@@ -1,4 +1,4 @@
-// The page in a real browser, used as people use it. `tests/tests/page.rs` starts it beside a swarm.
+// The page in a real browser, used as people use it. `tests/tests/process/page.rs` starts it beside a swarm.
 //
 // Playwright and axe are in `target/browser`, where `cargo xtask test` puts them. Every step waits for what
 // a user would wait for; nothing here sleeps.

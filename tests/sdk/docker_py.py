@@ -1,6 +1,6 @@
 """Docker's SDK for Python against a node: what people's scripts do, each step checked.
 
-Started by tests/tests/sdk.rs with DOCKER_HOST set; `echo:1` is in the node's store.
+Started by tests/tests/process/sdk.rs with DOCKER_HOST set; `echo:1` is in the node's store.
 """
 
 import threading

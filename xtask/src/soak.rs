@@ -44,7 +44,7 @@ pub(crate) fn ports() -> Result<()> {
     let binary = release::build()?;
     let mut tests = cargo();
     tests.env("SKEP_BIN", binary).env("SKEP_CONNECTIONS", CONNECTIONS);
-    tests.args(["test", "--quiet", "--workspace", "--test", "ingress", "come_and_go"]);
+    tests.args(["test", "--quiet", "--workspace", "--test", "process", "come_and_go"]);
     command::run(&mut tests)
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn tasks() -> Result<()> {
     std::fs::write(setting, MAPPINGS).with_context(|| format!("{setting} (this needs root)"))?;
     let mut tests = cargo();
     tests.env("SKEP_BIN", binary).env("SKEP_TASKS", TASKS);
-    tests.args(["test", "--workspace", "--test", "density"]);
+    tests.args(["test", "--workspace", "--test", "process", "density::"]);
     command::run(&mut tests)
 }
 

@@ -332,7 +332,7 @@ fn guests() -> Result<BTreeSet<String>> {
 #[test]
 fn every_guest_has_a_test() -> Result<()> {
     let metadata = metadata()?;
-    let this = repository().join("tests/tests/structure.rs");
+    let this = repository().join("tests/tests/repository/structure.rs");
     let mut tests = String::new();
     for package in members(&metadata) {
         let folder = package.manifest_path.parent().context("a manifest is in a folder")?;

@@ -1,0 +1,5 @@
+//! Rules for the repository itself: dependencies, file sizes and coverage of Swarm's behaviour.
+
+mod behaviours;
+mod structure;
+mod tidy;
