@@ -26,12 +26,16 @@ pub enum ParseDurationError {
 
 /// Reads a duration: numbers with units `ns`, `us`, `ms`, `s`, `m`, `h`, one after the other, or `0`.
 pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
-    let invalid = || ParseDurationError::Invalid(text.to_owned());
-    if let Some(positive) = text.strip_prefix('-') {
-        parse_duration(positive).map_err(|_| invalid())?;
-        return Err(ParseDurationError::Negative(text.to_owned()));
+    match text.strip_prefix('-').map(|magnitude| unsigned(magnitude, text)) {
+        Some(Ok(_)) => Err(ParseDurationError::Negative(text.to_owned())),
+        Some(Err(_)) => Err(ParseDurationError::Invalid(text.to_owned())),
+        None => unsigned(text.strip_prefix('+').unwrap_or(text), text),
     }
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
+}
+
+/// Parses `rest`, the part of `text` after its sign.
+fn unsigned(mut rest: &str, text: &str) -> Result<Duration, ParseDurationError> {
+    let invalid = || ParseDurationError::Invalid(text.to_owned());
     if rest == "0" {
         return Ok(Duration::ZERO);
     }
@@ -137,6 +141,13 @@ mod tests {
             let duration = parse_duration(text);
             assert_eq!(duration, Ok(Duration::from_nanos(ns)), "{text}");
             assert_eq!(format_duration(Duration::from_nanos(ns)), written);
+        }
+    }
+
+    #[test]
+    fn a_duration_has_at_most_one_sign() {
+        for text in ["--5s".to_owned(), "-+5s".to_owned(), "-".repeat(1_000_000) + "5s"] {
+            assert_eq!(parse_duration(&text), Err(ParseDurationError::Invalid(text)));
         }
     }
 
