@@ -18,6 +18,7 @@ mod duration;
 mod durations;
 mod egress;
 mod error;
+mod extension;
 mod grant;
 mod health;
 mod id;
@@ -47,6 +48,7 @@ pub use duration::{ParseDurationError, format_duration, parse_duration};
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
 pub use error::{Error, ErrorKind, Result};
+pub use extension::GrantExtension;
 pub use grant::{
     DirGrant, DirSource, FileGrant, FileSource, Grant, Limits, NetworkGrant, SCRATCH_DEFAULT,
 };

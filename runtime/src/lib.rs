@@ -80,7 +80,8 @@ pub use network::{Answerer, Connection, Network, NetworkError, Server};
 pub use outcome::Outcome;
 pub use pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 pub use plan::{
-    Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanFile, Tracer,
+    Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
+    PlanFile, Tracer,
 };
 pub use process::ProcessLimits;
 pub use rate::{LOG_BURST_MAX, LOG_RATE_MAX};

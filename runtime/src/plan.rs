@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, Method, StatusCode};
-use skep_api::{Bytes, Grant, SecretBytes};
+use skep_api::{Bytes, Grant, GrantExtension, SecretBytes};
 
 use crate::{Network, Space};
 
@@ -22,6 +22,14 @@ pub struct Plan {
     pub output: Arc<dyn Output>,
     /// Who is told of the requests that it answers.
     pub tracer: Option<Arc<dyn Tracer>>,
+}
+
+/// The part of a plan that [`Plan`], a released type, has no field for.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct PlanExtension {
+    /// The extension of the task's grant.
+    pub grant: GrantExtension,
 }
 
 /// A read-only file.

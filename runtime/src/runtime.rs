@@ -18,7 +18,7 @@ use crate::compiler::{CompileElsewhere, CompileLimit, compile_elsewhere};
 use crate::component::{Component, PrepareError, Prepared, load_cached, load_compiled};
 use crate::engine::Engines;
 use crate::memory::MEMORY_DEFAULT;
-use crate::plan::Plan;
+use crate::plan::{Plan, PlanExtension};
 use crate::sandbox::{Sandbox, StartError};
 use crate::target::{OWN, Target};
 #[cfg(feature = "compiler")]
@@ -207,7 +207,17 @@ impl Runtime {
     /// Starts a component with everything it may touch. It runs on threads of this runtime, which
     /// come with the first one.
     pub fn start(&self, component: &Component, plan: Plan) -> Result<Sandbox, StartError> {
-        Sandbox::start(self.0.engines.clone(), component.clone(), plan)
+        self.start_extended(component, plan, PlanExtension::default())
+    }
+
+    /// Like [`Self::start`], with the capabilities and limits of `extension` as well.
+    pub fn start_extended(
+        &self,
+        component: &Component,
+        plan: Plan,
+        extension: PlanExtension,
+    ) -> Result<Sandbox, StartError> {
+        Sandbox::start(self.0.engines.clone(), component.clone(), plan, extension)
     }
 
     /// The component if it is in use, else the preparation to join.

@@ -14,7 +14,7 @@ use crate::files::{Access, TaskFile};
 use crate::http::{Handler, RequestCounts, ServeError, Visit};
 use crate::lifecycle::Stops;
 use crate::task::Task;
-use crate::{Component, Outcome, Output, OutputStream, Plan, command};
+use crate::{Component, Outcome, Output, OutputStream, Plan, PlanExtension, command};
 
 /// How much is kept of what a component wrote that was run again: Docker keeps as much of a check's
 /// output.
@@ -59,6 +59,7 @@ impl Sandbox {
         engines: Arc<Engines>,
         component: Component,
         plan: Plan,
+        extension: PlanExtension,
     ) -> Result<Self, StartError> {
         let kind = component.kind();
         let executor = engines.executor().map_err(StartError::Threads)?;
@@ -66,7 +67,7 @@ impl Sandbox {
         let account = executor.account(Share::new(limits.cpus, limits.reserved_cpus));
         let memory = engines.memory(limits.memory);
         let stops = Stops::default();
-        let task = Arc::new(Task::new(plan, account, memory, stops.clone())?);
+        let task = Arc::new(Task::new(plan, extension, account, memory, stops.clone())?);
         let (sender, outcome) = watch::channel(None);
         let handler = match &component.0.workload {
             Workload::Command(_) => None,

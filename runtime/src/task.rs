@@ -12,7 +12,7 @@ use crate::listener::ListenerCloser;
 use crate::memory::MemoryBudget;
 use crate::sockets::SocketQuota;
 use crate::stdio::Pace;
-use crate::{Network, Output, Plan, Tracer};
+use crate::{Network, Output, Plan, PlanExtension, Tracer};
 
 /// A started plan.
 pub(crate) struct Task {
@@ -31,6 +31,7 @@ pub(crate) struct Task {
     pub(crate) stops: Stops,
     pub(crate) open_stdin: bool,
     pub(crate) instance_reuse: Option<bool>,
+    pub(crate) extension: PlanExtension,
     listeners: Arc<Mutex<Listeners>>,
 }
 
@@ -43,6 +44,7 @@ struct Listeners {
 impl Task {
     pub(crate) fn new(
         plan: Plan,
+        extension: PlanExtension,
         account: Arc<Account>,
         memory: Arc<MemoryBudget>,
         stops: Stops,
@@ -65,6 +67,7 @@ impl Task {
             stops,
             open_stdin: grant.open_stdin,
             instance_reuse: grant.instance_reuse,
+            extension,
             listeners: Arc::default(),
         })
     }
@@ -88,6 +91,7 @@ impl Task {
             // What is run again has nothing to wait for.
             open_stdin: false,
             instance_reuse: self.instance_reuse,
+            extension: self.extension.clone(),
             listeners: self.listeners.clone(),
         }
     }

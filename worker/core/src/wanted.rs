@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_api::{
-    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Config, Id, NameTable,
-    Network, Node, PeerNode, PortRoute, Protocol, Secret, SecretBytes, Task, Time,
+    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Config,
+    GrantExtension, Id, NameTable, Network, Node, PeerNode, PortRoute, Protocol, Secret,
+    SecretBytes, Task, Time,
 };
 
 pub use self::assignment_cache::{Kept, RECALL_AFTER, Withheld};
@@ -51,7 +52,13 @@ impl WantedSet {
             AssignmentsKind::Incremental => Self::default(),
         };
         let mut affected = Affected::default();
+        let mut extended = Vec::new();
         for item in message.set {
+            if let AssignmentItem::Config(id, data) = &item
+                && before.configs.get(id) != Some(data)
+            {
+                extended.push(Id::from_u128(id.as_u128()));
+            }
             affected.note(&item.key());
             self.insert(item);
         }
@@ -70,6 +77,8 @@ impl WantedSet {
             affected.ports = before.ports != self.ports;
             affected.peers = before.peers != self.peers;
         }
+        // A config with the id of a task is the extension of its grant, which can change.
+        affected.tasks.extend(extended.into_iter().filter(|id| self.tasks.contains_key(id)));
         affected
     }
 
@@ -100,6 +109,12 @@ impl WantedSet {
     /// A config's content.
     pub fn config(&self, id: Id<Config>) -> Option<&Arc<Vec<u8>>> {
         self.configs.get(&id)
+    }
+
+    /// The extension of a task's grant.
+    pub fn extension(&self, task: Id<Task>) -> skep_api::Result<GrantExtension> {
+        let content = self.config(GrantExtension::id(task));
+        content.map_or_else(|| Ok(GrantExtension::default()), |json| GrantExtension::decode(json))
     }
 
     /// The names of a network that tasks here are on.

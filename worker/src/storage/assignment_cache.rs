@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use chacha20poly1305::{AeadInOut, KeyInit, Tag, XChaCha20Poly1305, XNonce};
 use prost::Message;
-use skep_api::{AssignmentItem, SecretBytes, Time};
+use skep_api::{AssignmentItem, AssignmentKey, GrantExtension, SecretBytes, Time};
 use skep_runtime::lock_secret;
 use skep_wire::{ANSWER_BYTES_MAX, pb};
 use skep_worker_core::Kept;
@@ -103,8 +103,10 @@ impl Keep {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let there = self.names()?;
         let (mut named, mut room, mut items) = (BTreeSet::new(), CONTENTS_BYTES_MAX, Vec::new());
+        let extensions = extension_keys(kept);
         for item in &kept.items {
-            let Some((name, content)) = named_content(item) else {
+            let content = named_content(item).filter(|_| !extensions.contains(&item.key()));
+            let Some((name, content)) = content else {
                 items.push(item.into());
                 continue;
             };
@@ -197,6 +199,15 @@ impl Keep {
         fs::rename(&beside, self.dir.join(name))?;
         File::open(&self.dir)?.sync_all()
     }
+}
+
+/// Extensions change under their id, so they are stored with the assignments and not as configs.
+fn extension_keys(kept: &Kept) -> BTreeSet<AssignmentKey> {
+    let ids = kept.items.iter().filter_map(|item| match item {
+        AssignmentItem::Task(task) => Some(GrantExtension::id(task.task)),
+        _ => None,
+    });
+    ids.map(AssignmentKey::Config).collect()
 }
 
 /// The file of a secret or config, and what is in it.

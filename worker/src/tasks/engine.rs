@@ -12,7 +12,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use hyper::{Request, Response};
 use skep_api::{Assignment, Digest, Durations, Error, Time, WorkloadKind};
 use skep_images::{Auth, BlobSource, ImageError, ImageStore, LocalComponent, Pieces, Silent};
-use skep_runtime::{Component, HttpBody, Outcome, Plan, Runtime, Sandbox};
+use skep_runtime::{Component, HttpBody, Outcome, Plan, PlanExtension, Runtime, Sandbox};
 use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{from_status, pb};
 use skep_worker_core::Usage;
@@ -42,7 +42,7 @@ pub(crate) trait Ready: Send + Sync {
     fn kind(&self) -> WorkloadKind;
 
     /// Starts it with all that it may touch.
-    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error>;
+    fn start(&self, plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error>;
 }
 
 /// A task that runs. Dropping it cuts it off.
@@ -219,8 +219,8 @@ impl Ready for Compiled {
         self.component.kind()
     }
 
-    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error> {
-        Ok(Arc::new(self.runtime.start(&self.component, plan)?))
+    fn start(&self, plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error> {
+        Ok(Arc::new(self.runtime.start_extended(&self.component, plan, extension)?))
     }
 }
 

@@ -4,11 +4,18 @@
 //! other tasks.
 
 use skep_api::{Assignment, DirGrant, DirSource, Error, FileGrant, FileSource};
-use skep_runtime::{FileData, PlanDir, PlanDirSource, PlanFile, Space};
+use skep_runtime::{FileData, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space};
 use skep_worker_core::WantedSet;
 
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
+
+/// The extension of a task's plan.
+pub(crate) fn extension(task: &Assignment, set: &WantedSet) -> Result<PlanExtension, Error> {
+    let mut extension = PlanExtension::default();
+    extension.grant = set.extension(task.task)?;
+    Ok(extension)
+}
 
 /// The files of a task, with the content of the secrets and configs that came with it.
 pub(crate) fn files(task: &Assignment, set: &WantedSet) -> Result<Vec<PlanFile>, Error> {

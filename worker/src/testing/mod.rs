@@ -251,7 +251,7 @@ impl Ready for FakeReady {
         self.kind
     }
 
-    fn start(&self, plan: Plan) -> Result<Arc<dyn Running>, Error> {
+    fn start(&self, plan: Plan, _: skep_runtime::PlanExtension) -> Result<Arc<dyn Running>, Error> {
         let run = FakeRun::new(None, Some(plan));
         run.ail(self.ails);
         self.runs.lock().expect("lock").push(run.clone());

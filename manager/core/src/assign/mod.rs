@@ -5,6 +5,7 @@
 //! is, only while a name or a published port leads there, or a task there may call one here.
 
 mod egress;
+mod extension;
 mod grant;
 mod peer;
 mod policy;
@@ -41,6 +42,8 @@ pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, Assig
         if task.is_active() {
             route::host_routes(view, task).into_iter().for_each(&mut add);
             contents(view, task).into_iter().for_each(&mut add);
+            let extension = extension::extension(view, task).unwrap_or_default();
+            extension.to_item(task.id).into_iter().for_each(&mut add);
         }
     }
     networks.into_iter().filter_map(|network| route::names(view, network)).for_each(&mut add);

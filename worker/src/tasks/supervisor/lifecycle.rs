@@ -1,0 +1,127 @@
+//! Carries out the steps of one task: prepare, start and stop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_api::{Id, Task, WorkloadKind};
+use skep_runtime::Plan;
+use skep_worker_core::{Pressure, Run};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Event, Prepared, Supervisor, check_health, health_of, prepare, refused};
+use crate::tasks::engine::Engine;
+use crate::tasks::health::Patient;
+use crate::tasks::plan;
+
+impl<E: Engine> Supervisor<E> {
+    pub(super) fn prepare(&mut self, id: Id<Task>) {
+        let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
+            return;
+        };
+        let files = match plan::files(task, &self.wanted) {
+            Ok(files) => files,
+            Err(error) => return entry.seen.run = refused(error),
+        };
+        entry.seen.run = Run::Preparing;
+        self.parts.volumes.hold(id, &task.grant.dirs);
+        entry.held.clear();
+        entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+        let work = prepare(
+            self.parts.engine.clone(),
+            (self.parts.volumes.clone(), self.parts.binds.clone()),
+            self.preparing.clone(),
+            task.clone(),
+            files,
+        );
+        let sender = self.sender.clone();
+        entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let result = work.await;
+            // The loop is gone only when the node stops.
+            let _ = sender.send(Event::Prepared(id, result)).await;
+        })));
+    }
+
+    pub(super) fn start(&mut self, id: Id<Task>) {
+        let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
+            return;
+        };
+        let Some(Prepared { ready, files, dirs }) = entry.prepared.take() else { return };
+        let kind = ready.kind();
+        let tracer = self.parts.tracer.as_ref();
+        let output = self.parts.logs.output(task, tracer);
+        let (health, output) = match health_of(task, kind).and_then(|health| Ok((health, output?)))
+        {
+            Ok(both) => both,
+            Err(error) => {
+                entry.seen.run = refused(error);
+                return self.parts.volumes.release(id);
+            }
+        };
+        let network = Arc::new(self.parts.fabric.join(task));
+        let member = network.member().clone();
+        let grant = task.grant.clone();
+        let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
+        let plan = Plan { grant, files, dirs, network, output, tracer };
+        let extension = plan::extension(task, &self.wanted);
+        match extension.and_then(|extension| ready.start(plan, extension)) {
+            Ok(running) => {
+                if kind == WorkloadKind::Http {
+                    member.serve_http(running.clone());
+                }
+                let (waited, sender) = (running.clone(), self.sender.clone());
+                entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                    let outcome = waited.wait().await;
+                    let _ = sender.send(Event::Ended(id, outcome)).await;
+                })));
+                entry.runs += 1;
+                entry.pressure = Pressure::default();
+                entry.seen.started(health.is_some());
+                entry.checker = health.map(|grant| {
+                    let patient = Patient { kind, member, running: running.clone() };
+                    check_health(id, entry.runs, grant, patient, self.sender.clone())
+                });
+                self.parts.present.wanted(task);
+                self.parts.present.started(id, &running);
+                entry.running = Some(running);
+                self.look_soon();
+            }
+            Err(error) => {
+                entry.seen.run = refused(error);
+                self.parts.fabric.leave(id);
+                self.parts.volumes.release(id);
+            }
+        }
+    }
+
+    pub(super) fn stop(&mut self, id: Id<Task>, grace: Duration) {
+        let Some(entry) = self.tasks.get_mut(&id) else { return };
+        let Some(running) = entry.running.clone() else {
+            // It was being prepared: that is given up.
+            entry.waiter = None;
+            entry.seen.run = Run::Stopped(None);
+            self.parts.volumes.release(id);
+            return;
+        };
+        entry.seen.run = Run::Stopping;
+        entry.checker = None;
+        // Nothing new is led to it: what is under way has the grace period to be finished.
+        self.parts.fabric.leave(id);
+        let sender = self.sender.clone();
+        entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let outcome = running.stop(grace).await;
+            drop(running);
+            let _ = sender.send(Event::Stopped(id, outcome)).await;
+        })));
+    }
+
+    /// A run is over: nothing reaches it any more, and it holds nothing.
+    pub(super) fn left(&mut self, id: Id<Task>) {
+        let Some(entry) = self.tasks.get_mut(&id) else { return };
+        entry.waiter = None;
+        entry.checker = None;
+        self.parts.present.ended(id);
+        entry.running = None;
+        self.parts.fabric.leave(id);
+        self.parts.volumes.release(id);
+    }
+}
