@@ -8,6 +8,7 @@
 //! a version, a spec and what the system decided. A *status* is what was observed.
 
 mod access;
+mod app;
 mod assignment;
 mod authority;
 mod caller;
@@ -34,6 +35,7 @@ mod time;
 mod units;
 
 pub use access::{Access, AccessSpec, Author, Deed, Role};
+pub use app::{App, AppComponent, AppRoute, AppVariable, RouteHandler};
 pub use assignment::{
     Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Balance, CallingTask,
     NameTable, NamedService, NamedTask, PeerNode, PeerPlace, PortRoute, RoutedTask, Sleeps,

@@ -1,0 +1,95 @@
+//! An app of several components, as an image published with `spin registry push` describes it.
+//!
+//! The image store parses and validates it; the runtime routes requests and resolves variables.
+//! A *template* is text in which `{{ name }}` stands for one of the app's variables.
+
+use std::collections::BTreeMap;
+
+use crate::Digest;
+
+/// An app. It has either HTTP routes or one command.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct App {
+    /// The components that a trigger uses; never empty. A command app has exactly one.
+    pub components: Vec<AppComponent>,
+    /// The public HTTP routes. A command app has none.
+    pub routes: Vec<AppRoute>,
+    /// The prefix of every route, without a trailing slash; usually empty.
+    pub base_path: String,
+    /// The variables that templates may use, by name.
+    pub variables: BTreeMap<String, AppVariable>,
+}
+
+/// One component of an app.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AppComponent {
+    /// Its name, unique in the app.
+    pub id: String,
+    /// The digest of its WebAssembly.
+    pub digest: Digest,
+    /// Its environment variables. The service's own take precedence.
+    pub environment: BTreeMap<String, String>,
+    /// The variables that it can read: a template for each name.
+    pub variables: BTreeMap<String, String>,
+    /// Its read-only files: the digest of the content for each path relative to `/`.
+    pub files: BTreeMap<String, Digest>,
+    /// Templates of the destinations it may connect to, such as `https://*.example.com:443`. They
+    /// only narrow the service's egress rules. An empty list allows no destination.
+    pub allowed_hosts: Vec<String>,
+    /// The names of the key-value stores that it may open.
+    pub key_value_stores: Vec<String>,
+    /// The names of the SQLite databases that it may open.
+    pub databases: Vec<String>,
+}
+
+impl AppComponent {
+    /// A component with no settings and no permissions.
+    pub fn new(id: impl Into<String>, digest: Digest) -> Self {
+        Self {
+            id: id.into(),
+            digest,
+            environment: BTreeMap::new(),
+            variables: BTreeMap::new(),
+            files: BTreeMap::new(),
+            allowed_hosts: Vec::new(),
+            key_value_stores: Vec::new(),
+            databases: Vec::new(),
+        }
+    }
+}
+
+/// An HTTP route.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppRoute {
+    /// The pattern as written: `/exact`, `/users/:id` or `/prefix/...`.
+    pub pattern: String,
+    /// The handler of matching requests.
+    pub handler: RouteHandler,
+}
+
+/// The handler of a route.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RouteHandler {
+    /// The component at this index of [`App::components`].
+    Component(usize),
+    /// A fixed response.
+    Static {
+        /// The status code.
+        status: u16,
+        /// The headers.
+        headers: Vec<(String, String)>,
+        /// The body.
+        body: String,
+    },
+}
+
+/// A variable that an app declares.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AppVariable {
+    /// The value if the service sets none. A variable without a default is required.
+    pub default: Option<String>,
+    /// Whether the value must stay out of logs and errors.
+    pub secret: bool,
+}
