@@ -53,6 +53,7 @@ mod secret;
 mod sockets;
 mod state;
 mod stdio;
+mod store;
 mod target;
 mod task;
 mod ticker;
@@ -89,3 +90,6 @@ pub use runtime::{Load, Runtime, RuntimeConfig};
 pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, StartError};
 pub use secret::lock_secret;
 pub use stdio::LINE_MAX;
+pub use store::{
+    KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
+};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{HeaderMap, Method, StatusCode};
 use skep_api::{Bytes, Grant, GrantExtension, SecretBytes};
 
-use crate::{Network, Space};
+use crate::{Network, Space, Stores};
 
 /// Everything one task runs with. What is not in here it can't reach.
 pub struct Plan {
@@ -30,6 +30,8 @@ pub struct Plan {
 pub struct PlanExtension {
     /// The extension of the task's grant.
     pub grant: GrantExtension,
+    /// The stores that the task may open. With `None`, no store exists.
+    pub stores: Option<Arc<dyn Stores>>,
 }
 
 /// A read-only file.
