@@ -31,7 +31,7 @@ pub(crate) use stack::{ComposeFiles, Dialect, Stack, StackDeploy, StackWaiting};
 pub(crate) use swarm::{Backup, Ca, Place, Settings, Swarm, SwarmInit, SwarmJoin, SwarmUpdate};
 pub(crate) use system::{Events, InspectAny, System, Task};
 
-/// Swarms of WebAssembly components
+/// Run WebAssembly components across a swarm of nodes
 #[derive(Debug, Parser)]
 #[command(name = "skep", version, disable_help_subcommand = true, arg_required_else_help = true)]
 pub(crate) struct Cli {
@@ -44,29 +44,29 @@ pub(crate) struct Cli {
 /// How to reach the daemon.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Connect {
-    /// Daemon socket, `unix:///path` or `tcp://host:port`
+    /// Daemon address: `unix:///path`, `tcp://host:port` or `ssh://user@host`
     ///
-    /// For `skep daemon` the sockets to listen on; may be given several times there.
+    /// For `skep daemon`, a `unix://` or `tcp://` address to listen on (repeatable).
     #[arg(short = 'H', long = "host", env = "SKEP_HOST", global = true, value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
-    /// Trust certificates signed by this CA only (`tcp://`)
+    /// CA certificate to trust (`tcp://` only)
     #[arg(long, global = true, value_name = "FILE", env = "SKEP_TLS_CA_CERT")]
     pub(crate) tlscacert: Option<PathBuf>,
-    /// Own certificate (`tcp://`)
+    /// TLS certificate to present (`tcp://` only)
     #[arg(long, global = true, value_name = "FILE", env = "SKEP_TLS_CERT")]
     pub(crate) tlscert: Option<PathBuf>,
-    /// Own private key (`tcp://`)
+    /// Private key of the TLS certificate (`tcp://` only)
     #[arg(long, global = true, value_name = "FILE", env = "SKEP_TLS_KEY")]
     pub(crate) tlskey: Option<PathBuf>,
-    /// Token to act by, from `skep access create`
+    /// Access token from `skep access create`
     ///
-    /// Better left to the environment: other users of the machine see flags.
+    /// Prefer the environment variable: other users of this machine can see command lines.
     #[arg(long, global = true, value_name = "TOKEN", env = "SKEP_TOKEN", hide_env_values = true)]
     pub(crate) access_token: Option<String>,
 }
 
 impl Connect {
-    /// To the daemon at that socket, in clear.
+    /// Connects to `host` without TLS or a token.
     pub(crate) fn to(host: String) -> Self {
         Self { hosts: vec![host], tlscacert: None, tlscert: None, tlskey: None, access_token: None }
     }
@@ -74,18 +74,18 @@ impl Connect {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Run a node, or start a running one anew
+    /// Run or restart a node
     Daemon(Box<Daemon>),
-    /// Run one task, show what it writes, and end as it does
+    /// Run one task, stream its output and exit with its exit code
     Run(Box<Run>),
-    /// Run a compose file on a node of its own until Ctrl-C, which takes all of it away
+    /// Build and run a compose file on a temporary node until Ctrl-C
     Up(Up),
-    /// Copy a file into a task's folder, or out of it
+    /// Copy files or directories between a task and the local file system
     Cp(Cp),
     /// Manage the swarm
     #[command(subcommand, arg_required_else_help = true)]
     Swarm(Box<Swarm>),
-    /// Manage who may use the swarm, and for what
+    /// Manage access tokens and client certificates
     #[command(subcommand, arg_required_else_help = true)]
     Access(Access),
     /// Manage nodes
@@ -106,29 +106,29 @@ pub(crate) enum Verb {
     /// Manage secrets
     #[command(subcommand, arg_required_else_help = true)]
     Secret(Objects),
-    /// Manage single tasks
+    /// Manage tasks
     #[command(subcommand, arg_required_else_help = true)]
     Task(Task),
-    /// Manage the node's disk, and look at it
+    /// Inspect the node and reclaim disk space
     #[command(subcommand, arg_required_else_help = true)]
     System(System),
-    /// List the tasks of this node, whether it reaches managers or not
+    /// List this node's tasks (works without a manager)
     Ps {
-        /// Those of the whole swarm, on a manager
+        /// List the tasks of all nodes (managers only)
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
         list: TaskListArgs,
     },
-    /// Show what tasks of this node wrote
+    /// Show the logs of this node's tasks
     Logs(Logs),
-    /// Open the page that this manager serves: the swarm at a glance, live
+    /// Open the web UI
     Ui,
-    /// Watch what nodes, services and tasks use: CPUs, memory, requests
+    /// Show live CPU, memory and request rates of nodes, services and tasks
     Top,
-    /// Show what happens to services, nodes and other objects
+    /// Stream events from services, nodes and other objects
     Events(Events),
-    /// Show objects of any kind in full
+    /// Show details of objects of any type
     Inspect(InspectAny),
     /// Manage volumes
     #[command(subcommand, arg_required_else_help = true)]
@@ -136,122 +136,123 @@ pub(crate) enum Verb {
     /// Manage images
     #[command(subcommand, arg_required_else_help = true)]
     Image(Image),
-    /// Sign in to a registry; the password is read from standard input
+    /// Log in to a registry, reading the password from standard input
     Login {
         /// User name
         #[arg(short, long)]
         username: String,
-        /// Read the password from standard input, which is done in any case
+        /// Read the password from standard input (always on)
         #[arg(long)]
         password_stdin: bool,
-        /// The registry
+        /// Registry host
         registry: String,
     },
-    /// Sign out of a registry
+    /// Log out of a registry
     Logout {
-        /// The registry
+        /// Registry host
         registry: String,
     },
-    /// Show what the node is and does
+    /// Show node and swarm information
     Info(FormatOnly),
-    /// Show the versions of client and daemon
+    /// Show the client and daemon versions
     Version(FormatOnly),
-    /// Print a shell's completion script
+    /// Print a shell completion script
     Completion {
-        /// The shell
+        /// Target shell
         shell: clap_complete::Shell,
     },
 }
 
-/// Flags of the daemon; the same names are the keys of `--config FILE` (TOML).
+/// Daemon flags. Their names are also the keys of the `--config` file.
 #[derive(Debug, Clone, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Daemon {
     #[command(subcommand)]
     pub(crate) verb: Option<DaemonVerb>,
-    /// Read settings from a TOML file whose keys are these flags' names
+    /// Read settings from a TOML or YAML (.yaml, .yml) file, keyed by flag name
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Folder for all that the node keeps
+    /// Directory for the node's persistent data
     #[arg(long, value_name = "DIR")]
     pub(crate) data_root: Option<PathBuf>,
-    /// Name of the node; the machine's host name by default
+    /// Node name (default: the host name)
     #[arg(long, value_name = "NAME")]
     pub(crate) node_name: Option<String>,
     /// Address that published ports listen on
     #[arg(long, value_name = "IP")]
     pub(crate) ingress_addr: Option<std::net::IpAddr>,
-    /// Address and port that `/metrics` is served on for a Prometheus, over plain http; off by default
+    /// Serve Prometheus metrics at `/metrics` on this address, over plain HTTP (default: off)
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) metrics_addr: Option<std::net::SocketAddr>,
-    /// Collector of OpenTelemetry that is sent traces, and logs of services with the log driver `otlp`:
-    /// `http://collector:4318` (OTLP over HTTP); off by default
+    /// OTLP/HTTP collector for traces and the `otlp` log driver, such as `http://collector:4318`
+    /// (default: off)
     #[arg(long, value_name = "URL")]
     pub(crate) otlp: Option<String>,
-    /// How to write the daemon's own log: text or json
+    /// Format of the daemon's log
     #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
     pub(crate) log_format: Option<String>,
-    /// Group that may use the unix socket
+    /// Group allowed to use the Unix socket
     #[arg(long, value_name = "GROUP")]
     pub(crate) group: Option<String>,
-    /// Serve `tcp://` on loopback in clear and without client certificates
+    /// Serve `tcp://` on loopback without TLS or authentication
     #[arg(long)]
     pub(crate) insecure_loopback: bool,
-    /// Address to serve the page on, `host:port` (default: loopback, once `skep ui` asks for it)
+    /// Web UI address, as `host:port` (default: loopback, started by `skep ui`)
     ///
-    /// With --tlscert and --tlskey it is served over TLS. A host name is what the page can be asked for
-    /// by then; addresses always do.
+    /// Uses TLS if --tlscert and --tlskey are set. Browsers must use this host name or an IP
+    /// address.
     #[arg(long, value_name = "ADDR")]
     pub(crate) ui_addr: Option<String>,
-    /// Size of each of a task's log files (default 1m), of services that state none
+    /// Size of each task log file, unless the service sets one (default 1m)
     #[arg(long, value_name = "SIZE")]
     pub(crate) log_max: Option<String>,
-    /// Memory of a task that states no limit (default 256m)
+    /// Memory limit for tasks that set none (default 256m)
     #[arg(long, value_name = "SIZE")]
     pub(crate) default_task_memory: Option<String>,
-    /// Memory of all tasks together (default three quarters of the machine's or its cgroup's)
+    /// Memory limit for all tasks combined (default: 75% of the machine or cgroup)
     #[arg(long, value_name = "SIZE")]
     pub(crate) guest_memory: Option<String>,
-    /// Memory for compiling a component (default half of the machine's or its cgroup's)
+    /// Memory limit for compiling a component (default: 50% of the machine or cgroup)
     #[arg(long, value_name = "SIZE")]
     pub(crate) compile_memory: Option<String>,
-    /// Registry for image names that name none, once the local store has no such image
+    /// Registry for unqualified image names that are not in the local store
     #[arg(long, value_name = "HOST")]
     pub(crate) default_registry: Option<String>,
-    /// Registry that may be used over plain http
+    /// Allow plain HTTP for this registry
     #[arg(long = "insecure-registry", value_name = "HOST")]
     pub(crate) insecure_registries: Vec<String>,
-    /// Further CA certificates to trust registries by
+    /// Additional CA certificates for registries
     #[arg(long = "registry-ca", value_name = "FILE")]
     pub(crate) registry_cas: Vec<PathBuf>,
-    /// What the node has of a kind of its own: KIND=NUMBER, or KIND=ID once for each
+    /// Advertise a generic resource: KIND=NUMBER or KIND=ID (repeatable)
     #[arg(long = "node-generic-resource", value_name = "RESOURCE")]
     pub(crate) node_generic_resources: Vec<String>,
-    /// Folder of this machine that services may mount, with all below it; none otherwise
+    /// Allow bind mounts of this directory and its subdirectories (default: none)
     #[arg(long = "allow-bind", value_name = "PATH")]
     pub(crate) allow_binds: Vec<PathBuf>,
-    /// What tasks leave free on the disk: a size, or a share of it like 5% (256 MB at least)
+    /// Disk space that tasks cannot use: a size, or a percentage with a 256 MB minimum (default 5%)
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub(crate) disk_reserve: Option<String>,
-    /// For tests of upgrades: what a later version would announce
+    /// Feature level to announce, for upgrade tests
     #[arg(long, value_name = "LEVEL", hide = true)]
     pub(crate) feature_level: Option<u32>,
-    /// File with 32 bytes that seal what the node keeps to start by while no manager is in reach; one in
-    /// the data root by default
+    /// File with the 32-byte key that encrypts cached assignments (default: in the data directory)
     #[arg(long, value_name = "FILE")]
     pub(crate) seal_key_file: Option<PathBuf>,
-    /// What images and their compiled code may take of the disk before those that nothing uses go, the
-    /// longest unused first (default 4g); after a week without use they go in any case
+    /// Disk limit for images and compiled code (default 4g)
+    ///
+    /// Above the limit, unused images are removed, least recently used first. Images that are
+    /// unused for a week are always removed.
     #[arg(long, value_name = "SIZE")]
     pub(crate) image_cache_max: Option<String>,
 }
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum DaemonVerb {
-    /// Have the running daemon start anew, with the program that is there now
+    /// Restart the daemon with the currently installed binary
     ///
-    /// For upgrades: the swarm keeps the node's tasks for 30 seconds meanwhile. Comes back when the
-    /// node is back.
+    /// Use this to upgrade. The swarm waits 30 seconds before it reschedules the node's tasks. The
+    /// command returns when the daemon responds again.
     Restart,
 }
 
@@ -261,10 +262,10 @@ pub(crate) struct ListArgs {
     /// Filter, as KEY=VALUE
     #[arg(short, long = "filter", value_name = "FILTER")]
     pub(crate) filters: Vec<String>,
-    /// A Go template, `table TEMPLATE`, or `json`
+    /// Output format: `json`, `yaml`, `table TEMPLATE` or a Go template
     #[arg(long, value_name = "TEMPLATE")]
     pub(crate) format: Option<String>,
-    /// Only ids (of volumes and stacks, names)
+    /// Print only IDs (names for volumes and stacks)
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }
@@ -274,37 +275,37 @@ pub(crate) struct ListArgs {
 pub(crate) struct TaskListArgs {
     #[command(flatten)]
     pub(crate) list: ListArgs,
-    /// Print ids for names
+    /// Print IDs instead of names
     #[arg(long)]
     pub(crate) no_resolve: bool,
-    /// Cut nothing short
+    /// Do not truncate output
     #[arg(long)]
     pub(crate) no_trunc: bool,
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct FormatOnly {
-    /// A Go template, or `json`
+    /// Output format: `json`, `yaml` or a Go template
     #[arg(short, long, value_name = "TEMPLATE")]
     pub(crate) format: Option<String>,
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Inspect {
-    /// A Go template, or `json`
+    /// Output format: `json`, `yaml` or a Go template
     #[arg(short, long, value_name = "TEMPLATE", conflicts_with = "pretty")]
     pub(crate) format: Option<String>,
-    /// For people to read
+    /// Print in a human-readable format
     #[arg(long)]
     pub(crate) pretty: bool,
-    /// Names or ids
+    /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Names {
-    /// Names or ids
+    /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
 }
@@ -312,72 +313,72 @@ pub(crate) struct Names {
 /// The verbs of configs and secrets, which are the same.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Objects {
-    /// Create one from a file, or `-` for standard input
+    /// Create from a file or standard input
     Create {
-        /// Label
+        /// Set a label, as KEY=VALUE
         #[arg(short, long = "label", value_name = "LABEL")]
         labels: Vec<String>,
-        /// Its name
+        /// Name
         name: String,
-        /// The file
+        /// File to read, or `-` for standard input
         file: String,
     },
-    /// List them
+    /// List names and metadata
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Show them in full
+    /// Show details
     Inspect(Inspect),
-    /// Remove them
+    /// Remove by name or ID
     #[command(visible_alias = "remove")]
     Rm(Names),
-    /// Give all services that use one another content, and wait until they run with it
+    /// Replace the content and update every service that uses it
     ///
-    /// It becomes a new one, `NAME-v2` and so on, since none ever changes. Services can go back to what was
-    /// before: `service rollback`.
+    /// Content is immutable, so this creates a new version, such as `NAME-v2`. Use `skep service
+    /// rollback` to return a service to the previous version.
     Rotate {
         #[command(flatten)]
         waiting: StackWaiting,
-        /// Its name
+        /// Name
         name: String,
-        /// The file with the new content, or `-` for standard input
+        /// File with the new content, or `-` for standard input
         file: String,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Volume {
-    /// Make a volume; services make those that they name by themselves
+    /// Create a volume (services create theirs automatically)
     Create {
-        /// Label
+        /// Set a label, as KEY=VALUE
         #[arg(short, long = "label", value_name = "LABEL")]
         labels: Vec<String>,
-        /// Its name; a random one by default
+        /// Volume name (default: random)
         name: Option<String>,
     },
-    /// Remove volumes that no task uses
+    /// Remove unused volumes
     Prune {
-        /// Volumes with a name too
+        /// Include named volumes
         #[arg(short, long)]
         all: bool,
-        /// Don't ask
+        /// Do not prompt for confirmation
         #[arg(short, long)]
         force: bool,
     },
     /// List the node's volumes
     #[command(visible_alias = "list")]
     Ls {
-        /// Those of all nodes, on a manager
+        /// List the volumes of all nodes (managers only)
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Show volumes in full
+    /// Show volume details
     Inspect(Inspect),
     /// Remove volumes
     #[command(visible_alias = "remove")]
     Rm {
-        /// Say nothing of volumes that are not there
+        /// Ignore volumes that do not exist
         #[arg(short, long)]
         force: bool,
         #[command(flatten)]
@@ -387,64 +388,64 @@ pub(crate) enum Volume {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Image {
-    /// Put a component from a file, or the images of an archive, into the node's store
+    /// Load a component or an image archive
     Load {
-        /// Name of the component, `web:1.0`; images of an archive have names of their own
+        /// Image name for a component, such as `web:1.0` (archives carry their own names)
         #[arg(short, long, value_name = "NAME")]
         tag: Option<String>,
-        /// The file, `-` for standard input
+        /// File to read, or `-` for standard input
         file: PathBuf,
     },
-    /// Write images to an archive (an OCI layout in a tar file)
+    /// Save images to a tar archive in OCI layout
     Save {
-        /// The file; standard output by default
+        /// Output file (default: standard output)
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
-        /// The images
+        /// Image names
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<String>,
     },
-    /// Give an image another name
+    /// Add a tag to an image
     Tag {
-        /// The image
+        /// Image name
         source: String,
-        /// Its further name
+        /// New name
         target: String,
     },
-    /// Remove images that no service runs
+    /// Remove unused images
     Prune {
-        /// Images with a name too
+        /// Include tagged images
         #[arg(short, long)]
         all: bool,
-        /// Don't ask
+        /// Do not prompt for confirmation
         #[arg(short, long)]
         force: bool,
     },
-    /// Fetch an image from a registry
+    /// Pull an image from a registry
     Pull {
-        /// Show no progress
+        /// Suppress progress output
         #[arg(short, long)]
         quiet: bool,
-        /// The image
+        /// Image name
         image: String,
     },
-    /// Send an image to its registry
+    /// Push an image to a registry
     Push {
-        /// Show no progress
+        /// Suppress progress output
         #[arg(short, long)]
         quiet: bool,
-        /// The image
+        /// Image name
         image: String,
     },
     /// List images
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Show images in full: imports, exports, size, digest, kind
+    /// Show image details: imports, exports, size, digest and kind
     Inspect(Inspect),
     /// Remove images
     #[command(visible_alias = "remove")]
     Rm {
-        /// Remove it even if it has other names
+        /// Remove the image even if it has several tags
         #[arg(short, long)]
         force: bool,
         #[command(flatten)]

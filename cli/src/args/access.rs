@@ -9,31 +9,32 @@ use super::{ListArgs, Names};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Access {
-    /// Make a token, which is shown this once, or a client certificate
+    /// Create an access token (shown once) or a client certificate
     Create(AccessCreate),
-    /// List who may use the swarm
+    /// List credentials
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Take accesses away, at once
+    /// Revoke credentials immediately
     #[command(visible_alias = "remove")]
     Rm(Names),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AccessCreate {
-    /// What its holder may do: viewer (look), config (configs and secrets), operator (services and all
-    /// that belongs to them) or admin (everything)
+    /// Role: viewer (read-only), config (also configs and secrets), operator (also services and
+    /// their resources) or admin (everything)
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Role,
-    /// The only stack that they see and write; all of the swarm without
+    /// Restrict access to one stack (default: the whole swarm)
     #[arg(long, value_name = "STACK")]
     pub(crate) stack: Option<String>,
-    /// For how long, `30d` or `12h`; for ever without
+    /// Lifetime, such as `30d` or `12h` (default: no expiry)
     #[arg(long, value_name = "DURATION")]
     pub(crate) expires: Option<String>,
-    /// Make a client certificate for `-H tcp://` instead, `cert.pem` and `key.pem` in this folder
+    /// Create a client certificate instead of a token, as `cert.pem` and `key.pem` in this
+    /// directory
     #[arg(long, value_name = "DIR")]
     pub(crate) cert: Option<PathBuf>,
-    /// Whose it is; a random name by default
+    /// Credential name (default: random)
     pub(crate) name: Option<String>,
 }

@@ -8,7 +8,7 @@ use super::{ComposeFiles, ServiceCreate};
 
 #[derive(Debug, Args)]
 pub(crate) struct Run {
-    /// Remove the job when it has ended
+    /// Remove the job when it exits
     #[arg(long)]
     pub(crate) rm: bool,
     #[command(flatten)]
@@ -19,22 +19,22 @@ pub(crate) struct Run {
 pub(crate) struct Up {
     #[command(flatten)]
     pub(crate) files: ComposeFiles,
-    /// Build and deploy again when files change
+    /// Rebuild and redeploy when files change
     #[arg(short, long)]
     pub(crate) watch: bool,
     /// Address that published ports listen on
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     pub(crate) ingress_addr: IpAddr,
-    /// The stack's name; that of the file or of its folder by default
+    /// Stack name (default: `name:` in the compose file, or the directory name)
     pub(crate) stack: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Cp {
-    /// TASK:/PATH, a file here, or `-` for standard input
+    /// TASK:/PATH, a local path, or `-` for standard input
     #[arg(value_name = "FROM")]
     pub(crate) from: String,
-    /// A file or folder here, `-` for standard output, or TASK:/PATH
+    /// TASK:/PATH, a local path, or `-` for standard output
     #[arg(value_name = "TO")]
     pub(crate) to: String,
 }

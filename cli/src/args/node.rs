@@ -11,30 +11,30 @@ pub(crate) enum Node {
     Ls {
         #[command(flatten)]
         list: ListArgs,
-        /// Show cores, memory and WASI versions too
+        /// Also show CPU cores, memory and WASI versions
         #[arg(short, long)]
         wide: bool,
     },
-    /// Show nodes in full; `self` is the node that is asked
+    /// Show node details (`self` is the connected node)
     Inspect(Inspect),
     /// List the tasks of nodes
     Ps {
         #[command(flatten)]
         list: TaskListArgs,
-        /// The nodes; the one that is asked by default
+        /// Node names or IDs (default: the connected node)
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Change a node
+    /// Update a node
     Update(NodeUpdate),
-    /// Make workers managers
+    /// Promote workers to managers
     Promote(Names),
-    /// Make managers workers
+    /// Demote managers to workers
     Demote(Names),
     /// Remove nodes that are down
     #[command(visible_alias = "remove")]
     Rm {
-        /// Remove them even if they are not down
+        /// Remove nodes even if they are not down
         #[arg(short, long)]
         force: bool,
         #[command(flatten)]
@@ -45,7 +45,7 @@ pub(crate) enum Node {
 /// What can be changed of a node.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeUpdate {
-    /// Whether it takes tasks: active, pause or drain
+    /// Node availability: active, pause or drain
     #[arg(long)]
     pub(crate) availability: Option<String>,
     /// Add or change a label, KEY=VALUE
@@ -54,9 +54,9 @@ pub(crate) struct NodeUpdate {
     /// Remove a label
     #[arg(long = "label-rm", value_name = "KEY")]
     pub(crate) labels_rm: Vec<String>,
-    /// What it does: worker or manager
+    /// Node role: worker or manager
     #[arg(long)]
     pub(crate) role: Option<String>,
-    /// The node
+    /// Node name or ID
     pub(crate) node: String,
 }

@@ -31,26 +31,26 @@ macro_rules! rollout {
         pub(crate) struct $name {
             #[arg(long = concat!($word, "-parallelism"), id = concat!($word, "-parallelism"),
                 value_name = "N",
-                help = concat!("Tasks in one step of the ", $word, ", 0 for all (default 1)"))]
+                help = concat!("Tasks per ", $word, " batch, 0 for all (default 1)"))]
             parallelism: Option<u64>,
             #[arg(long = concat!($word, "-delay"), id = concat!($word, "-delay"),
                 value_name = "DURATION",
-                help = concat!("Wait between two steps of the ", $word, " (default 0s)"))]
+                help = concat!("Delay between ", $word, " batches (default 0s)"))]
             delay: Option<String>,
             #[arg(long = concat!($word, "-monitor"), id = concat!($word, "-monitor"),
                 value_name = "DURATION",
-                help = concat!("How long each new task of the ", $word,
-                    " is watched for failure; 0s: not at all (default 5s)"))]
+                help = concat!("Time to monitor each task for failure after its ", $word,
+                    "; 0s disables (default 5s)"))]
             monitor: Option<String>,
             #[arg(long = concat!($word, "-failure-action"), id = concat!($word, "-failure-action"),
                 value_name = "ACTION",
-                help = concat!("What to do when the ", $word, " fails: ", $actions,
+                help = concat!("Action when the ", $word, " fails: ", $actions,
                     " (default pause)"))]
             failure_action: Option<String>,
             #[arg(long = concat!($word, "-max-failure-ratio"),
                 id = concat!($word, "-max-failure-ratio"), value_name = "RATIO",
-                help = concat!("Share of tasks that may fail before the ", $word,
-                    " does (default 0)"))]
+                help = concat!("Fraction of tasks allowed to fail during the ", $word,
+                    " (default 0)"))]
             max_failure_ratio: Option<String>,
             #[arg(long = concat!($word, "-order"), id = concat!($word, "-order"),
                 value_name = "ORDER",

@@ -17,22 +17,22 @@ pub(crate) enum Service {
     Ls(ListArgs),
     /// List the tasks of services
     Ps {
-        /// List them again whenever one changes, until Ctrl-C
+        /// Refresh the list on every change until Ctrl-C
         #[arg(short, long)]
         watch: bool,
         #[command(flatten)]
         list: TaskListArgs,
-        /// The services
+        /// Service names or IDs
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// Show services in full
+    /// Show service details
     Inspect(Inspect),
-    /// Show what a service or a task wrote
+    /// Show the logs of a service or task
     Logs(Logs),
-    /// Set how many tasks services have
+    /// Set the number of replicas of services
     Scale {
-        /// Don't wait until the tasks run
+        /// Do not wait for the service to converge
         #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, default_value = "false",
             default_missing_value = "true", require_equals = true, value_name = "BOOL", hide_default_value = true)]
         detach: bool,
@@ -40,23 +40,23 @@ pub(crate) enum Service {
         #[arg(required = true, value_name = "SERVICE=REPLICAS")]
         scales: Vec<String>,
     },
-    /// Change a service
+    /// Update a service
     Update(Box<ServiceUpdate>),
-    /// Go back to the spec before, or to one of `skep service history`
+    /// Roll a service back to an earlier version
     Rollback {
-        /// The version to go back to; the one before by default
+        /// Version from `skep service history` (default: the previous version)
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
         waiting: Waiting,
-        /// The service
+        /// Service name or ID
         service: String,
     },
-    /// List the specs a service had
+    /// List the versions of a service
     History {
         #[command(flatten)]
         list: ListArgs,
-        /// The service
+        /// Service name or ID
         service: String,
     },
     /// Remove services
@@ -81,22 +81,22 @@ pub(crate) struct ServiceScalars {
     pub(crate) health: Health,
     #[command(flatten)]
     pub(crate) options: Options,
-    /// Replace the program name, argument 0 of a component
+    /// Override the program name (argument 0)
     #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
     pub(crate) entrypoint: Option<String>,
-    /// Time to end by itself before it is ended (default 10s)
+    /// Time to wait for a task to stop before killing it (default 10s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) stop_grace_period: Option<String>,
-    /// Taken for Docker's sake: components get no signals
+    /// Accepted for Docker compatibility; components do not receive signals
     #[arg(long, value_name = "SIGNAL")]
     pub(crate) stop_signal: Option<String>,
-    /// Working folder in the task
+    /// Working directory of the tasks
     #[arg(short, long, value_name = "DIR")]
     pub(crate) workdir: Option<String>,
-    /// Host name of the tasks; templates as `{{.Node.Hostname}}` are filled in
+    /// Host name of the tasks; accepts templates such as `{{.Node.Hostname}}`
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname: Option<String>,
-    /// No `/tmp`, and folders for reading only
+    /// Make the root file system read-only, without `/tmp`
     #[arg(long, num_args = 0..=1, require_equals = true)]
     pub(crate) read_only: Option<Option<bool>>,
     /// How the service's name resolves: vip or dnsrr (default vip)
@@ -105,13 +105,13 @@ pub(crate) struct ServiceScalars {
     /// Log driver: json-file (the default), local, journald, otlp or none
     #[arg(long, value_name = "DRIVER")]
     pub(crate) log_driver: Option<String>,
-    /// Option of the log driver, KEY=VALUE: max-size=10m, max-file=3
+    /// Log driver option, such as max-size=10m or max-file=3
     #[arg(long = "log-opt", value_name = "OPTION")]
     pub(crate) log_opts: Vec<String>,
-    /// Send the registry's credentials along
+    /// Send registry credentials to the swarm's nodes
     #[arg(long)]
     pub(crate) with_registry_auth: bool,
-    /// Leave the image's tag as it is: each node finds its digest out
+    /// Do not pin the tag to a digest; each node resolves it
     #[arg(long)]
     pub(crate) no_resolve_image: bool,
     #[command(flatten)]
@@ -121,13 +121,13 @@ pub(crate) struct ServiceScalars {
 /// How many tasks.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Counts {
-    /// How many tasks; of a job, how many are to complete (default 1)
+    /// Number of tasks, or of completions for a job (default 1)
     #[arg(long, value_name = "N")]
     pub(crate) replicas: Option<u64>,
-    /// How many tasks of a job run at once (default: as many as --replicas)
+    /// Maximum concurrent tasks of a job (default: --replicas)
     #[arg(long, value_name = "N")]
     pub(crate) max_concurrent: Option<u64>,
-    /// How many tasks one node may have at most (default 0: without limit)
+    /// Maximum tasks per node (default 0: unlimited)
     #[arg(long, value_name = "N")]
     pub(crate) replicas_max_per_node: Option<u64>,
 }
@@ -135,19 +135,19 @@ pub(crate) struct Counts {
 /// What tasks may use, and what is kept free for them.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Limits {
-    /// CPUs it may use at most
+    /// CPU limit per task
     #[arg(long, value_name = "CPUS")]
     pub(crate) limit_cpu: Option<String>,
-    /// Memory it may use at most
+    /// Memory limit per task
     #[arg(long, value_name = "BYTES")]
     pub(crate) limit_memory: Option<String>,
-    /// Processes, kept and shown: a component has none (default 0: without limit)
+    /// Process limit (stored only: components cannot start processes)
     #[arg(long, value_name = "N")]
     pub(crate) limit_pids: Option<u64>,
-    /// CPUs kept free for it
+    /// CPUs to reserve per task
     #[arg(long, value_name = "CPUS")]
     pub(crate) reserve_cpu: Option<String>,
-    /// Memory kept free for it
+    /// Memory to reserve per task
     #[arg(long, value_name = "BYTES")]
     pub(crate) reserve_memory: Option<String>,
 }
@@ -155,16 +155,16 @@ pub(crate) struct Limits {
 /// When tasks that ended are replaced.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Restart {
-    /// Restart after which ends: none, on-failure or any (default any)
+    /// When to restart a task: none, on-failure or any (default any)
     #[arg(long, value_name = "CONDITION")]
     pub(crate) restart_condition: Option<String>,
-    /// Wait before a restart (default 5s)
+    /// Delay before a restart (default 5s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) restart_delay: Option<String>,
-    /// Restarts at most (default without limit)
+    /// Maximum restart attempts (default: unlimited)
     #[arg(long, value_name = "N")]
     pub(crate) restart_max_attempts: Option<u64>,
-    /// Time over which restarts are counted
+    /// Window in which restart attempts are counted
     #[arg(long, value_name = "DURATION")]
     pub(crate) restart_window: Option<String>,
 }
@@ -172,25 +172,25 @@ pub(crate) struct Restart {
 /// How the health of tasks is found out.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Health {
-    /// Command to run to check health
+    /// Health check command
     #[arg(long, value_name = "COMMAND")]
     pub(crate) health_cmd: Option<String>,
-    /// Time between two checks (default 30s)
+    /// Interval between health checks (default 30s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) health_interval: Option<String>,
-    /// Time a check may take (default 30s)
+    /// Health check timeout (default 30s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) health_timeout: Option<String>,
-    /// Failures in a row that make a task unhealthy (default 3)
+    /// Consecutive failures before a task is unhealthy (default 3)
     #[arg(long, value_name = "N")]
     pub(crate) health_retries: Option<u32>,
-    /// Time in which failures do not count (default 0s)
+    /// Startup period in which failed checks do not count (default 0s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) health_start_period: Option<String>,
-    /// Time between two checks in the start period (default 5s)
+    /// Interval between health checks during the start period (default 5s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) health_start_interval: Option<String>,
-    /// Check no health, whatever the image says
+    /// Disable health checks
     #[arg(long)]
     pub(crate) no_healthcheck: bool,
 }
@@ -198,17 +198,16 @@ pub(crate) struct Health {
 /// What Swarm does not have; kept as labels `skep.*` of the service.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct Options {
-    /// Move tasks to nodes that came back or are new, a few at a time
+    /// Gradually move tasks to new or recovered nodes
     #[arg(long, num_args = 0..=1, require_equals = true, value_name = "BOOL")]
     pub(crate) rebalance: Option<Option<bool>>,
-    /// Have no task while nobody uses the service: after how long, and how many tasks it grows to with its
-    /// clients (idle=60s,max=4)
+    /// Scale to zero when idle and up to a maximum under load, such as idle=60s,max=4
     #[arg(long, value_name = "idle=DURATION[,max=N]")]
     pub(crate) scale_to_zero: Option<String>,
-    /// A task that an update made and that does not run by then has failed; 0s: never (default 10m)
+    /// Fail an updated task that is not running within this time; 0s disables (default 10m)
     #[arg(long, value_name = "DURATION")]
     pub(crate) start_deadline: Option<String>,
-    /// Which node to choose: spread, or binpack to fill nodes one after the other (default spread)
+    /// Placement strategy: spread, or binpack to fill one node at a time (default spread)
     #[arg(long, value_name = "STRATEGY")]
     pub(crate) strategy: Option<String>,
 }
@@ -216,21 +215,21 @@ pub(crate) struct Options {
 /// How `create`, `update` and `rollback` wait.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
 pub(crate) struct Waiting {
-    /// Don't wait until the tasks run
+    /// Do not wait for the service to converge
     #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, default_value = "false",
         default_missing_value = "true", require_equals = true, value_name = "BOOL", hide_default_value = true)]
     pub(crate) detach: bool,
-    /// Show no progress
+    /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ServiceCreate {
-    /// Name; a random one by default
+    /// Service name (default: random)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// replicated, global, replicated-job or global-job
+    /// Service mode: replicated, global, replicated-job or global-job
     #[arg(long, default_value = "replicated")]
     pub(crate) mode: String,
     #[command(flatten)]
@@ -238,42 +237,42 @@ pub(crate) struct ServiceCreate {
     /// Publish a port: [PUBLISHED:]TARGET[/PROTOCOL], or published=,target=,protocol=,mode=
     #[arg(short, long = "publish", value_name = "PORT")]
     pub(crate) ports: Vec<String>,
-    /// Set a variable, KEY=VALUE, or KEY to pass on one's own
+    /// Set an environment variable: KEY=VALUE, or KEY to copy it from your environment
     #[arg(short, long = "env", value_name = "ENV")]
     pub(crate) env: Vec<String>,
-    /// Read variables from a file
+    /// Read environment variables from a file
     #[arg(long = "env-file", value_name = "FILE")]
     pub(crate) env_files: Vec<PathBuf>,
-    /// Label of the service
+    /// Set a service label
     #[arg(short, long = "label", value_name = "LABEL")]
     pub(crate) labels: Vec<String>,
-    /// Label of its tasks
+    /// Set a task label
     #[arg(long = "container-label", value_name = "LABEL")]
     pub(crate) container_labels: Vec<String>,
-    /// Attach a folder: type=volume|tmpfs|bind,source=,target=[,readonly]
+    /// Add a mount: type=volume|tmpfs|bind,source=,target=[,readonly]
     #[arg(long = "mount", value_name = "MOUNT")]
     pub(crate) mounts: Vec<String>,
-    /// Show a secret as a file: NAME, or source=,target=,mode=
+    /// Mount a secret: NAME, or source=,target=,mode=
     #[arg(long = "secret", value_name = "SECRET")]
     pub(crate) secrets: Vec<String>,
-    /// Show a config as a file: NAME, or source=,target=,mode=
+    /// Mount a config: NAME, or source=,target=,mode=
     #[arg(long = "config", value_name = "CONFIG")]
     pub(crate) configs: Vec<String>,
     /// Attach to a network: NAME, or name=,alias=
     #[arg(long = "network", value_name = "NETWORK")]
     pub(crate) networks: Vec<String>,
-    /// Run only on nodes where this holds, `node.labels.zone == a`
+    /// Placement constraint, such as `node.labels.zone == a`
     #[arg(long = "constraint", value_name = "CONSTRAINT")]
     pub(crate) constraints: Vec<String>,
-    /// Spread over the values of a node label, spread=node.labels.zone
+    /// Placement preference, such as spread=node.labels.zone
     #[arg(long = "placement-pref", value_name = "PREFERENCE")]
     pub(crate) preferences: Vec<String>,
-    /// Keep generic resources free for each task, KIND=NUMBER
+    /// Reserve generic resources per task, as KIND=NUMBER
     #[arg(long = "generic-resource", value_name = "RESOURCE")]
     pub(crate) generic: Vec<String>,
     #[command(flatten)]
     pub(crate) waiting: Waiting,
-    /// The image
+    /// Image name
     pub(crate) image: String,
     /// Arguments for the component
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARG")]
@@ -282,10 +281,10 @@ pub(crate) struct ServiceCreate {
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct ServiceUpdate {
-    /// Another image
+    /// New image
     #[arg(long)]
     pub(crate) image: Option<String>,
-    /// Other arguments, as one line
+    /// New arguments, as one string
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) args: Option<String>,
     /// Replace all tasks even if nothing changed
@@ -296,43 +295,43 @@ pub(crate) struct ServiceUpdate {
     /// Publish a port
     #[arg(long = "publish-add", value_name = "PORT")]
     pub(crate) ports_add: Vec<String>,
-    /// Stop publishing a task's port
+    /// Remove a published port by its target port
     #[arg(long = "publish-rm", value_name = "TARGET")]
     pub(crate) ports_rm: Vec<String>,
-    /// Set a variable
+    /// Set an environment variable
     #[arg(long = "env-add", value_name = "ENV")]
     pub(crate) env_add: Vec<String>,
-    /// Remove a variable
+    /// Remove an environment variable
     #[arg(long = "env-rm", value_name = "KEY")]
     pub(crate) env_rm: Vec<String>,
-    /// Set a label of the service
+    /// Set a service label
     #[arg(long = "label-add", value_name = "LABEL")]
     pub(crate) labels_add: Vec<String>,
-    /// Remove a label of the service
+    /// Remove a service label
     #[arg(long = "label-rm", value_name = "KEY")]
     pub(crate) labels_rm: Vec<String>,
-    /// Set a label of its tasks
+    /// Set a task label
     #[arg(long = "container-label-add", value_name = "LABEL")]
     pub(crate) container_labels_add: Vec<String>,
-    /// Remove a label of its tasks
+    /// Remove a task label
     #[arg(long = "container-label-rm", value_name = "KEY")]
     pub(crate) container_labels_rm: Vec<String>,
-    /// Attach a folder
+    /// Add a mount
     #[arg(long = "mount-add", value_name = "MOUNT")]
     pub(crate) mounts_add: Vec<String>,
-    /// Detach a folder, by its target
+    /// Remove a mount by its target path
     #[arg(long = "mount-rm", value_name = "TARGET")]
     pub(crate) mounts_rm: Vec<String>,
-    /// Show a secret as a file
+    /// Mount a secret
     #[arg(long = "secret-add", value_name = "SECRET")]
     pub(crate) secrets_add: Vec<String>,
-    /// Stop showing a secret, by its name
+    /// Remove a secret by name
     #[arg(long = "secret-rm", value_name = "NAME")]
     pub(crate) secrets_rm: Vec<String>,
-    /// Show a config as a file
+    /// Mount a config
     #[arg(long = "config-add", value_name = "CONFIG")]
     pub(crate) configs_add: Vec<String>,
-    /// Stop showing a config, by its name
+    /// Remove a config by name
     #[arg(long = "config-rm", value_name = "NAME")]
     pub(crate) configs_rm: Vec<String>,
     /// Attach to a network
@@ -341,57 +340,57 @@ pub(crate) struct ServiceUpdate {
     /// Detach from a network
     #[arg(long = "network-rm", value_name = "NETWORK")]
     pub(crate) networks_rm: Vec<String>,
-    /// Add a constraint
+    /// Add a placement constraint
     #[arg(long = "constraint-add", value_name = "CONSTRAINT")]
     pub(crate) constraints_add: Vec<String>,
-    /// Remove a constraint, by its text
+    /// Remove a placement constraint
     #[arg(long = "constraint-rm", value_name = "CONSTRAINT")]
     pub(crate) constraints_rm: Vec<String>,
-    /// Add a placement preference, behind those there are
+    /// Append a placement preference
     #[arg(long = "placement-pref-add", value_name = "PREFERENCE")]
     pub(crate) preferences_add: Vec<String>,
     /// Remove a placement preference
     #[arg(long = "placement-pref-rm", value_name = "PREFERENCE")]
     pub(crate) preferences_rm: Vec<String>,
-    /// Keep generic resources free for each task, KIND=NUMBER
+    /// Reserve generic resources per task, as KIND=NUMBER
     #[arg(long = "generic-resource-add", value_name = "RESOURCE")]
     pub(crate) generic_add: Vec<String>,
-    /// Keep no generic resource of a kind free
+    /// Remove a generic resource reservation by kind
     #[arg(long = "generic-resource-rm", value_name = "KIND")]
     pub(crate) generic_rm: Vec<String>,
-    /// Go back to the spec before; no other flags go with it
+    /// Roll back to the previous version (cannot be combined with other changes)
     #[arg(long)]
     pub(crate) rollback: bool,
     #[command(flatten)]
     pub(crate) waiting: Waiting,
-    /// The service
+    /// Service name or ID
     pub(crate) service: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Logs {
-    /// Show what comes too
+    /// Follow new output
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Only from that time on: RFC 3339, seconds since 1970, or how long ago (`10m`)
+    /// Start time: RFC 3339, a Unix timestamp, or a duration ago such as `10m`
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
-    /// Only the last lines of each task, or `all`
+    /// Number of recent lines per task, or `all`
     #[arg(short = 'n', long, default_value = "all", value_name = "N")]
     pub(crate) tail: String,
-    /// Show when each line came
+    /// Show timestamps
     #[arg(short, long)]
     pub(crate) timestamps: bool,
-    /// Only the lines, without what stands before them
+    /// Print lines without prefixes
     #[arg(long)]
     pub(crate) raw: bool,
-    /// Leave out the tasks' ids
+    /// Omit task IDs
     #[arg(long)]
     pub(crate) no_task_ids: bool,
-    /// Cut nothing short
+    /// Do not truncate output
     #[arg(long)]
     pub(crate) no_trunc: bool,
-    /// Print ids for names
+    /// Print IDs instead of names
     #[arg(long)]
     pub(crate) no_resolve: bool,
     /// Service or task

@@ -6,28 +6,28 @@ use super::{FormatOnly, ListArgs, Names, TaskListArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Stack {
-    /// Create or update a stack from compose files, and wait until it runs
+    /// Create or update a stack from compose files and wait for it to converge
     ///
-    /// Exit codes: 0 all of it runs; 1 it was refused, and nothing was changed; 2 it was changed, but a
-    /// service does not run, or was rolled back; 124 it did not run in time.
+    /// Exit codes: 0 converged; 1 rejected, nothing changed; 2 applied, but a service failed or was
+    /// rolled back; 124 timed out.
     #[command(visible_alias = "up")]
     Deploy(Box<StackDeploy>),
-    /// Print the merged and complete compose file, or that of a running stack
+    /// Print the resolved compose file, or the configuration of a deployed stack
     Config {
         #[command(flatten)]
         files: ComposeFiles,
-        /// Leave variables as they are written
+        /// Do not interpolate variables
         #[arg(long)]
         skip_interpolation: bool,
-        /// The running stack; without files
+        /// Deployed stack to print instead of compose files
         #[arg(conflicts_with = "files")]
         stack: Option<String>,
     },
-    /// List the moments a stack can go back to
+    /// List the revisions of a stack
     History {
         #[command(flatten)]
         list: ListArgs,
-        /// The stack
+        /// Stack name
         stack: String,
     },
     /// List stacks
@@ -37,13 +37,13 @@ pub(crate) enum Stack {
     Ps {
         #[command(flatten)]
         list: TaskListArgs,
-        /// The stack
+        /// Stack name
         stack: String,
     },
-    /// Remove stacks, and wait until their tasks ended
+    /// Remove stacks and wait for their tasks to stop
     #[command(visible_aliases = ["down", "remove"])]
     Rm {
-        /// Don't wait until the tasks ended
+        /// Do not wait for the tasks to stop
         #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, default_value = "false",
             default_missing_value = "true", require_equals = true, value_name = "BOOL",
             hide_default_value = true)]
@@ -51,21 +51,21 @@ pub(crate) enum Stack {
         #[command(flatten)]
         names: Names,
     },
-    /// Go back to what a stack's services were before they changed last
+    /// Roll a stack back to its previous revision
     Rollback {
-        /// Go back to this moment of `stack history`
+        /// Roll back to this revision from `skep stack history`
         #[arg(long, value_name = "REVISION")]
         to: Option<u64>,
         #[command(flatten)]
         waiting: StackWaiting,
-        /// The stack
+        /// Stack name
         stack: String,
     },
     /// List the services of a stack
     Services {
         #[command(flatten)]
         list: ListArgs,
-        /// The stack
+        /// Stack name
         stack: String,
     },
 }
@@ -73,16 +73,16 @@ pub(crate) enum Stack {
 /// Which compose files, and how they are read.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ComposeFiles {
-    /// Compose file, `-` for standard input; may be given several times (default: compose.yaml)
+    /// Compose file, or `-` for standard input (repeatable; default: compose.yaml)
     #[arg(short = 'c', long = "compose-file", value_name = "FILE", value_delimiter = ',')]
     pub(crate) files: Vec<String>,
-    /// Take only what `docker stack deploy` takes, or read by the compose specification alone
+    /// Accept only one compose dialect (default: either)
     #[arg(long, value_enum, value_name = "DIALECT")]
     pub(crate) compat: Option<Dialect>,
-    /// Take the services of this profile too, `*` for all; may be given several times
+    /// Enable a profile, or `*` for all (repeatable)
     #[arg(long = "profile", value_name = "PROFILE")]
     pub(crate) profiles: Vec<String>,
-    /// Take variables from this file instead of .env; may be given several times
+    /// Read variables from this file instead of .env (repeatable)
     #[arg(long = "env-file", value_name = "FILE")]
     pub(crate) env_files: Vec<String>,
 }
@@ -90,9 +90,9 @@ pub(crate) struct ComposeFiles {
 /// How compose files are read, other than by both dialects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Dialect {
-    /// As `docker stack deploy` does
+    /// The format of `docker stack deploy`
     Swarm,
-    /// By the compose specification
+    /// The Compose Specification
     Spec,
 }
 
@@ -103,36 +103,36 @@ pub(crate) struct StackDeploy {
     /// Remove services that are no longer in the files
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Look up digests: always, changed or never
+    /// When to resolve tags to digests: always, changed or never
     #[arg(long, default_value = "always", value_name = "WHEN")]
     pub(crate) resolve_image: String,
-    /// Send the registry's credentials along
+    /// Send registry credentials to the swarm's nodes
     #[arg(long)]
     pub(crate) with_registry_auth: bool,
-    /// Show what would change, and change nothing
+    /// Validate and show the changes without applying them
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Put the services back to what they were if one of them does not run
+    /// Roll the stack back if a service fails to converge
     #[arg(long, conflicts_with_all = ["dry_run", "detach"])]
     pub(crate) rollback_on_failure: bool,
     #[command(flatten)]
     pub(crate) waiting: StackWaiting,
-    /// The stack's name; may be left out if the file has `name:`
+    /// Stack name (default: `name:` in the compose file)
     pub(crate) stack: Option<String>,
 }
 
 /// How long several services are waited for.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StackWaiting {
-    /// Don't wait until the services run
+    /// Do not wait for the services to converge
     #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, default_value = "false",
         default_missing_value = "true", require_equals = true, value_name = "BOOL",
         hide_default_value = true)]
     pub(crate) detach: bool,
-    /// Wait at most so long, `0s` for ever
+    /// Maximum time to wait; `0s` sets no limit
     #[arg(long, default_value = "0s", value_name = "DURATION", hide_default_value = true)]
     pub(crate) timeout: String,
-    /// Show no progress
+    /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }

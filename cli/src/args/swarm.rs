@@ -6,48 +6,48 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Swarm {
-    /// Start a swarm with this node as its manager
+    /// Create a swarm with this node as its first manager
     Init(SwarmInit),
-    /// Join a swarm as a worker or a manager, whichever the token is for
+    /// Join a swarm as a worker or manager, depending on the token
     Join(SwarmJoin),
-    /// Show how other nodes join, or change a role's token
+    /// Show or rotate a join token
     #[command(name = "join-token")]
     JoinToken {
-        /// Make another token; nodes that joined with the old one stay
+        /// Rotate the token; existing nodes are not affected
         #[arg(long)]
         rotate: bool,
-        /// Only the token
+        /// Print only the token
         #[arg(short, long)]
         quiet: bool,
         /// worker or manager
         #[arg(value_name = "(worker|manager)")]
         role: String,
     },
-    /// Take this node out of its swarm
+    /// Leave the swarm
     Leave {
-        /// Leave even if that endangers the swarm
+        /// Leave even if the swarm would lose quorum or its last manager
         #[arg(short, long)]
         force: bool,
-        /// None: it is this node that leaves
+        /// Not accepted; only the connected node can leave
         #[arg(value_name = "NODE", hide = true)]
         nodes: Vec<String>,
     },
-    /// Write the swarm's whole state to a file, sealed with a key that is shown
+    /// Write an encrypted backup of the swarm state and print its key
     Backup(Backup),
-    /// Change the swarm's settings
+    /// Update swarm settings
     #[command(arg_required_else_help = true)]
     Update(SwarmUpdate),
-    /// Show the swarm's root certificate, or replace it
+    /// Show or rotate the root CA certificate
     Ca(Ca),
-    /// Unlock this manager; the key is read from the terminal or from standard input
+    /// Unlock this manager, reading the key from the terminal or standard input
     Unlock,
-    /// Show the key that unlocks managers, or change it
+    /// Show or rotate the unlock key
     #[command(name = "unlock-key")]
     UnlockKey {
-        /// Make another key
+        /// Rotate the key
         #[arg(long)]
         rotate: bool,
-        /// Only the key
+        /// Print only the key
         #[arg(short, long)]
         quiet: bool,
     },
@@ -56,16 +56,16 @@ pub(crate) enum Swarm {
 /// Where this node is in the swarm.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Place {
-    /// Address that other nodes reach this one at: an IP address or an interface
+    /// IP address or interface to advertise to other nodes
     #[arg(long, value_name = "IP|IF[:PORT]")]
     pub(crate) advertise_addr: Option<String>,
-    /// Address that the swarm's port listens on (default 0.0.0.0:2377)
+    /// Listen address for swarm traffic (default 0.0.0.0:2377)
     #[arg(long, value_name = "IP|IF[:PORT]")]
     pub(crate) listen_addr: Option<String>,
-    /// Whether it takes tasks: active, pause or drain
+    /// Node availability: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     pub(crate) availability: String,
-    /// Taken for Docker's sake, without effect
+    /// Accepted for Docker compatibility; has no effect
     #[arg(long, value_name = "IP|IF", hide = true)]
     pub(crate) data_path_addr: Option<String>,
 }
@@ -77,26 +77,26 @@ pub(crate) struct SwarmInit {
     pub(crate) place: Place,
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Seal the managers' keys: a manager that restarts waits for `skep swarm unlock`
+    /// Encrypt manager keys; a restarted manager then requires `skep swarm unlock`
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true,
         value_name = "BOOL")]
     pub(crate) autolock: Option<bool>,
-    /// Where networks take their subnets from (default 10.0.0.0/8)
+    /// Address pool for network subnets (default 10.0.0.0/8)
     #[arg(long = "default-addr-pool", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) default_addr_pools: Vec<String>,
-    /// Size of those subnets (default 24)
+    /// Prefix length of subnets from the pool (default 24)
     #[arg(long, value_name = "BITS")]
     pub(crate) default_addr_pool_mask_length: Option<u8>,
-    /// Go on with this manager's data as the only manager, when the others are lost for good
+    /// Recover from permanent quorum loss by making this node the only manager
     #[arg(long)]
     pub(crate) force_new_cluster: bool,
-    /// Make the swarm of a backup again; the key is read from the terminal or from standard input
+    /// Restore a backup, reading its key from the terminal or standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["force_new_cluster", "autolock", "Settings"])]
     pub(crate) restore: Option<PathBuf>,
     /// Read the backup's key from this file
     #[arg(long, value_name = "FILE", requires = "restore")]
     pub(crate) key_file: Option<PathBuf>,
-    /// Taken for Docker's sake, without effect
+    /// Accepted for Docker compatibility; has no effect
     #[arg(long, value_name = "PORT", hide = true)]
     pub(crate) data_path_port: Option<u32>,
 }
@@ -104,13 +104,13 @@ pub(crate) struct SwarmInit {
 /// Where the swarm's state is written to.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Backup {
-    /// Seal it with the key in this file, as an earlier backup showed it, instead of a new one
+    /// Encrypt with the backup key in this file instead of a new key
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
-    /// Only the key
+    /// Print only the key
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// The file, which must not be there yet
+    /// Output file; must not exist
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
 }
@@ -120,10 +120,10 @@ pub(crate) struct Backup {
 pub(crate) struct SwarmJoin {
     #[command(flatten)]
     pub(crate) place: Place,
-    /// What `skep swarm join-token` shows on a manager
+    /// Join token from `skep swarm join-token`
     #[arg(long, value_name = "TOKEN")]
     pub(crate) token: Option<String>,
-    /// A manager of that swarm
+    /// Address of a manager
     #[arg(value_name = "HOST:PORT")]
     pub(crate) remote: String,
 }
@@ -131,29 +131,28 @@ pub(crate) struct SwarmJoin {
 /// The settings that `init` and `update` share.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Settings {
-    /// Tasks kept for a slot, and specs kept of a service; negative keeps all (default 5)
+    /// Tasks to retain per slot and versions per service; negative retains all (default 5)
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub(crate) task_history_limit: Option<i64>,
-    /// Time between two heartbeats of a node (default 1s)
+    /// Node heartbeat interval (default 1s)
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) dispatcher_heartbeat: Option<String>,
-    /// How long a node's certificate is good for (default 2160h)
+    /// Lifetime of node certificates (default 2160h)
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) cert_expiry: Option<String>,
-    /// Log entries between two snapshots (default 10000)
+    /// Raft log entries between snapshots (default 10000)
     #[arg(long, value_name = "N")]
     pub(crate) snapshot_interval: Option<u64>,
-    /// Behave as skep, or as swarm where Skep departs from Docker Swarm on purpose (default skep)
+    /// Orchestration behaviour: skep, or swarm to match Docker Swarm (default skep)
     #[arg(long, value_name = "WHOSE")]
     pub(crate) compat: Option<String>,
-    /// Whether tasks reach the world outside when their service does not say where to: allow or deny
-    /// (default allow)
+    /// Egress policy for services that list no destinations: allow or deny (default allow)
     #[arg(long, value_name = "WORD")]
     pub(crate) default_egress: Option<String>,
-    /// Taken for Docker's sake, without effect
+    /// Accepted for Docker compatibility; has no effect
     #[arg(long, value_name = "N", hide = true)]
     pub(crate) max_snapshots: Option<u64>,
-    /// Refused: the swarm is its own certificate authority
+    /// Not supported; the swarm is its own certificate authority
     #[arg(long, value_name = "EXTERNAL-CA", hide = true)]
     pub(crate) external_ca: Option<String>,
 }
@@ -163,7 +162,7 @@ pub(crate) struct Settings {
 pub(crate) struct SwarmUpdate {
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Whether managers' keys are sealed, so that one that restarts waits for `skep swarm unlock`
+    /// Encrypt manager keys; a restarted manager then requires `skep swarm unlock`
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true,
         value_name = "BOOL")]
     pub(crate) autolock: Option<bool>,
@@ -172,26 +171,26 @@ pub(crate) struct SwarmUpdate {
 /// What is done with the swarm's root certificate.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Ca {
-    /// Replace the root, and the certificates of all nodes
+    /// Rotate the root CA and all node certificates
     #[arg(long)]
     pub(crate) rotate: bool,
-    /// Certificate of the root to come, PEM; a new one is made by default
+    /// New root certificate in PEM format (default: generated)
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_cert: Option<PathBuf>,
-    /// Its key, PEM
+    /// Private key of the new root certificate in PEM format
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_key: Option<PathBuf>,
-    /// How long a node's certificate is good for (default 2160h)
+    /// Lifetime of node certificates (default 2160h)
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) cert_expiry: Option<String>,
-    /// Refused: the swarm is its own certificate authority
+    /// Not supported; the swarm is its own certificate authority
     #[arg(long, value_name = "EXTERNAL-CA", hide = true)]
     pub(crate) external_ca: Option<String>,
-    /// Do not wait until all nodes have changed over
+    /// Do not wait for the rotation to finish
     #[arg(short, long, num_args = 0..=1, default_value = "false", default_missing_value = "true",
         require_equals = true, value_name = "BOOL")]
     pub(crate) detach: bool,
-    /// Show no progress
+    /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
 }

@@ -6,47 +6,47 @@ use super::FormatOnly;
 
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// From that time on: RFC 3339, seconds since 1970, or how long ago (`10m`)
+    /// Start time: RFC 3339, a Unix timestamp, or a duration ago such as `10m`
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
-    /// Until that time, and end then
+    /// Stop streaming at this time
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
     /// Filter: type, event, service, node, network, secret, config, container, label or scope
     #[arg(short, long = "filter", value_name = "FILTER")]
     pub(crate) filters: Vec<String>,
-    /// A Go template, or `json`
+    /// Output format: `json`, `yaml` or a Go template
     #[arg(long, value_name = "TEMPLATE")]
     pub(crate) format: Option<String>,
-    /// Show the audit log instead: who changed what, and from where
+    /// Show the audit log instead of events
     #[arg(long, conflicts_with = "filters")]
     pub(crate) audit: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum System {
-    /// Show what takes how much of the node's disk
+    /// Show the node's disk usage
     Df {
         /// Show each image and volume
         #[arg(short, long)]
         verbose: bool,
-        /// A Go template, or `json`
+        /// Output format: `json`, `yaml` or a Go template
         #[arg(long, value_name = "TEMPLATE", conflicts_with = "verbose")]
         format: Option<String>,
     },
-    /// Show what happens to services, nodes and other objects
+    /// Stream events from services, nodes and other objects
     Events(Events),
-    /// Show what the node is and does
+    /// Show node and swarm information
     Info(FormatOnly),
-    /// Remove networks, images and volumes that nothing uses
+    /// Remove unused networks, images and volumes
     Prune {
-        /// Images with a name too
+        /// Include tagged images
         #[arg(short, long)]
         all: bool,
-        /// Anonymous volumes too
+        /// Include anonymous volumes
         #[arg(long)]
         volumes: bool,
-        /// Don't ask
+        /// Do not prompt for confirmation
         #[arg(short, long)]
         force: bool,
     },
@@ -54,12 +54,12 @@ pub(crate) enum System {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// End tasks as failures: their services replace them
+    /// Kill tasks; they count as failed and their restart policy applies
     Kill {
-        /// Time to end by themselves before they are ended
+        /// Time to wait for the tasks to stop before killing them
         #[arg(short, long, value_name = "DURATION", default_value = "0s")]
         grace: String,
-        /// Tasks: `web.1`, a full name, or an id
+        /// Task names, such as `web.1`, or IDs
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<String>,
     },
@@ -67,13 +67,13 @@ pub(crate) enum Task {
 
 #[derive(Debug, Args)]
 pub(crate) struct InspectAny {
-    /// A Go template, or `json`
+    /// Output format: `json`, `yaml` or a Go template
     #[arg(short, long, value_name = "TEMPLATE")]
     pub(crate) format: Option<String>,
-    /// Only objects of that kind
+    /// Match only objects of this type
     #[arg(long = "type", value_name = "KIND")]
     pub(crate) kind: Option<String>,
-    /// Names or ids
+    /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
 }
