@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::Bytes;
+use crate::{Bytes, Workload};
 
 /// A SHA-256 digest, written `sha256:` and 64 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,6 +70,19 @@ impl fmt::Display for WorkloadKind {
             Self::Command => "wasi:cli/command",
             Self::Http => "wasi:http/proxy",
         })
+    }
+}
+
+impl Workload {
+    /// The platform of components that use WASI 0.3.
+    pub const PLATFORM_0_3: &str = "wasip3";
+    /// Appended to the platform of an image that needs more than one component with plain WASI
+    /// imports. Nodes that cannot run such images do not advertise it, so they get no such tasks.
+    pub const PLATFORM_APPS: &str = "+apps";
+
+    /// Whether the image uses WASI 0.3.
+    pub fn uses_wasi_0_3(&self) -> bool {
+        self.platform.starts_with(Self::PLATFORM_0_3)
     }
 }
 

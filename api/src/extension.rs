@@ -20,6 +20,10 @@ pub struct GrantExtension {
     pub reserved_memory_bytes: u64,
     /// Host names that resolve to fixed addresses (`extra_hosts`), in lower case.
     pub hosts: Vec<(String, IpAddr)>,
+    /// Whether a component is refused if it has an import that the host does not provide.
+    pub strict_imports: bool,
+    /// Whether a component is refused if it uses WASI 0.3.
+    pub deny_wasi_0_3: bool,
 }
 
 impl GrantExtension {

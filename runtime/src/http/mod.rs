@@ -9,6 +9,7 @@ mod instance;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod permit;
+mod routes;
 mod serve;
 mod tls;
 mod warm;
