@@ -22,14 +22,17 @@ mod error;
 mod extension;
 mod grant;
 mod health;
+mod host;
 mod id;
 mod logging;
 mod object;
 mod options;
+mod record;
 mod reference;
 mod secret;
 mod spec;
 mod subnet;
+mod swarm_settings;
 mod task;
 mod time;
 mod units;
@@ -50,11 +53,12 @@ pub use duration::{ParseDurationError, format_duration, parse_duration};
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
 pub use error::{Error, ErrorKind, Result};
-pub use extension::GrantExtension;
+pub use extension::{FileTemplates, GrantExtension, NodeExtension, PortAddress};
 pub use grant::{
     DirGrant, DirSource, FileGrant, FileSource, Grant, Limits, NetworkGrant, SCRATCH_DEFAULT,
 };
 pub use health::{HealthGrant, Probe};
+pub use host::{EXTRA_HOSTS_LABEL, HOST_GATEWAY, HOST_GATEWAY_NAME, parse_extra_hosts};
 pub use id::{Id, IdGen, IdParseError};
 pub use logging::{LogFiles, LogGrant};
 pub use object::{
@@ -64,6 +68,7 @@ pub use object::{
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
 pub use options::{PlacementStrategy, ServiceOptions};
+pub use record::Record;
 pub use reference::Reference;
 pub use secret::SecretBytes;
 pub use spec::{
@@ -73,6 +78,7 @@ pub use spec::{
     UpdateFailureAction, UpdateOrder,
 };
 pub use subnet::Subnet;
+pub use swarm_settings::{SwarmSettings, Wasi03Policy};
 pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
 pub use time::{Skew, Time};
 pub use units::{Bytes, NanoCpus, ParseUnitError};
@@ -83,3 +89,5 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 /// The label of a volume that says how much it may hold: `skep.size: 1GB`.
 pub const VOLUME_SIZE_LABEL: &str = "skep.size";
+/// The label of a config or secret whose content is a template. Its only value is `golang`.
+pub const TEMPLATE_DRIVER_LABEL: &str = "skep.template_driver";

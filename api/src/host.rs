@@ -1,0 +1,84 @@
+//! Addresses on a node's own machine, and fixed host names.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::{Error, PortConfig, Result};
+
+/// The name under which a task reaches the ports that `skep daemon --allow-host-port` opens.
+pub const HOST_GATEWAY_NAME: &str = "host.docker.internal";
+/// The virtual address of [`HOST_GATEWAY_NAME`]. It is link-local, so the egress rules deny it
+/// wherever it is not handled explicitly.
+pub const HOST_GATEWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 1, 2));
+/// The service label that holds `extra_hosts`; see [`parse_extra_hosts`].
+pub const EXTRA_HOSTS_LABEL: &str = "skep.extra_hosts";
+
+/// Parses `NAME=ADDRESS,...`. As in Docker, `:` may replace `=`, an IPv6 address may have brackets,
+/// and the address `host-gateway` means the node's own machine.
+pub fn parse_extra_hosts(text: &str) -> Result<Vec<(String, IpAddr)>> {
+    let parse = |entry: &str| {
+        let (name, addr) = entry.split_once(['=', ':'])?;
+        let name = name.trim().trim_end_matches('.').to_ascii_lowercase();
+        let addr = match addr.trim().trim_start_matches('[').trim_end_matches(']') {
+            "host-gateway" => HOST_GATEWAY,
+            addr => addr.parse().ok()?,
+        };
+        let is_valid = name.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_.".contains(&c));
+        (is_valid && !name.is_empty()).then_some((name, addr))
+    };
+    let invalid = |entry| {
+        Error::invalid(format!("extra host `{entry}` must be NAME=ADDRESS"))
+            .hint("for example `db=192.0.2.7` or `db=host-gateway`")
+    };
+    let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    entries.map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
+}
+
+impl PortConfig {
+    /// The only address on which nodes open this port, if it has one.
+    ///
+    /// It is stored as the suffix `@ADDRESS` of the port's name. Docker's API has no field for it,
+    /// and the name survives a client that reads a spec and writes it back.
+    pub fn host_ip(&self) -> Option<IpAddr> {
+        self.name.rsplit_once('@')?.1.parse().ok()
+    }
+
+    /// The port's name without its host address.
+    pub fn plain_name(&self) -> &str {
+        let split = self.host_ip().and(self.name.rsplit_once('@'));
+        split.map_or(&self.name, |(name, _)| name)
+    }
+
+    /// Sets [`Self::host_ip`]. `0.0.0.0` and `::` mean the node's ingress address, as no address does.
+    pub fn set_host_ip(&mut self, addr: IpAddr) {
+        self.name = match addr.is_unspecified() {
+            true => self.plain_name().to_owned(),
+            false => format!("{}@{addr}", self.plain_name()),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extra_hosts_are_parsed_in_dockers_forms() {
+        let hosts =
+            parse_extra_hosts("DB=192.0.2.7, v6:::1,b=[2001:db8::1],h:host-gateway").unwrap();
+        let hosts: Vec<_> = hosts.iter().map(|(name, addr)| format!("{name} {addr}")).collect();
+        assert_eq!(hosts, ["db 192.0.2.7", "v6 ::1", "b 2001:db8::1", "h 169.254.1.2"]);
+        for bad in ["db", "=192.0.2.7", "db=example.com", "a b=192.0.2.7"] {
+            assert!(parse_extra_hosts(bad).unwrap_err().message.contains(bad));
+        }
+    }
+
+    #[test]
+    fn a_host_address_leaves_the_name_of_a_port_intact() {
+        let mut port = PortConfig { name: "a@b".to_owned(), ..PortConfig::default() };
+        for (addr, kept) in [("127.0.0.1", true), ("::1", true), ("0.0.0.0", false)] {
+            let addr = addr.parse().unwrap();
+            port.set_host_ip(addr);
+            assert_eq!((port.plain_name(), port.host_ip()), ("a@b", kept.then_some(addr)));
+        }
+    }
+}

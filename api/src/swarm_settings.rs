@@ -1,0 +1,96 @@
+//! Swarm-wide settings that Docker's swarm spec has no field for.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, Record, Result};
+
+/// Skep's own settings of a swarm.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SwarmSettings {
+    /// Whether to refuse a component with an import that Skep does not provide, instead of warning.
+    pub strict_imports: bool,
+    /// Which credentials may deploy WASI 0.3 components.
+    pub wasi_0_3: Wasi03Policy,
+}
+
+/// Which credentials may deploy WASI 0.3 components.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Wasi03Policy {
+    /// None.
+    Off,
+    /// Credentials with swarm-wide access.
+    #[default]
+    Admins,
+    /// Stack-scoped credentials too.
+    Everyone,
+}
+
+impl Record for SwarmSettings {
+    const KIND: &'static str = "settings";
+}
+
+impl Wasi03Policy {
+    /// The value as `swarm update --wasi-0-3` accepts it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Admins => "admins",
+            Self::Everyone => "everyone",
+        }
+    }
+}
+
+impl SwarmSettings {
+    /// The key of the swarm's one settings record.
+    pub const KEY: &'static str = "swarm";
+
+    /// Changes one setting, named as its flag is.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<()> {
+        let invalid = |rule| Error::invalid(format!("{name} must be {rule}, got `{value}`"));
+        match name {
+            "strict-imports" => {
+                self.strict_imports = value.parse().map_err(|_| invalid("`true` or `false`"))?;
+            }
+            "wasi-0-3" => {
+                let all = [Wasi03Policy::Off, Wasi03Policy::Admins, Wasi03Policy::Everyone];
+                let policy = all.into_iter().find(|policy| policy.name() == value);
+                self.wasi_0_3 = policy.ok_or_else(|| invalid("`off`, `admins` or `everyone`"))?;
+            }
+            _ => {
+                let known: Vec<_> = self.values().into_keys().collect();
+                return Err(Error::invalid(format!("`{name}` is not a swarm setting"))
+                    .hint(format!("the settings are {}", known.join(", "))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Every setting, in the form that [`Self::set`] accepts.
+    pub fn values(&self) -> BTreeMap<String, String> {
+        BTreeMap::from([
+            ("strict-imports".to_owned(), self.strict_imports.to_string()),
+            ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
+        ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_read_back_as_they_were_set() {
+        let mut settings = SwarmSettings::default();
+        for (name, value) in [("strict-imports", "true"), ("wasi-0-3", "off")] {
+            settings.set(name, value).unwrap();
+            assert_eq!(settings.values()[name], value);
+            assert!(settings.set(name, "maybe").unwrap_err().message.contains("got `maybe`"));
+        }
+        assert!(settings.set("strict", "true").is_err());
+    }
+}
