@@ -155,7 +155,17 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     let cluster = cluster(client).await?;
     let mut spec = cluster.spec.clone();
     settings::change(&mut spec, &args.settings, args.autolock)?;
-    write(client, cluster.meta.version, &spec).await?;
+    let settings = settings::own(args);
+    let message = pb::ClusterSpec { settings: settings.clone(), ..(&spec).into() };
+    let request = pb::UpdateClusterRequest { version: cluster.meta.version, spec: Some(message) };
+    let stored = client.control().update_cluster(request).await?.into_inner();
+    let stored = stored.spec.unwrap_or_default().settings;
+    if let Some(name) = settings.keys().find(|name| !stored.contains_key(*name)) {
+        return Err(CliError::new(format!(
+            "--{name} was not applied: the leader does not support it"
+        ))
+        .hint("upgrade every manager, then repeat the command"));
+    }
     out::line("Swarm updated.")?;
     if spec.autolock && !cluster.spec.autolock {
         out::line(&keys::unlock_command(&keys::fetch(client).await?))?;

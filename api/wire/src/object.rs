@@ -82,6 +82,7 @@ impl From<&ClusterSpec> for pb::ClusterSpec {
             compat: pb::Compat::from(spec.compat).into(),
             autolock: spec.autolock,
             default_egress: pb::DefaultEgress::from(spec.default_egress).into(),
+            settings: Default::default(),
         }
     }
 }

@@ -160,6 +160,12 @@ pub(crate) struct Settings {
 /// The settings of a swarm that can be changed.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SwarmUpdate {
+    /// Refuse components with imports that Skep does not provide, instead of warning
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) strict_imports: Option<bool>,
+    /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)
+    #[arg(long = "wasi-0-3", value_name = "POLICY", value_parser = ["off", "admins", "everyone"])]
+    pub(crate) wasi_0_3: Option<String>,
     #[command(flatten)]
     pub(crate) settings: Settings,
     /// Encrypt manager keys; a restarted manager then requires `skep swarm unlock`

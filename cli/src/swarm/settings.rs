@@ -1,11 +1,12 @@
 //! A swarm's settings, as flags change them.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use skep_api::{ClusterSpec, Compat, parse_duration};
 
-use crate::args::Settings;
+use crate::args::{Settings, SwarmUpdate};
 use crate::error::{CliError, CliResult};
 use crate::out;
 
@@ -47,6 +48,15 @@ pub(super) fn change(
         out::note("note: --max-snapshots has no effect: a manager keeps its newest snapshot");
     }
     Ok(())
+}
+
+/// The values that flags give for Skep's own settings.
+pub(super) fn own(args: &SwarmUpdate) -> BTreeMap<String, String> {
+    let flags = [
+        ("strict-imports", args.strict_imports.map(|strict| strict.to_string())),
+        ("wasi-0-3", args.wasi_0_3.clone()),
+    ];
+    flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
 /// Reads a flag's duration.

@@ -9,6 +9,8 @@ use skep_api::{
     Secret, Service, Task, TaskAddress, TaskState, TaskStatus, Time,
 };
 
+use crate::store::{RECORDS_LEVEL, is_record};
+
 /// How many changes one raft entry holds at most. Swarm's number: an entry must stay small enough
 /// to be sent and applied in one go.
 pub const ENTRY_CHANGES_MAX: usize = 200;
@@ -17,7 +19,7 @@ pub const ENTRY_BYTES_MAX: usize = 3 << 19;
 
 /// The latest feature level: what this version can read, and writes once all managers can. It
 /// rises with every release that writes what the one before could not read or would leave out.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 
 /// The changes of one raft entry: applied all or not at all, at one moment of cluster time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -112,6 +114,9 @@ impl Change {
             | Self::Update(Object::Access(_) | Object::Deed(_))
             | Self::Remove(Key::Access(_) | Key::Deed(_)) => 2,
             Self::ServiceDemand { .. } => 3,
+            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o)) if is_record(o) => {
+                RECORDS_LEVEL
+            }
             Self::Create(object) | Self::Update(object) if !object.meta().stack.is_empty() => 2,
             Self::Create(_)
             | Self::Update(_)

@@ -49,7 +49,7 @@ pub use admit::{
     admit_remove_stack, admit_rotate_config, admit_rotate_join_token, admit_rotate_root,
     admit_rotate_secret, admit_rotate_unlock_key, admit_stack, admit_update_cluster,
     admit_update_config, admit_update_node, admit_update_secret, admit_update_service,
-    admit_workload, closed_ports, note_deed, refuse_predefined,
+    admit_update_settings, admit_workload, closed_ports, note_deed, refuse_predefined,
 };
 pub use assign::{assignments, diff, grant, mesh_places};
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};
@@ -63,6 +63,6 @@ pub use explain::{Explanation, explain_service, explain_task, name_some};
 pub use revise::REVISIONS_MAX;
 pub use status::{ServiceStatus, service_status, service_status_of};
 pub use store::{
-    ApplyError, Event, Happened, KeptSpec, RestoreError, Snapshot, Store, TaskEvent, TaskHappened,
-    View,
+    ApplyError, Event, Happened, KeptSpec, RECORDS_LEVEL, RestoreError, Snapshot, Store, TaskEvent,
+    TaskHappened, View,
 };

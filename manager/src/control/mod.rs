@@ -28,7 +28,7 @@ use skep_manager_core::{
     admit_remove_access, admit_remove_config, admit_remove_image, admit_remove_network,
     admit_remove_node, admit_remove_secret, admit_remove_service, admit_rotate_config,
     admit_rotate_secret, admit_update_cluster, admit_update_config, admit_update_node,
-    admit_update_secret, explain_service, refuse_predefined,
+    admit_update_secret, admit_update_settings, explain_service, refuse_predefined,
 };
 use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
@@ -86,11 +86,23 @@ impl Control {
 
     async fn rewrite_cluster(&self, request: pb::UpdateClusterRequest) -> Result<pb::Cluster> {
         let spec = request.spec.ok_or_else(|| Error::invalid("the request has no swarm spec"))?;
+        let settings = spec.settings.clone();
         let spec = ClusterSpec::try_from(spec)?;
         let key = ca::fresh::<UNLOCK_KEY_LEN>()?;
-        let admit = |view: &View| admit_update_cluster(view, request.version, spec.clone(), &key);
-        self.0.write(|view, _| Ok((admit(view)?, ()))).await?;
-        Ok(self.view().cluster().ok_or_else(|| Error::not_found("swarm not found"))?.into())
+        let written = self.0.write(|view, _| {
+            let mut changes = admit_update_cluster(view, request.version, spec.clone(), &key)?;
+            changes.extend(admit_update_settings(view, &settings)?);
+            Ok((changes, ()))
+        });
+        written.await?;
+        self.cluster().ok_or_else(|| Error::not_found("swarm not found"))
+    }
+
+    fn cluster(&self) -> Option<pb::Cluster> {
+        let view = self.view();
+        let mut cluster = pb::Cluster::from(view.cluster()?);
+        cluster.spec.as_mut()?.settings = view.settings().values();
+        Some(cluster)
     }
 
     async fn kill(&self, request: pb::KillTaskRequest) -> Result<pb::KillTaskResponse> {
@@ -192,8 +204,7 @@ impl pb::control_server::Control for Control {
         &self,
         _: Request<pb::GetClusterRequest>,
     ) -> Answer<pb::GetClusterResponse> {
-        let view = self.view();
-        let cluster = view.cluster().map(Into::into);
+        let cluster = self.cluster();
         answer(Ok(pb::GetClusterResponse { cluster, leader: self.0.node.to_string() }))
     }
 

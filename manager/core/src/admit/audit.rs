@@ -44,6 +44,12 @@ fn tell(view: &View, change: &Change) -> Option<String> {
     };
     Some(match name.as_str() {
         "" => format!("{verb} {key}"),
+        // A record.
+        name if matches!(key, Key::Config(_))
+            && let Some((kind, key)) = name.split_once('/') =>
+        {
+            format!("{verb} {kind} {key}")
+        }
         name => format!("{verb} {} {name}", key.parts().0),
     })
 }

@@ -22,6 +22,7 @@ mod reference;
 mod rotate;
 mod secret;
 mod service;
+mod settings;
 mod spec;
 mod stack;
 mod swarm;
@@ -50,6 +51,7 @@ pub use self::secret::{admit_create_secret, admit_remove_secret, admit_update_se
 pub use self::service::{
     ServiceWrite, admit_create_service, admit_remove_service, admit_update_service, admit_workload,
 };
+pub use self::settings::admit_update_settings;
 pub use self::spec::REPLICAS_MAX;
 pub use self::stack::{Content, Prune, StackRequest, admit_remove_stack, admit_stack};
 pub use self::swarm::{admit_init, admit_update_cluster};

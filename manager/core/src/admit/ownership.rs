@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_api::{Digest, Error, ErrorKind, Image, MountKind, Result, STACK_LABEL, Service};
 
 use crate::change::{Change, Key, Object};
-use crate::store::{View, networks};
+use crate::store::{View, is_record, networks};
 
 /// The level from which on objects say whose they are.
 const OWNERS_LEVEL: u32 = 2;
@@ -86,6 +86,9 @@ impl Own<'_> {
             return Err(self.refusal(&object.key().to_string()));
         };
         self.expect(object.key())?;
+        if matches!(object, Object::Config(config) if is_record(config)) {
+            return Ok(());
+        }
         if !self.is_named(name) {
             return Err(self.refusal(&format!("`{name}`")).hint(format!(
                 "what people of one stack make is called `{}_...`, as `stack deploy` does it",

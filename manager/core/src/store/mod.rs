@@ -10,6 +10,7 @@ mod apply;
 mod eligibility;
 mod index;
 mod map;
+mod records;
 mod snapshot;
 mod stack_view;
 mod table;
@@ -28,6 +29,8 @@ use skep_api::{
 pub use apply::{ApplyError, Event, Happened, TaskEvent, TaskHappened};
 pub(crate) use eligibility::{Field, FieldBranch, FieldKey, Room};
 pub(crate) use index::{Load, Progress, held_until, host_ports, networks};
+pub use records::RECORDS_LEVEL;
+pub(crate) use records::is_record;
 pub use snapshot::{KeptSpec, RestoreError, Snapshot};
 pub(crate) use table::not_found;
 pub use view::View;
@@ -60,6 +63,7 @@ pub(crate) struct Tables {
     networks: Table<Network>,
     secrets: Table<Secret>,
     configs: Table<Config>,
+    records: Table<Config>,
     images: Table<Image>,
     accesses: Table<Access>,
     deeds: Table<Deed>,

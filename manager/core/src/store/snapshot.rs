@@ -52,6 +52,7 @@ impl View {
             .chain(networks.iter().map(|o| Object::Network(o.as_ref().clone())))
             .chain(secrets.iter().map(|o| Object::Secret(o.as_ref().clone())))
             .chain(configs.iter().map(|o| Object::Config(o.as_ref().clone())))
+            .chain(tables.records.iter().map(|o| Object::Config(o.as_ref().clone())))
             .chain(tables.images.iter().map(|o| Object::Image(o.as_ref().clone())))
             .chain(tables.accesses.iter().map(|o| Object::Access(o.as_ref().clone())))
             .chain(tables.deeds.iter().map(|o| Object::Deed(o.as_ref().clone())))
@@ -114,7 +115,7 @@ impl Tables {
             }
             Object::Network(o) => restore(&mut self.networks, o),
             Object::Secret(o) => restore(&mut self.secrets, o),
-            Object::Config(o) => restore(&mut self.configs, o),
+            Object::Config(o) => restore(self.config_table(&o), o),
             Object::Image(o) => restore(&mut self.images, o),
             Object::Access(o) => restore(&mut self.accesses, o),
             Object::Deed(o) => restore(&mut self.deeds, o),

@@ -36,6 +36,10 @@ impl View {
         for config in all.configs.iter().filter(|config| is_own(&config.meta)) {
             part.configs.put(Arc::clone(config));
         }
+        let settings = super::records::settings_id();
+        for record in all.records.iter().filter(|r| is_own(&r.meta) || r.id == settings) {
+            part.records.put(Arc::clone(record));
+        }
         for service in self.services().filter(|service| is_own(&service.meta)) {
             part.put_service(service.clone());
             for task in self.tasks_of(service.id) {
@@ -71,7 +75,10 @@ impl View {
             Key::Task(id) => (&self.service(self.task(id)?.service)?.meta, ""),
             Key::Network(id) => self.network(id).map(|o| (&o.meta, o.spec.name.as_str()))?,
             Key::Secret(id) => self.secret(id).map(|o| (&o.meta, o.spec.name.as_str()))?,
-            Key::Config(id) => self.config(id).map(|o| (&o.meta, o.spec.name.as_str()))?,
+            Key::Config(id) => {
+                let config = all.configs.get(id).or_else(|| all.records.get(id))?;
+                (&config.meta, config.spec.name.as_str())
+            }
             Key::Image(id) => all.images.get(id).map(|o| (&o.meta, o.name.as_str()))?,
             Key::Access(id) => all.accesses.get(id).map(|o| (&o.meta, o.spec.name.as_str()))?,
         };

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use prost::Message;
 use skep_api::{
     Access, AccessSpec, Author, Authority, Deed, Digest, Image, ImageInfo, Role, RootCa,
-    RootRotation, WorkloadKind,
+    RootRotation, SwarmSettings, WorkloadKind,
 };
 use skep_manager_core::{FEATURE_LEVEL, Store};
 
@@ -94,7 +94,9 @@ fn everything() -> Vec<Entry> {
     ];
     let used = Change::ServiceDemand { service: Id::from_u128(10), tasks: 3 };
     let changes = objects.into_iter().map(Change::Create);
-    let changes = changes.chain([used, Change::Level(FEATURE_LEVEL)]);
+    let settings = SwarmSettings::default();
+    let record = Store::new().view().put_record(SwarmSettings::KEY, "", &settings);
+    let changes = changes.chain([used, record, Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()
 }

@@ -1,0 +1,18 @@
+//! Changes to Skep's own settings of the swarm.
+
+use std::collections::BTreeMap;
+
+use skep_api::{Result, SwarmSettings};
+
+use crate::change::Change;
+use crate::store::View;
+
+/// Admits new `values` for some settings. The others keep theirs.
+pub fn admit_update_settings(
+    view: &View,
+    values: &BTreeMap<String, String>,
+) -> Result<Option<Change>> {
+    let mut settings = view.settings();
+    values.iter().try_for_each(|(name, value)| settings.set(name, value))?;
+    Ok((settings != view.settings()).then(|| view.put_record(SwarmSettings::KEY, "", &settings)))
+}
