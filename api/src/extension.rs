@@ -1,15 +1,15 @@
-//! Additions to a task's grant.
+//! Additions to a task's grant and to a node's assignments.
 //!
 //! [`Grant`](crate::Grant) is a released type that programs build field by field, and released
 //! workers reject assignment items that they do not know. Additions therefore travel as JSON in a
 //! config item with the task's own id, which those workers accept and never read.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AssignmentItem, Config, Error, Id, Result, Task};
+use crate::{AssignmentItem, Config, Error, Id, Protocol, Result, Task};
 
 /// The part of a task's grant that [`Grant`](crate::Grant) has no field for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -20,6 +20,8 @@ pub struct GrantExtension {
     pub reserved_memory_bytes: u64,
     /// Host names that resolve to fixed addresses (`extra_hosts`), in lower case.
     pub hosts: Vec<(String, IpAddr)>,
+    /// The task's templated configs and secrets, if it has any.
+    pub templates: Option<Box<FileTemplates>>,
     /// Whether a component is refused if it has an import that the host does not provide.
     pub strict_imports: bool,
     /// Whether a component is refused if it uses WASI 0.3.
@@ -34,10 +36,7 @@ impl GrantExtension {
 
     /// The item that carries this extension. The default extension needs none.
     pub fn to_item(&self, task: Id<Task>) -> Option<AssignmentItem> {
-        (*self != Self::default()).then(|| {
-            let json = serde_json::to_vec(self).expect("all map keys are strings");
-            AssignmentItem::Config(Self::id(task), Arc::new(json))
-        })
+        encode(Self::id(task), self)
     }
 
     /// Decodes the content of an item made by [`Self::to_item`].
@@ -45,4 +44,54 @@ impl GrantExtension {
         serde_json::from_slice(content)
             .map_err(|error| Error::internal(format!("invalid grant extension: {error}")))
     }
+}
+
+/// The files of a task that its node renders as Go templates.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct FileTemplates {
+    /// Their absolute paths in the task.
+    pub paths: Vec<String>,
+    /// The data that they refer to: `.Service`, `.Node` and `.Task`.
+    pub context: serde_json::Value,
+}
+
+/// Assignments that concern a node as a whole.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeExtension {
+    /// The published ports that listen on one address only.
+    pub port_addresses: Vec<PortAddress>,
+}
+
+/// The host address of a published port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortAddress {
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The address and the published port.
+    pub at: SocketAddr,
+}
+
+impl NodeExtension {
+    /// The id of the config item that carries it.
+    pub const ID: Id<Config> = Id::from_u128(u128::from_be_bytes(*b"\0\0node extension"));
+
+    /// The item that carries this extension. The default extension needs none.
+    pub fn to_item(&self) -> Option<AssignmentItem> {
+        encode(Self::ID, self)
+    }
+
+    /// Decodes the content of an item made by [`Self::to_item`].
+    pub fn decode(content: &[u8]) -> Result<Self> {
+        serde_json::from_slice(content)
+            .map_err(|error| Error::internal(format!("invalid node extension: {error}")))
+    }
+}
+
+fn encode<T: Serialize + Default + PartialEq>(id: Id<Config>, value: &T) -> Option<AssignmentItem> {
+    (*value != T::default()).then(|| {
+        let json = serde_json::to_vec(value).expect("all map keys are strings");
+        AssignmentItem::Config(id, Arc::new(json))
+    })
 }

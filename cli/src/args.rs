@@ -230,6 +230,9 @@ pub(crate) struct Daemon {
     /// Allow bind mounts of this directory and its subdirectories (default: none)
     #[arg(long = "allow-bind", value_name = "PATH")]
     pub(crate) allow_binds: Vec<PathBuf>,
+    /// TCP port of this machine that tasks may reach as host.docker.internal (default none)
+    #[arg(long = "allow-host-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) allow_host_ports: Vec<u16>,
     /// Disk space that tasks cannot use: a size, or a percentage with a 256 MB minimum (default 5%)
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub(crate) disk_reserve: Option<String>,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use skep_api::Bytes;
-use skep_node::{DiskReserve, Ending, Listen, NodeConfig, TlsFiles};
+use skep_node::{DiskReserve, Ending, Listen, NodeConfig, NodeOptions, TlsFiles};
 use skep_wire::pb;
 
 use crate::args::{Connect, Daemon};
@@ -46,6 +46,8 @@ struct Settings {
     node_generic_resource: Vec<String>,
     #[serde(default)]
     allow_bind: Vec<PathBuf>,
+    #[serde(default)]
+    allow_host_port: Vec<u16>,
     disk_reserve: Option<String>,
     seal_key_file: Option<PathBuf>,
     image_cache_max: Option<String>,
@@ -71,13 +73,15 @@ pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
     // openraft tells of a member that can't be reached fifty times a second: the manager tells it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
+    let options = node_options(&args, &file);
     let config = node_config(connect, args, file)?;
-    run_until(config, skep_node::stop_signal)
+    run_until(config, options, skep_node::stop_signal)
 }
 
 /// Runs a node until it is told to stop, by what `stop` makes inside of its runtime.
 pub(crate) fn run_until<F: Future<Output = ()>>(
     config: NodeConfig,
+    options: NodeOptions,
     stop: impl FnOnce() -> std::io::Result<F>,
 ) -> CliResult<()> {
     // For the node's own work, and the connections of http tasks: guests have threads of their own.
@@ -89,7 +93,7 @@ pub(crate) fn run_until<F: Future<Output = ()>>(
         .thread_name("skep")
         .build()?;
     let ending = runtime.block_on(async {
-        skep_node::run(config, stop()?).await.map_err(|error| CliError {
+        skep_node::run_with(config, options, stop()?).await.map_err(|error| CliError {
             message: error.message,
             hint: error.hint,
             code: 1,
@@ -133,6 +137,12 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
             });
         }
     }
+}
+
+fn node_options(args: &Daemon, file: &Settings) -> NodeOptions {
+    let mut options = NodeOptions::default();
+    options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
+    options
 }
 
 fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<NodeConfig> {

@@ -79,6 +79,14 @@ impl NodeConfig {
     }
 }
 
+/// Settings that [`NodeConfig`], a released type, has no field for.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct NodeOptions {
+    /// The TCP ports of this machine that tasks may connect to.
+    pub allow_host_ports: Vec<u16>,
+}
+
 /// Where clients reach a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listen {

@@ -14,6 +14,7 @@ mod dialer;
 mod disk_usage;
 mod garbage_collection;
 mod generic;
+mod host_ports;
 mod identity;
 mod images;
 mod info;
@@ -35,11 +36,11 @@ mod tasks;
 mod tls;
 mod ui;
 
-pub use config::{Listen, NodeConfig, TlsFiles, default_data_root, default_socket};
+pub use config::{Listen, NodeConfig, NodeOptions, TlsFiles, default_data_root, default_socket};
 pub use connection::{Connection, channel};
 pub use generic::generic_resources;
 pub use restart::{Ending, start_anew};
-pub use run::{run, stop_signal};
+pub use run::{run, run_with, stop_signal};
 pub use skep_runtime::DiskReserve;
 #[cfg(feature = "compiler")]
 pub use skep_runtime::compile_if_asked;

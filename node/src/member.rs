@@ -104,7 +104,7 @@ impl Member {
         let seal_key = seal_key::load(seal_key, &machine.folder.seal_key())?;
         let (judge, known) = (identity.clone(), remotes.clone());
         let unserved = Arc::new(Notify::new());
-        let worker = Worker::start(
+        let worker = Worker::start_with(
             WorkerConfig {
                 root: machine.folder.worker(),
                 node_id: place.node_id,
@@ -125,6 +125,7 @@ impl Member {
                 unserved: unserved.clone(),
                 otlp: machine.otlp.clone(),
             },
+            crate::host_ports::worker_options(&machine.options, place.listen_addr.port()),
             machine.images.clone(),
             machine.runtime.clone(),
             channel.clone(),

@@ -10,13 +10,13 @@ use skep_worker::{Binds, Exporter, Parting};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, NodeOptions};
 use crate::data_directory::Folder;
 use crate::restart::Ending;
 use crate::routes::Routes;
 use crate::swarm::{Machine, Swarm};
 use crate::ui::Ui;
-use crate::{garbage_collection, listen, metrics, system};
+use crate::{garbage_collection, host_ports, listen, metrics, system};
 
 /// Completes when the process is told to stop, by SIGTERM or SIGINT.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
@@ -34,6 +34,16 @@ pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
 /// that the node knew is back. The program's `main` has to begin with
 /// [`compile_if_asked`](crate::compile_if_asked): components are compiled by processes of it.
 pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<Ending> {
+    run_with(config, NodeOptions::default(), stop).await
+}
+
+/// Like [`run`], with further settings.
+pub async fn run_with(
+    config: NodeConfig,
+    options: NodeOptions,
+    stop: impl Future<Output = ()>,
+) -> Result<Ending> {
+    host_ports::check(&config, &options)?;
     system::set_limits();
     for warning in system::warnings() {
         tracing::warn!("{}", warning.trim_start_matches("WARNING: "));
@@ -46,7 +56,8 @@ pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<E
     let serving = CancellationToken::new();
     let ui = Ui::new(&config, &routes, &serving)?;
     let otlp = config.otlp.as_deref().map(Exporter::start).transpose()?;
-    let machine = Machine { folder, images, runtime, binds, ui, otlp, config: config.clone() };
+    let machine =
+        Machine { folder, images, runtime, binds, ui, otlp, options, config: config.clone() };
     let swarm = Swarm::start(machine, routes.clone()).await?;
     routes.set_metrics(metrics::router(swarm.clone()));
 

@@ -38,6 +38,7 @@ pub(crate) struct Machine {
     pub(crate) ui: Ui,
     pub(crate) otlp: Option<Exporter>,
     pub(crate) config: NodeConfig,
+    pub(crate) options: crate::NodeOptions,
 }
 
 impl Machine {

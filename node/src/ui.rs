@@ -21,7 +21,7 @@ use crate::swarm::{State, Swarm};
 use crate::tls::Tls;
 
 /// Where the page is unless stated, so that it is found again; any other port if another node has it.
-const PORT: u16 = 2378;
+pub(crate) const PORT: u16 = 2378;
 
 /// The page's socket, and who may come in there.
 pub(crate) struct Ui {

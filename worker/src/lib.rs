@@ -51,4 +51,4 @@ pub use telemetry::logs::{
 };
 pub use telemetry::otlp::{Exported, Exporter};
 pub use telemetry::traffic::Traffic;
-pub use worker::{TaskHere, Worker, WorkerConfig};
+pub use worker::{TaskHere, Worker, WorkerConfig, WorkerOptions};

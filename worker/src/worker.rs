@@ -1,6 +1,6 @@
 //! The worker as the node sees it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -73,6 +73,16 @@ pub struct WorkerConfig {
     pub otlp: Option<Exporter>,
 }
 
+/// Settings that [`WorkerConfig`], a released type, has no field for.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct WorkerOptions {
+    /// The TCP ports of this machine that tasks may connect to.
+    pub host_ports: BTreeSet<u16>,
+    /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
+    pub swarm_ports: BTreeSet<u16>,
+}
+
 /// A task as its node sees it.
 #[derive(Debug, Clone)]
 pub struct TaskHere {
@@ -111,6 +121,17 @@ impl Worker {
         runtime: Runtime,
         channel: Channel,
     ) -> Result<Self, Error> {
+        Self::start_with(config, WorkerOptions::default(), images, runtime, channel)
+    }
+
+    /// Like [`Self::start`], with further settings.
+    pub fn start_with(
+        config: WorkerConfig,
+        options: WorkerOptions,
+        images: ImageStore,
+        runtime: Runtime,
+        channel: Channel,
+    ) -> Result<Self, Error> {
         let (managers, pulls) = (channel.clone(), Arc::<Durations>::default());
         let tracer = tracer(&config);
         let engine = Sandboxes {
@@ -122,7 +143,7 @@ impl Worker {
             pulls: pulls.clone(),
             tracer,
         };
-        let mut worker = Self::start_on(engine, config, channel)?;
+        let mut worker = Self::start_on(engine, config, options, channel)?;
         worker.pulls = pulls;
         Ok(worker)
     }
@@ -130,14 +151,12 @@ impl Worker {
     pub(crate) fn start_on(
         engine: impl Engine,
         config: WorkerConfig,
+        options: WorkerOptions,
         channel: Channel,
     ) -> Result<Self, Error> {
         let (node, tracer) = (config.node_id, tracer(&config));
         let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
-        let logs = config.root.join("logs");
-        let logs = Logs::open(&logs, config.log_max, node).map_err(|error| {
-            Error::internal(format!("cannot open the logs `{}`: {error}", logs.display()))
-        })?;
+        let logs = open_logs(&config)?;
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
         let (fabric, links) = fabric(node, config.mesh);
         let mesh_port = links.as_ref().map_or(0, Links::port);
@@ -146,6 +165,7 @@ impl Worker {
         let (contact, contacts) = watch::channel(Contact::default());
         let (standing, standings) = watch::channel(Standing::default());
         fabric.outside().know(config.addr.parse().ok(), standings.clone());
+        fabric.outside().allow_host_ports(host_ports(&options, mesh_port));
         let engine = Arc::new(engine);
         let ends = Ends {
             reports: reports.clone(),
@@ -166,7 +186,7 @@ impl Worker {
         let parts = Parts {
             node,
             engine,
-            publisher,
+            publisher: publisher.reserving(options.swarm_ports),
             fabric,
             volumes: volumes.clone(),
             binds: config.binds,
@@ -361,4 +381,22 @@ fn spawn<E: Engine>(
     });
     tasks.close();
     tasks
+}
+
+fn open_logs(config: &WorkerConfig) -> Result<Logs, Error> {
+    let path = config.root.join("logs");
+    Logs::open(&path, config.log_max, config.node_id).map_err(|error| {
+        Error::internal(format!("cannot open the logs `{}`: {error}", path.display()))
+    })
+}
+
+/// The allowed host ports, except those that the swarm itself turned out to use.
+fn host_ports(options: &WorkerOptions, mesh_port: u16) -> BTreeSet<u16> {
+    let mut ports = options.host_ports.clone();
+    for port in options.swarm_ports.iter().chain([&mesh_port]) {
+        if ports.remove(port) {
+            tracing::warn!("--allow-host-port {port} is ignored: the swarm uses this port");
+        }
+    }
+    ports
 }

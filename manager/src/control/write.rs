@@ -1,10 +1,13 @@
 //! Writing: admit against what is stored, propose, and again if the store moved meanwhile.
 
-use skep_api::{Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion};
+use rustix::process::{Resource, getrlimit};
+use skep_api::{
+    DescriptorShares, Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion,
+};
 use skep_manager_core::{
     Action, Admitted, Change, Content, Prune, ServiceWrite, StackRequest, Verb, View,
-    admit_create_service, admit_owner, admit_put_image, admit_remove_stack, admit_stack,
-    admit_update_service, closed_ports, note_deed,
+    admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
+    admit_stack, admit_update_service, closed_ports, note_deed,
 };
 use skep_wire::pb;
 
@@ -37,6 +40,7 @@ impl Inner {
                 return Ok(outcome);
             }
             admit_owner(&view, self.stack.as_deref(), &mut changes)?;
+            admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
             note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
             match self.group.propose(changes).await {
                 Ok(_) => return Ok(outcome),
@@ -216,6 +220,11 @@ impl Inner {
         let actions = self.write(|view, _| admit_remove_stack(view, stack)).await?;
         Ok(pb::RemoveStackResponse { actions: actions.iter().map(action).collect() })
     }
+}
+
+/// How many ports this node could publish. Nodes with a lower limit enforce their own.
+fn published_ports_max() -> usize {
+    DescriptorShares::of(getrlimit(Resource::Nofile).current).published_ports
 }
 
 /// What a file of a stack says comes back with its next deploy.

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use skep_api::{
     Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Config,
-    GrantExtension, Id, NameTable, Network, Node, PeerNode, PortRoute, Protocol, Secret,
-    SecretBytes, Task, Time,
+    GrantExtension, Id, NameTable, Network, Node, NodeExtension, PeerNode, PortRoute, Protocol,
+    Secret, SecretBytes, Task, Time,
 };
 
 pub use self::assignment_cache::{Kept, RECALL_AFTER, Withheld};
@@ -74,7 +74,8 @@ impl WantedSet {
                 Some(_) => affected.tasks.extend(before.tasks.keys()),
             }
             note_before(&before.names, &self.names, &mut affected.names);
-            affected.ports = before.ports != self.ports;
+            affected.ports = before.ports != self.ports
+                || before.config(NodeExtension::ID) != self.config(NodeExtension::ID);
             affected.peers = before.peers != self.peers;
         }
         // A config with the id of a task is the extension of its grant, which can change.
@@ -115,6 +116,12 @@ impl WantedSet {
     pub fn extension(&self, task: Id<Task>) -> skep_api::Result<GrantExtension> {
         let content = self.config(GrantExtension::id(task));
         content.map_or_else(|| Ok(GrantExtension::default()), |json| GrantExtension::decode(json))
+    }
+
+    /// The assignments that concern the node as a whole.
+    pub fn node_extension(&self) -> skep_api::Result<NodeExtension> {
+        let content = self.config(NodeExtension::ID);
+        content.map_or_else(|| Ok(NodeExtension::default()), |json| NodeExtension::decode(json))
     }
 
     /// The names of a network that tasks here are on.
@@ -164,6 +171,7 @@ impl Affected {
             AssignmentKey::Names(id) => drop(self.names.insert(*id)),
             AssignmentKey::Port(..) => self.ports = true,
             AssignmentKey::Peer(_) => self.peers = true,
+            AssignmentKey::Config(id) if *id == NodeExtension::ID => self.ports = true,
             // Content never changes under its id, and a task that needs it is listed with it.
             AssignmentKey::Secret(_) | AssignmentKey::Config(_) => {}
         }

@@ -5,13 +5,14 @@
 //! [`rule`] alone, at every connection and for every datagram, about the address that is used then.
 //!
 //! Invariants:
-//! - no spelling of an address and no answer of a name server leads to what is the node's own, but for
-//!   published ports, nor to the swarm's managers;
-//! - a task has no more sockets out there than its grant says, and all tasks together leave the node
-//!   half of what it may open.
+//! - no spelling of an address and no answer of a name server leads to what is the node's own, except
+//!   published and allowed host ports, nor to the swarm's managers;
+//! - a task has no more sockets out there than its grant says, and all tasks together stay within
+//!   their share of the node's file descriptors.
 
 mod address;
 mod datagrams;
+mod denials;
 #[cfg(test)]
 mod escape_tests;
 mod lookup;
@@ -24,23 +25,28 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::process::{Resource, getrlimit};
-use skep_api::{Destination, Grant, Id, PeerNode, Protocol, Task};
-use skep_runtime::{NetworkError, Pipe};
-use tokio::net::TcpSocket;
+use skep_api::{
+    DescriptorShares, Destination, Grant, HOST_GATEWAY, HOST_GATEWAY_NAME, Id, PeerNode, Protocol,
+    Task,
+};
+use skep_runtime::{NetworkError, Output, OutputStream, Pipe};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 pub use self::node::is_dual_stack;
 
 use self::address::{is_reserved, meant};
 use self::datagrams::Socket;
+use self::denials::Denials;
 use self::node::ThisNode;
-use self::rule::{Allowed, judge};
+use self::rule::{Allowed, Refusal, judge};
 use crate::agent::membership::Standing;
+use crate::clock;
 use crate::fabric::{Member, Table};
 
 /// How many addresses are remembered with the names that led a task there.
@@ -50,8 +56,6 @@ const NAMES_MAX: usize = 16;
 /// How long a name counts for an address since the two were last used: programs keep addresses for as
 /// long as they like.
 const NAMED_IDLE: Duration = Duration::from_secs(24 * 3600);
-/// How many files a process may open where the system sets no limit.
-const FILES_DEFAULT: u64 = 65_536;
 
 /// The way out of a node.
 pub(crate) struct Outside {
@@ -70,7 +74,13 @@ pub(crate) struct Exit {
     names: Mutex<Table<IpAddr, BTreeSet<Arc<str>>>>,
     sockets: Arc<Semaphore>,
     lookups: Arc<Semaphore>,
+    sockets_max: usize,
     datagrams: Mutex<BTreeMap<SocketAddr, Socket>>,
+    /// The service's `extra_hosts`.
+    hosts: OnceLock<Vec<(String, IpAddr)>>,
+    /// The task's log, which explains denials.
+    log: OnceLock<Weak<dyn Output>>,
+    denials: Mutex<Denials>,
 }
 
 /// The right to a socket of the node: the task's share, and the node's.
@@ -81,8 +91,7 @@ struct Permits {
 
 impl Outside {
     pub(crate) fn new() -> Arc<Self> {
-        let files = getrlimit(Resource::Nofile).current.unwrap_or(FILES_DEFAULT);
-        let sockets = usize::try_from(files / 2).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+        let sockets = DescriptorShares::of(getrlimit(Resource::Nofile).current).egress;
         Arc::new(Self {
             node: ThisNode::default(),
             sockets: Arc::new(Semaphore::new(sockets)),
@@ -101,10 +110,15 @@ impl Outside {
         self.node.set_peers(peers);
     }
 
-    /// These ports are open on the node's address `entrance` because services publish them: tasks may
+    /// These ports are open on these addresses because services publish them: tasks may
     /// connect there, as everybody may.
-    pub(crate) fn set_published(&self, entrance: IpAddr, ports: BTreeSet<(Protocol, u16)>) {
-        self.node.set_published(entrance, ports);
+    pub(crate) fn set_published(&self, ports: BTreeMap<(Protocol, u16), IpAddr>) {
+        self.node.set_published(ports);
+    }
+
+    /// Lets tasks connect to these TCP ports of the node's own machine.
+    pub(crate) fn allow_host_ports(&self, ports: BTreeSet<u16>) {
+        self.node.allow_host_ports(ports);
     }
 
     /// The way out of a task that is about to run.
@@ -117,7 +131,11 @@ impl Outside {
             names: Mutex::new(Table::new(NAMED_MAX)),
             sockets: Arc::new(Semaphore::new(sockets)),
             lookups: Arc::new(Semaphore::new(lookup::TASK_LOOKUPS_MAX)),
+            sockets_max: sockets,
             datagrams: Mutex::default(),
+            hosts: OnceLock::new(),
+            log: OnceLock::new(),
+            denials: Mutex::default(),
         });
         let mut exits = lock(&self.exits);
         exits.retain(|_, exit| exit.strong_count() > 0);
@@ -134,16 +152,42 @@ impl Outside {
 }
 
 impl Exit {
+    /// Sets the task's fixed host names and its log, before it starts.
+    pub(crate) fn attach(&self, hosts: Vec<(String, IpAddr)>, log: &Arc<dyn Output>) {
+        self.hosts.get_or_init(|| hosts);
+        self.log.get_or_init(|| Arc::downgrade(log));
+    }
+
+    /// The addresses that `extra_hosts` gives a name in lower case. The egress rules see only the
+    /// address, so an alias cannot borrow the permission of a listed name.
+    pub(crate) fn fixed_addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
+        let entries = self.hosts.get()?.iter().filter(|(host, _)| host == name);
+        Some(entries.map(|(_, addr)| *addr).collect::<Vec<_>>()).filter(|addrs| !addrs.is_empty())
+    }
+
     /// The addresses of a name in lower case that no network of the task knows.
     pub(crate) async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
         let egress = self.allowed().egress;
         if !egress.iter().any(|destination| destination.names(name)) {
+            // A name without a dot is usually a service that has not been deployed yet.
+            if name.contains('.') {
+                let rule = if egress.is_empty() { Refusal::NoEgress } else { Refusal::NotNamed };
+                self.log_denial(name.to_owned(), rule);
+            }
+            return Err(NetworkError::NameUnknown);
+        }
+        if name == HOST_GATEWAY_NAME {
+            if self.outside.node.has_host_ports() {
+                return Ok(vec![HOST_GATEWAY]);
+            }
+            self.log_denial(name.to_owned(), Refusal::OwnNode);
             return Err(NetworkError::NameUnknown);
         }
         let mut addrs = lookup::resolve(name, &self.lookups, &self.outside.lookups).await?;
         // They could not be connected to; what is on this machine is none of the task's business.
         addrs.retain(|addr| meant(*addr).is_some_and(|addr| !is_reserved(addr)));
         if addrs.is_empty() {
+            self.log_denial(name.to_owned(), Refusal::Reserved);
             return Err(NetworkError::NameUnknown);
         }
         if *egress != [Destination::ANYWHERE] {
@@ -157,14 +201,11 @@ impl Exit {
     pub(crate) async fn connect(&self, to: SocketAddr) -> Result<Pipe, NetworkError> {
         let to = self.permitted(Protocol::Tcp, to)?;
         let permits = self.permits()?;
-        let connect = async {
-            let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            // Small requests must not wait for more to come, and who vanished is to be noticed.
-            socket.set_nodelay(true)?;
-            socket.set_keepalive(true)?;
-            socket.connect(to).await
+        let socket = match to.ip() {
+            HOST_GATEWAY => self.connect_host(to.port()).await,
+            _ => connect(to).await,
         };
-        let socket = connect.await.map_err(|failed| error(&failed))?;
+        let socket = socket.map_err(|failed| error(&failed))?;
         let (near, far) = Pipe::pair();
         tokio::spawn(async move {
             stream::carry(socket, far).await;
@@ -204,9 +245,30 @@ impl Exit {
             None => None,
         };
         judge(protocol, to, names.as_ref(), &allowed, &self.outside.node).map_err(|why| {
-            tracing::debug!(task = %self.task, %to, %why, "a task does not go outside");
+            let to = match to.ip() {
+                HOST_GATEWAY => format!("{HOST_GATEWAY_NAME}:{}", to.port()),
+                _ => to.to_string(),
+            };
+            self.log_denial(to, why);
             NetworkError::AccessDenied
         })
+    }
+
+    async fn connect_host(&self, port: u16) -> io::Result<TcpStream> {
+        for addr in self.outside.node.host_addresses() {
+            if let Ok(socket) = connect(SocketAddr::new(addr, port)).await {
+                return Ok(socket);
+            }
+        }
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    fn log_denial(&self, to: String, rule: Refusal) {
+        tracing::debug!(task = %self.task, to, %rule, "egress denied");
+        let line = lock(&self.denials).line(to, rule, clock::now());
+        if let Some((line, log)) = line.zip(self.log.get().and_then(Weak::upgrade)) {
+            log.line(OutputStream::Stderr, line.as_bytes());
+        }
     }
 
     fn allowed(&self) -> Allowed {
@@ -225,6 +287,11 @@ impl Exit {
     }
 
     fn permits(&self) -> Result<Permits, NetworkError> {
+        // A task holds no more sockets than the node has left, so it cannot take them all.
+        let held = self.sockets_max - self.sockets.available_permits();
+        if held >= self.outside.sockets.available_permits() {
+            return Err(NetworkError::LimitReached);
+        }
         let own = self.sockets.clone().try_acquire_owned();
         let shared = self.outside.sockets.clone().try_acquire_owned();
         match (own, shared) {
@@ -232,6 +299,14 @@ impl Exit {
             _ => Err(NetworkError::LimitReached),
         }
     }
+}
+
+async fn connect(to: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    // Send small requests at once, and detect a peer that has vanished.
+    socket.set_nodelay(true)?;
+    socket.set_keepalive(true)?;
+    socket.connect(to).await
 }
 
 fn allowed(grant: &Grant) -> Allowed {

@@ -1,7 +1,7 @@
 //! What this node is, for those who must not reach it: its addresses, its published ports, and where
 //! its managers listen.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
@@ -25,8 +25,9 @@ struct Known {
     /// Where other nodes take connections between tasks.
     peers: BTreeSet<SocketAddr>,
     /// Where published ports listen.
-    entrance: Option<IpAddr>,
-    published: BTreeSet<(Protocol, u16)>,
+    published: BTreeMap<(Protocol, u16), IpAddr>,
+    /// The TCP ports that `--allow-host-port` opens.
+    host_ports: BTreeSet<u16>,
 }
 
 impl ThisNode {
@@ -44,9 +45,23 @@ impl ThisNode {
         self.0.write().unwrap_or_else(PoisonError::into_inner).peers = peers;
     }
 
-    pub(super) fn set_published(&self, entrance: IpAddr, ports: BTreeSet<(Protocol, u16)>) {
-        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        (known.entrance, known.published) = (Some(entrance), ports);
+    pub(super) fn set_published(&self, ports: BTreeMap<(Protocol, u16), IpAddr>) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).published = ports;
+    }
+
+    pub(super) fn allow_host_ports(&self, ports: BTreeSet<u16>) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).host_ports = ports;
+    }
+
+    pub(super) fn has_host_ports(&self) -> bool {
+        !self.known().host_ports.is_empty()
+    }
+
+    /// The addresses on which a server on this machine may listen, in the order to try them.
+    pub(super) fn host_addresses(&self) -> Vec<IpAddr> {
+        let advertised = self.known().advertised.filter(|addr| is_local(*addr));
+        let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        loopback.into_iter().chain(advertised).collect()
     }
 
     fn known(&self) -> RwLockReadGuard<'_, Known> {
@@ -62,12 +77,15 @@ impl Surroundings for ThisNode {
     fn publishes(&self, protocol: Protocol, at: SocketAddr) -> bool {
         let known = self.known();
         // Another program may have the port at an address where the entrance does not listen.
-        let listens = match known.entrance {
+        match known.published.get(&(protocol, at.port())).copied() {
             Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => at.is_ipv4(),
             Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => at.is_ipv6() || is_dual_stack(),
             entrance => entrance == Some(at.ip()),
-        };
-        listens && known.published.contains(&(protocol, at.port()))
+        }
+    }
+
+    fn allows_host_port(&self, port: u16) -> bool {
+        self.known().host_ports.contains(&port)
     }
 
     fn is_swarms(&self, at: SocketAddr) -> bool {
@@ -147,13 +165,12 @@ mod tests {
     #[test]
     fn published_ports_are_those_at_the_entrance_alone() {
         let node = ThisNode::default();
-        let ports = BTreeSet::from([(Protocol::Tcp, 80)]);
         for (entrance, there, not_there) in [
             ("0.0.0.0", "192.0.2.1:80", "[2001:db8::1]:80"),
             ("::", "[2001:db8::1]:80", "192.0.2.1:81"),
             ("192.0.2.1", "192.0.2.1:80", "192.0.2.2:80"),
         ] {
-            node.set_published(entrance.parse().expect(entrance), ports.clone());
+            node.set_published([((Protocol::Tcp, 80), entrance.parse().expect(entrance))].into());
             assert!(node.publishes(Protocol::Tcp, at(there)), "{entrance}");
             assert!(!node.publishes(Protocol::Udp, at(there)), "{entrance}");
             assert!(!node.publishes(Protocol::Tcp, at(not_there)), "{entrance}");

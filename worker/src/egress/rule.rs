@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use skep_api::{Destination, Protocol, Subnet};
+use skep_api::{Destination, HOST_GATEWAY, HOST_GATEWAY_NAME, Protocol, Subnet};
 
 use super::address::{is_reserved, meant};
 
@@ -27,6 +27,8 @@ pub(super) trait Surroundings {
     fn holds(&self, addr: IpAddr) -> bool;
     /// Whether the node listens there because a service publishes the port.
     fn publishes(&self, protocol: Protocol, at: SocketAddr) -> bool;
+    /// Whether the administrator opened this TCP port of the machine to tasks.
+    fn allows_host_port(&self, port: u16) -> bool;
     /// Whether the swarm itself listens there, on another node.
     fn is_swarms(&self, at: SocketAddr) -> bool;
 }
@@ -34,17 +36,23 @@ pub(super) trait Surroundings {
 /// Why not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("the task has no egress")]
+    #[error(
+        "the service has no egress: list the destination in `skep.egress` and use a network that is \
+         not internal"
+    )]
     NoEgress,
-    #[error("nobody is connected to such an address")]
+    #[error("loopback, link-local, multicast and metadata addresses are never reachable")]
     Reserved,
-    #[error("it is an address of the task's own network, and nobody has it")]
+    #[error("the address is on the task's own network, and no task has it")]
     OwnNetwork,
-    #[error("it is an address of this node, and no service publishes the port")]
+    #[error(
+        "this node's own machine is closed to tasks; `skep daemon --allow-host-port PORT` opens one \
+         TCP port"
+    )]
     OwnNode,
-    #[error("it is a port of the swarm itself")]
+    #[error("the swarm's own ports are never reachable")]
     Swarm,
-    #[error("the task's egress does not name it")]
+    #[error("the service's `skep.egress` does not list it")]
     NotNamed,
 }
 
@@ -59,7 +67,9 @@ pub(super) fn judge(
     if task.egress.is_empty() {
         return Err(Refusal::NoEgress);
     }
-    let addr = meant(to.ip()).filter(|addr| !is_reserved(*addr)).ok_or(Refusal::Reserved)?;
+    let is_gateway = to.ip().to_canonical() == HOST_GATEWAY;
+    let addr = meant(to.ip()).filter(|addr| is_gateway || !is_reserved(*addr));
+    let addr = addr.ok_or(Refusal::Reserved)?;
     let (to, at) = (
         // An IPv4 address that is written as an IPv6 one is an IPv4 address.
         SocketAddr::new(to.ip().to_canonical(), to.port()),
@@ -69,14 +79,15 @@ pub(super) fn judge(
         return Err(Refusal::OwnNetwork);
     }
     let is_own = node.holds(addr) || (to.ip() != addr && node.holds(to.ip()));
-    if is_own && !node.publishes(protocol, at) {
+    let is_opened = protocol == Protocol::Tcp && node.allows_host_port(to.port());
+    if !is_opened && (is_gateway || (is_own && !node.publishes(protocol, at))) {
         return Err(Refusal::OwnNode);
     }
     if node.is_swarms(at) {
         return Err(Refusal::Swarm);
     }
     let allows = |destination: &Destination| {
-        destination.allows(None, addr, to.port())
+        destination.allows(is_gateway.then_some(HOST_GATEWAY_NAME), addr, to.port())
             || names.is_some_and(|names| {
                 names.iter().any(|name| destination.allows(Some(name), addr, to.port()))
             })
@@ -99,6 +110,10 @@ mod tests {
 
         fn publishes(&self, protocol: Protocol, at: SocketAddr) -> bool {
             (protocol, at.port()) == (Protocol::Tcp, 8080)
+        }
+
+        fn allows_host_port(&self, port: u16) -> bool {
+            port == 5432
         }
 
         fn is_swarms(&self, at: SocketAddr) -> bool {
@@ -151,6 +166,26 @@ mod tests {
         }
         assert_eq!(asked("*:*", Protocol::Udp, "192.0.2.1:8080"), Err(OwnNode));
         assert_eq!(asked("", Protocol::Tcp, "198.51.100.7:443"), Err(NoEgress));
+    }
+
+    #[test]
+    fn an_allowed_host_port_opens_that_tcp_port_within_the_tasks_egress() {
+        use Refusal::*;
+        for (egress, to, refused) in [
+            ("*:*", "169.254.1.2:5432", None),
+            ("*:*", "192.0.2.1:5432", None),
+            ("host.docker.internal:5432", "169.254.1.2:5432", None),
+            ("api.example.com:*", "169.254.1.2:5432", Some(NotNamed)),
+            ("", "169.254.1.2:5432", Some(NoEgress)),
+            ("*:*", "169.254.1.2:22", Some(OwnNode)),
+            ("*:*", "169.254.1.2:8080", Some(OwnNode)),
+            ("*:*", "169.254.1.3:5432", Some(Reserved)),
+            ("*:*", "[64:ff9b::169.254.1.2]:5432", Some(Reserved)),
+            ("*:*", "127.0.0.1:5432", Some(Reserved)),
+        ] {
+            assert_eq!(asked(egress, Protocol::Tcp, to).err(), refused, "{egress} {to}");
+        }
+        assert_eq!(asked("*:*", Protocol::Udp, "169.254.1.2:5432"), Err(OwnNode));
     }
 
     #[test]

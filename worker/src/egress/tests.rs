@@ -37,7 +37,7 @@ async fn a_task_reaches_its_node_at_published_ports_alone() {
     let at = listener.local_addr().expect("an address");
     let (fabric, web) = web("*:*");
     assert_eq!(web.connect(at).await.expect_err("refused"), NetworkError::AccessDenied);
-    fabric.outside().set_published(addr, BTreeSet::from([(Protocol::Tcp, at.port())]));
+    fabric.outside().set_published([((Protocol::Tcp, at.port()), addr)].into());
     let mut near = web.connect(at).await.expect("connects");
     let (mut far, _) = listener.accept().await.expect("a connection");
     near.pipe.write_all(b"ping").await.expect("written");
@@ -60,7 +60,7 @@ async fn datagrams_are_answered_by_those_they_were_sent_to() {
     let mut inbox = web.receive_at(SocketAddr::from(([0, 0, 0, 0], 0))).expect("binds");
     let from = inbox.addr();
     assert_eq!(web.send(from, at, "x".into()), Err(NetworkError::AccessDenied));
-    fabric.outside().set_published(addr, BTreeSet::from([(Protocol::Udp, at.port())]));
+    fabric.outside().set_published([((Protocol::Udp, at.port()), addr)].into());
     web.send(from, at, "question".into()).expect("sent");
     let mut buffer = [0; 64];
     let (len, client) = server.recv_from(&mut buffer).await.expect("a datagram");
@@ -79,7 +79,7 @@ async fn a_task_has_no_more_sockets_outside_than_its_grant_says() {
     let listener = TcpListener::bind((addr, 0)).await.expect("listens");
     let at = listener.local_addr().expect("an address");
     let outside = Outside::new();
-    outside.set_published(addr, BTreeSet::from([(Protocol::Tcp, at.port())]));
+    outside.set_published([((Protocol::Tcp, at.port()), addr)].into());
     let mut grant = grant("*:*");
     grant.limits.sockets = 2;
     let exit = outside.exit(Id::from_u128(1), &grant);

@@ -231,6 +231,11 @@ impl Fabric {
 }
 
 impl TaskNetwork {
+    /// The task's egress.
+    pub(crate) fn exit(&self) -> &Exit {
+        &self.exit
+    }
+
     /// The task as a place that connections come to.
     pub(crate) fn member(&self) -> &Arc<Member> {
         &self.member
@@ -454,6 +459,9 @@ impl TaskNetwork {
 impl skep_runtime::Network for TaskNetwork {
     async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
         let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+        if let Some(addrs) = self.exit.fixed_addresses(&name) {
+            return Ok(addrs);
+        }
         if name == "localhost" {
             return Ok(vec![Ipv4Addr::LOCALHOST.into()]);
         }

@@ -33,7 +33,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{PortConfig, PortRoute, Protocol, WorkloadKind};
+use rustix::process::{Resource, getrlimit};
+use skep_api::{DescriptorShares, PortAddress, PortConfig, PortRoute, Protocol, WorkloadKind};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
@@ -49,6 +50,8 @@ use crate::telemetry::traffic::{Metered, Meters};
 /// How many connections one port has at once; more wait in the kernel, unless one that asks nothing
 /// makes room ([`clients`]). Each costs some 20 KB with its buffers, and a file descriptor.
 const CONNECTIONS_MAX: usize = if cfg!(test) { 64 } else { 4096 };
+/// How many failed ports a task's status names: a whole range can fail for one reason.
+const TROUBLES_SHOWN_MAX: usize = 4;
 /// How soon it is looked again for one that makes room.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
 /// How many connections wait in the kernel to be accepted.
@@ -64,9 +67,13 @@ const STREAMS_END_MAX: Duration = Duration::from_secs(1);
 /// The published ports of a node.
 pub(crate) struct Publisher {
     addr: IpAddr,
+    /// The ports that listen on an address of their own.
+    addresses: BTreeMap<PortKey, IpAddr>,
+    /// TCP ports that the node needs when it becomes a manager.
+    reserved: BTreeSet<u16>,
     entrance: Entrance,
     routes: BTreeMap<PortKey, Arc<PortRoute>>,
-    open: BTreeMap<PortKey, OpenPort>,
+    open: BTreeMap<PortKey, (IpAddr, OpenPort)>,
     troubles: BTreeMap<PortKey, String>,
 }
 
@@ -87,6 +94,9 @@ pub(crate) enum Troubles {
 struct Entrance {
     fabric: Arc<Fabric>,
     meters: Meters,
+    descriptors: DescriptorShares,
+    /// The connections of all ports together.
+    connections: Arc<Semaphore>,
     tracer: Option<Tracer>,
     /// Connections whose requests are led one by one, and all others.
     requests: TaskTracker,
@@ -105,7 +115,10 @@ struct OpenPort {
 impl Publisher {
     /// No port yet; those to come are opened on `addr`.
     pub(crate) fn new(addr: IpAddr, fabric: Arc<Fabric>, tracer: Option<Tracer>) -> Self {
+        let descriptors = DescriptorShares::of(getrlimit(Resource::Nofile).current);
         let entrance = Entrance {
+            descriptors,
+            connections: Arc::new(Semaphore::new(descriptors.ingress)),
             fabric,
             meters: Meters::default(),
             tracer,
@@ -113,8 +126,20 @@ impl Publisher {
             streams: TaskTracker::new(),
             cut: CancellationToken::new(),
         };
-        let (routes, open, troubles) = Default::default();
-        Self { addr, entrance, routes, open, troubles }
+        let (addresses, reserved, routes, open, troubles) = Default::default();
+        Self { addr, addresses, reserved, entrance, routes, open, troubles }
+    }
+
+    /// Never publishes these TCP ports.
+    pub(crate) fn reserving(self, reserved: BTreeSet<u16>) -> Self {
+        Self { reserved, ..self }
+    }
+
+    /// Sets the host addresses of ports. They apply from the next [`Self::set`].
+    pub(crate) fn set_addresses(&mut self, ports: &[PortAddress]) {
+        let ports = ports.iter().filter(|port| !port.at.ip().is_unspecified());
+        self.addresses =
+            ports.map(|port| ((port.protocol, port.at.port()), port.at.ip())).collect();
     }
 
     /// What came through the ports of each service.
@@ -157,7 +182,7 @@ impl Publisher {
     /// What is wrong with a task's ports; empty if nothing.
     pub(crate) fn trouble_of(&self, ports: &[PortConfig]) -> String {
         let troubles = ports.iter().filter_map(|p| self.troubles.get(&(p.protocol, p.published)));
-        troubles.map(String::as_str).collect::<Vec<_>>().join("; ")
+        troubles.take(TROUBLES_SHOWN_MAX).map(String::as_str).collect::<Vec<_>>().join("; ")
     }
 
     /// Whether a port may be opened later that can't be now.
@@ -166,12 +191,14 @@ impl Publisher {
     }
 
     async fn close_unpublished(&mut self) {
-        let routes = &self.routes;
-        let gone = self.open.extract_if(.., |port, _| !routes.contains_key(port));
+        let gone = self.open.extract_if(.., |port, (addr, _)| {
+            !self.routes.contains_key(port)
+                || addr != self.addresses.get(port).unwrap_or(&self.addr)
+        });
         let gone: Vec<_> = gone.collect();
         // Before they are closed: another program may have them next.
         self.tell_tasks();
-        for (_, port) in gone {
+        for (_, (_, port)) in gone {
             port.accepting.abort();
             // Once that has ended, the port is closed: the next to open it must find it free.
             let _ = port.accepting.await;
@@ -180,26 +207,34 @@ impl Publisher {
 
     /// Tasks reach the node itself at its published ports and nowhere else.
     fn tell_tasks(&self) {
-        let open = self.open.keys().copied().collect();
-        self.entrance.fabric.outside().set_published(self.addr, open);
+        let open = self.open.iter().map(|(port, (addr, _))| (*port, *addr));
+        self.entrance.fabric.outside().set_published(open.collect());
     }
 
     fn open_published(&mut self) {
         for (key, route) in &self.routes {
             let led = || Arc::new(Route::new(route.clone(), &self.entrance));
-            if let Some(open) = self.open.get(key) {
+            if let Some((_, open)) = self.open.get(key) {
                 // Whoever waits for a task looks again when it is told of a change.
                 if open.route.borrow().port != *route {
                     open.route.send_replace(led());
                 }
                 continue;
             }
+            let addr = *self.addresses.get(key).unwrap_or(&self.addr);
+            let ports_max = self.entrance.descriptors.published_ports;
             let opened = match key.0 {
-                Protocol::Tcp => self.entrance.open(self.addr, led()),
-                Protocol::Udp => self.entrance.open_udp(self.addr, led()),
+                _ if self.open.len() >= ports_max => Err(io::Error::other(format!(
+                    "its file descriptor limit allows {ports_max} published ports; raise `ulimit -n`"
+                ))),
+                Protocol::Tcp if self.reserved.contains(&key.1) => {
+                    Err(io::Error::other("it is reserved for traffic between nodes"))
+                }
+                Protocol::Tcp => self.entrance.open(addr, led()),
+                Protocol::Udp => self.entrance.open_udp(addr, led()),
             };
             match opened {
-                Ok(open) => drop(self.open.insert(*key, open)),
+                Ok(open) => drop(self.open.insert(*key, (addr, open))),
                 Err(error) => drop(self.troubles.insert(*key, words(*key, &error))),
             }
         }
@@ -276,13 +311,20 @@ impl Port {
     /// Waits for room for one more connection, and makes some if there is none.
     async fn room(&self, connections: &Arc<Semaphore>) -> impl Send + 'static + use<> {
         loop {
-            if let Ok(permit) = connections.clone().try_acquire_owned() {
-                return permit;
+            // A port takes at most five sixths of the connections that other ports left free, so a
+            // busy port never locks them out.
+            let held = CONNECTIONS_MAX - connections.available_permits();
+            let shared = &self.entrance.connections;
+            if held / 5 < shared.available_permits()
+                && let Ok(own) = connections.clone().try_acquire_owned()
+                && let Ok(shared) = shared.clone().try_acquire_owned()
+            {
+                return (own, shared);
             }
+            // One permit more than are free arrives as soon as one of this port's connections ends.
+            let one_ended = connections.acquire_many((CONNECTIONS_MAX - held + 1) as u32);
             self.requests.clients.dismiss_one();
-            if let Ok(Ok(permit)) = timeout(ROOM_PAUSE, connections.clone().acquire_owned()).await {
-                return permit;
-            }
+            drop(timeout(ROOM_PAUSE, one_ended).await);
         }
     }
 
@@ -317,6 +359,9 @@ fn words((protocol, number): PortKey, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             format!("port {port} is in use by another program on this node")
+        }
+        io::ErrorKind::AddrNotAvailable => {
+            format!("port {port} is not open on this node, which does not have its host address")
         }
         io::ErrorKind::PermissionDenied => {
             let remedy = format!("sysctl -w net.ipv4.ip_unprivileged_port_start={number}");

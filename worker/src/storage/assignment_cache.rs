@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use chacha20poly1305::{AeadInOut, KeyInit, Tag, XChaCha20Poly1305, XNonce};
 use prost::Message;
-use skep_api::{AssignmentItem, AssignmentKey, GrantExtension, SecretBytes, Time};
+use skep_api::{AssignmentItem, AssignmentKey, GrantExtension, NodeExtension, SecretBytes, Time};
 use skep_runtime::lock_secret;
 use skep_wire::{ANSWER_BYTES_MAX, pb};
 use skep_worker_core::Kept;
@@ -207,7 +207,7 @@ fn extension_keys(kept: &Kept) -> BTreeSet<AssignmentKey> {
         AssignmentItem::Task(task) => Some(GrantExtension::id(task.task)),
         _ => None,
     });
-    ids.map(AssignmentKey::Config).collect()
+    ids.chain([NodeExtension::ID]).map(AssignmentKey::Config).collect()
 }
 
 /// The file of a secret or config, and what is in it.

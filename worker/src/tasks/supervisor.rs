@@ -212,6 +212,10 @@ impl<E: Engine> Supervisor<E> {
             self.advance(*id);
         }
         if affected.ports {
+            match self.wanted.node_extension() {
+                Ok(extension) => self.parts.publisher.set_addresses(&extension.port_addresses),
+                Err(error) => return tracing::error!(%error, "published ports are left unchanged"),
+            }
             let troubles = self.parts.publisher.set(self.wanted.ports().cloned()).await;
             self.ports_tried(troubles);
         }

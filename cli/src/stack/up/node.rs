@@ -61,7 +61,7 @@ impl Node {
                 // Dropped, it means the same.
                 let _ = stopped.await;
             };
-            daemon::run_until(config, || Ok(stopped))
+            daemon::run_until(config, Default::default(), || Ok(stopped))
         })?;
         Ok(Self { folder, stop: Some(stop), running: Some(running) })
     }

@@ -18,6 +18,7 @@ mod node;
 mod option;
 mod ownership;
 mod port;
+mod port_limits;
 mod reference;
 mod rotate;
 mod secret;
@@ -46,6 +47,7 @@ pub use self::node::{Force, admit_remove_node, admit_update_node};
 pub use self::ownership::admit_owner;
 pub use self::port::closed_ports;
 pub(crate) use self::port::open_port;
+pub use self::port_limits::{SWARM_PORTS, admit_ports};
 pub use self::rotate::{admit_rotate_config, admit_rotate_secret};
 pub use self::secret::{admit_create_secret, admit_remove_secret, admit_update_secret};
 pub use self::service::{

@@ -1,6 +1,6 @@
 //! The extension of a task's grant.
 
-use skep_api::{GrantExtension, Task};
+use skep_api::{EXTRA_HOSTS_LABEL, GrantExtension, Task, parse_extra_hosts};
 
 use crate::store::View;
 
@@ -9,5 +9,7 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
     let spec = view.spec_of(task)?;
     let mut extension = GrantExtension::default();
     extension.reserved_memory_bytes = spec.task.reservations.memory.0;
+    let hosts = spec.labels.get(EXTRA_HOSTS_LABEL).and_then(|text| parse_extra_hosts(text).ok());
+    extension.hosts = hosts.unwrap_or_default();
     Some(extension)
 }

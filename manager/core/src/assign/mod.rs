@@ -9,6 +9,7 @@ mod extension;
 mod grant;
 mod peer;
 mod policy;
+mod port_address;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -48,6 +49,7 @@ pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, Assig
     }
     networks.into_iter().filter_map(|network| route::names(view, network)).for_each(&mut add);
     route::ingress_routes(view).for_each(&mut add);
+    port_address::restrict(view, node, &mut items);
     let peers = peer::places(view, node, items.values());
     let removed = is_called.then(|| peer::removed(view)).into_iter().flatten();
     // One that was removed is nowhere, whatever still leads there.

@@ -58,6 +58,8 @@ impl<E: Engine> Supervisor<E> {
             }
         };
         let network = Arc::new(self.parts.fabric.join(task));
+        let hosts = self.wanted.extension(id).unwrap_or_default().hosts;
+        network.exit().attach(hosts, &output);
         let member = network.member().clone();
         let grant = task.grant.clone();
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);

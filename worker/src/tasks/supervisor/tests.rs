@@ -60,7 +60,8 @@ impl Swarm {
             unserved: Arc::default(),
             otlp: None,
         };
-        let worker = Worker::start_on(Shared(engine.clone()), config, channel).expect("starts");
+        let worker = Worker::start_on(Shared(engine.clone()), config, Default::default(), channel)
+            .expect("starts");
         Self { managers, engine, worker, root, description }
     }
 

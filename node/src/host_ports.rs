@@ -1,0 +1,41 @@
+//! The daemon's own ports, which tasks may neither reach nor publish.
+
+use std::collections::BTreeSet;
+
+use skep_api::{Error, Result};
+use skep_manager_core::SWARM_PORTS;
+use skep_worker::WorkerOptions;
+
+use crate::config::{Listen, NodeConfig, NodeOptions};
+use crate::ui;
+
+/// Refuses an `--allow-host-port` that would open the daemon itself to tasks.
+pub(crate) fn check(config: &NodeConfig, options: &NodeOptions) -> Result<()> {
+    let own = own_ports(config);
+    let Some(port) = options.allow_host_ports.iter().find(|port| own.contains(port)) else {
+        return Ok(());
+    };
+    Err(Error::invalid(format!(
+        "--allow-host-port {port}: Skep's own ports cannot be opened to tasks"
+    ))
+    .hint("name the port of another server on this machine, such as 5432"))
+}
+
+/// The port rules for the worker of a node whose swarm port is `swarm_port`.
+pub(crate) fn worker_options(options: &NodeOptions, swarm_port: u16) -> WorkerOptions {
+    let mut worker = WorkerOptions::default();
+    worker.host_ports = options.allow_host_ports.iter().copied().collect();
+    worker.swarm_ports.insert(swarm_port);
+    worker
+}
+
+fn own_ports(config: &NodeConfig) -> BTreeSet<u16> {
+    let api = config.listen.iter().filter_map(|listen| match listen {
+        Listen::Tcp(addr) => Some(addr),
+        Listen::Unix(_) => None,
+    });
+    let stated =
+        api.chain(&config.ui_addr).filter_map(|addr| addr.rsplit_once(':')?.1.parse().ok());
+    let metrics = config.metrics_addr.map(|addr| addr.port());
+    stated.chain(metrics).chain(SWARM_PORTS.map(|(_, port)| port)).chain([ui::PORT]).collect()
+}
