@@ -9,35 +9,48 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::io::AsyncWrite;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream as WasiStream, Pollable, StreamResult};
 
 use crate::rate::{LINE_COST, Rate};
 use crate::{Output, OutputStream};
 
-/// The longest line: as long as Docker's.
-pub const LINE_MAX: usize = 16 * 1024;
+/// The longest line: enough for a JSON document or a stack trace. A longer one is split between
+/// characters.
+pub const LINE_MAX: usize = 256 * 1024;
+/// The part of an unfinished line that [`INSTANCE_COST`](crate::INSTANCE_COST) pays for.
+const SHORT_LINE_MAX: usize = 16 * 1024;
+/// How many longer lines the instances of one task may leave unfinished at once, 4 MiB in all.
+/// Further ones are split early.
+const LONG_LINES_MAX: usize = 16;
 /// How much a guest may write at once.
 const WRITE_MAX: usize = 64 * 1024;
 
 /// How fast a task may write to its outputs, by the clock. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Pace(Arc<(Instant, Mutex<Rate>)>);
+pub(crate) struct Pace {
+    rate: Arc<(Instant, Mutex<Rate>)>,
+    long_lines: Arc<Semaphore>,
+}
 
 impl Pace {
     pub(crate) fn new() -> Self {
-        Self(Arc::new((Instant::now(), Mutex::new(Rate::new()))))
+        Self {
+            rate: Arc::new((Instant::now(), Mutex::new(Rate::new()))),
+            long_lines: Arc::new(Semaphore::new(LONG_LINES_MAX)),
+        }
     }
 
     /// How long to wait before the next write; none if it may come now.
     pub(crate) fn wait(&self) -> Option<Duration> {
-        let (began, rate) = &*self.0;
+        let (began, rate) = &*self.rate;
         rate.lock().unwrap_or_else(PoisonError::into_inner).wait(began.elapsed())
     }
 
     fn take(&self, bytes: &[u8]) {
         let lines = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
-        let (_, rate) = &*self.0;
+        let (_, rate) = &*self.rate;
         let cost = bytes.len() as u64 + lines * LINE_COST;
         rate.lock().unwrap_or_else(PoisonError::into_inner).take(cost);
     }
@@ -52,7 +65,9 @@ pub(crate) struct LineWriter {
 
 impl LineWriter {
     pub(crate) fn new(stream: OutputStream, output: Arc<dyn Output>, pace: Pace) -> Self {
-        Self { lines: Arc::new(Mutex::new(Lines { stream, output, begun: Vec::new() })), pace }
+        let long_lines = pace.long_lines.clone();
+        let lines = Lines { stream, output, begun: Vec::new(), long_lines, long: None };
+        Self { lines: Arc::new(Mutex::new(lines)), pace }
     }
 
     /// How long to wait before the next write; none if it may come now.
@@ -71,6 +86,9 @@ struct Lines {
     stream: OutputStream,
     output: Arc<dyn Output>,
     begun: Vec<u8>,
+    long_lines: Arc<Semaphore>,
+    /// Held while `begun` may exceed [`SHORT_LINE_MAX`].
+    long: Option<OwnedSemaphorePermit>,
 }
 
 impl Lines {
@@ -84,10 +102,21 @@ impl Lines {
     }
 
     fn extend(&mut self, mut bytes: &[u8]) {
-        while self.begun.len() + bytes.len() > LINE_MAX {
-            let (piece, rest) = bytes.split_at(LINE_MAX - self.begun.len());
+        if self.long.is_none() && self.begun.len() + bytes.len() > SHORT_LINE_MAX {
+            self.long = self.long_lines.clone().try_acquire_owned().ok();
+        }
+        let limit = if self.long.is_some() { LINE_MAX } else { SHORT_LINE_MAX };
+        while self.begun.len() + bytes.len() > limit {
+            let (piece, rest) = bytes.split_at(limit - self.begun.len());
             self.begun.extend_from_slice(piece);
-            self.finish();
+            // An incomplete character at the end moves to the next piece.
+            let tail = self.begun[limit - 3..].utf8_chunks().last();
+            let end = match rest.first() {
+                Some(0x80..=0xbf) => limit - tail.map_or(0, |chunk| chunk.invalid().len()),
+                _ => limit,
+            };
+            self.output.line(self.stream, &self.begun[..end]);
+            self.begun.drain(..end);
             bytes = rest;
         }
         self.begun.extend_from_slice(bytes);
@@ -97,6 +126,9 @@ impl Lines {
         let line = self.begun.strip_suffix(b"\r").unwrap_or(&self.begun);
         self.output.line(self.stream, line);
         self.begun.clear();
+        if self.long.take().is_some() {
+            self.begun = Vec::new();
+        }
     }
 }
 
@@ -197,6 +229,26 @@ mod tests {
             blocks += 1;
         }
         assert!(blocks < 2 * most, "there is an end to it");
+    }
+
+    #[test]
+    fn a_line_over_the_limit_is_split_between_characters() {
+        for offset in 0..4 {
+            let text = "x".repeat(offset) + &"🐝".repeat(LINE_MAX / 2 + 1);
+            let pieces = lines(&text.as_bytes().chunks(4097).collect::<Vec<_>>());
+            let pieces: Vec<_> =
+                pieces.iter().map(|piece| str::from_utf8(piece).unwrap()).collect();
+            assert!(pieces.len() == 3 && pieces.concat() == text, "{offset}");
+        }
+    }
+
+    #[test]
+    fn unfinished_long_lines_are_bounded_per_task() {
+        let (seen, pace) = (Arc::new(Seen::default()), Pace::new());
+        let writer = |_| LineWriter::new(OutputStream::Stdout, seen.clone(), pace.clone());
+        let writers: Vec<_> = (0..=LONG_LINES_MAX).map(writer).collect();
+        writers.iter().for_each(|writer| writer.feed(&[b'x'; SHORT_LINE_MAX + 1]));
+        assert_eq!(seen.0.lock().unwrap().len(), 1, "only the last one is split");
     }
 
     #[test]

@@ -4,14 +4,22 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-use skep_api::{Bytes, Id, Service, Task, Time};
+use rustix::process::{Resource, getrlimit};
+use skep_api::{Bytes, DescriptorShares, Id, Service, Task, Time};
 use skep_runtime::{Output, OutputStream};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::follow::Followers;
 use super::{LogStream, record};
 use crate::clock;
+
+/// The log files that stay open between lines. Further tasks open theirs for each line, so the
+/// number of tasks cannot exhaust the process's descriptors.
+static OPEN_FILES: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new(DescriptorShares::of(getrlimit(Resource::Nofile).current).files / 2)
+});
 
 /// How much of a task's lines is kept.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +45,7 @@ pub(super) struct TaskLog {
 #[derive(Debug, Default)]
 struct State {
     file: Option<File>,
+    descriptor: Option<SemaphorePermit<'static>>,
     number: u64,
     size: u64,
     last_at: Time,
@@ -90,7 +99,8 @@ impl TaskLog {
         }
         file.write_all(bytes)?;
         state.size += len;
-        state.file = Some(file);
+        state.descriptor = state.descriptor.take().or_else(|| OPEN_FILES.try_acquire().ok());
+        state.file = state.descriptor.is_some().then_some(file);
         Ok(())
     }
 
