@@ -20,7 +20,17 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-worker-core", &["skep-api"]),
     ("skep-runtime", &["skep-api"]),
     ("skep-manager", &["skep-api", "skep-manager-core", "skep-wire", "skep-images"]),
-    ("skep-worker", &["skep-api", "skep-worker-core", "skep-runtime", "skep-images", "skep-wire"]),
+    (
+        "skep-worker",
+        &[
+            "skep-api",
+            "skep-worker-core",
+            "skep-runtime",
+            "skep-images",
+            "skep-wire",
+            "skep-template",
+        ],
+    ),
     ("skep-gateway", &["skep-api", "skep-wire", "skep-template"]),
     ("skep-page", &["skep-api", "skep-wire", "skep-compose"]),
     (

@@ -15,6 +15,7 @@
 
 mod context;
 mod exporter;
+mod retry;
 #[cfg(test)]
 mod tests;
 

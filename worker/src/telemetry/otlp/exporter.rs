@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use prost::Message;
-use reqwest::header::CONTENT_TYPE;
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::redirect::Policy;
-use reqwest::{Client, Response, StatusCode, Url};
+use reqwest::{Client, Url};
 use skep_api::Error;
 use skep_wire::pb::otlp::{
     ExportLogsServiceRequest, ExportTraceServiceRequest, InstrumentationScope, LogRecord, Resource,
@@ -19,6 +19,8 @@ use skep_wire::pb::otlp::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+use super::retry;
 
 /// How much may wait to be sent: some ten thousand spans. As much again is under way. Collectors take
 /// messages five times as large.
@@ -29,9 +31,6 @@ const RECORD_COST: usize = 128;
 const GATHER: Duration = Duration::from_secs(1);
 /// How long a collector may take for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How long to wait before what it did not take is sent again; each time twice as long.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long a node that stops waits for the collector to take the rest.
 const FINISH_MAX: Duration = Duration::from_secs(2);
 
@@ -82,6 +81,7 @@ struct Refusal {
     why: String,
     /// Whether it may take it later.
     is_passing: bool,
+    retry_after: Option<Duration>,
 }
 
 impl Exporter {
@@ -172,26 +172,27 @@ impl Inner {
             return;
         }
         let body = Bytes::from(message.encode_to_vec());
-        let (count, mut pause) = (count as u64, RETRY_MIN);
-        loop {
-            let Err(Refusal { why, is_passing }) = collector.take(signal, body.clone()).await
+        let count = count as u64;
+        for failures in 0.. {
+            let Err(Refusal { why, is_passing, retry_after }) =
+                collector.take(signal, body.clone()).await
             else {
                 counts.sent.fetch_add(count, Ordering::Relaxed);
                 return;
             };
             // The first failure is news; that it goes on is not.
-            if pause == RETRY_MIN {
+            if failures == 0 {
                 tracing::warn!(signal, "the OpenTelemetry collector takes nothing: {why}");
             }
             if !is_passing || self.stop.is_cancelled() {
                 counts.dropped.fetch_add(count, Ordering::Relaxed);
                 return;
             }
+            let pause = retry::delay(failures, retry_after, getrandom::u32().unwrap_or(0));
             tokio::select! {
                 () = self.stop.cancelled() => {}
                 () = tokio::time::sleep(pause) => {}
             }
-            pause = (pause * 2).min(RETRY_MAX);
         }
     }
 
@@ -234,21 +235,21 @@ impl Collector {
     async fn take(&self, signal: &str, body: Bytes) -> Result<(), Refusal> {
         let request = self.client.post(format!("{}/v1/{signal}", self.base));
         let sent = request.header(CONTENT_TYPE, "application/x-protobuf").body(body).send().await;
-        let status = sent.as_ref().map(Response::status);
-        match status {
-            Ok(status) if status.is_success() => Ok(()),
-            Ok(status) => {
-                let is_passing = matches!(
-                    status,
-                    StatusCode::TOO_MANY_REQUESTS
-                        | StatusCode::BAD_GATEWAY
-                        | StatusCode::SERVICE_UNAVAILABLE
-                        | StatusCode::GATEWAY_TIMEOUT
-                );
-                Err(Refusal { why: format!("it answers {status}"), is_passing })
-            }
-            Err(error) => Err(Refusal { why: error.to_string(), is_passing: true }),
+        let response = sent.map_err(|error| Refusal {
+            why: error.to_string(),
+            is_passing: true,
+            retry_after: None,
+        })?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(());
         }
+        let header = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        Err(Refusal {
+            why: format!("it responded with {status}"),
+            is_passing: retry::is_retryable(status),
+            retry_after: header.and_then(|value| retry::retry_after(value, SystemTime::now())),
+        })
     }
 }
 
