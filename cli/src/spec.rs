@@ -29,8 +29,11 @@ pub(crate) fn created(args: &ServiceCreate) -> CliResult<ServiceSpec> {
         ..ServiceSpec::default()
     };
     let component = &mut spec.task.component;
-    component.image.clone_from(&args.image);
-    component.args.clone_from(&args.args);
+    let mut operands = args.image_and_args.iter().cloned().peekable();
+    component.image = operands.next().unwrap_or_default();
+    // Existing scripts separate the arguments from the image with `--`.
+    operands.next_if(|word| word == "--");
+    component.args = operands.collect();
     component.labels = flags::labels(&args.container_labels);
     for file in &args.env_files {
         component.env.extend(flags::variables_file(file)?);

@@ -272,11 +272,9 @@ pub(crate) struct ServiceCreate {
     pub(crate) generic: Vec<String>,
     #[command(flatten)]
     pub(crate) waiting: Waiting,
-    /// Image name
-    pub(crate) image: String,
-    /// Arguments for the component
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARG")]
-    pub(crate) args: Vec<String>,
+    /// The image, then the arguments for the component. Options for Skep go before the image
+    #[arg(required = true, trailing_var_arg = true, num_args = 1.., value_names = ["IMAGE", "ARG"])]
+    pub(crate) image_and_args: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
