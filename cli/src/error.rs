@@ -3,6 +3,8 @@
 use std::fmt;
 use std::io::Write;
 
+use crate::escape;
+
 /// Why a command failed, and the exit code that says so (Docker's: 1, or 125 for a bad flag).
 #[derive(Debug)]
 pub(crate) struct CliError {
@@ -54,9 +56,9 @@ impl CliError {
         }
         let mut err = std::io::stderr().lock();
         // Nothing is left to be done when standard error is closed.
-        let _ = writeln!(err, "{}", self.message);
+        let _ = writeln!(err, "{}", escape::block(&self.message));
         if let Some(hint) = &self.hint {
-            let _ = writeln!(err, "\nhint: {hint}");
+            let _ = writeln!(err, "\nhint: {}", escape::block(hint));
         }
     }
 }

@@ -9,7 +9,7 @@ use skep_wire::pb;
 use crate::args::Events;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::{logs, out};
+use crate::{escape, logs, out};
 
 /// Prints events, until `--until`, or until it is interrupted.
 pub(crate) async fn run(client: &Client, args: &Events) -> CliResult<()> {
@@ -53,11 +53,11 @@ async fn audit(client: &Client, time: RangeInclusive<u64>, format: Option<&str>)
         let pb::Deed { name, from, call, .. } = deed;
         let value =
             || json!({ "Time": at, "Name": name, "From": from, "Call": call, "Changes": changes });
-        out::line(&match format {
-            None => format!("{at} {name} ({from}) {call}: {changes}"),
-            Some("json") => value().to_string(),
-            Some(template) => out::formatted(&value(), Some(template))?,
-        })?;
+        match format {
+            None => out::line(&escape::field(&format!("{at} {name} ({from}) {call}: {changes}")))?,
+            Some("json") => out::line(&value().to_string())?,
+            Some(template) => out::print_formatted(&value(), Some(template))?,
+        }
     }
     Ok(())
 }
@@ -75,9 +75,9 @@ fn read(filter: &str) -> CliResult<pb::EventFilter> {
 
 fn print(event: &pb::Event, format: Option<&str>) -> CliResult<()> {
     match format {
-        None => out::line(&plain(event)),
+        None => out::line(&escape::field(&plain(event))),
         Some("json") => out::line(&value(event).to_string()),
-        Some(template) => out::line(&out::formatted(&value(event), Some(template))?),
+        Some(template) => out::print_formatted(&value(event), Some(template)),
     }
 }
 

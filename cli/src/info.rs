@@ -6,14 +6,13 @@ use skep_api::{Bytes, format_duration};
 use crate::args::FormatOnly;
 use crate::client::Client;
 use crate::error::CliResult;
-use crate::out;
-use crate::service::text;
+use crate::out::{self, text};
 
 /// What the node is, does and listens on; the Swarm block is Docker's line for line.
 pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
     let info = client.json("/info").await?;
     if args.format.is_some() {
-        return out::line(&out::formatted(&info, args.format.as_deref())?);
+        return out::print_formatted(&info, args.format.as_deref());
     }
     let mut lines = vec![
         "Client:".to_owned(),
@@ -135,7 +134,7 @@ pub(crate) async fn version(client: &Client, args: &FormatOnly) -> CliResult<()>
     let server = client.json("/version").await;
     let both = json!({ "Client": own, "Server": server.as_ref().ok() });
     if args.format.is_some() {
-        out::line(&out::formatted(&both, args.format.as_deref())?)?;
+        out::print_formatted(&both, args.format.as_deref())?;
     } else {
         out::line(&format!(
             "Client:\n Version:           {}\n OS/Arch:           {}/{}",

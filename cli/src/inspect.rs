@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::args::{Inspect, InspectAny};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
-use crate::out;
+use crate::{escape, out};
 
 /// Gets `prefix + name + suffix` for every name and prints what came; then says what did not.
 pub(crate) async fn run(
@@ -49,15 +49,16 @@ pub(crate) fn print(
     pretty: fn(&Value) -> String,
 ) -> CliResult<()> {
     if args.pretty {
-        let texts: Vec<String> = found.iter().map(pretty).collect();
-        return out::raw(texts.join("\n").as_bytes());
+        let page = |value: &Value| pretty(&escape::strings(value, escape::field));
+        let texts: Vec<String> = found.iter().map(page).collect();
+        return out::raw(escape::block(&texts.join("\n")).as_bytes());
     }
     match args.format.as_deref() {
         None if found.is_empty() => out::line("[]"),
         None => out::line(&out::indented(&Value::Array(found.to_vec()))),
         Some(format) => {
             for value in found {
-                out::line(&out::formatted(value, Some(format))?)?;
+                out::print_formatted(value, Some(format))?;
             }
             Ok(())
         }

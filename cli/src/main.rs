@@ -11,6 +11,7 @@ mod client;
 mod cp;
 mod daemon;
 mod error;
+mod escape;
 mod events;
 mod filter;
 mod flags;

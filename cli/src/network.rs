@@ -8,8 +8,7 @@ use crate::ago::pretty_time;
 use crate::args::{self, Inspect, ListArgs, NetworkCreate};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
-use crate::out::{self, Column, List, row};
-use crate::service::text;
+use crate::out::{self, Column, List, row, text};
 use crate::{all_nodes, filter, flags, inspect, pretty, system, tasks};
 
 const COLUMNS: &[Column] =

@@ -1,17 +1,19 @@
 //! Standard output: tables as Docker's client aligns them, templates, JSON lines.
 //!
-//! Only what can be piped on goes here; everything else goes to standard error.
+//! Only what can be piped on goes here; everything else goes to standard error. Control characters
+//! are escaped, except by the `raw` functions and in templates whose output goes to another program.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 
 use serde_json::{Map, Value};
 use skep_template::Template;
 
 use crate::error::{CliError, CliResult};
+use crate::escape;
 
 /// Writes a line. A reader that has gone away (`| head`) ends the command without a word.
 pub(crate) fn line(text: &str) -> CliResult<()> {
-    raw(format!("{text}\n").as_bytes())
+    raw(format!("{}\n", escape::block(text)).as_bytes())
 }
 
 /// Writes bytes as they are.
@@ -26,7 +28,7 @@ pub(crate) fn raw(bytes: &[u8]) -> CliResult<()> {
 /// A line for the person, not for the pipe.
 pub(crate) fn note(text: &str) {
     // Nothing is left to be done when standard error is closed.
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", escape::block(text));
 }
 
 /// Writes bytes to standard error as they are.
@@ -80,10 +82,10 @@ impl List {
         }
     }
 
-    fn print_lines(&self, template: &str) -> CliResult<()> {
-        let template = parse(template)?;
+    fn print_lines(&self, source: &str) -> CliResult<()> {
+        let template = parse(source)?;
         for row in &self.rows {
-            line(&render(&template, &Value::Object(row.clone()))?)?;
+            template_line(source, &Value::Object(row.clone()), |row| render(&template, row))?;
         }
         Ok(())
     }
@@ -94,12 +96,39 @@ impl List {
         let header: Map<String, Value> =
             titles.map(|(key, title)| ((*key).to_owned(), Value::from(*title))).collect();
         let cells = |value: Value| -> CliResult<Vec<String>> {
+            let value = escape::strings(&value, escape::field);
             Ok(render(&template, &value)?.split('\t').map(str::to_owned).collect())
         };
         let rows: CliResult<Vec<_>> =
             self.rows.iter().map(|row| cells(Value::Object(row.clone()))).collect();
-        raw(table(cells(Value::Object(header))?, rows?).as_bytes())
+        raw(align(cells(Value::Object(header))?, rows?).as_bytes())
     }
+}
+
+/// Prints what `render` makes of `value` with the template `source`. A program gets the exact
+/// values. A terminal gets them escaped, while the template's own colours still work.
+fn template_line(
+    source: &str,
+    value: &Value,
+    render: impl Fn(&Value) -> CliResult<String>,
+) -> CliResult<()> {
+    let has_colours = ["\x1b", "\\x1b", "\\033"].iter().any(|esc| source.contains(*esc));
+    let text = match (std::io::stdout().is_terminal(), has_colours) {
+        (false, _) => render(value)?,
+        (true, false) => escape::block(&render(value)?),
+        (true, true) => render(&escape::strings(value, escape::block))?,
+    };
+    raw(format!("{text}\n").as_bytes())
+}
+
+/// Prints one value as [`formatted`] renders it.
+pub(crate) fn print_formatted(value: &Value, format: Option<&str>) -> CliResult<()> {
+    template_line(format.unwrap_or_default(), value, |value| formatted(value, format))
+}
+
+/// The text at the JSON pointer `path`, or an empty string if there is none.
+pub(crate) fn text(value: &Value, path: &str) -> String {
+    text_of(value.pointer(path))
 }
 
 fn text_of(value: Option<&Value>) -> String {
@@ -144,9 +173,17 @@ pub(crate) fn indented(value: &Value) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
+/// A table of escaped cells.
+pub(crate) fn table(header: Vec<String>, mut rows: Vec<Vec<String>>) -> String {
+    for cell in rows.iter_mut().flatten() {
+        *cell = escape::field(cell);
+    }
+    align(header, rows)
+}
+
 /// Aligns cells as Go's tabwriter does for Docker: a column is as wide as its widest cell and three
 /// blanks more, at least ten; the last cell of a row is not filled up.
-pub(crate) fn table(header: Vec<String>, rows: Vec<Vec<String>>) -> String {
+fn align(header: Vec<String>, rows: Vec<Vec<String>>) -> String {
     const PADDING: usize = 3;
     const WIDTH_MIN: usize = 10;
     let mut lines = vec![header];

@@ -6,7 +6,7 @@ use serde_json::Value;
 use skep_api::{Bytes, Time};
 
 use crate::ago::pretty_time;
-use crate::service::text;
+use crate::out::text;
 use crate::tasks::capital;
 
 pub(crate) use service::service;
@@ -47,14 +47,15 @@ pub(crate) fn node(value: &Value) -> String {
     if tls.as_object().is_some_and(|tls| !tls.is_empty()) {
         page.line("TLS Info:");
         page.line(" TrustRoot:");
-        page.line(&text(tls, "/TrustRoot"));
+        // Values arrive escaped, and PEM needs its line breaks.
+        page.line(&text(tls, "/TrustRoot").replace("\\n", "\n"));
         page.line(&format!(" Issuer Subject:\t{}", text(tls, "/CertIssuerSubject")));
         page.line(&format!(" Issuer Public Key:\t{}", text(tls, "/CertIssuerPublicKey")));
     }
     page.text
 }
 
-/// `config inspect --pretty`: the content exactly as it is.
+/// `config inspect --pretty`, with the content.
 pub(crate) fn config(value: &Value) -> String {
     use base64::Engine;
     let mut page = Page::default();

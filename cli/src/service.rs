@@ -4,7 +4,6 @@ mod history;
 mod scale;
 
 use console::Term;
-use serde_json::Value;
 use skep_api::{
     Mode, PortConfig, PublishMode, Service, ServiceSpec, Task, TaskState, format_duration,
 };
@@ -13,7 +12,7 @@ use skep_wire::pb;
 use crate::args::{self, Inspect, ListArgs, ServiceCreate, ServiceUpdate, TaskListArgs, Waiting};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
-use crate::out::{self, Column, List, row};
+use crate::out::{self, Column, List, row, text};
 use crate::progress::{After, Show};
 use crate::waits::Waits;
 use crate::{filter, flags, inspect, logs, pretty, progress, registry_auth, spec, tasks};
@@ -354,15 +353,6 @@ async fn rm(client: &Client, names: &[String]) -> CliResult<()> {
         }
     }
     errors.into_result()
-}
-
-/// Used where a JSON value names a thing that may be missing.
-pub(crate) fn text(value: &Value, path: &str) -> String {
-    match value.pointer(path) {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
-    }
 }
 
 #[cfg(test)]

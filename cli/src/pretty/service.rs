@@ -5,7 +5,7 @@ use skep_api::{Bytes, NanoCpus, format_duration};
 
 use super::{Page, parse_time};
 use crate::ago::ago;
-use crate::service::text;
+use crate::out::text;
 
 /// A service for people.
 pub(crate) fn service(value: &Value) -> String {

@@ -8,6 +8,7 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::sync::mpsc;
 
 use super::tables::{Line, Look};
+use crate::escape;
 
 /// Keys that wait to be heeded.
 const KEYS_MAX: usize = 16;
@@ -45,7 +46,7 @@ impl Screen {
     pub(super) fn show(&self, lines: &[Line], columns: usize) -> io::Result<()> {
         let mut text = String::from("\x1b[H");
         for (row, Line { text: line, look }) in lines.iter().enumerate() {
-            let line = style(line.chars().take(columns).collect::<String>());
+            let line = style(escape::field(line).chars().take(columns).collect::<String>());
             let line = match look {
                 Look::Title => line.bold(),
                 Look::Plain => line,
