@@ -1,9 +1,8 @@
 //! What is written is read back: in order, across rotation, restarts and followers.
 
-use std::os::unix::net::UnixDatagram;
-
 use futures_util::StreamExt;
 use skep_api::Grant;
+use tokio::net::UnixDatagram;
 
 use super::*;
 use crate::fabric::tests::assignment;
@@ -176,7 +175,7 @@ async fn the_journal_gets_each_line_in_its_own_protocol() {
     let mut entries = Vec::new();
     for _ in 0..2 {
         let mut entry = vec![0; 1 << 16];
-        let len = journal.recv(&mut entry).expect("an entry");
+        let len = journal.recv(&mut entry).await.expect("an entry");
         entries.push(fields(&entry[..len]));
     }
     let field = |entry: usize, name: &str| entries[entry][name].as_slice();
@@ -195,6 +194,24 @@ async fn the_journal_gets_each_line_in_its_own_protocol() {
 
     write_to(&logs, LogGrant::Nowhere).expect("written");
     assert_eq!(read(&logs, tasks(&[1]), LogOptions::default()).await.len(), 2, "and nowhere");
+}
+
+#[tokio::test]
+async fn the_journal_gets_a_whole_burst_and_the_longest_line() {
+    let (root, _) = logs(1 << 20);
+    let path = root.path().join("journal");
+    let socket = UnixDatagram::bind(&path).expect("bound");
+    let journal = Journal::open(&path, &crate::testing::assignment(1), "shop").expect("open");
+    let lines = (0..2000).map(|n| n.to_string()).chain(["x".repeat(skep_runtime::LINE_MAX)]);
+    lines.clone().for_each(|line| journal.line(OutputStream::Stdout, line.as_bytes()));
+    drop(journal);
+    let mut entry = vec![0; 1 << 20];
+    for line in lines {
+        let received =
+            tokio::time::timeout(std::time::Duration::from_secs(60), socket.recv(&mut entry));
+        let len = received.await.expect("no line is lost").expect("an entry");
+        assert!(fields(&entry[..len])["MESSAGE"] == line.as_bytes());
+    }
 }
 
 /// An entry's fields, read as systemd.io/JOURNAL_NATIVE_PROTOCOL has them.
