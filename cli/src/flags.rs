@@ -3,6 +3,7 @@
 //! Grammar and error texts are Docker's where it has one.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::Path;
 
 use skep_api::{
@@ -16,7 +17,8 @@ use crate::out;
 /// The ports a single flag may stand for: the longest range there is.
 const RANGE_MAX: u16 = u16::MAX;
 
-/// Reads `[published:]target[/protocol]`, ranges too, or `published=,target=,protocol=,mode=`.
+/// Reads `[[address:]published:]target[/protocol]`, ranges too, or
+/// `published=,target=,protocol=,mode=,host_ip=`.
 pub(crate) fn ports(text: &str) -> CliResult<Vec<PortConfig>> {
     if text.contains('=') { long_port(text).map(|port| vec![port]) } else { short_ports(text) }
 }
@@ -30,11 +32,9 @@ fn short_ports(text: &str) -> CliResult<Vec<PortConfig>> {
         None | Some("") => None,
         Some(published) => Some(range(published, text)?),
     };
+    let mut template = PortConfig { protocol, ..PortConfig::default() };
     if let Some(ip) = parts.next().filter(|ip| !ip.is_empty()) {
-        return Err(CliError::new(format!(
-            "`{text}`: a port can't be published on one address, got {ip}"
-        ))
-        .hint("published ports listen on the daemon's --ingress-addr; leave the address out"));
+        template.set_host_ip(host_ip(ip)?);
     }
     if published.is_some_and(|(first, last)| last - first != target.1 - target.0) {
         return Err(CliError::new(format!(
@@ -44,13 +44,18 @@ fn short_ports(text: &str) -> CliResult<Vec<PortConfig>> {
     }
     Ok((0..=target.1 - target.0)
         .map(|at| PortConfig {
-            name: String::new(),
-            protocol,
             target: target.0 + at,
             published: published.map_or(0, |(first, _)| first + at),
-            mode: PublishMode::Ingress,
+            ..template.clone()
         })
         .collect())
+}
+
+fn host_ip(text: &str) -> CliResult<IpAddr> {
+    text.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| {
+        CliError::new(format!("invalid IP address: {text}"))
+            .hint("write -p 127.0.0.1:8080:80 or -p [::1]:8080:80")
+    })
 }
 
 fn range(text: &str, whole: &str) -> CliResult<(u16, u16)> {
@@ -90,6 +95,7 @@ fn long_port(text: &str) -> CliResult<PortConfig> {
                     }
                 }
             }
+            "host_ip" => port.set_host_ip(host_ip(value)?),
             "target" => port.target = number("target")?,
             "published" => port.published = number("published")?,
             _ => return Err(CliError::new(format!("invalid field key {key}"))),

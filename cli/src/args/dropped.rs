@@ -24,6 +24,7 @@ const NO_KERNEL: &str = "components run in a sandbox without kernel settings: le
 const NO_SWAP: &str = "components have no swap: --limit-memory is all the memory a task gets";
 const GRANTS: &str = "a component can do what its spec grants and nothing else: name networks \
     (--network), folders (--mount), secrets and configs";
+const HOSTS: &str = "list fixed host names in a label: --label-add skep.extra_hosts=db=192.0.2.7";
 const NAMES: &str = "tasks resolve the names of the services they share a network with: attach both \
     services to one network (--network name=NETWORK,alias=NAME)";
 
@@ -38,8 +39,8 @@ const FLAGS: &[Flag] = &[
     ("memory-swappiness", None, Takes::Value, NO_SWAP),
     ("cap-add", None, Takes::Value, GRANTS),
     ("cap-drop", None, Takes::Value, GRANTS),
-    ("host-add", None, Takes::Value, NAMES),
-    ("host-rm", None, Takes::Value, NAMES),
+    ("host-add", None, Takes::Value, HOSTS),
+    ("host-rm", None, Takes::Value, HOSTS),
     ("dns", None, Takes::Value, NAMES),
     ("dns-add", None, Takes::Value, NAMES),
     ("dns-rm", None, Takes::Value, NAMES),
