@@ -367,6 +367,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_port_keeps_its_host_address() {
+        for (text, addr) in [
+            ("127.0.0.1:8080:80", "127.0.0.1"),
+            ("[::1]:8080-8081:80-81/udp", "::1"),
+            ("target=80,host_ip=::1", "::1"),
+        ] {
+            assert_eq!(ports(text).unwrap().last().unwrap().host_ip(), addr.parse().ok());
+        }
+    }
+
+    #[test]
     fn ports_are_read_in_both_forms() {
         let one =
             |text| ports(text).ok().map(|p| (p[0].published, p[0].target, p[0].mode, p.len()));
@@ -375,7 +386,7 @@ mod tests {
         assert_eq!(one("8000-8002:80-82/udp"), Some((8000, 80, PublishMode::Ingress, 3)));
         assert_eq!(one("published=1,target=2,mode=host"), Some((1, 2, PublishMode::Host, 1)));
         for bad in
-            ["", "0", "70000", "1-3:1-2", "80/sctp", "published=1", "target=x", "1.2.3.4:80:80"]
+            ["", "0", "70000", "1-3:1-2", "80/sctp", "published=1", "target=x", "1.2.3:80:80"]
         {
             assert!(ports(bad).is_err(), "{bad}");
         }

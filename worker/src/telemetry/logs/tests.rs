@@ -201,7 +201,8 @@ async fn the_journal_gets_a_whole_burst_and_the_longest_line() {
     let (root, _) = logs(1 << 20);
     let path = root.path().join("journal");
     let socket = UnixDatagram::bind(&path).expect("bound");
-    let journal = Journal::open(&path, &crate::testing::assignment(1), "shop").expect("open");
+    let journal =
+        Journal::open(&path, &crate::fabric::tests::assignment(1, &[]), "shop").expect("open");
     let lines = (0..2000).map(|n| n.to_string()).chain(["x".repeat(skep_runtime::LINE_MAX)]);
     lines.clone().for_each(|line| journal.line(OutputStream::Stdout, line.as_bytes()));
     drop(journal);
