@@ -2,13 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use cargo_metadata::MetadataCommand;
-
-/// How often a program with a time limit is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The root of the repository.
 pub(crate) fn repository() -> PathBuf {
@@ -66,27 +62,6 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
         bail!("`{name}` failed ({})", output.status);
     }
     String::from_utf8(output.stdout).with_context(|| format!("`{name}` printed no text"))
-}
-
-/// Runs a program for at most so long, without its output; answers whether it ended well.
-pub(crate) fn run_within(command: &mut Command, limit: Duration) -> Result<bool> {
-    let name = shown(command);
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .with_context(|| format!("`{name}` can't be started"))?;
-    let until = Instant::now() + limit;
-    while Instant::now() < until {
-        if let Some(status) = child.try_wait()? {
-            return Ok(status.success());
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
-    child.kill()?;
-    child.wait()?;
-    Ok(false)
 }
 
 /// The command as a user would type it.

@@ -1,6 +1,6 @@
 //! A Rust compiler for `wasm32-wasip2`.
 //!
-//! rustup's, where the target is installed or can be within a short time. Else Debian's packaged
+//! rustup's, where the target is installed or can be. Else Debian's packaged
 //! Rust, unpacked into the user's cache folder: nothing is installed system-wide. Its packages are
 //! checked with Debian's archive keyring by apt itself.
 
@@ -8,17 +8,13 @@ use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::command::{cargo, found, output, run, run_within};
+use crate::command::{cargo, found, output, run};
 
 /// What guests are built for.
 pub(crate) const TARGET: &str = "wasm32-wasip2";
-
-/// rustup's server either answers at once or is not to be reached.
-const RUSTUP_LIMIT: Duration = Duration::from_secs(20);
 
 /// Debian's release whose Rust is used: the oldest compiler that guests are written for.
 const SUITE: &str = "trixie";
@@ -75,12 +71,13 @@ impl Toolchain {
         }
         if found("rustup") {
             println!("installing: rustup's target {TARGET}");
-            let mut add = Command::new("rustup");
-            if run_within(add.args(["target", "add", TARGET]), RUSTUP_LIMIT)? && host_has_target()?
-            {
+            // No time limit: a killed rustup leaves the toolchain half-installed, and it gives up
+            // by itself when a download stalls.
+            let added = run(Command::new("rustup").args(["target", "add", TARGET]));
+            if added.is_ok() && host_has_target()? {
                 return Ok(Self::Host);
             }
-            println!("rustup could not get it within {} s", RUSTUP_LIMIT.as_secs());
+            println!("rustup could not install it; using Debian's compiler instead");
         }
         let folder = cache()?.join("skep/guest-toolchain");
         install_debian(&folder)?;
