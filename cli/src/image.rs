@@ -103,8 +103,8 @@ async fn load_component(client: &Client, tag: &str, source: Source) -> CliResult
 
 /// Puts a component into the node's store; answers its image's digest.
 pub(crate) async fn upload(client: &Client, tag: &str, source: Source) -> CliResult<String> {
-    let first = pb::LoadImageRequest { tag: tag.to_owned(), data: Vec::new() };
-    let chunks = chunks(source).map(|data| pb::LoadImageRequest { tag: String::new(), data });
+    let first = pb::LoadImageRequest { tag: tag.to_owned(), ..Default::default() };
+    let chunks = chunks(source).map(|data| pb::LoadImageRequest { data, ..Default::default() });
     let stream = futures_util::stream::iter([first]).chain(chunks);
     let loaded = client.node().load_image(stream).await?.into_inner();
     Ok(loaded.image.unwrap_or_default().digest)
