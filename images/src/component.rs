@@ -3,7 +3,8 @@
 //! A component says by its exports what it is. A plain module is a program of WASI preview1 if it
 //! exports `_start` and imports nothing but preview1's functions; the runtime makes a component of
 //! it when it is loaded. It is known by [`PREVIEW1_START`] among its exports, which no component can
-//! have: that is no name of the component model.
+//! have: that is no name of the component model. A library module built from WIT exports functions
+//! named `interface#function`; it is described by those interfaces, like the component it becomes.
 //!
 //! Only the outer component's imports and exports are read. What is nested is skipped by seeking,
 //! so that a large component costs little memory, and the buffer has a limit, so that a hostile
@@ -35,6 +36,9 @@ const READ_SIZE: usize = 16 << 10;
 pub(crate) const PREVIEW1_START: &str = "_start";
 pub(crate) const PREVIEW1: &str = "wasi_snapshot_preview1";
 
+/// The one release candidate of WASI 0.3 that nodes run, as it follows `0.3.` in a version.
+const RELEASE_CANDIDATE: &str = "0-rc-2026-03-15";
+
 /// How many names an error lists before it says how many more there are.
 const NAMED_MAX: usize = 8;
 
@@ -58,9 +62,18 @@ pub(crate) enum Unread {
 /// Reads what a component imports and exports, and what kind of workload that makes it.
 pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, Unread> {
     let form = check_header(file)?;
-    let (imports, exports) = Walk::new(file, form).run()?;
-    if form == Form::Module && exports != [PREVIEW1_START] {
-        return Err(Unread::Refused(NotRunnable::NoStart));
+    let (mut imports, mut exports) = Walk::new(file, form).run()?;
+    if form == Form::Module {
+        if exports.is_empty() {
+            return Err(Unread::Refused(NotRunnable::NoStart));
+        }
+        if kind_of(&exports).is_none() && exports.iter().any(|name| name == PREVIEW1_START) {
+            exports = vec![PREVIEW1_START.to_owned()];
+        }
+        if exports != [PREVIEW1_START] {
+            // This import tells a library module from a component.
+            note_once(&mut imports, PREVIEW1)?;
+        }
     }
     let kind = kind_of(&exports).ok_or_else(|| {
         let listed = if exports.is_empty() {
@@ -121,6 +134,9 @@ pub(crate) fn kind_of(exports: &[String]) -> Option<WorkloadKind> {
 /// Whether it is a release of that line, `wasi:cli/run@0.2.`, and no draft.
 fn is_release_of(export: &str, line: &str) -> bool {
     let patch = export.strip_prefix(line);
+    if line.ends_with("@0.3.") && patch == Some(RELEASE_CANDIDATE) {
+        return true;
+    }
     patch.is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|b| b.is_ascii_digit()))
 }
 
@@ -205,22 +221,23 @@ impl<'a, F: Read + Seek> Walk<'a, F> {
             Payload::ImportSection(section) => {
                 for import in section.into_imports() {
                     let import = import.map_err(malformed)?;
-                    let preview1 = import.module == PREVIEW1;
-                    match (preview1, self.imports.iter().any(|known| known == PREVIEW1)) {
-                        (true, true) => {}
-                        (true, false) => note(&mut self.imports, PREVIEW1)?,
-                        (false, _) => {
-                            let name = format!("{}.{}", import.module, import.name);
-                            note(&mut self.imports, &name)?;
+                    match import.module {
+                        // Intrinsics of the component model, not imports from the host.
+                        module if module.starts_with("[export]") => {}
+                        "$root" if import.name.starts_with('[') => {}
+                        "$root" => note(&mut self.imports, import.name)?,
+                        module if module == PREVIEW1 || module.contains(':') => {
+                            note_once(&mut self.imports, module)?;
                         }
+                        module => note(&mut self.imports, &format!("{module}.{}", import.name))?,
                     }
                 }
             }
             Payload::ExportSection(section) => {
                 for export in section {
                     let export = export.map_err(malformed)?;
-                    if export.name == PREVIEW1_START && export.kind == ExternalKind::Func {
-                        note(&mut self.exports, PREVIEW1_START)?;
+                    if let (ExternalKind::Func, Some(name)) = (export.kind, exported(export.name)) {
+                        note_once(&mut self.exports, name)?;
                     }
                 }
                 return Ok(Step::End);
@@ -288,6 +305,20 @@ impl Form {
     }
 }
 
+/// The entry point or interface that an exported function of a module belongs to.
+fn exported(function: &str) -> Option<&str> {
+    if function == PREVIEW1_START {
+        return Some(function);
+    }
+    let (interface, _) = function.split_once('#')?;
+    // Asynchronous functions have prefixes such as `[async-lift]`.
+    interface.rsplit(']').next().filter(|name| !name.starts_with("cabi_post_"))
+}
+
+fn note_once(names: &mut Vec<String>, name: &str) -> Result<(), Unread> {
+    if names.iter().any(|known| known == name) { Ok(()) } else { note(names, name) }
+}
+
 fn note(names: &mut Vec<String>, name: &str) -> Result<(), Unread> {
     if names.len() == ITEMS_MAX {
         return Err(refuse(format!("it has more than {ITEMS_MAX} imports or exports")));
@@ -344,6 +375,7 @@ mod tests {
             (&["wasi:cli/run@0.2.12", "a:b/c"], WorkloadKind::Command),
             (&["wasi:http/incoming-handler@0.2.3"], WorkloadKind::Http),
             (&["wasi:cli/run@0.2.0", "wasi:http/incoming-handler@0.2.0"], WorkloadKind::Http),
+            (&["wasi:http/handler@0.3.0-rc-2026-03-15"], WorkloadKind::Http),
             (&["wasi:cli/run@0.3.0"], WorkloadKind::Command),
             (&["wasi:cli/run@0.2.0", "wasi:http/handler@0.3.1"], WorkloadKind::Http),
         ] {
@@ -377,6 +409,20 @@ mod tests {
             let error = read(library).expect_err(library);
             assert!(error.contains("without a `_start` function"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_library_module_is_described_by_its_interfaces() {
+        let handler = "wasi:http/incoming-handler@0.2.0";
+        let found = read(&format!(
+            r#"(module (type (struct (field i32)))
+                (import "wasi:http/types@0.2.0" "a" (func)) (import "wasi:http/types@0.2.0" "b" (func))
+                (import "[export]{handler}" "[task-return]handle" (func)) (tag (export "t"))
+                (func (export "{handler}#handle") (export "cabi_post_{handler}#handle")))"#
+        ));
+        let found = found.expect("a library");
+        assert_eq!((found.kind, found.exports), (WorkloadKind::Http, strings(&[handler])));
+        assert_eq!(found.imports, ["wasi:http/types@0.2.0", PREVIEW1]);
     }
 
     #[test]
