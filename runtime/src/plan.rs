@@ -30,6 +30,8 @@ pub struct Plan {
 pub struct PlanExtension {
     /// The extension of the task's grant.
     pub grant: GrantExtension,
+    /// The files of the task's image, if it has any.
+    pub image_files: Option<crate::ImageFiles>,
     /// The stores that the task may open. With `None`, no store exists.
     pub stores: Option<Arc<dyn Stores>>,
 }

@@ -51,10 +51,14 @@ impl Task {
     ) -> Result<Self, StartError> {
         let grant = plan.grant;
         let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
+        let mut tree = Tree::new(plan.files, plan.dirs, &cwd)?;
+        if let Some(files) = &extension.image_files {
+            tree = tree.with_image_files(files);
+        }
         Ok(Self {
             args: grant.args,
             env: grant.env,
-            tree: Arc::new(Tree::new(plan.files, plan.dirs, &cwd)?),
+            tree: Arc::new(tree),
             cwd,
             memory,
             sockets: SocketQuota::new(grant.limits.sockets),

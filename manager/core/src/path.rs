@@ -44,6 +44,14 @@ pub(crate) fn absolute(base: &str, name: &str) -> Result<String, PathError> {
     if path.is_empty() { Err(PathError::Root) } else { Ok(path) }
 }
 
+/// The normalized target of a mount, which may be the root.
+pub(crate) fn mount_point(target: &str) -> Result<String, PathError> {
+    match absolute("/", target) {
+        Err(PathError::Root) => Ok("/".to_owned()),
+        other => other,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,6 +70,7 @@ mod tests {
         ] {
             assert_eq!(absolute(base, name), path.map(str::to_owned), "{name}");
         }
+        assert_eq!(mount_point("//.").as_deref(), Ok("/"));
         assert_eq!(absolute("/", &"x".repeat(4095)), Err(PathError::TooLong));
     }
 }

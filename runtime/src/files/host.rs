@@ -204,8 +204,9 @@ impl HostDescriptor for FilesView<'_> {
         modified: NewTimestamp,
     ) -> FsResult<()> {
         match self.resolve_change(&fd, &path)? {
-            Change::Memory(MemoryTarget { base, path, .. }) => {
-                Ok(base.set_times(&path, time(accessed)?, time(modified)?)?)
+            Change::Memory(target) => {
+                let path = target.followed(flags)?;
+                Ok(target.base.set_times(&path, time(accessed)?, time(modified)?)?)
             }
             Change::Host(HostTarget { base, path, .. }) => {
                 self.wasi.set_times_at(base, flags, path, accessed, modified).await
@@ -223,7 +224,7 @@ impl HostDescriptor for FilesView<'_> {
     ) -> FsResult<()> {
         match (self.resolve_change(&fd, &path)?, self.resolve_change(&new_fd, &new_path)?) {
             (Change::Memory(old), Change::Memory(new)) if old.shares_fs(&new) => {
-                Ok(old.base.link(&old.path, &new.base, &new.path)?)
+                Ok(old.base.link(&old.followed(flags)?, &new.base, &new.path)?)
             }
             (Change::Host(old), Change::Host(new)) if !self.are_apart(&old, &new) => {
                 self.take_space(&new.base, BLOCK_COST).await?;
@@ -259,7 +260,7 @@ impl HostDescriptor for FilesView<'_> {
             Target::Folder(..) if changes => Err(ErrorCode::IsDirectory.into()),
             Target::Folder(path, _) => self.push(Descriptor::Folder(path)),
             Target::Memory(target) => {
-                let memory = target.open(open, flags)?;
+                let memory = target.open(path_flags, open, flags)?;
                 self.push(Descriptor::Memory(memory))
             }
             Target::Host(target) => {
@@ -274,10 +275,7 @@ impl HostDescriptor for FilesView<'_> {
     async fn readlink_at(&mut self, fd: Fd, path: String) -> FsResult<String> {
         match self.resolve(&fd, &path)?.existing()? {
             Target::Host(target) => self.wasi.readlink_at(target.base, target.path).await,
-            Target::Memory(target) => {
-                target.base.stat(&target.path)?;
-                Err(ErrorCode::Invalid.into())
-            }
+            Target::Memory(target) => Ok(target.base.read_link(&target.path)?),
             _ => Err(ErrorCode::Invalid.into()),
         }
     }
@@ -317,7 +315,13 @@ impl HostDescriptor for FilesView<'_> {
             return Err(ErrorCode::NameTooLong.into());
         }
         match self.resolve_change(&fd, &path)? {
-            Change::Memory(_) => Err(ErrorCode::Unsupported.into()),
+            Change::Memory(place) => {
+                if place.wants_folder {
+                    // A name with a trailing slash cannot be new.
+                    place.base.stat(&place.path)?;
+                }
+                Ok(place.base.symlink(&place.path, target)?)
+            }
             Change::Host(place) => {
                 self.take_space(&place.base, BLOCK_COST).await?;
                 self.wasi.symlink_at(place.base, target, place.path).await
@@ -364,7 +368,7 @@ impl HostDescriptor for FilesView<'_> {
                 self.wasi.metadata_hash_at(target.base, flags, target.path).await
             }
             Target::Memory(target) => {
-                Ok(memory_identity(&target.base, target.base.number(&target.path)?))
+                Ok(memory_identity(&target.base, target.base.number(&target.followed(flags)?)?))
             }
             Target::File(file) => Ok(identity(&Descriptor::File(file))),
             Target::Folder(path, _) => Ok(identity(&Descriptor::Folder(path))),
@@ -426,8 +430,11 @@ impl HostDirectoryEntryStream for FilesView<'_> {
 }
 
 impl MemoryTarget {
-    fn open(self, open: OpenFlags, flags: DescriptorFlags) -> FsResult<Memory> {
-        let (path, read_only) = (self.path, self.read_only);
+    fn open(self, links: PathFlags, open: OpenFlags, flags: DescriptorFlags) -> FsResult<Memory> {
+        // Exclusive creation fails on a link, wherever it leads.
+        let exclusive = open.contains(OpenFlags::CREATE | OpenFlags::EXCLUSIVE);
+        let links = if exclusive { PathFlags::empty() } else { links };
+        let (path, read_only) = (self.followed(links)?, self.read_only);
         let writes = flags.contains(DescriptorFlags::WRITE);
         if read_only && (writes || open.intersects(OpenFlags::CREATE | OpenFlags::TRUNCATE)) {
             return Err(READ_ONLY.into());

@@ -22,7 +22,7 @@ impl FilesView<'_> {
         let started = self.files.tree.started();
         match target {
             Target::File(file) => Ok(virtual_stat(Some(&file), started)),
-            Target::Memory(target) => Ok(target.base.stat(&target.path)?.for_guest()),
+            Target::Memory(target) => Ok(target.base.stat(&target.followed(flags)?)?.for_guest()),
             Target::Host(target) => self.wasi.stat_at(target.base, flags, target.path).await,
             Target::Missing => Err(ErrorCode::NoEntry.into()),
             Target::Folder(_, None) => Ok(virtual_stat(None, started)),

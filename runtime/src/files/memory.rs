@@ -2,9 +2,12 @@
 //!
 //! Shared by a task's instances, gone with it. Its size is a hard limit on the host's memory: each
 //! file takes its blocks of 4 KiB (holes are free), each entry [`MEMORY_ENTRY_COST`] more. A file
-//! whose name is gone lives while it is open. There are no symbolic links here.
+//! whose name is gone lives while it is open. As in a volume, a symbolic link is relative and
+//! cannot lead out of the directory that it is resolved in.
 //!
 //! Every call takes the lock for its own time only; nothing waits under it.
+
+mod symlink;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -63,6 +66,7 @@ struct Inode {
 enum Content {
     File { size: u64, blocks: BTreeMap<u64, Box<[u8; BLOCK]>> },
     Folder { parent: u64, entries: BTreeMap<String, u64> },
+    Symlink(String),
 }
 
 impl MemoryFs {
@@ -106,6 +110,14 @@ impl Open {
         let inode = match (found, path.split_last()) {
             (Some(_), _) if flags.contains(OpenFlags::CREATE | OpenFlags::EXCLUSIVE) => {
                 return Err(ErrorCode::Exist);
+            }
+            (Some(found), _) if state.inode(found).kind() == DescriptorType::SymbolicLink => {
+                let wants_directory = flags.contains(OpenFlags::DIRECTORY);
+                return Err(if wants_directory {
+                    ErrorCode::NotDirectory
+                } else {
+                    ErrorCode::Loop
+                });
             }
             (Some(found), _) => found,
             (None, Some((name, parents))) if flags.contains(OpenFlags::CREATE) => {
@@ -297,7 +309,7 @@ impl State {
     fn entries(&self, inode: u64) -> Result<&BTreeMap<String, u64>> {
         match &self.inode(inode).content {
             Content::Folder { entries, .. } => Ok(entries),
-            Content::File { .. } => Err(ErrorCode::NotDirectory),
+            Content::File { .. } | Content::Symlink(_) => Err(ErrorCode::NotDirectory),
         }
     }
 
@@ -307,7 +319,7 @@ impl State {
         inode.touch();
         match &mut inode.content {
             Content::Folder { entries, .. } => Ok(entries),
-            Content::File { .. } => Err(ErrorCode::NotDirectory),
+            Content::File { .. } | Content::Symlink(_) => Err(ErrorCode::NotDirectory),
         }
     }
 
@@ -348,10 +360,11 @@ impl State {
 
     fn add(&mut self, parent: u64, name: &str, content: Content) -> Result<u64> {
         self.check_new(parent, name)?;
-        self.charge(MEMORY_ENTRY_COST)?;
+        let new = Inode::new(content);
+        self.charge(MEMORY_ENTRY_COST + new.size())?;
         let inode = self.next;
         self.next += 1;
-        self.inodes.insert(inode, Inode::new(content));
+        self.inodes.insert(inode, new);
         self.entries_mut(parent)?.insert(name.to_owned(), inode);
         Ok(inode)
     }
@@ -370,9 +383,12 @@ impl State {
         if *links > 0 || *opens > 0 {
             return;
         }
-        if let Content::File { blocks, .. } = content {
-            self.used -= (blocks.len() * BLOCK) as u64;
-        }
+        let freed = match content {
+            Content::File { blocks, .. } => blocks.len() * BLOCK,
+            Content::Symlink(target) => target.len(),
+            Content::Folder { .. } => 0,
+        };
+        self.used -= freed as u64;
         self.inodes.remove(&inode);
     }
 
@@ -450,12 +466,14 @@ impl Inode {
         match self.content {
             Content::File { .. } => DescriptorType::RegularFile,
             Content::Folder { .. } => DescriptorType::Directory,
+            Content::Symlink(_) => DescriptorType::SymbolicLink,
         }
     }
 
     fn size(&self) -> u64 {
         match self.content {
             Content::File { size, .. } => size,
+            Content::Symlink(ref target) => target.len() as u64,
             Content::Folder { .. } => 0,
         }
     }

@@ -16,6 +16,7 @@ mod copy;
 mod descriptor;
 mod host;
 mod hosted;
+mod image;
 mod layers;
 mod listing;
 mod memory;
@@ -36,6 +37,7 @@ use wasmtime_wasi::filesystem::WasiFilesystemCtxView;
 
 pub(crate) use copy::Access;
 pub use copy::TaskFile;
+pub use image::ImageFiles;
 pub use memory::MEMORY_ENTRY_COST;
 pub use opened::OPEN_FILES_MAX;
 pub use resolve::PATH_MAX;

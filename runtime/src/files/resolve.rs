@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wasmtime::component::Resource;
 use wasmtime_wasi::filesystem::Descriptor as HostEntry;
-use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, ErrorCode};
+use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, ErrorCode, PathFlags};
 use wasmtime_wasi::p2::{FsError, FsResult};
 
 use super::FilesView;
@@ -34,6 +34,8 @@ pub(super) struct MemoryTarget {
     pub(super) base: Arc<Open>,
     pub(super) path: Vec<String>,
     pub(super) read_only: bool,
+    /// Whether the path ended with a slash.
+    pub(super) wants_folder: bool,
 }
 
 pub(super) struct HostTarget {
@@ -79,8 +81,8 @@ impl FilesView<'_> {
             Some(Descriptor::Memory(memory)) => {
                 let wants_folder = names_folder(path);
                 let path = join(Vec::new(), path, AtTop::Refuse)?;
-                let target = MemoryTarget { base: memory.open, path, read_only: memory.read_only };
-                return if wants_folder { target.folder() } else { Ok(Target::Memory(target)) };
+                let (base, read_only) = (memory.open, memory.read_only);
+                return MemoryTarget { base, path, read_only, wants_folder }.resolve();
             }
         };
         let wants_folder = names_folder(path);
@@ -102,8 +104,8 @@ impl FilesView<'_> {
             Found::Place(place) => self.place(place, wants_folder)?,
             Found::Folder(_, None) => Target::Folder(path, None),
             Found::Folder(_, Some(place)) => {
-                let below = self.place(place, true)?;
-                Target::Folder(path, Some(Box::new(below)))
+                // A read-only mount may have no such directory.
+                Target::Folder(path, self.place(place, true).ok().map(Box::new))
             }
         })
     }
@@ -127,8 +129,8 @@ impl FilesView<'_> {
         let read_only = mount.read_only;
         Ok(match &mount.source {
             MountSource::Memory(fs) => {
-                let target = MemoryTarget { base: fs.root(), path: place.path, read_only };
-                if wants_folder { target.folder()? } else { Target::Memory(target) }
+                MemoryTarget { base: fs.root(), path: place.path, read_only, wants_folder }
+                    .resolve()?
             }
             MountSource::Host(dir, space) => {
                 let base = match self.files.roots[place.mount] {
@@ -164,14 +166,22 @@ impl Target {
 }
 
 impl MemoryTarget {
-    /// The same, if it is no file: a path that ends with a slash is a folder's.
-    fn folder(self) -> FsResult<Target> {
-        match self.base.stat(&self.path) {
-            Ok(stat) if stat.kind != DescriptorType::Directory => {
-                Err(ErrorCode::NotDirectory.into())
-            }
-            _ => Ok(Target::Memory(self)),
+    /// Resolves the links before the last name. A path that ends with a slash cannot be a file.
+    fn resolve(mut self) -> FsResult<Target> {
+        self.path = self.base.resolve_links(&self.path, PathFlags::empty())?;
+        if self.wants_folder
+            && let Ok(stat) = self.base.stat(&self.followed(PathFlags::SYMLINK_FOLLOW)?)
+            && stat.kind != DescriptorType::Directory
+        {
+            return Err(ErrorCode::NotDirectory.into());
         }
+        Ok(Target::Memory(self))
+    }
+
+    /// The path, with a link at its end resolved if `flags` or a trailing slash ask for that.
+    pub(super) fn followed(&self, flags: PathFlags) -> FsResult<Vec<String>> {
+        let flags = if self.wants_folder { PathFlags::SYMLINK_FOLLOW } else { flags };
+        Ok(self.base.resolve_links(&self.path, flags)?)
     }
 }
 

@@ -12,14 +12,17 @@ use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use super::memory::MemoryFs;
 use super::opened::FileQuota;
 use super::space::Space;
-use crate::{FileData, PlanDir, PlanDirSource, PlanFile, StartError};
+use crate::{FileData, ImageFiles, PlanDir, PlanDirSource, PlanFile, StartError};
 
 /// A task's tree. It never changes: what does lies in the mounts.
+#[derive(Clone)]
 pub(crate) struct Tree {
     root: Folder,
     mounts: Vec<Mount>,
     started: SystemTime,
     open_files: Arc<FileQuota>,
+    /// Keeps the mounted files of the image on disk.
+    _image: Option<ImageFiles>,
 }
 
 /// A read-only file.
@@ -31,24 +34,27 @@ pub(crate) struct VirtualFile {
 }
 
 /// A folder that something else lies on top of.
+#[derive(Clone)]
 pub(crate) struct Mount {
     pub(crate) source: MountSource,
     pub(crate) read_only: bool,
 }
 
 /// What is mounted.
+#[derive(Clone)]
 pub(crate) enum MountSource {
     Host(Dir, Arc<Space>),
     Memory(Arc<MemoryFs>),
 }
 
 /// A virtual folder; where a mount lies, that shows through.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Folder {
     pub(crate) entries: BTreeMap<String, Node>,
     mount: Option<usize>,
 }
 
+#[derive(Clone)]
 pub(crate) enum Node {
     Folder(Folder),
     File(Arc<VirtualFile>),
@@ -85,12 +91,13 @@ impl Tree {
             mounts: Vec::new(),
             started: SystemTime::now(),
             open_files: Arc::default(),
+            _image: None,
         };
         tree.folder(&components(cwd)?, cwd)?;
         for dir in dirs {
             let path = dir.path.clone();
             let number = tree.mounts.len();
-            tree.mounts.push(Mount::new(dir)?);
+            tree.mounts.push(Mount::new(dir));
             let mount = &mut tree.folder(&components(&path)?, &path)?.mount;
             if mount.replace(number).is_some() {
                 return Err(StartError::Conflict(path));
@@ -110,7 +117,34 @@ impl Tree {
                 }))),
             };
         }
+        tree.create_covered_directories();
         Ok(tree)
+    }
+
+    /// The same tree, with the same mounts and quota, on top of an image's files. Like any mount,
+    /// one at `/` hides what the image has there.
+    pub(crate) fn with_image_files(&self, files: &ImageFiles) -> Self {
+        let mut tree = Self { _image: Some(files.clone()), ..self.clone() };
+        if tree.root.mount.is_none() {
+            tree.root.mount = Some(tree.mounts.len());
+            tree.mounts.push(files.mount.clone());
+        }
+        tree
+    }
+
+    /// Gives each virtual directory inside a mount a real one, so that the task can write next to
+    /// a config, a secret or a nested mount, and in its working directory.
+    fn create_covered_directories(&self) {
+        let mut pending = vec![Vec::new()];
+        while let Some(path) = pending.pop() {
+            let Found::Folder(folder, below) = self.find(&path) else { continue };
+            if let Some(place) = below {
+                self.mounts[place.mount].create_directory(&place.path);
+            }
+            for name in folder.entries.keys() {
+                pending.push([path.as_slice(), std::slice::from_ref(name)].concat());
+            }
+        }
     }
 
     /// The mounts.
@@ -148,7 +182,10 @@ impl Tree {
             }
         }
         match (folder.entries.is_empty(), place(below)) {
-            (true, Some(place)) if folder.mount.is_some() => Found::Place(place),
+            // The root stays virtual: the guest holds a descriptor of it from the start.
+            (true, Some(place)) if folder.mount.is_some() && !path.is_empty() => {
+                Found::Place(place)
+            }
             (_, place) => Found::Folder(folder, place),
         }
     }
@@ -177,7 +214,7 @@ impl Tree {
 }
 
 impl Mount {
-    fn new(dir: PlanDir) -> Result<Self, StartError> {
+    pub(super) fn new(dir: PlanDir) -> Self {
         let source = match dir.source {
             PlanDirSource::HostDir(host, space) => {
                 let perms = if dir.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
@@ -190,7 +227,21 @@ impl Mount {
                 MountSource::Memory(MemoryFs::new(size))
             }
         };
-        Ok(Self { source, read_only: dir.read_only })
+        Self { source, read_only: dir.read_only }
+    }
+
+    /// Creates a directory whose parent exists. Failure is not an error: the name is taken or the
+    /// mount is full, and the task learns that if it writes there.
+    fn create_directory(&self, path: &[String]) {
+        match &self.source {
+            _ if self.read_only || path.is_empty() => {}
+            MountSource::Host(_, space) => {
+                let _ = space.folder().and_then(|root| root.create_dir(path.join("/")));
+            }
+            MountSource::Memory(fs) => {
+                let _ = fs.root().make_folder(path);
+            }
+        }
     }
 }
 

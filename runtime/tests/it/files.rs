@@ -330,3 +330,29 @@ async fn what_is_mounted_read_only_can_not_be_changed() {
     .await;
     assert_eq!(std::fs::read_to_string(host.path().join("sub/f")).unwrap(), "kept");
 }
+
+#[tokio::test]
+async fn a_directory_with_a_config_stays_writable_in_any_mount() {
+    let host = tempfile::tempdir().unwrap();
+    let stage = Stage {
+        files: vec![file("/data/a/b/conf", 0o444, ""), file("/tmp/a/b/conf", 0o444, "")],
+        dirs: vec![volume("/data", host.path()), memory("/tmp", Bytes::mib(1))],
+        ..Stage::default()
+    };
+    let acts = [
+        ("write /data/a/b/new x", "done"),
+        ("write /tmp/a/b/new x", "done"),
+        ("ls /tmp/a/b", "conf new"),
+    ];
+    check(stage, &acts).await;
+    assert_eq!(std::fs::read(host.path().join("a/b/new")).unwrap(), b"x");
+}
+
+#[tokio::test]
+async fn a_volume_can_be_the_root() {
+    let host = tempfile::tempdir().unwrap();
+    let stage = Stage { dirs: vec![volume("/", host.path())], ..Stage::default() };
+    let acts = [("write /a x", "done"), ("mkdir /b", "done"), ("ls /", "a b/"), ("cat /../a", "x")];
+    check(stage, &acts).await;
+    assert_eq!(std::fs::read(host.path().join("a")).unwrap(), b"x");
+}

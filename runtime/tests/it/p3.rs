@@ -62,13 +62,7 @@ async fn sockets_are_as_on_the_reference() {
 }
 
 const VOLUME: &[Departure] = &[];
-/// There are no symbolic links in memory, as for guests of 0.2.
-const MEMORY: &[Departure] = &[
-    ("symlink", "Err(ErrorCode::Unsupported)", "Ok(())"),
-    ("read it", "Err(ErrorCode::NoEntry)", "Ok(\"sub/b\")"),
-    ("what it is", "Err(ErrorCode::NoEntry)", "Ok(DescriptorType::SymbolicLink)"),
-    ("where it leads", "Err(ErrorCode::NoEntry)", "Ok((DescriptorType::RegularFile, 2))"),
-];
+const MEMORY: &[Departure] = &[];
 const SOCKETS: &[Departure] = &[];
 
 #[tokio::test]

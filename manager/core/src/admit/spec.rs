@@ -165,7 +165,7 @@ fn check_mounts(component: &ComponentSpec) -> Result<()> {
         for text in [Some(target.as_str()), source].into_iter().flatten() {
             expand::check(text).map_err(|error| in_template("mount", error))?;
         }
-        let place = match path::absolute("/", target) {
+        let place = match path::mount_point(target) {
             Ok(place) => place,
             Err(reason) => return refuse(format!("target `{target}` {reason}")),
         };

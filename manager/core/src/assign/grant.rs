@@ -162,7 +162,7 @@ impl Expander<'_> {
         let component = &self.spec.task.component;
         let mut dirs = Vec::with_capacity(component.mounts.len() + 1);
         for mount in &component.mounts {
-            let Ok(path) = path::absolute("/", &self.expand(&mount.target)) else { continue };
+            let Ok(path) = path::mount_point(&self.expand(&mount.target)) else { continue };
             let source = match &mount.kind {
                 MountKind::Volume { source: Some(source), .. } if !source.is_empty() => {
                     DirSource::Volume(self.expand(source))
