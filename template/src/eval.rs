@@ -5,24 +5,34 @@ use serde_json::Value;
 use crate::TemplateError;
 use crate::error::{column_of, line_of};
 use crate::format::display;
-use crate::functions::{Function, call};
+use crate::functions::{self, Function, call};
 use crate::parse::{Branch, Command, Expr, ExprKind, Node, Pipe, Place};
-use crate::value::{Val, type_name};
+use crate::value::{Val, heap_bytes, type_name};
 
 /// The longest text that a template may make, as a whole or in one value.
 pub(crate) const OUTPUT_MAX: usize = 16 << 20;
+/// The same for a templated file, which a task holds in memory.
+const FILE_OUTPUT_MAX: usize = 4 << 20;
+/// How many bytes one rendering may copy or scan. It bounds time and memory where few steps handle
+/// large values.
+const WORK_BYTES_MAX: usize = 128 << 20;
 
 /// How many nodes, commands and items one rendering may go through: ranges multiply.
 const STEPS_MAX: usize = 1_000_000;
 
 /// What the data is.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub(crate) enum Root<'a> {
     /// A map: keys may be missing.
     Map,
     /// A struct of that type.
     Struct(&'a str),
+    /// The data of a templated file, with its extra functions: no key may be missing.
+    File(&'a dyn Fn(&str, &str) -> Result<String, String>),
 }
+
+/// The keys and values that a range visits.
+type Items<'a> = Box<dyn ExactSizeIterator<Item = (Value, Val<'a>)> + 'a>;
 
 pub(crate) fn render(
     text: &str,
@@ -31,7 +41,7 @@ pub(crate) fn render(
     root: Root<'_>,
 ) -> Result<String, TemplateError> {
     let variables = vec![("$".to_owned(), Val::borrowed(data))];
-    let mut run = Run { text, data, root, out: String::new(), variables, steps: 0 };
+    let mut run = Run { text, data, root, out: String::new(), variables, steps: 0, work_bytes: 0 };
     run.nodes(body, &Val::borrowed(data))?;
     Ok(run.out)
 }
@@ -44,6 +54,7 @@ struct Run<'a> {
     /// The innermost last.
     variables: Vec<(String, Val<'a>)>,
     steps: usize,
+    work_bytes: usize,
 }
 
 impl<'a> Run<'a> {
@@ -91,7 +102,7 @@ impl<'a> Run<'a> {
         let items = self.items(&value, &branch.pipe)?;
         let place = branch.pipe.commands.first().map_or(END, |command| command.at);
         self.steps(items.len(), place)?;
-        if items.is_empty() {
+        if items.len() == 0 {
             self.nodes(&branch.otherwise, dot)?;
         }
         for (key, item) in items {
@@ -110,9 +121,9 @@ impl<'a> Run<'a> {
     }
 
     /// What a range goes through, with the keys: maps in the order of their keys.
-    fn items(&self, value: &Val<'a>, pipe: &Pipe) -> Result<Vec<(Value, Val<'a>)>, TemplateError> {
+    fn items(&self, value: &Val<'a>, pipe: &Pipe) -> Result<Items<'a>, TemplateError> {
         let place = pipe.commands.first().map_or(END, |command| command.at);
-        Ok(match value.json() {
+        let items: Vec<_> = match value.json() {
             Value::Null => Vec::new(),
             Value::Array(items) => (0..items.len())
                 .map(|at| (Value::from(at), value.part(|value| value.get(at))))
@@ -125,8 +136,8 @@ impl<'a> Run<'a> {
                     .collect()
             }
             Value::Number(number) if number.as_u64().is_some_and(|n| n <= STEPS_MAX as u64) => {
-                let end = number.as_u64().unwrap_or_default();
-                (0..end).map(|n| (Value::from(n), Val::owned(n))).collect()
+                let end = number.as_u64().unwrap_or_default() as usize;
+                return Ok(Box::new((0..end).map(|n| (Value::from(n), Val::owned(n)))));
             }
             other => {
                 let reason = format!("range can't iterate over {}", display(value));
@@ -134,7 +145,8 @@ impl<'a> Run<'a> {
                     if matches!(other, Value::Number(_)) { "too many".into() } else { reason };
                 return Err(self.fail(place, shown));
             }
-        })
+        };
+        Ok(Box::new(items.into_iter()))
     }
 
     /// Evaluates a pipeline and keeps its result in its variable.
@@ -168,12 +180,12 @@ impl<'a> Run<'a> {
                 self.shortcut(*function, command, dot, last)
             }
             ExprKind::Call(function) => {
-                let mut args = Vec::with_capacity(rest.len() + 1);
-                for arg in rest {
-                    args.push(self.operand(arg, dot)?);
-                }
-                args.extend(last);
+                let args = self.arguments(rest, dot, last)?;
                 self.call(*function, &args, command.at)
+            }
+            ExprKind::External(name) => {
+                let args = self.arguments(rest, dot, last)?;
+                self.call_external(name, &args, command.at)
             }
             ExprKind::Fields(..) if !rest.is_empty() || last.is_some() => {
                 let mut value = self.operand(first, dot)?;
@@ -193,6 +205,35 @@ impl<'a> Run<'a> {
             }
             _ => self.operand(first, dot),
         }
+    }
+
+    fn arguments(
+        &mut self,
+        exprs: &[Expr],
+        dot: &Val<'a>,
+        last: Option<Val<'a>>,
+    ) -> Result<Vec<Val<'a>>, TemplateError> {
+        exprs.iter().map(|expr| self.operand(expr, dot)).chain(last.map(Ok)).collect()
+    }
+
+    fn call_external(
+        &mut self,
+        name: &str,
+        args: &[Val<'a>],
+        place: Place,
+    ) -> Result<Val<'a>, TemplateError> {
+        let result = match (self.root, args) {
+            (Root::File(call), [arg]) => functions::text(arg).and_then(|arg| {
+                call(name, arg).map_err(|reason| format!("error calling {name}: {reason}"))
+            }),
+            (Root::File(_), _) => {
+                Err(format!("wrong number of args for {name}: want 1 got {}", args.len()))
+            }
+            _ => Err(format!("function {name:?} not defined")),
+        };
+        let text = result.map_err(|reason| self.fail(place, reason))?;
+        self.work(text.len(), place)?;
+        Ok(Val::owned(text))
     }
 
     /// Docker's rows have methods, `.Label "key"`: here a map that is given a key.
@@ -233,11 +274,13 @@ impl<'a> Run<'a> {
     }
 
     fn operand(&mut self, expr: &Expr, dot: &Val<'a>) -> Result<Val<'a>, TemplateError> {
-        match &expr.kind {
+        self.step(expr.place)?;
+        let value = match &expr.kind {
             ExprKind::Dot => Ok(dot.clone()),
             ExprKind::Nil => Ok(Val::owned(Value::Null)),
             ExprKind::Literal(value) => Ok(Val::owned(value.clone())),
             ExprKind::Call(function) => self.call(*function, &[], expr.place),
+            ExprKind::External(name) => self.call_external(name, &[], expr.place),
             ExprKind::Variable(name) => Ok(self.variable(name)),
             ExprKind::Pipe(pipe) => self.evaluate(pipe, dot),
             ExprKind::Fields(base, names) => {
@@ -245,12 +288,15 @@ impl<'a> Run<'a> {
                     Some(base) => self.operand(base, dot)?,
                     None => dot.clone(),
                 };
+                self.steps(names.len(), expr.place)?;
                 for name in names {
                     value = self.field(&value, name, expr.place)?;
                 }
                 Ok(value)
             }
-        }
+        }?;
+        self.work(value.owned_bytes(), expr.place)?;
+        Ok(value)
     }
 
     fn field(&self, of: &Val<'a>, name: &str, place: Place) -> Result<Val<'a>, TemplateError> {
@@ -266,6 +312,9 @@ impl<'a> Run<'a> {
             }
             (_, Value::Object(map)) => match self.root {
                 Root::Struct(type_name) if is_root && !map.contains_key(name) => refuse(type_name),
+                Root::File(_) if !map.contains_key(name) => {
+                    Err(self.fail(place, format!("map has no entry for key {name:?}")))
+                }
                 _ => Ok(of.part(|value| value.get(name))),
             },
             (_, other) if is_root => refuse(type_name(other)),
@@ -280,6 +329,14 @@ impl<'a> Run<'a> {
         place: Place,
     ) -> Result<Val<'a>, TemplateError> {
         self.step(place)?;
+        if !matches!(function, Function::Len | Function::Index | Function::Not) {
+            let mut bytes = 0;
+            for arg in args {
+                bytes += heap_bytes(arg.json());
+                self.check_length(bytes, place)?;
+            }
+            self.work(bytes - args.iter().map(Val::owned_bytes).sum::<usize>(), place)?;
+        }
         let is_row = |value: &Val<'_>| {
             matches!(self.root, Root::Struct(_)) && std::ptr::eq(value.json(), self.data)
         };
@@ -287,9 +344,8 @@ impl<'a> Run<'a> {
             return Ok(Val::owned(crate::format::json_for_html(args[0].json())));
         }
         let value = call(function, args).map_err(|reason| self.fail(place, reason))?;
-        if value.json().as_str().is_some_and(|text| text.len() > OUTPUT_MAX) {
-            return Err(self.fail(place, format!("makes more than {OUTPUT_MAX} bytes")));
-        }
+        self.check_length(value.owned_bytes(), place)?;
+        self.work(value.owned_bytes(), place)?;
         Ok(value)
     }
 
@@ -308,10 +364,24 @@ impl<'a> Run<'a> {
 
     fn write(&mut self, text: &str, place: Place) -> Result<(), TemplateError> {
         self.step(place)?;
-        if self.out.len() + text.len() > OUTPUT_MAX {
-            return Err(self.fail(place, format!("makes more than {OUTPUT_MAX} bytes")));
-        }
+        self.check_length(self.out.len() + text.len(), place)?;
         self.out.push_str(text);
+        Ok(())
+    }
+
+    fn check_length(&self, bytes: usize, place: Place) -> Result<(), TemplateError> {
+        let max = if matches!(self.root, Root::File(_)) { FILE_OUTPUT_MAX } else { OUTPUT_MAX };
+        if bytes > max {
+            return Err(self.fail(place, format!("makes more than {max} bytes")));
+        }
+        Ok(())
+    }
+
+    fn work(&mut self, bytes: usize, place: Place) -> Result<(), TemplateError> {
+        self.work_bytes += bytes;
+        if self.work_bytes > WORK_BYTES_MAX {
+            return Err(self.fail(place, format!("processes more than {WORK_BYTES_MAX} bytes")));
+        }
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use serde_json::{Number, Value};
 
+use crate::eval::OUTPUT_MAX;
 use crate::value::{Val, as_integer, type_name};
 
 /// The widest a value is padded to; wider is Go's `%!(BADWIDTH)`.
@@ -98,6 +99,10 @@ pub(crate) fn printf(format: &str, args: &[Val<'_>]) -> String {
     let mut chars = format.chars().peekable();
     let mut args_left = args.iter();
     while let Some(c) = chars.next() {
+        if out.len() > OUTPUT_MAX {
+            // The caller refuses a result of this length.
+            return out;
+        }
         if c != '%' {
             out.push(c);
             continue;

@@ -65,6 +65,9 @@ const TABLE: [(Function, &str, usize, usize); 23] = [
     (F::Truncate, "truncate", 2, 2),
 ];
 
+/// How many parts `split` may return: each takes about 100 bytes, however short it is.
+const PARTS_MAX: usize = 100_000;
+
 /// As many arguments as one likes.
 const ANY: usize = usize::MAX;
 
@@ -101,7 +104,7 @@ pub(crate) fn call<'a>(function: Function, args: &[Val<'a>]) -> Result<Val<'a>, 
         F::Println => Ok(Val::owned(println(args))),
         F::Printf => Ok(Val::owned(printf(text(&args[0])?, &args[1..]))),
         F::Json => Ok(Val::owned(json(args[0].json()))),
-        F::Split => Ok(Val::owned(split(text(&args[0])?, text(&args[1])?))),
+        F::Split => split(text(&args[0])?, text(&args[1])?).map(Val::owned),
         F::Join => join(args[0].json(), text(&args[1])?).map(Val::owned),
         F::Title => Ok(Val::owned(title(text(&args[0])?))),
         F::Lower => Ok(Val::owned(text(&args[0])?.to_lowercase())),
@@ -111,7 +114,7 @@ pub(crate) fn call<'a>(function: Function, args: &[Val<'a>]) -> Result<Val<'a>, 
     }
 }
 
-fn text<'v>(value: &'v Val<'_>) -> Result<&'v str, String> {
+pub(crate) fn text<'v>(value: &'v Val<'_>) -> Result<&'v str, String> {
     let found = value.json();
     found.as_str().ok_or_else(|| match found {
         Value::Null => "invalid value; expected string".to_owned(),
@@ -198,8 +201,8 @@ fn index<'a>(args: &[Val<'a>]) -> Result<Val<'a>, String> {
             (Value::Object(map), Value::String(key)) => {
                 let found = value.part(|value| value.get(key));
                 // A Go map of strings gives an empty one, another map gives nothing.
-                let strings = map.values().all(Value::is_string);
-                if found == Val::Missing && strings { Val::owned("") } else { found }
+                let strings = || map.values().all(Value::is_string);
+                if found == Val::Missing && strings() { Val::owned("") } else { found }
             }
             (Value::Object(_), key) => {
                 let found = type_name(key);
@@ -256,11 +259,15 @@ fn position(key: &Value, length: usize) -> Result<usize, String> {
     at.ok_or_else(|| format!("index out of range: {number}"))
 }
 
-fn split(text: &str, separator: &str) -> Vec<String> {
-    if separator.is_empty() {
-        return text.chars().map(String::from).collect();
+fn split(text: &str, separator: &str) -> Result<Vec<String>, String> {
+    let parts: Vec<String> = match separator {
+        "" => text.chars().take(PARTS_MAX + 1).map(String::from).collect(),
+        _ => text.split(separator).take(PARTS_MAX + 1).map(str::to_owned).collect(),
+    };
+    if parts.len() > PARTS_MAX {
+        return Err(format!("error calling split: it makes more than {PARTS_MAX} parts"));
     }
-    text.split(separator).map(str::to_owned).collect()
+    Ok(parts)
 }
 
 fn join(value: &Value, separator: &str) -> Result<String, String> {

@@ -3,6 +3,11 @@
 use crate::TemplateError;
 use crate::error::line_of;
 
+/// How many tokens a template may have: its tree takes a few hundred bytes for each.
+const TOKENS_MAX: usize = 200_000;
+/// The longest name of a variable or field: names are compared at every use.
+const NAME_BYTES_MAX: usize = 256;
+
 /// A token and the byte where it begins.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Token {
@@ -162,6 +167,12 @@ impl Lexer<'_> {
                 name => (Kind::Word(name.to_owned()), name.len()),
             },
         };
+        if matches!(kind, Kind::Variable(_) | Kind::Field(_)) && length > NAME_BYTES_MAX {
+            return self.fail(&format!("name is longer than {NAME_BYTES_MAX} bytes"));
+        }
+        if self.tokens.len() >= TOKENS_MAX {
+            return self.fail(&format!("template has more than {TOKENS_MAX} tokens"));
+        }
         self.at += length;
         self.push(kind, at);
         Ok(())

@@ -23,6 +23,9 @@ pub use error::TemplateError;
 /// The longest template. People type them on a command line.
 const TEMPLATE_MAX: usize = 64 << 10;
 
+/// The longest templated file: the largest config.
+const FILE_MAX: usize = 1 << 20;
+
 /// A template that was read.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Template {
@@ -33,11 +36,30 @@ pub struct Template {
 impl Template {
     /// Reads a template.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
-        if text.len() > TEMPLATE_MAX {
-            let reason = format!("template is longer than {TEMPLATE_MAX} bytes");
+        Self::parse_bounded(text, &[], TEMPLATE_MAX)
+    }
+
+    /// Reads a templated config or secret. It may also call `functions`, which take one string.
+    pub fn parse_file(text: &str, functions: &[&str]) -> Result<Self, TemplateError> {
+        Self::parse_bounded(text, functions, FILE_MAX)
+    }
+
+    /// Renders a templated file. `call(function, argument)` implements the functions given to
+    /// [`Self::parse_file`]. A missing field is an error.
+    pub fn render_file(
+        &self,
+        data: &Value,
+        call: &dyn Fn(&str, &str) -> Result<String, String>,
+    ) -> Result<String, TemplateError> {
+        eval::render(&self.text, &self.body, data, eval::Root::File(call))
+    }
+
+    fn parse_bounded(text: &str, functions: &[&str], max: usize) -> Result<Self, TemplateError> {
+        if text.len() > max {
+            let reason = format!("template is longer than {max} bytes");
             return Err(TemplateError::Parse { line: 1, reason });
         }
-        let body = parse::parse(text)?;
+        let body = parse::parse(text, functions)?;
         Ok(Self { text: text.to_owned(), body })
     }
 

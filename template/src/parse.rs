@@ -9,6 +9,8 @@ use crate::lex::{Kind, Token, lex};
 
 /// How deep control structures and parentheses may nest: each level is a call of ours.
 const DEPTH_MAX: usize = 64;
+/// How many variables may be in scope: each use searches them all.
+const VARIABLES_MAX: usize = 256;
 
 /// A part of a template.
 #[derive(Debug, Clone, PartialEq)]
@@ -66,6 +68,8 @@ pub(crate) enum ExprKind {
     Nil,
     Literal(Value),
     Call(Function),
+    /// A function that the caller provides.
+    External(String),
     Variable(String),
     /// Fields of something; the something is the dot if it is none.
     Fields(Option<Box<Expr>>, Vec<String>),
@@ -73,10 +77,10 @@ pub(crate) enum ExprKind {
 }
 
 /// Reads a template.
-pub(crate) fn parse(text: &str) -> Result<Vec<Node>, TemplateError> {
+pub(crate) fn parse(text: &str, functions: &[&str]) -> Result<Vec<Node>, TemplateError> {
     let tokens = lex(text)?;
     let variables = vec!["$".to_owned()];
-    let mut parser = Parser { text, tokens, next: 0, depth: 0, variables };
+    let mut parser = Parser { text, functions, tokens, next: 0, depth: 0, variables };
     let (body, end) = parser.list()?;
     match end {
         None => Ok(body),
@@ -87,6 +91,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Node>, TemplateError> {
 
 struct Parser<'a> {
     text: &'a str,
+    functions: &'a [&'a str],
     tokens: Vec<Token>,
     next: usize,
     depth: usize,
@@ -216,6 +221,9 @@ impl Parser<'_> {
         if declares {
             self.variables.extend(variables.iter().cloned());
         }
+        if self.variables.len() > VARIABLES_MAX {
+            return self.fail(&format!("more than {VARIABLES_MAX} variables in scope"));
+        }
         self.depth -= 1;
         Ok(Pipe { variables, declares, commands })
     }
@@ -308,6 +316,7 @@ impl Parser<'_> {
             "nil" => ExprKind::Nil,
             word => match Function::named(word) {
                 Some(function) => ExprKind::Call(function),
+                None if self.functions.contains(&word) => ExprKind::External(word.to_owned()),
                 None => return self.fail(&format!("function {word:?} not defined")),
             },
         })

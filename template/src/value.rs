@@ -40,6 +40,14 @@ impl<'a> Val<'a> {
         }
     }
 
+    /// The memory that was allocated for this value. Parts of the data are borrowed.
+    pub(crate) fn owned_bytes(&self) -> usize {
+        match self {
+            Self::Json(Cow::Owned(value)) => heap_bytes(value),
+            _ => 0,
+        }
+    }
+
     /// Go's truth: not zero and not empty.
     pub(crate) fn is_true(&self) -> bool {
         match self.json() {
@@ -50,6 +58,17 @@ impl<'a> Val<'a> {
             Value::Array(items) => !items.is_empty(),
             Value::Object(map) => !map.is_empty(),
         }
+    }
+}
+
+/// Roughly how much memory a value holds.
+pub(crate) fn heap_bytes(value: &Value) -> usize {
+    let entry = |value| size_of::<Value>() + heap_bytes(value);
+    match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(entry).sum(),
+        Value::Object(map) => map.iter().map(|(key, value)| key.len() + entry(value)).sum(),
+        _ => 0,
     }
 }
 

@@ -302,6 +302,10 @@ fn nothing_grows_or_runs_without_bound() {
     let output = "{{$x := pad \"a\" 1000000 0}}{{range 1000}}{{$x}}{{end}}";
     for (template, reason) in [
         (doubling, "makes more than 16777216 bytes"),
+        ("{{$x := pad \"a\" 9999999 0}}{{range 99999}}{{$y := $x}}{{end}}", "processes more than"),
+        ("{{split (pad \"a\" 9999999 0) \"\"}}", "more than 100000 parts"),
+        (&"{{$x := 1}}".repeat(300), "more than 256 variables"),
+        (&format!("{{{{.{}}}}}", "a".repeat(300)), "longer than 256 bytes"),
         (ranges, "takes more than 1000000 steps"),
         (output, "makes more than 16777216 bytes"),
         ("{{pad \"a\" 99999999999 0}}", "makes more than 16777216 bytes"),
@@ -340,5 +344,30 @@ fn garbage_never_panics() {
         for template in [template.clone(), template + "}}"] {
             let _ = render(&template);
         }
+    }
+}
+
+#[test]
+fn files_call_extra_functions_and_refuse_missing_fields() {
+    let render = |text: &str| {
+        let call = |function: &str, argument: &str| match argument {
+            "db" => Ok(format!("{function} of db")),
+            _ => Err("not granted".to_owned()),
+        };
+        let data = serde_json::json!({"Task": {"Name": "db"}});
+        let file = Template::parse_file(text, &["secret"]);
+        file.and_then(|file| file.render_file(&data, &call)).unwrap_or_else(|e| e.to_string())
+    };
+    for (text, end) in [
+        ("{{secret \"db\"}}, {{.Task.Name | secret | upper}}", "secret of db, SECRET OF DB"),
+        ("{{secret \"other\"}}", "error calling secret: not granted"),
+        ("{{secret}}", "want 1 got 0"),
+        ("{{config \"db\"}}", "function \"config\" not defined"),
+        ("{{.Task.Slot}}", "map has no entry for key \"Slot\""),
+        ("{{pad \"a\" 5000000 0}}", "more than 4194304 bytes"),
+        (&"{{1}}".repeat(70_000), "more than 200000 tokens"),
+        (&"a".repeat(2 << 20), "longer than 1048576 bytes"),
+    ] {
+        assert!(render(text).ends_with(end), "{end}");
     }
 }
