@@ -9,6 +9,10 @@ use std::time::Duration;
 use crate::{Error, Healthcheck, Result, WorkloadKind};
 
 mod fetch;
+mod flags;
+mod request;
+
+pub use request::HealthRequest;
 
 /// How the health of a task is found out, with every default filled in.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +61,17 @@ impl Healthcheck {
     /// Docker's default of [`Self::start_interval`].
     pub const START_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
 
+    /// The method, headers and body that the flags of a `curl` or `wget` test ask for. Every other
+    /// test has the default request.
+    pub fn request(&self) -> HealthRequest {
+        let fetch = match self.test.as_slice() {
+            [kind, line] if kind == "CMD-SHELL" => fetch::of_line(line).ok(),
+            [kind, words @ ..] if kind == "CMD" => fetch::of_words(words).ok(),
+            _ => None,
+        };
+        fetch.map(|(_, request)| request).unwrap_or_default()
+    }
+
     /// What is checked, and how often; none if it says `NONE`.
     pub fn resolve(&self) -> Result<Option<HealthGrant>> {
         let Some(probe) = Probe::parse(&self.test)? else { return Ok(None) };
@@ -81,7 +96,7 @@ impl Probe {
             ["NONE"] => return Ok(None),
             ["CMD"] => return Err(refused("`CMD` needs arguments", "say `[\"CMD\", \"check\"]`")),
             ["CMD", _, ..] => Self::Command(test[1..].to_vec()),
-            ["CMD-SHELL", line] => fetch::of_line(line)?,
+            ["CMD-SHELL", line] => fetch::of_line(line)?.0,
             ["HTTP", path] => Self::Http { path: path_of(path)?, port: None },
             ["HTTP", path, port] => Self::Http { path: path_of(path)?, port: Some(port_of(port)?) },
             ["TCP", port] => Self::Tcp { port: port_of(port)? },
@@ -102,7 +117,7 @@ impl Probe {
     /// that a command must be a fetch of a URL.
     pub fn for_kind(self, kind: WorkloadKind) -> Result<Self> {
         match (self, kind) {
-            (Self::Command(words), WorkloadKind::Http) => fetch::of_words(&words),
+            (Self::Command(words), WorkloadKind::Http) => Ok(fetch::of_words(&words)?.0),
             (probe, _) => Ok(probe),
         }
     }

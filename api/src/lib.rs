@@ -35,6 +35,7 @@ mod spec;
 mod subnet;
 mod swarm_settings;
 mod task;
+mod text;
 mod time;
 mod units;
 
@@ -59,7 +60,7 @@ pub use extension::{FileTemplates, GrantExtension, NodeExtension, PortAddress};
 pub use grant::{
     DirGrant, DirSource, FileGrant, FileSource, Grant, Limits, NetworkGrant, SCRATCH_DEFAULT,
 };
-pub use health::{HealthGrant, Probe};
+pub use health::{HealthGrant, HealthRequest, Probe};
 pub use host::{EXTRA_HOSTS_LABEL, HOST_GATEWAY, HOST_GATEWAY_NAME, parse_extra_hosts};
 pub use id::{Id, IdGen, IdParseError};
 pub use logging::{LogFiles, LogGrant};
@@ -69,7 +70,7 @@ pub use object::{
     NodeSpec, NodeState, NodeStatus, RaftSeat, Revision, Secret, SecretSpec, Service, SpecVersion,
     UpdateState, UpdateStatus, VirtualIp, Workload,
 };
-pub use options::{PlacementStrategy, ServiceOptions};
+pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
 pub use record::Record;
 pub use reference::Reference;
 pub use secret::SecretBytes;
@@ -82,6 +83,7 @@ pub use spec::{
 pub use subnet::Subnet;
 pub use swarm_settings::{SwarmSettings, Wasi03Policy};
 pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
+pub use text::{decode_text, excerpt};
 pub use time::{Skew, Time};
 pub use units::{Bytes, NanoCpus, ParseUnitError};
 
@@ -93,3 +95,6 @@ pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 pub const VOLUME_SIZE_LABEL: &str = "skep.size";
 /// The label of a config or secret whose content is a template. Its only value is `golang`.
 pub const TEMPLATE_DRIVER_LABEL: &str = "skep.template_driver";
+/// The label that holds, as JSON, the fields of Docker's API that have no effect but are read back.
+/// It is hidden from users. It lacks the `skep.` prefix because managers refuse unknown options.
+pub const DOCKER_FIELDS_LABEL: &str = "io.skep.docker-fields";

@@ -3,10 +3,15 @@
 //! Labels survive whoever reads a spec and writes it back without knowing them; Docker's client
 //! drops unknown fields.
 
+mod declaration;
+mod reference;
+mod table;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::{Dependency, Destination, Error, Result, ScaleToZero, format_duration, parse_duration};
+pub use self::declaration::{OptionChange, ServiceOption};
+use crate::{Result, parse_duration};
 
 /// Our options of a service, out of its labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,13 +75,13 @@ impl Default for ServiceOptions {
 
 impl ServiceOptions {
     /// The label that names the destinations outside the swarm that tasks may connect to; see
-    /// [`Destination`].
+    /// [`crate::Destination`].
     pub const EGRESS: &'static str = "skep.egress";
-    /// The label of a service that has no task while nobody uses it; see [`ScaleToZero`].
+    /// The label of a service that has no task while nobody uses it; see [`crate::ScaleToZero`].
     pub const SCALE_TO_ZERO: &'static str = "skep.scale_to_zero";
     /// What every label of ours begins with.
     pub const PREFIX: &'static str = "skep.";
-    /// All options there are, without the prefix, in order.
+    /// The options of the first release. [`ServiceOption::ALL`] lists all options.
     pub const KEYS: [&'static str; 13] = [
         "depends_on",
         "egress",
@@ -112,71 +117,23 @@ impl ServiceOptions {
     pub fn parse(labels: &BTreeMap<String, String>) -> Result<Self> {
         let mut options = Self::default();
         for (label, value) in labels {
-            match label.strip_prefix(Self::PREFIX) {
-                Some("start_deadline") => options.start_deadline = duration(label, value)?,
-                Some("wait_for_task") => options.wait_for_task = duration(label, value)?,
-                Some("rebalance") => options.rebalance = flag(label, value)?,
-                Some("proxy_protocol") => options.proxy_protocol = flag(label, value)?,
-                Some("max_concurrency") => {
-                    let number = value.parse().ok();
-                    let number = number.filter(|n| (1..=Self::CONCURRENCY_MAX).contains(n));
-                    options.max_concurrency = number.ok_or_else(|| {
-                        let rule = format!("a number between 1 and {}", Self::CONCURRENCY_MAX);
-                        refused(label, value, &rule)
-                    })?;
-                }
-                Some("instance_reuse") => options.instance_reuse = Some(flag(label, value)?),
-                Some("open_stdin") => options.open_stdin = flag(label, value)?,
-                Some("depends_on") => drop(Dependency::parse_list(value)?),
-                Some("egress") => drop(Destination::parse_list(value)?),
-                Some("scale_to_zero") if ScaleToZero::parse(value).is_none() => {
-                    let rule = "`{idle: 60s, max: 4}`, `idle` being a second or more";
-                    return Err(refused(label, value, rule));
-                }
-                Some("keep_versions") => {
-                    options.keep_versions =
-                        value.parse().map_err(|_| refused(label, value, "a number from 0"))?;
-                }
-                Some("offline_secrets") => {
-                    options.offline_secrets = Some(max_age(value).ok_or_else(|| {
-                        let most = format_duration(Self::OFFLINE_SECRETS_MAX);
-                        let rule =
-                            format!("`{{max_age: 72h}}`, more than nothing and at most {most}");
-                        refused(label, value, &rule)
-                    })?);
-                }
-                Some("strategy") => {
-                    options.strategy = match value.as_str() {
-                        "spread" => PlacementStrategy::Spread,
-                        "binpack" => PlacementStrategy::Binpack,
-                        _ => return Err(refused(label, value, "`spread` or `binpack`")),
-                    };
-                }
-                _ => {}
+            if let Some(option) = ServiceOption::of_label(label) {
+                option.check(value)?;
+                (option.store)(&mut options, value);
             }
         }
         Ok(options)
     }
 }
 
-/// `72h`, or `{"max_age":"72h"}`, which is what `{max_age: 72h}` in a compose file becomes.
+/// Parses `72h`, `max_age=72h`, `{max_age: 72h}` or `{"max_age":"72h"}`.
 fn max_age(value: &str) -> Option<Duration> {
-    let inner = value.strip_prefix("{\"max_age\":\"").and_then(|rest| rest.strip_suffix("\"}"));
-    let age = parse_duration(inner.unwrap_or(value)).ok()?;
+    let value = value.trim();
+    let field = value.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(value);
+    let (key, age) = field.split_once([':', '=']).unwrap_or(("max_age", value));
+    let [key, age] = [key, age].map(|word| word.trim().trim_matches(['"', '\'']));
+    let age = parse_duration(age).ok().filter(|_| key == "max_age")?;
     (!age.is_zero() && age <= ServiceOptions::OFFLINE_SECRETS_MAX).then_some(age)
-}
-
-fn flag(label: &str, value: &str) -> Result<bool> {
-    value.parse().map_err(|_| refused(label, value, "`true` or `false`"))
-}
-
-fn duration(label: &str, value: &str) -> Result<Duration> {
-    parse_duration(value)
-        .map_err(|error| refused(label, value, &format!("a duration such as `90s`: {error}")))
-}
-
-fn refused(label: &str, value: &str, rule: &str) -> Error {
-    Error::invalid(format!("label {label}: `{value}` must be {rule}"))
 }
 
 #[cfg(test)]
@@ -219,15 +176,38 @@ mod tests {
             wait_for_task: Duration::ZERO,
         };
         assert_eq!(ServiceOptions::parse(&all), Ok(expected));
-        let short = ServiceOptions::parse(&labels(&[("skep.offline_secrets", "72h")]));
-        assert_eq!(short.map(|options| options.offline_secrets), Ok(expected.offline_secrets));
+        for form in ["72h", "{max_age: 72h}", "max_age=72h", "{ \"max_age\": '72h' }"] {
+            let parsed = ServiceOptions::parse(&labels(&[("skep.offline_secrets", form)]));
+            assert_eq!(parsed.map(|options| options.offline_secrets), Ok(expected.offline_secrets));
+        }
     }
 
     #[test]
-    fn every_option_that_is_listed_is_read() {
+    fn every_row_accepts_its_example_and_default_and_refuses_nonsense() {
+        assert!(ServiceOption::ALL.is_sorted_by(|a, b| a.name < b.name));
+        for option in ServiceOption::ALL {
+            let (name, none) = (option.name, labels(&[]));
+            let with = |value: &str| labels(&[(&option.label(), value)]);
+            let example = with(&option.example_label_value());
+            ServiceOptions::parse(&example).expect(name);
+            let replaces = option.change == OptionChange::ReplacesTasks;
+            assert_eq!(ServiceOption::replaces_tasks(&none, &example), replaces, "{name}");
+            ServiceOptions::parse(&with("?")).expect_err(name);
+            let long = option.check(&"1".repeat(ServiceOption::VALUE_BYTES_MAX + 1));
+            assert!(
+                long.expect_err(name).message.ends_with("...` must be at most 65536 bytes long")
+            );
+            if let Some(default) = option.default.map(with) {
+                assert_eq!(
+                    ServiceOptions::parse(&default),
+                    Ok(ServiceOptions::default()),
+                    "{name}"
+                );
+                assert!(!ServiceOption::replaces_tasks(&none, &default), "{name}");
+            }
+        }
         for key in ServiceOptions::KEYS {
-            let nonsense = [(format!("{}{key}", ServiceOptions::PREFIX), "?".to_owned())];
-            assert!(ServiceOptions::parse(&nonsense.into()).is_err(), "{key}");
+            assert!(ServiceOption::of_label(&format!("skep.{key}")).is_some(), "{key}");
         }
     }
 

@@ -3,58 +3,9 @@
 //! Options that change only what is printed or how long it takes are passed over; the check's own
 //! timeout counts. Whether `curl` has `--fail` does not matter: a status from 400 on is a failure.
 
-use super::{FORMS, Probe, path_of, port_of, refused};
-use crate::Result;
-
-/// What a program understands.
-struct Tool {
-    name: &'static str,
-    /// Letters of options without a value, and with one.
-    short: &'static str,
-    short_valued: &'static str,
-    long: &'static [&'static str],
-    long_valued: &'static [&'static str],
-}
-
-const TOOLS: [Tool; 2] = [
-    Tool {
-        name: "curl",
-        short: "fsSLIikvgq46",
-        short_valued: "omw",
-        long: &[
-            "fail",
-            "silent",
-            "show-error",
-            "location",
-            "head",
-            "include",
-            "insecure",
-            "verbose",
-            "globoff",
-            "disable",
-            "ipv4",
-            "ipv6",
-            "no-progress-meter",
-            "fail-with-body",
-        ],
-        long_valued: &["output", "max-time", "connect-timeout", "retry", "write-out", "noproxy"],
-    },
-    Tool {
-        name: "wget",
-        // `-nv` is one option there, and harmless.
-        short: "qSnv46",
-        short_valued: "OTt",
-        long: &[
-            "quiet",
-            "spider",
-            "server-response",
-            "no-verbose",
-            "no-check-certificate",
-            "no-proxy",
-        ],
-        long_valued: &["output-document", "timeout", "tries"],
-    },
-];
+use super::flags::{self, Effect};
+use super::{FORMS, HealthRequest, Probe, path_of, port_of, refused};
+use crate::{Result, excerpt};
 
 /// What may stand behind the command in a line without changing what it says of the task.
 const TAILS: [&str; 7] =
@@ -64,7 +15,7 @@ const REDIRECTIONS: [&str; 6] =
     [">/dev/null", "1>/dev/null", "2>/dev/null", "&>/dev/null", "2>&1", "1>&2"];
 
 /// A shell line: `curl -f http://localhost/health || exit 1`.
-pub(super) fn of_line(line: &str) -> Result<Probe> {
+pub(super) fn of_line(line: &str) -> Result<(Probe, HealthRequest)> {
     let (command, tail) = match line.split_once("||") {
         Some((command, tail)) => (command, tail.trim()),
         None => (line, ""),
@@ -75,41 +26,47 @@ pub(super) fn of_line(line: &str) -> Result<Probe> {
     }
     let command = command.replace("> /dev/null", ">/dev/null");
     let words = split(&command).ok_or_else(|| no_shell(line))?;
-    let words: Vec<_> =
-        words.into_iter().filter(|word| !REDIRECTIONS.contains(&word.as_str())).collect();
-    let is_plain = |word: &String| !word.contains(['$', '`', ';', '&', '|', '<', '>', '*', '\\']);
-    // In a URL, behind quotes, an ampersand is what it says.
-    let is_url = |word: &String| word.contains("://") && !word.contains(['$', '`']);
-    if !words.iter().all(|word| is_plain(word) || is_url(word)) {
+    let words: Vec<Word> =
+        words.into_iter().filter(|word| !REDIRECTIONS.contains(&word.text.as_str())).collect();
+    // People leave the `&` of a query unquoted.
+    let is_url = |text: &str| text.contains("://") && !text.contains(['$', '`']);
+    if words.iter().any(|word| word.needs_shell && !is_url(&word.text)) {
         return Err(no_shell(line));
     }
-    of_words(&words)
+    of_words(&words.into_iter().map(|word| word.text).collect::<Vec<_>>())
 }
 
 /// A command as its words.
-pub(super) fn of_words(words: &[String]) -> Result<Probe> {
+pub(super) fn of_words(words: &[String]) -> Result<(Probe, HealthRequest)> {
     let (program, rest) = words.split_first().map_or(("", words), |(p, rest)| (p.as_str(), rest));
     let name = program.rsplit('/').next().unwrap_or_default();
-    let Some(tool) = TOOLS.iter().find(|tool| tool.name == name) else {
-        let message = format!("`{}` can't be run: there is no shell in a sandbox", words.join(" "));
-        return Err(refused(&message, FORMS));
+    let invalid = |rule: &str| refused(&format!("`{}` {rule}", excerpt(&words.join(" "))), FORMS);
+    let known = match name {
+        "curl" => flags::CURL,
+        "wget" => flags::WGET,
+        _ => return Err(invalid("can't be run: there is no shell in a sandbox")),
     };
-    let mut urls = Vec::new();
-    let mut rest = rest.iter();
+    let (mut urls, mut request) = (Vec::new(), HealthRequest::default());
+    let mut rest = rest.iter().map(String::as_str).peekable();
     while let Some(word) = rest.next() {
-        match tool.takes(word) {
-            Takes::Url => urls.push(word),
-            Takes::Nothing => {}
-            Takes::Next => drop(rest.next()),
-            Takes::Unknown => {
-                let message = format!("`{name} {word}` would do nothing here");
-                return Err(refused(&message, FORMS));
-            }
+        let (effect, value) = flags::effect(known, word).ok_or_else(|| {
+            refused(&format!("the flag `{}` of {name} is not supported", excerpt(word)), FORMS)
+        })?;
+        if effect == Effect::Switch {
+            // BusyBox writes `--proxy off`, GNU `--proxy=off`.
+            rest.next_if(|next| word == "--proxy" && ["on", "off"].contains(next));
+            continue;
+        }
+        match (effect, value.or_else(|| rest.next())) {
+            (Effect::Ignored, _) => {}
+            (_, None) => return Err(invalid(&format!("needs a value after `{word}`"))),
+            (Effect::Url, Some(url)) => urls.push(url),
+            (_, Some(value)) => request.apply(effect, value)?,
         }
     }
     match urls.as_slice() {
-        [url] => of_url(url),
-        _ => Err(refused(&format!("`{}` must name one URL", words.join(" ")), FORMS)),
+        [url] => Ok((of_url(url)?, request)),
+        _ => Err(invalid("must name one URL")),
     }
 }
 
@@ -144,48 +101,21 @@ fn no_shell(line: &str) -> crate::Error {
     refused(&message, FORMS)
 }
 
-/// What a word of a command line is.
-enum Takes {
-    Url,
-    Nothing,
-    Next,
-    Unknown,
-}
-
-impl Tool {
-    fn takes(&self, word: &str) -> Takes {
-        if let Some(long) = word.strip_prefix("--") {
-            let (option, value) = match long.split_once('=') {
-                Some((option, value)) => (option, Some(value)),
-                None => (long, None),
-            };
-            return match value {
-                _ if self.long.contains(&option) => Takes::Nothing,
-                Some(_) if self.long_valued.contains(&option) => Takes::Nothing,
-                None if self.long_valued.contains(&option) => Takes::Next,
-                _ => Takes::Unknown,
-            };
-        }
-        let Some(letters) = word.strip_prefix('-') else { return Takes::Url };
-        for (at, letter) in letters.char_indices() {
-            if self.short_valued.contains(letter) {
-                let has_value = at + letter.len_utf8() < letters.len();
-                return if has_value { Takes::Nothing } else { Takes::Next };
-            }
-            if !self.short.contains(letter) {
-                return Takes::Unknown;
-            }
-        }
-        if letters.is_empty() { Takes::Unknown } else { Takes::Nothing }
-    }
+/// A word of a shell line, without its quotes.
+#[derive(Default)]
+struct Word {
+    text: String,
+    /// Whether a shell would expand part of it or treat part of it as an operator.
+    needs_shell: bool,
 }
 
 /// The words of a line; none if a quote is not closed.
-fn split(line: &str) -> Option<Vec<String>> {
+fn split(line: &str) -> Option<Vec<Word>> {
     let mut words = Vec::new();
-    let mut word: Option<String> = None;
+    let mut word: Option<Word> = None;
     let mut quote = None;
-    for c in line.chars() {
+    let mut chars = line.chars().peekable();
+    while let Some(c) = chars.next() {
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
             (None, '\'' | '"') => {
@@ -193,7 +123,19 @@ fn split(line: &str) -> Option<Vec<String>> {
                 word.get_or_insert_default();
             }
             (None, _) if c.is_whitespace() => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(c),
+            (Some('"'), '\\') => {
+                let escaped = chars.next_if(|next| "\"\\$`".contains(*next));
+                word.get_or_insert_default().text.push(escaped.unwrap_or(c));
+            }
+            _ => {
+                let word = word.get_or_insert_default();
+                word.text.push(c);
+                word.needs_shell |= match quote {
+                    None => "$`;&|<>\\".contains(c),
+                    Some('"') => "$`".contains(c),
+                    Some(_) => false,
+                };
+            }
         }
     }
     words.extend(word);

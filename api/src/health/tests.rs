@@ -58,7 +58,11 @@ fn what_can_not_be_done_is_refused_with_its_reason() {
         (&["CMD-SHELL", "curl 'localhost"], "is more than one `curl` or `wget`"),
         (&["CMD-SHELL", "curl -f https://localhost/"], "a task speaks no https itself"),
         (&["CMD-SHELL", "curl -f http://example.com/"], "must name the task itself"),
-        (&["CMD-SHELL", "curl -X POST localhost"], "`curl -X` would do nothing here"),
+        (&["CMD-SHELL", "curl -T a localhost"], "the flag `-T` of curl is not supported"),
+        (&["CMD-SHELL", "curl -d @body localhost"], "`@body` names a file"),
+        (&["CMD-SHELL", "curl -H 'A: b\r\nC: d' localhost"], "is not a header"),
+        (&["CMD-SHELL", "curl -H \"A: $TOKEN\" localhost"], "there is no shell"),
+        (&["CMD-SHELL", "curl localhost -H"], "needs a value after `-H`"),
         (&["CMD-SHELL", "curl -f"], "must name one URL"),
         (&["CMD-SHELL", "curl a b"], "must name one URL"),
     ] {
@@ -86,4 +90,36 @@ fn what_is_not_stated_is_dockers_default() {
     let seconds = Duration::from_secs;
     assert_eq!((grant.interval, grant.timeout, grant.retries), (seconds(30), seconds(30), 7));
     assert_eq!((grant.start_period, grant.start_interval), (seconds(0), seconds(5)));
+}
+
+#[test]
+fn flags_of_curl_and_wget_shape_the_request() {
+    let request = |line: &str| {
+        let test = vec!["CMD-SHELL".to_owned(), line.to_owned()];
+        assert_eq!(Probe::parse(&test), Ok(Some(http("/", Some(80)))), "{line}");
+        Healthcheck { test, ..Healthcheck::default() }.request()
+    };
+    for line in [
+        "wget -q --proxy=off http://localhost/",
+        "wget -nv -t1 --proxy off -Y off --spider localhost",
+        "curl --noproxy '*' --retry 3 --retry-connrefused -w '%{http_code}\\n' --url localhost",
+    ] {
+        assert_eq!(request(line), HealthRequest::default(), "{line}");
+    }
+    let pair = |a: &str, b: &str| (a.to_owned(), b.to_owned());
+    let expected = HealthRequest {
+        method: Some("PUT".to_owned()),
+        headers: vec![pair("accept", "*/*; q=1"), pair("user-agent", "probe")],
+        credentials: Some(pair("me", "a:$b")),
+        body: "a=1&b=2".to_owned(),
+        content_type: Some("application/x-www-form-urlencoded".to_owned()),
+    };
+    for line in [
+        "curl -fsH 'Accept: */*; q=1' -A probe -u 'me:a:$b' -d a=1 -XPUT -d b=2 localhost",
+        "wget --header=\"Accept: */*; q=1\" -U probe --user me --password \"a:\\$b\" --method PUT \
+         --body-data 'a=1&b=2' localhost",
+    ] {
+        assert_eq!(request(line), expected, "{line}");
+    }
+    assert_eq!(request("curl --json '{}' localhost").method.as_deref(), Some("POST"));
 }

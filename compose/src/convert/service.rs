@@ -6,20 +6,18 @@ use std::time::Duration;
 use serde_json::Value;
 use skep_api::{
     Bytes, ComponentSpec, Healthcheck, LogDriver, Mode, Placement, Preference, Resources,
-    RestartCondition, RestartPolicy, STACK_IMAGE_LABEL, ServiceSpec, TaskSpec, UpdateConfig,
-    UpdateFailureAction, UpdateOrder,
+    RestartCondition, RestartPolicy, STACK_IMAGE_LABEL, ServiceOption, ServiceOptions, ServiceSpec,
+    TaskSpec, UpdateConfig, UpdateFailureAction, UpdateOrder,
 };
 
 use super::{Stack, networks, objects, ports, volumes};
+use crate::ComposeError;
 use crate::duration::GoDuration;
 use crate::load::Compat;
 use crate::model::{self, Dependencies, Project, Service};
-use crate::{ComposeError, number};
 
-/// The key of a service that is Skep's own, and what its entries are called as service labels.
+/// The key of a service that holds Skep's options.
 const OWN_KEY: &str = "x-skep";
-const OWN_LABEL_PREFIX: &str = "skep.";
-const DEPENDS_ON_LABEL: &str = "skep.depends_on";
 
 /// Converts a service; errors are put behind its name by the caller.
 pub(crate) fn convert(
@@ -37,7 +35,10 @@ pub(crate) fn convert(
     let mut labels = stack.labels(&deploy.labels);
     labels.insert(STACK_IMAGE_LABEL.to_owned(), service.image.clone());
     if compat != Compat::Swarm && !service.depends_on.0.is_empty() {
-        labels.insert(DEPENDS_ON_LABEL.to_owned(), dependencies(stack, &service.depends_on));
+        labels.insert(
+            skep_api::Dependency::LABEL.to_owned(),
+            dependencies(stack, &service.depends_on),
+        );
     }
     labels.extend(own_labels(service)?);
     let component = ComponentSpec {
@@ -120,19 +121,7 @@ fn own_labels(service: &Service) -> Result<BTreeMap<String, String>, ComposeErro
         Some(_) => return Err(ComposeError::new(format!("{OWN_KEY} must be a mapping"))),
     };
     let labels = map.iter().map(|(key, value)| {
-        let text = match value {
-            Value::String(text) => text.clone(),
-            Value::Number(number) => number::format_number(number),
-            Value::Null => String::new(),
-            // `egress: [a:1, b:2]`: the way lists are written in labels.
-            Value::Array(list) if !list.is_empty() && list.iter().all(Value::is_string) => {
-                list.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")
-            }
-            Value::Array(list) if list.is_empty() => String::new(),
-            // Booleans, and maps and lists as compact JSON.
-            other => other.to_string(),
-        };
-        (format!("{OWN_LABEL_PREFIX}{key}"), text)
+        (format!("{}{key}", ServiceOptions::PREFIX), ServiceOption::label_value(value))
     });
     Ok(labels.collect())
 }

@@ -3,13 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Collected, Empty, Limited};
+use http_body_util::{BodyExt, Collected, Full, Limited};
 use hyper::client::conn::http1;
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, USER_AGENT};
+use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use skep_api::{HealthGrant, Probe, WorkloadKind};
+use skep_api::{HealthGrant, HealthRequest, Probe, WorkloadKind};
 use skep_runtime::Pipe;
 use skep_worker_core::{Health, HealthState};
 use tokio_util::task::AbortOnDropHandle;
@@ -31,6 +32,7 @@ const LINE_CHARS_MAX: usize = 200;
 pub(crate) struct Patient {
     pub(crate) kind: WorkloadKind,
     pub(crate) member: Arc<Member>,
+    pub(crate) request: Box<HealthRequest>,
     pub(crate) running: Arc<dyn Running>,
 }
 
@@ -89,17 +91,13 @@ impl Patient {
     }
 
     async fn get(&self, path: &str, port: u16) -> Result<(), String> {
-        let failed = |error: hyper::Error| format!("GET {path}: {error}");
+        let method = self.request.method.as_deref().unwrap_or("GET");
+        let failed = |error: hyper::Error| format!("{method} {path}: {error}");
         let pipe = TokioIo::new(self.connect(port)?);
         let (mut sender, connection) = http1::handshake(pipe).await.map_err(failed)?;
         let _driving = AbortOnDropHandle::new(tokio::spawn(connection));
-        let request = Request::get(path)
-            .header(HOST, format!("localhost:{port}"))
-            .header(USER_AGENT, "skep-health")
-            // Among all the checks nobody would find what users do.
-            .header("traceparent", UNRECORDED)
-            .body(Empty::<Bytes>::new())
-            .map_err(|error| format!("GET {path}: {error}"))?;
+        let request = http_request(&self.request, path, port)
+            .map_err(|error| format!("{method} {path}: {error}"))?;
         let answer = sender.send_request(request).await.map_err(failed)?;
         let (head, body) = answer.into_parts();
         // Longer bodies, and those that break off, are left where they are.
@@ -110,10 +108,40 @@ impl Patient {
         let body = body.map(Collected::to_bytes).unwrap_or_default();
         let status = head.status.as_u16();
         Err(match reason(&head.headers, &body) {
-            Some(reason) => format!("GET {path}: status {status}: {reason}"),
-            None => format!("GET {path}: status {status}"),
+            Some(reason) => format!("{method} {path}: status {status}: {reason}"),
+            None => format!("{method} {path}: status {status}"),
         })
     }
+}
+
+fn http_request(
+    check: &HealthRequest,
+    path: &str,
+    port: u16,
+) -> hyper::http::Result<Request<Full<Bytes>>> {
+    let basic = |(user, password): &(String, String)| {
+        format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
+    };
+    let defaults = [
+        ("host", Some(format!("localhost:{port}"))),
+        ("user-agent", Some("skep-health".to_owned())),
+        // Traces of checks would bury those of real requests.
+        ("traceparent", Some(UNRECORDED.to_owned())),
+        ("authorization", check.credentials.as_ref().map(basic)),
+        ("content-type", check.content_type.clone()),
+    ];
+    let mut request = Request::builder().method(check.method.as_deref().unwrap_or("GET")).uri(path);
+    for (name, value) in defaults {
+        if let Some(value) = value.filter(|_| check.headers.iter().all(|(own, _)| own != name)) {
+            request = request.header(name, value);
+        }
+    }
+    // hyper frames the body itself.
+    let is_framing = |name: &str| ["content-length", "transfer-encoding"].contains(&name);
+    for (name, value) in check.headers.iter().filter(|(name, _)| !is_framing(name)) {
+        request = request.header(name, value);
+    }
+    request.body(Full::from(check.body.clone()))
 }
 
 /// The first line of an answer that is plain text: there a task says what is wrong with it.

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{EndpointMode, Error, Mode, PublishMode, Result, ServiceOptions, ServiceSpec};
+use skep_api::{
+    EndpointMode, Error, Mode, PublishMode, Result, ServiceOption, ServiceOptions, ServiceSpec,
+    excerpt,
+};
 
 /// How many letters may be wrong for a hint to be a help.
 const TYPOS_MAX: usize = 3;
@@ -14,12 +17,12 @@ const TYPOS_MAX: usize = 3;
 pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
     for label in labels.keys() {
         let Some(key) = label.strip_prefix(ServiceOptions::PREFIX) else { continue };
-        if ServiceOptions::KEYS.contains(&key) {
+        if ServiceOption::of_label(label).is_some() {
             continue;
         }
-        return Err(
-            Error::invalid(format!("label {label}: there is no option `{key}`")).hint(way_out(key))
-        );
+        let (label, key) = (excerpt(label), excerpt(key));
+        return Err(Error::invalid(format!("label {label}: there is no option `{key}`"))
+            .hint(way_out(&key)));
     }
     ServiceOptions::parse(labels).map(drop)
 }
@@ -55,16 +58,15 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
 
 /// The option that was meant, if one is close; else all there are.
 fn way_out(key: &str) -> String {
-    let nearest = ServiceOptions::KEYS.iter().map(|known| (distance(key, known), *known)).min();
+    let nearest =
+        ServiceOption::ALL.iter().map(|known| (distance(key, known.name), known.name)).min();
     match nearest {
         Some((typos, known)) if typos <= TYPOS_MAX => {
             format!("did you mean `{}{known}`?", ServiceOptions::PREFIX)
         }
         _ => {
-            let all: Vec<_> = ServiceOptions::KEYS
-                .iter()
-                .map(|known| format!("`{}{known}`", ServiceOptions::PREFIX))
-                .collect();
+            let all: Vec<_> =
+                ServiceOption::ALL.iter().map(|known| format!("`{}`", known.label())).collect();
             format!("there are {}", all.join(", "))
         }
     }
@@ -106,17 +108,12 @@ mod tests {
             ("skep.rebalanse", "did you mean `skep.rebalance`?"),
             ("skep.Start-Deadline", "did you mean `skep.start_deadline`?"),
             ("skep.stategy", "did you mean `skep.strategy`?"),
-            (
-                "skep.",
-                "there are `skep.depends_on`, `skep.egress`, `skep.instance_reuse`, \
-                 `skep.keep_versions`, `skep.max_concurrency`, `skep.offline_secrets`, \
-                 `skep.open_stdin`, `skep.proxy_protocol`, `skep.rebalance`, \
-                 `skep.scale_to_zero`, `skep.start_deadline`, `skep.strategy`, `skep.wait_for_task`",
-            ),
         ] {
             let (kind, message, hint) = refusal(key, "true");
             assert_eq!((kind, hint.as_str()), (ErrorKind::InvalidArgument, meant), "{message}");
         }
+        let (_, _, hint) = refusal("skep.", "true");
+        assert!(ServiceOption::ALL.iter().all(|option| hint.contains(&option.label())), "{hint}");
         let (_, message, _) = refusal("skep.rebalanse", "true");
         assert_eq!(message, "label skep.rebalanse: there is no option `rebalanse`");
     }

@@ -11,5 +11,8 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
     extension.reserved_memory_bytes = spec.task.reservations.memory.0;
     let hosts = spec.labels.get(EXTRA_HOSTS_LABEL).and_then(|text| parse_extra_hosts(text).ok());
     extension.hosts = hosts.unwrap_or_default();
+    if let Some(check) = &spec.task.component.healthcheck {
+        *extension.health_request = check.request();
+    }
     Some(extension)
 }

@@ -6,12 +6,13 @@
 //! | a spec that differs in its placement alone, and its node fits the new constraints | up to date |
 //! | a spec that differs in registry credentials alone, and it was prepared | up to date |
 //! | a spec with another task or endpoint | out of date |
+//! | a spec with another value of an option that replaces tasks | out of date |
 //! | any other spec | up to date |
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use skep_api::{Service, ServiceSpec, SpecVersion, Task, TaskState};
+use skep_api::{Service, ServiceOption, ServiceSpec, SpecVersion, Task, TaskState};
 
 use super::constraint;
 use crate::store::View;
@@ -82,7 +83,7 @@ impl<'a> Outdated<'a> {
 }
 
 fn difference(old: &ServiceSpec, new: &ServiceSpec) -> Difference {
-    if old.endpoint != new.endpoint {
+    if old.endpoint != new.endpoint || ServiceOption::replaces_tasks(&old.labels, &new.labels) {
         return Difference::Task;
     }
     if old.task == new.task {

@@ -78,7 +78,7 @@ fn patient(kind: WorkloadKind, says: &'static str, published: &[u16]) -> Patient
     if kind == WorkloadKind::Http {
         member.serve_http(running.clone());
     }
-    Patient { kind, member, running }
+    Patient { kind, member, running, request: Box::default() }
 }
 
 fn http(path: &str, port: Option<u16>) -> Probe {
@@ -123,4 +123,16 @@ async fn a_server_is_asked_for_a_connection_where_it_listens() {
     let _other = silent.member.listen(([0, 0, 0, 0], 5432).into()).expect("listens");
     let answer = silent.ask(&Probe::Default).await;
     assert_eq!(answer, Err("nothing listens at port 80".to_owned()));
+}
+
+#[test]
+fn the_flags_of_a_check_are_sent() {
+    let line = "curl -H 'Host: shop.example' -u me:pw --json '{}' localhost/up";
+    let test = vec!["CMD-SHELL".to_owned(), line.to_owned()];
+    let check = skep_api::Healthcheck { test, ..Default::default() }.request();
+    let request = http_request(&check, "/up", 80).expect("a valid request");
+    assert_eq!(request.method(), "POST");
+    assert_eq!(request.headers().get_all("host").iter().collect::<Vec<_>>(), ["shop.example"]);
+    assert_eq!(request.headers()["authorization"], "Basic bWU6cHc=");
+    assert_eq!(request.headers()["content-type"], "application/json");
 }

@@ -79,7 +79,8 @@ impl<E: Engine> Supervisor<E> {
                 entry.pressure = Pressure::default();
                 entry.seen.started(health.is_some());
                 entry.checker = health.map(|grant| {
-                    let patient = Patient { kind, member, running: running.clone() };
+                    let request = self.wanted.extension(id).unwrap_or_default().health_request;
+                    let patient = Patient { kind, member, request, running: running.clone() };
                     check_health(id, entry.runs, grant, patient, self.sender.clone())
                 });
                 self.parts.present.wanted(task);

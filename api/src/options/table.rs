@@ -1,0 +1,175 @@
+//! The table of service options. To add an option, add a row here and read its label where it
+//! takes effect. `cargo xtask fix` regenerates the reference page and the JSON Schema.
+
+use super::declaration::{Kind, OptionChange, ROW, ServiceOption, refused};
+use super::{PlacementStrategy, ServiceOptions, max_age};
+use crate::{Dependency, Destination, ScaleToZero, format_duration, parse_duration};
+
+/// Sorted by name.
+pub(super) const TABLE: &[ServiceOption] = &[
+    ServiceOption {
+        name: "depends_on",
+        kind: Kind::List(|value| Dependency::parse_list(value).map(drop)),
+        example: r#"["shop_db:healthy"]"#,
+        help: "Services that must be `started`, `healthy` or `completed_successfully` before this \
+               service starts for the first time, as `NAME:CONDITION`. The compose key \
+               `depends_on` sets this option.",
+        ..ROW
+    },
+    ServiceOption {
+        name: "egress",
+        kind: Kind::List(|value| Destination::parse_list(value).map(drop)),
+        example: r#"["api.example.com:443", "*.example.org:443", "192.0.2.7:5432"]"#,
+        help: "The destinations outside the swarm that tasks may connect to, as `HOST:PORT`. `*` \
+               matches any host or any port, and an empty list blocks all egress. Without this \
+               option, the swarm's default applies.",
+        restricts: true,
+        ..ROW
+    },
+    ServiceOption {
+        name: "extra_hosts",
+        kind: Kind::List(|value| crate::parse_extra_hosts(value).map(drop)),
+        example: r#"["db=192.0.2.7"]"#,
+        help: "Host names that resolve to fixed addresses, as `NAME=ADDRESS`. The address \
+               `host-gateway` means the node's own machine. The compose key `extra_hosts` and the \
+               flag `--host` set this option.",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
+        name: "instance_reuse",
+        kind: Kind::Flag,
+        example: "true",
+        help: "Let one instance of an HTTP component serve many requests and keep its memory \
+               between them, instead of creating an instance per request. Without this option, \
+               only WASI 0.3 components are reused.",
+        change: OptionChange::ReplacesTasks,
+        store: |options, value| options.instance_reuse = Some(value == "true"),
+        ..ROW
+    },
+    ServiceOption {
+        name: "keep_versions",
+        kind: Kind::Integer { min: 0, max: None },
+        default: Some("5"),
+        example: "2",
+        help: "How many unused versions of each of the stack's secrets and configs are kept for \
+               rollbacks. The largest value in the stack applies.",
+        store: |options, value| options.keep_versions = value.parse().unwrap_or(usize::MAX),
+        ..ROW
+    },
+    ServiceOption {
+        name: "max_concurrency",
+        kind: Kind::Integer { min: 1, max: Some(ServiceOptions::CONCURRENCY_MAX as u64) },
+        example: "8",
+        help: "How many requests one HTTP task handles at once. Further requests wait. Without \
+               this option, the limit is 128.",
+        change: OptionChange::ReplacesTasks,
+        store: |options, value| options.max_concurrency = value.parse().unwrap_or_default(),
+        ..ROW
+    },
+    ServiceOption {
+        name: "offline_secrets",
+        kind: Kind::Mapping {
+            schema: r#"{"properties": {"max_age": {"type": "string"}},
+                        "required": ["max_age"], "additionalProperties": false}"#,
+            check: |value| {
+                max_age(value).map(drop).ok_or_else(|| {
+                    let max = format_duration(ServiceOptions::OFFLINE_SECRETS_MAX);
+                    let rule = format!("like `{{max_age: 72h}}`, above zero and at most {max}");
+                    refused("offline_secrets", value, &rule)
+                })
+            },
+        },
+        example: r#"{"max_age": "72h"}"#,
+        help: "Let nodes keep the service's secrets encrypted on disk, so that they can start its \
+               tasks for up to `max_age` while no manager is reachable. Without this option, \
+               secrets stay in memory.",
+        store: |options, value| options.offline_secrets = max_age(value),
+        ..ROW
+    },
+    ServiceOption {
+        name: "open_stdin",
+        kind: Kind::Flag,
+        default: Some("false"),
+        example: "true",
+        help: "Keep a command's standard input open until the task is asked to stop. The compose \
+               key `stdin_open` sets this option.",
+        change: OptionChange::ReplacesTasks,
+        store: |options, value| options.open_stdin = value == "true",
+        ..ROW
+    },
+    ServiceOption {
+        name: "proxy_protocol",
+        kind: Kind::Flag,
+        default: Some("false"),
+        example: "true",
+        help: "Begin connections through published ports with a PROXY protocol version 2 header \
+               that identifies the client. HTTP tasks get `Forwarded` and `X-Forwarded-For` \
+               instead.",
+        store: |options, value| options.proxy_protocol = value == "true",
+        ..ROW
+    },
+    ServiceOption {
+        name: "rebalance",
+        kind: Kind::Flag,
+        default: Some("false"),
+        example: "true",
+        help: "Move tasks to nodes that join or come back.",
+        store: |options, value| options.rebalance = value == "true",
+        ..ROW
+    },
+    ServiceOption {
+        name: "scale_to_zero",
+        kind: Kind::Mapping {
+            schema: r#"{"properties": {"idle": {"type": "string"},
+                                       "max": {"type": ["integer", "string"], "minimum": 1}},
+                        "required": ["idle"], "additionalProperties": false}"#,
+            check: |value| {
+                ScaleToZero::parse(value).map(drop).ok_or_else(|| {
+                    let rule = "like `{idle: 60s, max: 4}`, with an `idle` of at least 1s";
+                    refused("scale_to_zero", value, rule)
+                })
+            },
+        },
+        example: r#"{"idle": "10m", "max": 4}"#,
+        help: "Stop all tasks after `idle` without traffic (at least six node heartbeats). The \
+               next connection or request wakes the service. Under load, it grows from its \
+               replica count to `max` tasks.",
+        ..ROW
+    },
+    ServiceOption {
+        name: "start_deadline",
+        kind: Kind::Duration,
+        default: Some("10m"),
+        example: r#""90s""#,
+        help: "During an update, a new task that is not running after this time counts as failed. \
+               `0s` disables the deadline.",
+        store: |options, value| options.start_deadline = parse_duration(value).unwrap_or_default(),
+        ..ROW
+    },
+    ServiceOption {
+        name: "strategy",
+        kind: Kind::Choice(&["spread", "binpack"]),
+        default: Some("spread"),
+        example: r#""binpack""#,
+        help: "Where new tasks go: `spread` prefers the node with the fewest tasks, `binpack` the \
+               node with the most reserved memory.",
+        store: |options, value| {
+            options.strategy = match value {
+                "binpack" => PlacementStrategy::Binpack,
+                _ => PlacementStrategy::Spread,
+            };
+        },
+        ..ROW
+    },
+    ServiceOption {
+        name: "wait_for_task",
+        kind: Kind::Duration,
+        default: Some("5s"),
+        example: r#""30s""#,
+        help: "How long a client of a published port waits while no task can serve it. `0s` \
+               refuses the connection at once.",
+        store: |options, value| options.wait_for_task = parse_duration(value).unwrap_or_default(),
+        ..ROW
+    },
+];
