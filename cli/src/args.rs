@@ -321,6 +321,9 @@ pub(crate) enum Objects {
         /// Set a label, as KEY=VALUE
         #[arg(short, long = "label", value_name = "LABEL")]
         labels: Vec<String>,
+        /// Render the content as a template for each task
+        #[arg(long, value_name = "DRIVER", value_parser = ["golang"])]
+        template_driver: Option<String>,
         /// Name
         name: String,
         /// File to read, or `-` for standard input

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use skep_api::Time;
+use skep_api::{TEMPLATE_DRIVER_LABEL, Time};
 use skep_wire::pb;
 
 use crate::ago::ago;
@@ -27,7 +27,11 @@ pub(crate) enum Kind {
 
 pub(crate) async fn run(client: &Client, kind: Kind, verb: Objects) -> CliResult<()> {
     match verb {
-        Objects::Create { labels, name, file } => create(client, kind, name, &labels, &file).await,
+        Objects::Create { mut labels, template_driver, name, file } => {
+            labels
+                .extend(template_driver.map(|driver| format!("{TEMPLATE_DRIVER_LABEL}={driver}")));
+            create(client, kind, name, &labels, &file).await
+        }
         Objects::Ls(args) => ls(client, kind, &args).await,
         Objects::Inspect(args) => {
             let (prefix, word, pretty): (_, _, fn(&serde_json::Value) -> String) = match kind {

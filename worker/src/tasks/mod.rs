@@ -7,3 +7,4 @@ pub(crate) mod plan;
 #[cfg(not(feature = "compiler"))]
 mod precompiled;
 pub(crate) mod supervisor;
+mod templates;

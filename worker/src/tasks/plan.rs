@@ -19,7 +19,12 @@ pub(crate) fn extension(task: &Assignment, set: &WantedSet) -> Result<PlanExtens
 
 /// The files of a task, with the content of the secrets and configs that came with it.
 pub(crate) fn files(task: &Assignment, set: &WantedSet) -> Result<Vec<PlanFile>, Error> {
-    task.grant.files.iter().map(|file| plan_file(file, set)).collect()
+    let files = task.grant.files.iter().map(|file| plan_file(file, set));
+    let files = files.collect::<Result<Vec<_>, _>>()?;
+    match set.extension(task.task)?.templates {
+        Some(templates) => super::templates::render(&files, &task.grant.env, &templates),
+        None => Ok(files),
+    }
 }
 
 fn plan_file(file: &FileGrant, set: &WantedSet) -> Result<PlanFile, Error> {

@@ -2,7 +2,7 @@
 
 use skep_api::{Config, ConfigSpec, Error, ErrorKind, Id, IdGen, Meta, Result};
 
-use super::{Admitted, name, out_of_sequence, reference};
+use super::{Admitted, name, out_of_sequence, reference, templating};
 use crate::change::{Change, Key, Object};
 use crate::store::{View, not_found};
 
@@ -17,6 +17,7 @@ pub fn admit_create_config(
 ) -> Result<Admitted<Config>> {
     name::check_file(&spec.name)?;
     name::check_labels(&spec.labels)?;
+    templating::check_new(view, &spec.labels)?;
     if !(1..CONFIG_BYTES_END).contains(&spec.data.len()) {
         return Err(Error::invalid(
             "config data must be larger than 0 and less than 1024000 bytes",
@@ -44,6 +45,7 @@ pub fn admit_update_config(
         return Err(out_of_sequence());
     }
     name::check_labels(&spec.labels)?;
+    templating::check_unchanged(&config.spec.labels, &spec.labels)?;
     let same_data = spec.data.is_empty() || spec.data == config.spec.data;
     if spec.name != config.spec.name || !same_data {
         return Err(Error::invalid("only updates to Labels are allowed")

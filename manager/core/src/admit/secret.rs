@@ -2,7 +2,7 @@
 
 use skep_api::{Error, ErrorKind, Id, IdGen, Meta, Result, Secret, SecretSpec};
 
-use super::{Admitted, name, out_of_sequence, reference};
+use super::{Admitted, name, out_of_sequence, reference, templating};
 use crate::change::{Change, Key, Object};
 use crate::store::{View, not_found};
 
@@ -17,6 +17,7 @@ pub fn admit_create_secret(
 ) -> Result<Admitted<Secret>> {
     name::check_file(&spec.name)?;
     name::check_labels(&spec.labels)?;
+    templating::check_new(view, &spec.labels)?;
     if !(1..SECRET_BYTES_END).contains(&spec.data.len()) {
         return Err(Error::invalid("secret data must be larger than 0 and less than 512000 bytes")
             .hint(format!("`{}` has {} bytes", spec.name, spec.data.len())));
@@ -42,6 +43,7 @@ pub fn admit_update_secret(
         return Err(out_of_sequence());
     }
     name::check_labels(&spec.labels)?;
+    templating::check_unchanged(&secret.spec.labels, &spec.labels)?;
     let same_data = spec.data.is_empty() || spec.data == secret.spec.data;
     if spec.name != secret.spec.name || !same_data {
         return Err(Error::invalid("only updates to Labels are allowed")

@@ -14,5 +14,6 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
     if let Some(check) = &spec.task.component.healthcheck {
         *extension.health_request = check.request();
     }
+    extension.templates = super::templates::templates(view, task, spec).map(Box::new);
     Some(extension)
 }

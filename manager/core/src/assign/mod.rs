@@ -11,6 +11,7 @@ mod peer;
 mod policy;
 mod port_address;
 mod route;
+mod templates;
 #[cfg(test)]
 mod tests;
 
