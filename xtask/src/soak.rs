@@ -31,7 +31,7 @@ pub(crate) fn swarm() -> Result<()> {
         .args(["test", "--workspace", "--test", "swarm", "--", "--nocapture"])
         // One after the other: what is looked for is rare, not what a full machine does. Bad links alone
         // wait most of the time, and have several swarms at once.
-        .args(["--test-threads", "1", "failures::"]);
+        .args(["--test-threads", "1", "failures::", "mesh::", "offline::"]);
     command::run(&mut tests)
 }
 

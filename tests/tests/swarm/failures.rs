@@ -32,7 +32,7 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 
 /// Tells how long something took and refuses what is too long, where times say something.
 #[expect(clippy::print_stderr, reason = "who asks for times wants to see them")]
-fn check_time(what: &str, took: Duration, max: Duration) -> Result<()> {
+pub(crate) fn check_time(what: &str, took: Duration, max: Duration) -> Result<()> {
     if std::env::var_os("SKEP_SWARM_TIMES").is_some() {
         eprintln!("{what}: {took:.1?}");
         ensure!(took <= max, "{what} took {took:?}, and may take {max:?}");

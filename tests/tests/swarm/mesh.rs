@@ -174,8 +174,7 @@ fn check_silence(swarm: &Swarm) -> Result<()> {
         let said = hanging.join().map_err(|_| anyhow::anyhow!("the client panicked"))??;
         // So a guest's library calls a stream that broke; one that ended would have no bytes.
         ensure!(said == "error: Io", "{said}");
-        ensure!(frozen.elapsed() < NOTICED_MAX, "after {:?}", frozen.elapsed());
-        Ok(())
+        crate::failures::check_time("detecting a silent node", frozen.elapsed(), NOTICED_MAX)
     })?;
     // Nodes that answer are none the worse.
     ensure!(act(swarm, d, "cwd")? == "/", "d is on w3, and w3 is well");

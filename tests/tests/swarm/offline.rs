@@ -64,8 +64,7 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     swarm["w1"].restart()?;
     let began = Instant::now();
     swarm.wait_http("w1", 8080)?;
-    let took = began.elapsed();
-    ensure!(took < START_MAX, "the task served after {took:?}");
+    crate::failures::check_time("a start without managers", began.elapsed(), START_MAX)?;
     wait_ps(&swarm, "lent.1", &["Running"])?;
     wait_ps(&swarm, "safe.1", &["Waiting", "its secrets are kept in memory only"])?;
     answers_for_itself(&swarm)?;

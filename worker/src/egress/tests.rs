@@ -11,11 +11,12 @@ use super::*;
 use crate::fabric::tests::world;
 use crate::fabric::{Fabric, TaskNetwork};
 
-/// An address of this machine that others could reach; none where it has loopback alone.
-fn own_addr() -> Option<IpAddr> {
+/// An address of this machine that others could reach.
+fn own_addr() -> IpAddr {
     let listed = if_addrs::get_if_addrs().expect("a list");
     let mut own = listed.iter().map(if_addrs::Interface::ip);
     own.find(|addr| addr.is_ipv4() && !is_reserved(*addr) && !addr.is_loopback())
+        .expect("this test needs an IPv4 address besides loopback")
 }
 
 fn grant(egress: &str) -> Grant {
@@ -32,7 +33,7 @@ fn web(egress: &str) -> (Arc<Fabric>, TaskNetwork) {
 
 #[tokio::test]
 async fn a_task_reaches_its_node_at_published_ports_alone() {
-    let Some(addr) = own_addr() else { return };
+    let addr = own_addr();
     let listener = TcpListener::bind((addr, 0)).await.expect("listens");
     let at = listener.local_addr().expect("an address");
     let (fabric, web) = web("*:*");
@@ -53,7 +54,7 @@ async fn a_task_reaches_its_node_at_published_ports_alone() {
 
 #[tokio::test]
 async fn datagrams_are_answered_by_those_they_were_sent_to() {
-    let Some(addr) = own_addr() else { return };
+    let addr = own_addr();
     let server = UdpSocket::bind((addr, 0)).await.expect("binds");
     let at = server.local_addr().expect("an address");
     let (fabric, web) = web("*:*");
@@ -75,7 +76,7 @@ async fn datagrams_are_answered_by_those_they_were_sent_to() {
 
 #[tokio::test]
 async fn a_task_has_no_more_sockets_outside_than_its_grant_says() {
-    let Some(addr) = own_addr() else { return };
+    let addr = own_addr();
     let listener = TcpListener::bind((addr, 0)).await.expect("listens");
     let at = listener.local_addr().expect("an address");
     let outside = Outside::new();
