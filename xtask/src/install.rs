@@ -7,7 +7,9 @@ use anyhow::{Result, bail};
 use crate::command::{found, output, repository, run};
 
 /// A program, and the Debian package that has it.
-const NEEDED: [(&str, &str); 7] = [
+const NEEDED: [(&str, &str); 9] = [
+    ("redis-server", "redis-server"),
+    ("sshd", "openssh-server"),
     ("docker-registry", "docker-registry"),
     ("skopeo", "skopeo"),
     ("promtool", "prometheus"),
@@ -28,11 +30,15 @@ const COMPILERS: [&str; 2] = ["ziglang==0.13.0.post1", "componentize-py==0.25.1"
 const JAVASCRIPT: [&str; 1] = ["@bytecodealliance/componentize-js@0.23.0"];
 /// What drives a browser, and what looks for pages that keep people out.
 const BROWSER: [&str; 2] = ["playwright-core@1.57.0", "axe-core@4.11.0"];
+/// Linters and type checkers.
+const PYTHON_CHECKS: [&str; 2] = ["ruff==0.14.0", "mypy==1.18.2"];
+const JAVASCRIPT_CHECKS: [&str; 4] =
+    ["eslint@9.39.1", "@eslint/js@9.39.1", "globals@16.5.0", "typescript@5.9.3"];
 
 /// Installs Python packages for the tests that need them, and says so.
 pub(crate) fn python_packages() -> Result<()> {
     let folder = repository().join("target/sdk");
-    let packages = [&[DOCKER_PY][..], &COMPILERS].concat();
+    let packages = [&[DOCKER_PY][..], &COMPILERS, &PYTHON_CHECKS].concat();
     let done = folder.join("packages");
     if std::fs::read_to_string(&done).is_ok_and(|there| there == packages.join(" ")) {
         return Ok(());
@@ -48,6 +54,7 @@ pub(crate) fn python_packages() -> Result<()> {
 /// of the page need.
 pub(crate) fn javascript() -> Result<()> {
     npm_packages("target/sdk", &JAVASCRIPT)?;
+    npm_packages("target/lint", &JAVASCRIPT_CHECKS)?;
     npm_packages("target/browser", &BROWSER)
 }
 

@@ -10,6 +10,8 @@ mod demo;
 mod guests;
 mod install;
 mod release;
+mod scripts;
+mod skips;
 mod soak;
 mod test;
 mod third_party;
@@ -31,6 +33,7 @@ cargo xtask TASK
   bench cluster    how long a lost worker's tasks and a lost leader's writes take (--runs N)
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   soak sim         many more seeds of the simulator than `test` runs, until one fails
+  soak fuzz        every parser, with new seeds and 200,000 inputs each
   soak sandbox     a component of 69 MB (yosys), from its registry
   soak gateway     ten minutes of requests that nobody meant, on Docker's API
   soak ports       50,000 connections to published ports that come and go
@@ -55,6 +58,7 @@ fn main() -> ExitCode {
         ["bench", "cluster"] => bench::cluster(None),
         ["bench", "cluster", "--runs", runs] => bench::cluster(Some(runs)),
         ["bench", "--quick"] => bench::run(bench::Idle::Moment),
+        ["soak", "fuzz"] => soak::fuzz(),
         ["soak", "sim"] => soak::simulator(),
         ["soak", "sandbox"] => soak::sandbox(),
         ["soak", "ports"] => soak::ports(),

@@ -100,3 +100,13 @@ pub(crate) fn gateway() -> Result<()> {
     fuzz.args(test).arg(asked).env("SKEP_FUZZ_SECS", GATEWAY_SECS).env("SKEP_FUZZ_SEED", seed);
     command::run(&mut fuzz)
 }
+
+/// Runs every fuzz test for longer, with a new seed.
+pub(crate) fn fuzz() -> Result<()> {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
+    let seed = since.as_secs().to_string();
+    println!("SKEP_FUZZ_SEED={seed}");
+    let mut tests = cargo();
+    tests.env("SKEP_FUZZ_SEED", seed).env("SKEP_FUZZ_CASES", "200000");
+    command::run(tests.args(["test", "--workspace", "--no-fail-fast", "--tests", "fuzz"]))
+}

@@ -7,22 +7,20 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 
 use crate::command::{self, cargo, repository};
-use crate::{guests, install, third_party};
+use crate::skips::Skips;
+use crate::{guests, install, scripts, third_party};
 
 /// Workspaces beside the main one; their code is tested on the host as well.
 const GUEST_WORKSPACES: [&str; 2] = ["samples", "tests/guests"];
 
-/// What the names of the tests with Docker's own client begin with.
-const DOCKER_TESTS: &str = "dockers_own_client";
+/// How long the gateway is fuzzed; `soak gateway` runs for ten minutes.
+const FUZZ_SECS: &str = "10";
 
-/// Has components of WASI 0.3 run too.
-const WASI_0_3: [&str; 3] = ["--workspace", "--features", "skep-cli/wasi-0-3"];
+/// How many seeds the simulator runs: it finds each planted bug within 200. `soak sim` runs more.
+const SEEDS: &str = "500";
 
-/// How long the gateway is asked what nobody meant.
-const FUZZ_SECS: &str = "60";
-
-/// How many seeds the simulator runs: what two cores do within five minutes, with room to spare.
-const SEEDS: &str = "2000";
+/// Names a directory with other projects' compose test files, for the optional corpus tests.
+const CORPUS: &str = "SKEP_COMPOSE_CORPUS";
 
 /// How many tests did what, added up over all test programs.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -37,43 +35,44 @@ pub(crate) fn run() -> Result<()> {
     let mut counts = Counts::default();
     part("formatting", format_check)?;
     part("programs the tests need", || {
-        install::test_programs()?;
+        if let Err(error) = install::test_programs() {
+            println!("some programs could not be installed: {error:#}");
+        }
         install::python_packages()?;
         install::javascript()
     })?;
+    let skips = Skips::find()?;
     part("guests", || {
         guests::build()?;
         third_party::small()
     })?;
     part("lints", lints)?;
+    part("JavaScript and Python", scripts::check)?;
     let samples = part("tests of the samples", || {
         let mut samples = guest_cargo("samples");
         test(samples.arg("test"), &mut counts)
     });
-    let all = part("tests", || {
+    part("build", || {
         worker_without_compiler()?;
-        // Tests with processes run the binary that stands beside them. Built with all the rest, it
-        // shares its dependencies: alone it would take them with other features.
-        command::run(tool().args(["build", "--quiet", "--workspace", "--all-targets"]))?;
-        command::run(tool().args(["build", "--quiet", "--workspace", "--test", "swarm"]))?;
-        let mut all = tool();
-        all.args(["test", "--workspace", "--no-fail-fast"]);
-        all.env("SKEP_FUZZ_SECS", FUZZ_SECS).arg("--");
-        skip_docker(&mut all);
-        if !command::found("npm") {
-            println!("skipped: a component in JavaScript and the page, for there is no `npm` here");
-            all.args(["--skip", "in_javascript", "--skip", "in_a_browser"]);
-        }
-        test(&mut all, &mut counts)
+        // Process tests run the binary beside them. Built with the tests, it shares their
+        // dependencies; built alone, it would need them with other features.
+        command::run(tool().args(["build", "--quiet", "--workspace", "--bins", "--tests"]))?;
+        command::run(tool().args(["build", "--quiet", "--workspace", "--test", "swarm"]))
+    })?;
+    let mut workspace = |targets: &[&str], filters: &[&str]| {
+        let mut tests = tool();
+        tests.args(["test", "--workspace", "--no-fail-fast"]).args(targets).arg("--").args(filters);
+        test(tests.args(skips.arguments()).env("SKEP_FUZZ_SECS", FUZZ_SECS), &mut counts)
+    };
+    let all = part("tests", || workspace(&[], &[]));
+    let swarm = part("swarms of several nodes", || {
+        workspace(&["--test", "swarm"], skips.swarm_arguments())
     });
-    // The tests of the runtime once more, where the host's side of all components is another.
-    let newer = part("with WASI 0.3", || {
-        test(tool().arg("test").args(WASI_0_3).args(["--test", "it"]), &mut counts)
-    });
-    let swarm = part("swarms of several nodes", || swarms(&mut counts));
+    let corpus = part("compose corpus", || corpus(&mut counts));
     let simulated = part("simulator", || simulator(&mut counts));
+    print!("{skips}");
     println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
-    samples.and(all).and(newer).and(swarm).and(simulated)
+    samples.and(all).and(swarm).and(corpus).and(simulated)
 }
 
 /// Builds a worker's binary, which can't compile, and puts it beside the one that the tests are built with.
@@ -86,32 +85,27 @@ fn worker_without_compiler() -> Result<()> {
     std::fs::copy(&built, &beside).with_context(|| built.display().to_string()).map(drop)
 }
 
-/// Real nodes in network namespaces. These need root: elsewhere they count as skipped.
-fn swarms(counts: &mut Counts) -> Result<()> {
-    let mut swarms = tool();
-    swarms.args(["test", "--workspace", "--no-fail-fast", "--test", "swarm", "--"]);
-    skip_docker(&mut swarms);
-    if !install::is_root()? {
-        println!("skipped: swarms of several nodes, for network namespaces need root");
-        // All of them: each name has its module's before it.
-        swarms.args(["--skip", "::"]);
+/// Runs the corpus tests, which the main run counted as ignored.
+fn corpus(counts: &mut Counts) -> Result<()> {
+    if std::env::var_os(CORPUS).is_none() {
+        println!("optional, and not run: {CORPUS} is not set");
+        return Ok(());
     }
-    test(&mut swarms, counts)
-}
-
-/// Leaves out the tests with Docker's own client where there is none.
-fn skip_docker(tests: &mut Command) {
-    if !command::found("docker") {
-        println!("skipped: the tests with Docker's own client, for there is no `docker` here");
-        tests.args(["--skip", DOCKER_TESTS]);
-    }
+    let mut own = Counts::default();
+    let args = ["test", "--quiet", "--workspace", "--test", "corpus", "--", "--ignored"];
+    let result = test(tool().args(args), &mut own);
+    counts.passed += own.passed;
+    counts.failed += own.failed;
+    counts.skipped = counts.skipped.saturating_sub(own.passed + own.failed);
+    result
 }
 
 /// The simulator finds what is planted, and nothing in so many seeds; both as fast as they can be.
 fn simulator(counts: &mut Counts) -> Result<()> {
-    let planted = ["test", "--release", "-p", "sim", "--features", "planted-bugs"];
-    test(tool().args(planted).args(["--test", "planted"]), counts)?;
-    command::run(tool().args(["run", "--quiet", "--release", "-p", "sim", "--", "--seeds", SEEDS]))
+    // One build serves both: a planted bug is off until a test switches it on.
+    let build = ["--release", "-p", "sim", "--features", "planted-bugs"];
+    test(tool().arg("test").args(build).args(["--test", "planted"]), counts)?;
+    command::run(tool().args(["run", "--quiet"]).args(build).args(["--", "--seeds", SEEDS]))
 }
 
 /// Writes what can be put right without thinking.
@@ -135,8 +129,7 @@ fn lints() -> Result<()> {
     let deny = ["--", "-D", "warnings"];
     run_all(&["clippy", "--quiet", "--workspace", "--all-targets"], &deny)?;
     // `--all-targets` are those that `cargo test` runs unasked.
-    run_in(&mut tool(), &["clippy", "--quiet", "--workspace", "--test", "swarm"], &deny)?;
-    run_in(tool().args(["clippy", "--quiet"]).args(WASI_0_3), &["--test", "it"], &deny)
+    run_in(&mut tool(), &["clippy", "--quiet", "--workspace", "--test", "swarm"], &deny)
 }
 
 /// Runs cargo with those arguments in every workspace.

@@ -1,0 +1,54 @@
+//! Lints JavaScript and Python, and type-checks the files that are not tests.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::command::{found, output, repository, run};
+
+/// The files that predate these checks.
+const EXEMPT: &str = include_str!("../../tests/lint/exempt.txt");
+
+/// Runs ruff and mypy, then eslint and `tsc --checkJs`.
+pub(crate) fn check() -> Result<()> {
+    let python = files(&["*.py"])?;
+    run(tool("sdk/bin/ruff").args(["check", "--quiet", "--no-cache"]).args(&python))?;
+    for file in sources(&python) {
+        // componentize-py generates the bindings that a component imports when it is built.
+        let flags = ["--disallow-untyped-defs", "--ignore-missing-imports"];
+        run(tool("sdk/bin/mypy").args(flags).args(["--cache-dir", "target/lint/mypy", file]))?;
+    }
+    if !found("npm") {
+        println!("skipped without npm: eslint and tsc");
+        return Ok(());
+    }
+    let scripts = files(&["*.js", "*.mjs"])?;
+    let config = ["--config", "tests/lint/eslint.config.mjs"];
+    run(tool("lint/node_modules/.bin/eslint").args(config).args(&scripts))?;
+    for file in sources(&scripts) {
+        let libraries = if file.starts_with("page/") { "es2023,dom" } else { "es2023,webworker" };
+        let mut tsc = tool("lint/node_modules/.bin/tsc");
+        tsc.args(["--allowJs", "--checkJs", "--noEmit", "--strict", "--skipLibCheck"]);
+        run(tsc.args(["--target", "es2023", "--module", "preserve", "--lib", libraries, file]))?;
+    }
+    Ok(())
+}
+
+fn files(patterns: &[&str]) -> Result<Vec<String>> {
+    let mut git = Command::new("git");
+    git.current_dir(repository()).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
+    let listed = output(git.args(patterns))?;
+    let checked = listed.lines().filter(|file| !EXEMPT.lines().any(|exempt| exempt == *file));
+    Ok(checked.map(str::to_owned).collect())
+}
+
+fn sources(files: &[String]) -> impl Iterator<Item = &str> {
+    files.iter().map(String::as_str).filter(|file| !file.starts_with("tests/"))
+}
+
+/// A program that [`crate::install`] put below `target/`.
+fn tool(path: &str) -> Command {
+    let mut command = Command::new(repository().join("target").join(path));
+    command.current_dir(repository());
+    command
+}

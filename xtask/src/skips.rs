@@ -1,0 +1,83 @@
+//! The tests that this machine cannot run. They are listed with the reason, and fail a CI run.
+
+use std::fmt;
+
+use anyhow::{Result, ensure};
+
+use crate::command::found;
+use crate::install::is_root;
+
+/// Stands for the privilege in [`NEEDS`]; every other entry is a program.
+const ROOT: &str = "root";
+/// Stands for the whole `swarm` test binary; every other entry is a part of test names.
+const SWARM: &str = "all multi-node tests";
+
+/// Each prerequisite, and the tests that need it.
+const NEEDS: &[(&str, &[&str])] = &[
+    (ROOT, &[SWARM, "as_root"]),
+    ("ip", &[SWARM]),
+    ("nft", &[SWARM]),
+    ("faketime", &[SWARM]),
+    ("docker", &["dockers_own_client"]),
+    ("npm", &["in_javascript", "in_a_browser"]),
+    ("chromium", &["in_a_browser"]),
+    ("docker-registry", &["registry"]),
+    ("skopeo", &["registry"]),
+    ("promtool", &["metrics::"]),
+    ("redis-server", &["redis"]),
+    ("sshd", &["sshd"]),
+];
+
+/// The entries of [`NEEDS`] that are not met.
+pub(crate) struct Skips(Vec<(&'static str, &'static [&'static str])>);
+
+impl Skips {
+    /// Checks this machine. Fails in CI if any test would be skipped.
+    pub(crate) fn find() -> Result<Self> {
+        let root = is_root()?;
+        let in_ci = std::env::var_os("CI").is_some_and(|ci| !ci.is_empty() && ci != "false");
+        let skips = Self::without(|need| if need == ROOT { !root } else { !found(need) });
+        ensure!(!in_ci || skips.0.is_empty(), "CI must run every test:\n{skips}");
+        Ok(skips)
+    }
+
+    /// The arguments that make a test binary skip these tests.
+    pub(crate) fn arguments(&self) -> Vec<&'static str> {
+        self.tests().filter(|tests| *tests != SWARM).flat_map(|tests| ["--skip", tests]).collect()
+    }
+
+    /// Further arguments for the `swarm` binary, in which every test name contains `::`.
+    pub(crate) fn swarm_arguments(&self) -> &'static [&'static str] {
+        if self.tests().any(|tests| tests == SWARM) { &["--skip", "::"] } else { &[] }
+    }
+
+    fn without(is_missing: impl Fn(&str) -> bool) -> Self {
+        Self(NEEDS.iter().copied().filter(|(need, _)| is_missing(need)).collect())
+    }
+
+    fn tests(&self) -> impl Iterator<Item = &'static str> {
+        self.0.iter().flat_map(|(_, tests)| tests.iter().copied())
+    }
+}
+
+impl fmt::Display for Skips {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(need, tests)| {
+            writeln!(f, "skipped without {need}: {}", tests.join(", "))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_prerequisite_skips_its_tests_and_is_named() {
+        let skips = Skips::without(|need| need == ROOT);
+        assert_eq!(skips.arguments(), ["--skip", "as_root"]);
+        assert_eq!(skips.swarm_arguments(), ["--skip", "::"]);
+        assert_eq!(skips.to_string(), "skipped without root: all multi-node tests, as_root\n");
+        assert!(Skips::without(|_| false).swarm_arguments().is_empty());
+    }
+}
