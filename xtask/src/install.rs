@@ -1,5 +1,6 @@
 //! Programs that the tests need and the machine may lack, from the system's packages.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail};
@@ -75,8 +76,12 @@ fn npm_packages(folder: &str, packages: &[&str]) -> Result<()> {
 
 /// Installs what is missing, and says so.
 pub(crate) fn test_programs() -> Result<()> {
-    let missing: Vec<&str> =
+    let mut missing: Vec<&str> =
         NEEDED.iter().filter(|(program, _)| !found(program)).map(|(_, package)| *package).collect();
+    // Under systemd, this package would open an SSH port on a developer's machine.
+    if Path::new("/run/systemd/system").exists() && std::env::var_os("CI").is_none() {
+        missing.retain(|package| *package != "openssh-server");
+    }
     if missing.is_empty() {
         return Ok(());
     }
