@@ -28,6 +28,7 @@ mod spec;
 mod stack;
 mod swarm;
 mod task;
+mod templating;
 #[cfg(test)]
 mod tests;
 mod version;
