@@ -1,21 +1,24 @@
-//! Modules of WASI preview1, what C compilers and older toolchains make: each becomes a component
-//! before it is compiled.
+//! Turns WASI preview1 modules into components before they are compiled.
 //!
-//! wasmtime's own adapter, a module too, is put between the program and WASI 0.2. So such a program
-//! has the same files and the same limits as any other. Preview1 can't make sockets.
+//! wasmtime's adapter translates between the module and WASI 0.2, so the module has the same files and
+//! limits as any component. A module is either a command, which exports `_start`, or a library whose
+//! `component-type` sections describe its imports and exports.
 
 use wasi_preview1_component_adapter_provider::{
-    WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER,
+    WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER as COMMAND_ADAPTER,
+    WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER as REACTOR_ADAPTER,
 };
-use wasmparser::{Parser, Payload};
-use wasmtime::{Engine, Module};
+use wasm_encoder::reencode::{Reencode, RoundtripReencoder};
+use wasm_encoder::{CustomSection, ImportSection, RawSection};
+use wasmparser::{Import, Parser, Payload};
+use wasmtime::{Engine, Module, Result, bail, ensure, format_err};
 use wit_component::ComponentEncoder;
 
 use crate::PREVIEW1;
 
-/// What a program exports.
+/// What a command exports.
 const START: &str = "_start";
-/// Sections that the encoder takes for descriptions of components.
+/// The prefix of the sections that describe a module's WIT world.
 const TYPE_SECTION: &str = "component-type";
 
 /// Whether that is a module; the version field's second half tells it from a component.
@@ -23,43 +26,86 @@ pub(crate) fn is_module(wasm: &[u8]) -> bool {
     wasm.get(..8) == Some(b"\0asm\x01\0\0\0")
 }
 
-/// A component that is a command, of a module; or why there can be none.
+/// The component for a module.
 pub(crate) fn adapt(engine: &Engine, module: &[u8]) -> Result<Vec<u8>, String> {
-    // The encoder is written for what compilers made: it gets nothing that is not valid, and no
-    // description that it would follow.
-    Module::validate(engine, module).map_err(|error| format!("{error:#}"))?;
-    check(module)?;
-    let name = WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME;
-    ComponentEncoder::default()
-        .module(module)
-        .and_then(|encoder| encoder.adapter(name, WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER))
-        .and_then(|mut encoder| encoder.encode())
-        .map_err(|error| format!("{error:#}"))
+    encode(engine, module).map_err(|error| format!("{error:#}"))
 }
 
-fn check(module: &[u8]) -> Result<(), String> {
-    let text = |error: wasmparser::BinaryReaderError| error.to_string();
-    let mut starts = false;
+fn encode(engine: &Engine, module: &[u8]) -> Result<Vec<u8>> {
+    // The encoder expects valid input.
+    Module::validate(engine, module)?;
+    let outline = Outline::read(module)?;
+    if outline.worlds.is_empty() {
+        if let Some(import) = outline.imports.iter().find(|import| import.module != PREVIEW1) {
+            bail!("it imports `{}` of `{}`", import.name, import.module);
+        }
+        ensure!(outline.is_command, "it exports no `{START}` and has no `{TYPE_SECTION}` section");
+    }
+    let adapter = if outline.is_command { COMMAND_ADAPTER } else { REACTOR_ADAPTER };
+    ComponentEncoder::default()
+        .module(&keep_exit_code(module, &outline)?)
+        .and_then(|encoder| encoder.adapter(PREVIEW1, adapter))
+        .and_then(|mut encoder| encoder.encode())
+        .map_err(|error| format_err!("{error:#}"))
+}
+
+/// Links `proc_exit` directly to WASI's `exit-with-code`, which has the same core signature. The
+/// adapter would reduce the code to success or failure.
+fn keep_exit_code(module: &[u8], outline: &Outline<'_>) -> Result<Vec<u8>> {
+    let adapter = Outline::read(REACTOR_ADAPTER)?;
+    let exit = adapter.imports.iter().find(|import| import.module.starts_with("wasi:cli/exit@"));
+    let exit = exit.ok_or_else(|| format_err!("the adapter does not import `wasi:cli/exit`"))?;
+    let mut imports = ImportSection::new();
+    for import in &outline.imports {
+        let (interface, name) = match (import.module, import.name) {
+            (PREVIEW1, "proc_exit") => (exit.module, "exit-with-code"),
+            other => other,
+        };
+        imports.import(interface, name, RoundtripReencoder.entity_type(import.ty)?);
+    }
+    let mut linked = wasm_encoder::Module::new();
     for payload in Parser::new(0).parse_all(module) {
-        match payload.map_err(text)? {
-            Payload::ImportSection(section) => {
-                for import in section.into_imports() {
-                    let import = import.map_err(text)?;
-                    if import.module != PREVIEW1 {
-                        return Err(format!("it imports `{}` of `{}`", import.name, import.module));
-                    }
-                }
-            }
-            Payload::ExportSection(section) => {
-                for export in section {
-                    starts |= export.map_err(text)?.name == START;
-                }
-            }
-            Payload::CustomSection(section) if section.name().starts_with(TYPE_SECTION) => {
-                return Err("it has a part of a component in it".to_owned());
-            }
-            _ => {}
+        let payload = payload?;
+        if matches!(payload, Payload::ImportSection(_)) {
+            linked.section(&imports);
+        } else if let Some((id, range)) = payload.as_section() {
+            linked.section(&RawSection { id, data: &module[range] });
         }
     }
-    if starts { Ok(()) } else { Err(format!("it exports no `{START}`")) }
+    // The reactor adapter's world declares the new import, and exports nothing.
+    for world in adapter.worlds {
+        linked.section(&CustomSection { name: TYPE_SECTION.into(), data: world.into() });
+    }
+    Ok(linked.finish())
+}
+
+/// The parts of a module that decide how it is adapted.
+#[derive(Default)]
+struct Outline<'a> {
+    imports: Vec<Import<'a>>,
+    worlds: Vec<&'a [u8]>,
+    is_command: bool,
+}
+
+impl<'a> Outline<'a> {
+    fn read(module: &'a [u8]) -> Result<Self> {
+        let mut outline = Self::default();
+        for payload in Parser::new(0).parse_all(module) {
+            match payload? {
+                Payload::ImportSection(section) => {
+                    outline.imports = section.into_imports().collect::<Result<_, _>>()?;
+                }
+                Payload::ExportSection(section) => {
+                    for export in section {
+                        outline.is_command |= export?.name == START;
+                    }
+                }
+                Payload::CustomSection(section) if section.name().starts_with(TYPE_SECTION) => {
+                    outline.worlds.push(section.data());
+                }
+                _ => {}
+            }
+        }
+        Ok(outline)
+    }
 }

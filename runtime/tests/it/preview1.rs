@@ -55,6 +55,5 @@ async fn a_module_runs_as_a_command_with_the_same_files() {
     let sandbox = bench.runtime.start(&component, stage.plan("copy", &[])).unwrap();
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
     assert_eq!(output.text(), "from a config\n");
-    // WASI 0.2's own exit knows success and failure alone: that is what becomes of other codes.
-    assert_eq!(outcome, Outcome::Exited(1));
+    assert_eq!(outcome, Outcome::Exited(3));
 }
