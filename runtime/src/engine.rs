@@ -5,6 +5,7 @@
 //! from a pool, which is made with the first http component. Neither exists before it is needed: an
 //! idle node pays for none of this.
 
+use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 
 use skep_api::{Bytes, Durations};
@@ -12,25 +13,41 @@ use tokio::sync::Semaphore;
 use wasmtime::component::Linker;
 use wasmtime::{
     Config, Engine, InstanceAllocationStrategy, PoolingAllocationConfig, WasmBacktraceDetails,
+    WasmFeatures,
 };
 
 use crate::executor::Executor;
-use crate::memory::MemoryBudget;
+use crate::memory::{MemoryBudget, NodeMemory};
+use crate::process::{ProcessLimits, has_room_for_pool};
 use crate::runtime::RuntimeConfig;
+use crate::slots::SlotPool;
 use crate::state::{State, linker};
-use crate::target::{OWN, Target};
+use crate::target::{COMPACT_RESERVATION, Generation, OWN, Target};
 use crate::ticker::Ticker;
 
 /// How many requests' instances can live at once on this node.
 const REQUESTS_MAX: u32 = 1000;
 /// How many more wait for their next request.
 const WARM_MAX: u32 = 200;
-/// Room for the first instances of tasks, which show whether these can start: they live for a moment.
-const TRIALS_MAX: u32 = 50;
+/// Slots that traffic cannot take: for health checks, and the trial instance of a starting task.
+const CHECKS_MAX: u32 = 50;
+/// How many requests a task can still run when its neighbours have taken all they may.
+const REQUESTS_FLOOR: usize = 4;
 /// All of them. Empty slots cost a few hundred bytes.
-pub(crate) const POOL_INSTANCES_MAX: u32 = REQUESTS_MAX + WARM_MAX + TRIALS_MAX;
-/// How many core modules a pooled component has: a toolchain makes up to four of one.
-const POOL_MODULES_PER_INSTANCE: u32 = 4;
+pub(crate) const POOL_INSTANCES_MAX: u32 = REQUESTS_MAX + WARM_MAX + CHECKS_MAX;
+/// The pool has a linear memory and a GC heap for each instance.
+pub(crate) const POOL_MEMORIES_MAX: u32 = 2 * POOL_INSTANCES_MAX;
+/// An instance of WASI 0.3 runs on one stack and may keep a spare.
+const POOL_STACKS_MAX: u32 = 2 * POOL_INSTANCES_MAX;
+/// The core instances and tables of a pooled component: a toolchain adds adapters and shims to the
+/// program. A component with more, or with several memories, would take the slots of others, and is
+/// served without the pool.
+const POOL_MODULES_PER_INSTANCE: u32 = 6;
+const POOL_TABLES_PER_INSTANCE: u32 = 4;
+/// The address space of a stack. A guest may use a quarter; the rest is for host calls.
+pub(crate) const STACK_SIZE: u64 = 2 << 20;
+/// How many frames a trap records: enough to get past a language's panic handling.
+const BACKTRACE_FRAMES_MAX: usize = 64;
 /// The largest table of a pooled component; larger ones are served without the pool.
 const POOL_TABLE_ELEMENTS_MAX: usize = 20_000;
 /// Slots that stay mapped after use, and how much of each stays resident: enough for the pages a
@@ -46,8 +63,10 @@ pub(crate) struct Engines {
     executor: OnceLock<Result<Executor, String>>,
     config: RuntimeConfig,
     ticker: Ticker,
-    memory: Arc<MemoryBudget>,
-    request_slots: Arc<Semaphore>,
+    memory: Arc<NodeMemory>,
+    /// The slots of requests' instances on this node, pooled or not.
+    pub(crate) request_slots: Arc<SlotPool>,
+    pub(crate) check_slots: Arc<SlotPool>,
     warm_slots: Arc<Semaphore>,
     on_demand: OnceLock<Result<Host, String>>,
     pooled: OnceLock<Result<Host, String>>,
@@ -64,14 +83,16 @@ pub(crate) struct Host {
 
 impl Engines {
     pub(crate) fn new(config: RuntimeConfig) -> Self {
-        let slots = |count: u32| Arc::new(Semaphore::new(count as usize));
         Self {
             executor: OnceLock::new(),
             ticker: Ticker::default(),
-            memory: MemoryBudget::whole(config.guest_memory),
+            memory: NodeMemory::new(
+                config.guest_memory.min(ProcessLimits::memory_within_rlimits()),
+            ),
             config,
-            request_slots: slots(REQUESTS_MAX),
-            warm_slots: slots(WARM_MAX),
+            request_slots: SlotPool::new(REQUESTS_MAX as usize, REQUESTS_FLOOR),
+            check_slots: SlotPool::new(CHECKS_MAX as usize, 1),
+            warm_slots: Arc::new(Semaphore::new(WARM_MAX as usize)),
             on_demand: OnceLock::new(),
             pooled: OnceLock::new(),
             compiles: Durations::default(),
@@ -89,17 +110,15 @@ impl Engines {
     /// space) that is an error, and the other engine does as well.
     pub(crate) fn pooled(&self) -> Result<&Host, String> {
         let made = self.pooled.get_or_init(|| {
+            if !has_room_for_pool() {
+                return Err("the limits of this process leave no room for a pool".to_owned());
+            }
             let mut config = config(&OWN);
             config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool()));
             self.make(config)
                 .inspect_err(|error| tracing::warn!(error, "requests are served without a pool"))
         });
         made.as_ref().map_err(Clone::clone)
-    }
-
-    /// The places of requests' instances on this node, pooled or not.
-    pub(crate) fn request_slots(&self) -> Arc<Semaphore> {
-        self.request_slots.clone()
     }
 
     /// The places of instances that wait for their next request.
@@ -109,18 +128,24 @@ impl Engines {
 
     /// How many requests are served at this moment, of how many that could be.
     pub(crate) fn requests(&self) -> (usize, usize) {
-        let places = REQUESTS_MAX as usize;
-        (places.saturating_sub(self.request_slots.available_permits()), places)
+        self.request_slots.usage()
     }
 
     /// The memory that all tasks hold, and may hold.
     pub(crate) fn guest_memory(&self) -> (Bytes, Bytes) {
-        (self.memory.used(), self.memory.limit())
+        self.memory.usage()
     }
 
-    /// The memory of a new task with that limit; zero stands for what tasks have that state none.
-    pub(crate) fn memory(&self, limit: Bytes) -> Arc<MemoryBudget> {
-        self.memory.part(if limit.0 == 0 { self.config.default_task_memory } else { limit })
+    /// The memory of a new task. A limit of zero stands for the default, or the reservation if that is
+    /// larger.
+    pub(crate) fn memory(
+        &self,
+        limit: Bytes,
+        reserved: Bytes,
+        evict: impl FnOnce() + Send + 'static,
+    ) -> Arc<MemoryBudget> {
+        let default = self.config.default_task_memory.max(reserved);
+        self.memory.budget(if limit.0 == 0 { default } else { limit }, reserved, evict)
     }
 
     /// What guests run on.
@@ -145,36 +170,61 @@ pub(crate) fn compiling_engine(target: &Target) -> Result<Engine, String> {
     Engine::new(&config(target)).map_err(|error| format!("{error:#}"))
 }
 
-/// What differs in code has another name: see [`crate::target`].
+/// A setting that compiled code depends on must follow from `target`, and never from cargo features.
 fn config(target: &Target) -> Config {
     let mut config = Config::new();
     config
         .epoch_interruption(true)
-        .memory_reservation(target.memory_reservation)
-        .memory_guard_size(target.memory_guard)
+        .memory_reservation(target.memory_reservation())
+        .memory_guard_size(target.memory_guard())
+        .concurrency_support(target.is_async)
+        .async_stack_size(STACK_SIZE as usize)
+        // Off in wasmtime by default too: a shared memory grows without asking the limiter.
+        .shared_memory(false)
+        .wasm_backtrace_max_frames(NonZeroUsize::new(BACKTRACE_FRAMES_MAX))
         // Names of functions are enough for a trap's text; line tables would double the code's size.
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
         .generate_address_map(false)
         .native_unwind_info(false);
-    if let Some(triple) = target.triple
+    if target.generation == Generation::First {
+        // An engine rejects code that was compiled with a feature it lacks, used or not.
+        let later = WasmFeatures::GC_TYPES | WasmFeatures::EXCEPTIONS | WasmFeatures::THREADS;
+        config.wasm_features(later, false);
+    }
+    if target.is_compact {
+        config.memory_reservation_for_growth(COMPACT_RESERVATION);
+    }
+    #[cfg(feature = "compiler")]
+    for feature in target.cpu_levels().iter().flat_map(|level| level.features) {
+        // SAFETY: the flag only selects instructions. A node requests code for the level that it
+        // detected, and wasmtime checks each flag against the CPU again when it loads the code.
+        #[expect(unsafe_code, reason = "CPU features are Cranelift flags")]
+        unsafe {
+            config.cranelift_flag_enable(&format!("has_{}", feature.replace('.', "")));
+        }
+    }
+    if let Some(triple) = target.triple()
         && let Err(error) = config.target(triple)
     {
-        tracing::error!(%error, triple, "can't compile for the baseline of this architecture");
+        tracing::error!(%error, triple, "cannot compile for this architecture");
     }
     config
 }
 
 fn pool() -> PoolingAllocationConfig {
-    let modules = POOL_INSTANCES_MAX * POOL_MODULES_PER_INSTANCE;
     let mut pool = PoolingAllocationConfig::new();
     // Without `pagemap_scan`, though it makes a request a quarter cheaper: a page that is swapped out or being
     // moved when it looks keeps what the guest before wrote (wasmtime's pull request 14357).
     pool.total_component_instances(POOL_INSTANCES_MAX)
-        .total_core_instances(modules)
-        .total_memories(POOL_INSTANCES_MAX)
-        .total_tables(modules)
-        .total_stacks(POOL_INSTANCES_MAX)
-        .max_memory_size(OWN.memory_reservation as usize)
+        .max_core_instances_per_component(POOL_MODULES_PER_INSTANCE)
+        .total_core_instances(POOL_INSTANCES_MAX * POOL_MODULES_PER_INSTANCE)
+        .max_memories_per_component(1)
+        .total_memories(POOL_MEMORIES_MAX)
+        .total_gc_heaps(POOL_INSTANCES_MAX)
+        .max_tables_per_component(POOL_TABLES_PER_INSTANCE)
+        .total_tables(POOL_INSTANCES_MAX * POOL_TABLES_PER_INSTANCE)
+        .total_stacks(POOL_STACKS_MAX)
+        .max_memory_size(OWN.memory_reservation() as usize)
         .table_elements(POOL_TABLE_ELEMENTS_MAX)
         .max_unused_warm_slots(POOL_WARM_SLOTS_MAX)
         .linear_memory_keep_resident(POOL_MEMORY_RESIDENT)
@@ -206,13 +256,38 @@ mod tests {
         assert_eq!(needs(&on_demand.engine), needs(&compiling));
     }
 
+    fn target(name: &str) -> Target {
+        Target::of_engine(&format!("wasmtime-{}-{name}", wasmtime_environ::VERSION)).expect(name)
+    }
+
+    #[test]
+    fn the_first_generation_keeps_its_released_settings() {
+        let mut released = Config::new();
+        released
+            .target("pulley64")
+            .expect("a triple")
+            .epoch_interruption(true)
+            .memory_reservation(128 << 20)
+            .memory_guard_size(64 << 10)
+            .wasm_backtrace_details(WasmBacktraceDetails::Disable)
+            .generate_address_map(false)
+            .native_unwind_info(false)
+            // The defaults without the cargo features `gc`, `threads` and `component-model-async`.
+            .gc_support(false)
+            .wasm_exceptions(false)
+            .wasm_threads(false)
+            .concurrency_support(false);
+        let released = Engine::new(&released).expect("an engine");
+        let compiling = |name| compiling_engine(&target(name)).expect("an engine");
+        assert_eq!(needs(&compiling("1-pulley64")), needs(&released));
+        assert_ne!(needs(&compiling("2-pulley64")), needs(&released));
+    }
+
     /// The one machine of another kind that is here is the interpreter's.
     #[cfg(feature = "all-arch")]
     #[test]
     fn code_for_machines_of_other_kinds_is_compiled_here_and_runs_there() {
         use wasmtime::component::{Component, Linker};
-
-        use crate::target::{AARCH64, PULLEY32, PULLEY64};
 
         let wasm = wat::parse_str(
             r#"(component
@@ -221,17 +296,17 @@ mod tests {
                 (func (export "f") (result u32) (canon lift (core func $i "f"))))"#,
         );
         let wasm = wasm.expect("a component");
-        let compiled = |target| {
-            let engine = compiling_engine(target).expect("an engine");
+        let compiled = |name| {
+            let engine = compiling_engine(&target(name)).expect("an engine");
             engine.precompile_component(&wasm).expect("compiled")
         };
-        for target in [&AARCH64, &PULLEY32] {
-            assert!(!compiled(target).is_empty());
+        for name in ["1-aarch64", "2-aarch64+dotprod", "2c-x86_64+v4", "2-pulley32"] {
+            assert!(!compiled(name).is_empty());
         }
-        let engine = Engine::new(&config(&PULLEY64)).expect("an interpreter");
+        let engine = Engine::new(&config(&target("2-pulley64"))).expect("an interpreter");
         // SAFETY: the compiler has just made it.
         #[expect(unsafe_code, reason = "compiled code is loaded")]
-        let code = unsafe { Component::deserialize(&engine, compiled(&PULLEY64)) };
+        let code = unsafe { Component::deserialize(&engine, compiled("2-pulley64")) };
         let mut store = wasmtime::Store::new(&engine, ());
         store.set_epoch_deadline(1);
         let linker = Linker::new(&engine);

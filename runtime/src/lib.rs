@@ -26,6 +26,7 @@ mod code;
 mod command;
 mod compiler;
 mod component;
+mod cpu;
 mod datagram;
 mod engine;
 mod executor;
@@ -37,10 +38,10 @@ mod lifecycle;
 mod listener;
 mod memory;
 mod network;
-mod octets;
 mod outcome;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
+mod panic;
 mod pipe;
 mod plan;
 #[cfg(feature = "compiler")]
@@ -50,6 +51,7 @@ mod rate;
 mod runtime;
 mod sandbox;
 mod secret;
+mod slots;
 mod sockets;
 mod state;
 mod stdio;
@@ -95,3 +97,4 @@ pub use stdio::LINE_MAX;
 pub use store::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
 };
+pub use target::{compiler_architectures, engine_name};

@@ -17,8 +17,8 @@ pub enum Outcome {
         /// The limit.
         limit: Bytes,
     },
-    /// It ended because it was refused memory of which all tasks of the node together had as much
-    /// as they may.
+    /// The node's memory ran out and this task was furthest above its reservation: it was refused
+    /// memory, or evicted.
     OutOfGuestMemory {
         /// The limit of all.
         limit: Bytes,
@@ -62,7 +62,8 @@ impl fmt::Display for Outcome {
             }
             Self::OutOfGuestMemory { limit } => write!(
                 f,
-                "task: out of memory (limit {} for all tasks of this node together)",
+                "task: out of memory (limit {} for all tasks of this node together): \
+                 it was furthest above its memory reservation",
                 spaced(*limit)
             ),
             Self::Stopped => f.write_str("stopped"),
@@ -95,7 +96,8 @@ mod tests {
             (
                 Outcome::OutOfGuestMemory { limit: Bytes::mib(1536) },
                 137,
-                "task: out of memory (limit 1.5 GiB for all tasks of this node together)",
+                "task: out of memory (limit 1.5 GiB for all tasks of this node together): \
+                 it was furthest above its memory reservation",
             ),
             (Outcome::Trapped("x".into()), 134, "task: trapped: x"),
             (Outcome::Stopped, 0, "stopped"),

@@ -1,16 +1,30 @@
-//! How many tasks one process can hold, whatever they use.
+//! What the kernel's limits on this process leave for tasks.
 
+use std::sync::{Arc, LazyLock};
+
+use rustix::process::{Resource, getrlimit};
 use skep_api::Bytes;
 
-use crate::engine::POOL_INSTANCES_MAX;
+use crate::engine::{POOL_INSTANCES_MAX, POOL_MEMORIES_MAX, STACK_SIZE};
 use crate::memory::INSTANCE_COST;
+use crate::slots::SlotPool;
 use crate::target::OWN;
 
-/// Mappings of a running command: of its stack and its guard, and of its memory, which is part image, part
-/// free, with a guard on either side.
+/// Mappings of an instance: its stack with a guard, and its memory, which is part image and part
+/// zeroes, with a guard on either side.
 const TASK_MAPPINGS: u64 = 7;
-/// Mappings of all else: the program, compiled code, threads, and most of all the instances of requests.
-const OTHER_MAPPINGS: u64 = 1000 + TASK_MAPPINGS * POOL_INSTANCES_MAX as u64 / 2;
+/// Mappings of everything else: the binary, compiled code, threads, and above all the pool's stacks.
+const OTHER_MAPPINGS: u64 = 1000 + 5 * POOL_INSTANCES_MAX as u64;
+/// Address space that the node keeps: the binary, thread stacks and the allocator's arenas.
+const NODE_ADDRESS_SPACE: u64 = 1 << 30;
+
+/// One slot for each linear memory and GC heap. It stands for address space and mappings, which even
+/// an empty memory takes. Four are enough for an instance of any common toolchain.
+pub(crate) static MEMORY_SLOTS: LazyLock<Arc<SlotPool>> = LazyLock::new(|| {
+    let mappings = std::fs::read_to_string("/proc/sys/vm/max_map_count").ok();
+    let mappings = mappings.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX);
+    SlotPool::new(usize::try_from(memories_max(mappings)).unwrap_or(usize::MAX), 4)
+});
 
 /// What the machine lets one process have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,14 +40,49 @@ pub struct ProcessLimits {
 impl ProcessLimits {
     /// How many tasks there is room for, if each is a command. Http tasks take far less.
     pub fn tasks_max(&self) -> u64 {
-        let by_mappings = self.mappings.saturating_sub(OTHER_MAPPINGS) / TASK_MAPPINGS;
         // A task has its log open; the rest is for connections through published ports, and all else.
         let by_files = self.files / 4 * 3;
         let by_memory = self.memory.0 / INSTANCE_COST.0;
-        let places = address_space() / (OWN.memory_reservation + OWN.memory_guard);
-        let by_addresses = places.saturating_sub(POOL_INSTANCES_MAX.into());
-        by_mappings.min(by_files).min(by_memory).min(by_addresses)
+        memories_max(self.mappings).min(by_files).min(by_memory)
     }
+
+    /// The memory that `RLIMIT_AS` and `RLIMIT_DATA` leave for all tasks together.
+    pub fn memory_within_rlimits() -> Bytes {
+        let by_data = rlimit(Resource::Data).map(|limit| limit / 2);
+        Bytes(address_third().into_iter().chain(by_data).min().unwrap_or(u64::MAX))
+    }
+}
+
+pub(crate) fn has_address_limit() -> bool {
+    address_third().is_some()
+}
+
+/// Whether the pool may be created. It reserves all its memories and stacks at once, which would use
+/// up an rlimit or a 32-bit address space.
+pub(crate) fn has_room_for_pool() -> bool {
+    cfg!(target_pointer_width = "64") && !has_address_limit() && rlimit(Resource::Data).is_none()
+}
+
+/// How many linear memories can exist at once, each with a stack.
+fn memories_max(mappings: u64) -> u64 {
+    let by_mappings = mappings.saturating_sub(OTHER_MAPPINGS) / TASK_MAPPINGS;
+    let size = OWN.memory_reservation() + 2 * OWN.memory_guard() + STACK_SIZE;
+    let pooled = if has_room_for_pool() { POOL_MEMORIES_MAX.into() } else { 0 };
+    let space = address_third().unwrap_or_else(|| address_space() / 8 * 7);
+    // A whole stack counts as data, touched or not.
+    let by_data = rlimit(Resource::Data).map_or(u64::MAX, |limit| limit / 4 / STACK_SIZE);
+    by_mappings.min((space / size).saturating_sub(pooled)).min(by_data)
+}
+
+/// A third of the address space that `RLIMIT_AS` leaves for guests: one holds their memory, one their
+/// unused reservations, and one the copies of memories that move as they grow.
+fn address_third() -> Option<u64> {
+    rlimit(Resource::As).map(|limit| limit.saturating_sub(NODE_ADDRESS_SPACE) / 3)
+}
+
+/// A size limit, if it is low enough to have an effect.
+fn rlimit(resource: Resource) -> Option<u64> {
+    getrlimit(resource).current.filter(|limit| *limit < address_space())
 }
 
 /// How many addresses this process has: stacks lie near their end.
@@ -50,8 +99,8 @@ mod tests {
     fn the_scarcest_thing_says_how_many_tasks_there_can_be() {
         let all = ProcessLimits { mappings: 262_144, files: 524_288, memory: Bytes(32 << 30) };
         // Some machines have few addresses.
-        assert!((2000..35_000).contains(&all.tasks_max()), "{}", all.tasks_max());
-        assert_eq!(ProcessLimits { mappings: 12_375, ..all }.tasks_max(), 1000);
+        assert!((1000..35_000).contains(&all.tasks_max()), "{}", all.tasks_max());
+        assert_eq!(ProcessLimits { mappings: 14_250, ..all }.tasks_max(), 1000);
         assert_eq!(ProcessLimits { files: 1024, ..all }.tasks_max(), 768);
         assert_eq!(ProcessLimits { memory: Bytes::mib(16), ..all }.tasks_max(), 128);
         assert_eq!(ProcessLimits { mappings: 0, ..all }.tasks_max(), 0);

@@ -9,10 +9,11 @@ use tokio::sync::watch;
 
 use crate::component::Workload;
 use crate::engine::Engines;
-use crate::executor::{Executor, Share};
+use crate::executor::{Account, Executor, Share};
 use crate::files::{Access, TaskFile};
 use crate::http::{Handler, RequestCounts, ServeError, Visit};
 use crate::lifecycle::Stops;
+use crate::panic::PANICKED;
 use crate::task::Task;
 use crate::{Component, Outcome, Output, OutputStream, Plan, PlanExtension, command};
 
@@ -65,8 +66,12 @@ impl Sandbox {
         let executor = engines.executor().map_err(StartError::Threads)?;
         let limits = &plan.grant.limits;
         let account = executor.account(Share::new(limits.cpus, limits.reserved_cpus));
-        let memory = engines.memory(limits.memory);
         let stops = Stops::default();
+        let reserved = Bytes(extension.grant.reserved_memory_bytes);
+        let memory = engines.memory(limits.memory, reserved, {
+            let (stops, account) = (stops.clone(), account.clone());
+            move || kill(&stops, &account)
+        });
         let task = Arc::new(Task::new(plan, extension, account, memory, stops.clone())?);
         let (sender, outcome) = watch::channel(None);
         let handler = match &component.0.workload {
@@ -108,7 +113,7 @@ impl Sandbox {
         match outcome.wait_for(Option::is_some).await {
             Ok(outcome) => outcome.clone().unwrap_or(Outcome::Killed),
             // The sender is only dropped early by a panic.
-            Err(_) => Outcome::Failed("the host's side of it broke down".into()),
+            Err(_) => Outcome::Failed(PANICKED.into()),
         }
     }
 
@@ -211,9 +216,15 @@ impl Sandbox {
 impl Sandbox {
     /// Ends it now, whatever its guests do: no quota is waited for.
     fn cut(&self) {
-        self.stops.cut.cancel();
-        self.task.account.cut();
+        kill(&self.stops, &self.task.account);
     }
+}
+
+fn kill(stops: &Stops, account: &Account) {
+    stops.cut.cancel();
+    account.cut();
+    // Closes idle connections and refuses new ones.
+    stops.ask(Duration::ZERO);
 }
 
 impl Drop for Sandbox {
@@ -246,10 +257,10 @@ impl Life {
                 outcome
             }
         };
-        match outcome {
+        match self.task.memory.eviction().or(outcome) {
             Some(outcome) => outcome,
             None if cut.is_cancelled() => Outcome::Killed,
-            None => Outcome::Failed("the host's side of it broke down".into()),
+            None => Outcome::Failed(PANICKED.into()),
         }
     }
 

@@ -13,8 +13,7 @@ use crate::OutputStream;
 use crate::files::{Files, FilesView, HasFiles};
 use crate::http::Client;
 use crate::lifecycle::{self, OpenStdin, Stops};
-use crate::memory::MemoryMeter;
-use crate::octets;
+use crate::memory::{MemoryMeter, handle_bytes};
 use crate::sockets::{HasSockets, SocketsView};
 use crate::stdio::LineWriter;
 use crate::task::Task;
@@ -85,13 +84,19 @@ pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<State> {
     let mut store = Store::new(engine, State::new(task));
     store.limiter(|state| &mut state.memory);
     store.set_epoch_deadline(1);
-    // Back to the executor, which knows whose turn it is.
-    #[cfg(not(feature = "wasi-0-3"))]
-    store.epoch_deadline_callback(|_| Ok(UpdateDeadline::Yield(1)));
-    #[cfg(feature = "wasi-0-3")]
-    store.epoch_deadline_callback(|store| {
-        let most = store.data().task.limits.handles;
-        crate::p3::check_handles(store, most).map(|()| UpdateDeadline::Yield(1))
+    // Lists can overlap in the guest's memory, so their copies can be far larger than it.
+    let limit = usize::try_from(task.memory.limit().0).unwrap_or(usize::MAX);
+    store.set_hostcall_fuel(store.hostcall_fuel().min(limit));
+    store.epoch_deadline_callback(|mut store| {
+        let state = store.data_mut();
+        state.memory.set_handle_bytes(handle_bytes(&mut state.table))?;
+        #[cfg(feature = "wasi-0-3")]
+        {
+            let most = state.task.limits.handles;
+            crate::p3::check_handles(store, most)?;
+        }
+        // Back to the executor, which knows whose turn it is.
+        Ok(UpdateDeadline::Yield(1))
     });
     store
 }
@@ -103,7 +108,6 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     wasmtime_wasi_http::p2::add_only_http_to_linker_async(&mut linker)?;
     lifecycle::add_to_linker(&mut linker)?;
     linker.allow_shadowing(true);
-    octets::add_to_linker(&mut linker)?;
     // What reaches outside is ours.
     filesystem::types::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;
     filesystem::preopens::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;

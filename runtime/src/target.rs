@@ -1,83 +1,145 @@
-//! What code is compiled for: a release of wasmtime on a kind of machine.
+//! Compilation targets: a wasmtime release, engine settings, an architecture and a CPU level.
 //!
-//! Nodes that can't compile have managers do it, whose machines may be of another kind. So what code
-//! depends on has a name, by which it is asked for, kept, and signed.
+//! Managers compile for workers that have no compiler. Everything that compiled code depends on is
+//! therefore part of an *engine name*, under which the code is requested, cached and signed. In
+//! `wasmtime-48.0.8-2a-x86_64+v3`:
+//!
+//! | part | meaning |
+//! |---|---|
+//! | `1` or `2` | the [`Generation`] |
+//! | `a` | the component model's async support, which WASI 0.3 needs |
+//! | `c` | compact memories, for a process with an address-space limit |
+//! | `+v3` | the CPU level; absent for the baseline |
+
+use std::sync::LazyLock;
 
 use sha2::{Digest as _, Sha256};
 
-/// Raised with every change of [`crate::engine`]'s settings that code depends on.
-const SETTINGS: &str = if cfg!(feature = "wasi-0-3") { "1a" } else { "1" };
+use crate::cpu::{self, CpuLevel};
+use crate::process::has_address_limit;
 
-/// A kind of machine, real or not.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Target {
-    name: &'static str,
-    /// As compilers know the oldest machine of this kind, so that code runs on all of them; none is
-    /// this very machine.
-    pub(crate) triple: Option<&'static str>,
-    /// Address space set aside for each linear memory, and the guard behind it.
-    pub(crate) memory_reservation: u64,
-    pub(crate) memory_guard: u64,
+/// The address space of a compact memory. It moves when it outgrows this, and reserves as much again.
+pub(crate) const COMPACT_RESERVATION: u64 = 16 << 20;
+
+/// The target of this process.
+pub(crate) static OWN: LazyLock<Target> = LazyLock::new(|| Target {
+    machine: OWN_MACHINE,
+    generation: Generation::Second,
+    is_async: cfg!(feature = "wasi-0-3"),
+    is_compact: has_address_limit(),
+    cpu_level: cpu::detect(OWN_MACHINE.cpu_levels),
+});
+
+/// The name of this node's engine, such as `wasmtime-48.0.8-2a-x86_64+v3`.
+pub fn engine_name() -> String {
+    OWN.engine()
 }
 
-/// With its 128 TiB of addresses there is room for the most that a memory can address: no load or
-/// store is checked.
-const X86_64: Target = Target {
+/// The architectures that this build compiles for; empty without a compiler.
+pub fn compiler_architectures() -> Vec<&'static str> {
+    machines().filter(|_| cfg!(feature = "compiler")).map(|machine| machine.name).collect()
+}
+
+/// Everything that compiled code depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Target {
+    machine: Machine,
+    pub(crate) generation: Generation,
+    pub(crate) is_async: bool,
+    pub(crate) is_compact: bool,
+    /// How many of the machine's CPU levels the code may use.
+    cpu_level: usize,
+}
+
+/// A version of the settings in [`crate::engine`]. A released generation never changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Generation {
+    /// Skep 0.1.0: no garbage collection, exceptions or atomics.
+    First = 1,
+    /// Every proposal that wasmtime enables by default.
+    Second = 2,
+}
+
+/// An architecture, real or interpreted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Machine {
+    name: &'static str,
+    /// `None` stands for the host.
+    triple: Option<&'static str>,
+    memory_reservation: u64,
+    memory_guard: u64,
+    cpu_levels: &'static [CpuLevel],
+}
+
+/// 128 TiB of address space has room for full 32-bit memories, which need no bounds checks.
+const X86_64: Machine = Machine {
     name: "x86_64",
     triple: Some("x86_64-unknown-linux-gnu"),
     memory_reservation: 4 << 30,
     memory_guard: 32 << 20,
+    cpu_levels: cpu::X86_64,
 };
 
-/// Systems with 512 GiB of addresses are common: checks are the better choice.
-pub(crate) const AARCH64: Target = Target {
+/// Systems with 512 GiB of address space are common, so bounds checks are the better choice.
+const AARCH64: Machine = Machine {
     name: "aarch64",
     triple: Some("aarch64-unknown-linux-gnu"),
     memory_reservation: 128 << 20,
     memory_guard: 64 << 10,
+    cpu_levels: cpu::AARCH64,
 };
 
-/// wasmtime's interpreter, for machines that it makes no code for.
-pub(crate) const PULLEY64: Target =
-    Target { name: "pulley64", triple: Some("pulley64"), ..AARCH64 };
-pub(crate) const PULLEY32: Target =
-    Target { name: "pulley32", triple: Some("pulley32"), memory_reservation: 10 << 20, ..AARCH64 };
+/// wasmtime's interpreter, for architectures without a native backend.
+const PULLEY64: Machine =
+    Machine { name: "pulley64", triple: Some("pulley64"), cpu_levels: &[], ..AARCH64 };
+const PULLEY32: Machine = Machine {
+    name: "pulley32",
+    triple: Some("pulley32"),
+    memory_reservation: 10 << 20,
+    ..PULLEY64
+};
 
-/// What code here is for.
-pub(crate) const OWN: Target = if cfg!(all(feature = "pulley", target_pointer_width = "64")) {
+const OWN_MACHINE: Machine = if cfg!(all(feature = "pulley", target_pointer_width = "64")) {
     PULLEY64
 } else if cfg!(any(feature = "pulley", target_pointer_width = "32")) {
     PULLEY32
 } else if cfg!(all(target_arch = "x86_64", target_os = "linux", target_env = "musl")) {
-    // Its code runs beside the other's: only the compiler wants to hear what is here.
-    Target { triple: Some("x86_64-unknown-linux-musl"), ..X86_64 }
+    // The code is the same as for glibc, but wasmtime requires the host's exact triple.
+    Machine { triple: Some("x86_64-unknown-linux-musl"), ..X86_64 }
 } else if cfg!(all(target_arch = "x86_64", target_os = "linux")) {
     X86_64
 } else if cfg!(all(target_arch = "aarch64", target_os = "linux", target_env = "musl")) {
-    Target { triple: Some("aarch64-unknown-linux-musl"), ..AARCH64 }
+    Machine { triple: Some("aarch64-unknown-linux-musl"), ..AARCH64 }
 } else if cfg!(all(target_arch = "aarch64", target_os = "linux")) {
     AARCH64
 } else {
-    Target { name: std::env::consts::ARCH, triple: None, ..AARCH64 }
-};
-
-/// What a compiler here makes code for: the interpreter's is always in it.
-const TARGETS: &[Target] = if cfg!(feature = "all-arch") {
-    &[OWN, PULLEY64, PULLEY32, X86_64, AARCH64]
-} else {
-    &[OWN, PULLEY64, PULLEY32]
+    Machine { name: std::env::consts::ARCH, triple: None, ..PULLEY64 }
 };
 
 impl Target {
-    /// The engine that its code runs in, `wasmtime-48.0.8-1-x86_64`: release, settings, machine.
+    /// The name of the engine that runs its code.
     pub(crate) fn engine(&self) -> String {
-        format!("wasmtime-{}-{SETTINGS}-{}", wasmtime_environ::VERSION, self.name)
+        format!(
+            "wasmtime-{}-{}{}{}-{}{}",
+            wasmtime_environ::VERSION,
+            self.generation as u8,
+            if self.is_async { "a" } else { "" },
+            if self.is_compact { "c" } else { "" },
+            self.machine.name,
+            self.cpu_levels().last().map_or("", |level| level.suffix),
+        )
     }
 
-    /// The target whose code runs in that engine, if there is a compiler for it here.
+    /// The target of an engine, if this build can compile for it.
     #[cfg(feature = "compiler")]
     pub(crate) fn of_engine(engine: &str) -> Option<Self> {
-        TARGETS.iter().find(|target| target.engine() == engine).copied()
+        targets().find(|target| target.engine() == engine)
+    }
+
+    /// The first-generation target whose code also runs in this target's engine.
+    #[allow(dead_code, reason = "its caller follows")]
+    pub(crate) fn predecessor(&self) -> Option<Self> {
+        (!self.is_compact).then_some(Self { generation: Generation::First, cpu_level: 0, ..*self })
     }
 
     /// A number for [`Self::engine`].
@@ -85,26 +147,75 @@ impl Target {
         let digest = Sha256::digest(self.engine());
         digest.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
     }
+
+    pub(crate) fn triple(&self) -> Option<&'static str> {
+        self.machine.triple
+    }
+
+    /// The address space that is reserved for each linear memory.
+    pub(crate) fn memory_reservation(&self) -> u64 {
+        if self.is_compact { COMPACT_RESERVATION } else { self.machine.memory_reservation }
+    }
+
+    /// The size of the guard region on either side of a linear memory.
+    pub(crate) fn memory_guard(&self) -> u64 {
+        if self.is_compact { AARCH64.memory_guard } else { self.machine.memory_guard }
+    }
+
+    pub(crate) fn cpu_levels(&self) -> &'static [CpuLevel] {
+        &self.machine.cpu_levels[..self.cpu_level]
+    }
 }
 
-/// All that code is kept for here.
+/// The fingerprints of all targets whose code this node caches.
 pub(crate) fn fingerprints() -> impl Iterator<Item = u64> {
-    TARGETS.iter().map(Target::fingerprint)
+    targets().map(|target| target.fingerprint())
+}
+
+/// Every compiler includes the interpreter's backend.
+fn machines() -> impl Iterator<Item = Machine> {
+    let native = [X86_64, AARCH64].into_iter().filter(|_| cfg!(feature = "all-arch"));
+    let others = native.chain([PULLEY64, PULLEY32]).filter(|other| other.name != OWN_MACHINE.name);
+    std::iter::once(OWN_MACHINE).chain(others)
+}
+
+fn targets() -> impl Iterator<Item = Target> {
+    let synchronous = machines().flat_map(|machine| {
+        let generation = Generation::First;
+        let first =
+            Target { machine, generation, is_async: false, is_compact: false, cpu_level: 0 };
+        let second = (0..=machine.cpu_levels.len()).flat_map(move |cpu_level| {
+            let target = Target { generation: Generation::Second, cpu_level, ..first };
+            [target, Target { is_compact: true, ..target }]
+        });
+        std::iter::once(first).chain(second)
+    });
+    synchronous
+        .flat_map(|target| [target, Target { is_async: true, ..target }])
+        .filter(|target| cfg!(feature = "wasi-0-3") || !target.is_async)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn an_engine_is_found_by_its_name() {
-        let own = OWN.engine();
-        assert!(own.starts_with("wasmtime-48."), "{own}");
-        assert_eq!(Target::of_engine(&own), Some(OWN));
+        assert_eq!(Target::of_engine(&OWN.engine()), Some(*OWN));
         assert_eq!(Target::of_engine("wasmtime-47.0.0-1-x86_64"), None);
-        let mut all: Vec<u64> = fingerprints().collect();
-        all.sort_unstable();
-        all.dedup();
-        assert!(all.len() >= TARGETS.len() - 1, "only our own may be there twice");
+        assert_eq!(fingerprints().collect::<BTreeSet<_>>().len(), targets().count());
+    }
+
+    /// Fails when wasmtime is upgraded: the release notes must then ask for a worker upgrade.
+    #[test]
+    fn the_engines_of_released_workers_are_known() {
+        for machine in compiler_architectures() {
+            let find =
+                |settings| Target::of_engine(&format!("wasmtime-48.0.8-{settings}-{machine}"));
+            assert_eq!(find("1").map(|target| target.generation), Some(Generation::First));
+            assert_eq!(find("1a").is_some(), cfg!(feature = "wasi-0-3"));
+        }
     }
 }

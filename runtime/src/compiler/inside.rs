@@ -7,6 +7,7 @@ use sha2::{Digest as _, Sha256};
 use skep_api::Digest;
 use wasmtime::Engine;
 
+use super::footprint;
 use crate::PrepareError;
 use crate::cache::write_entry;
 use crate::preview1;
@@ -30,7 +31,7 @@ pub(crate) fn compile(
     } else {
         bytes
     };
-    let code = engine.precompile_component(&bytes);
+    let code = footprint::check(engine, &bytes).and_then(|()| engine.precompile_component(&bytes));
     let code = code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?;
     write_entry(entry, target.fingerprint(), &code)
         .map_err(|error| PrepareError::Keep(error.to_string()))

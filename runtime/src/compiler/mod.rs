@@ -6,6 +6,8 @@
 //! know what they run compile themselves, and a build without a compiler has managers do it.
 
 #[cfg(feature = "compiler")]
+mod footprint;
+#[cfg(feature = "compiler")]
 mod inside;
 mod limit;
 #[cfg(feature = "compiler")]

@@ -1,7 +1,6 @@
 //! One future that runs on the executor, and its states.
 
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
@@ -10,6 +9,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use tokio::sync::oneshot;
 
 use super::pool::{Account, Pool};
+use crate::panic::contain;
 
 /// It waits for something.
 const IDLE: u8 = 0;
@@ -199,19 +199,14 @@ impl Job {
         };
         let Some(work) = work.as_mut() else { return true };
         let mut cx = Context::from_waker(&waker);
-        match catch_unwind(AssertUnwindSafe(|| work.poll(&mut cx))) {
-            Ok(poll) => poll.is_ready(),
-            Err(_) => {
-                tracing::error!("the host's side of a guest panicked");
-                true
-            }
-        }
+        contain(|| work.poll(&mut cx)).is_none_or(|poll| poll.is_ready())
     }
 
     /// Lets go of the future.
     fn finish(&self) {
         let work = self.work.lock().unwrap_or_else(PoisonError::into_inner).take();
-        drop(work);
+        // Dropping an instance runs host code too, and this thread serves all tasks.
+        contain(|| drop(work));
         self.state.store(DONE, Ordering::SeqCst);
     }
 

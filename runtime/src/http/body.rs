@@ -11,14 +11,13 @@ use http_body::{Body, Frame, SizeHint};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::{Error, WasiBody};
 
-use crate::executor::Abort;
+use super::delivery::{Delivery, Phase};
 
-/// A response's body. If the client goes away before all of it was sent, the guest is cut off:
-/// nobody is left to answer. A guest that goes on after its last byte is left alone. A guest that
-/// fails breaks the response off: cut short, it must not look complete.
+/// A response's body. It reports the client's progress to the guest's [`Delivery`]. A guest that fails
+/// breaks the response off: cut short, it must not look complete.
 pub(super) struct GuestBody {
     body: WasiBody,
-    guest: Abort,
+    delivery: Arc<Delivery>,
     failed: Arc<AtomicBool>,
     progress: Progress,
     sent: u64,
@@ -63,12 +62,13 @@ impl GuestBody {
     pub(super) fn new(
         body: WasiBody,
         headers: &HeaderMap,
-        (guest, open): (Abort, TaskTrackerToken),
+        (delivery, open): (Arc<Delivery>, TaskTrackerToken),
         failed: Arc<AtomicBool>,
     ) -> Self {
         let length = headers.get(http::header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
-        Self { body, guest, failed, progress: Progress::Unasked, sent: 0, length, _open: open }
+        delivery.enter(Phase::AwaitingClient);
+        Self { body, delivery, failed, progress: Progress::Unasked, sent: 0, length, _open: open }
     }
 }
 
@@ -91,13 +91,15 @@ impl Body for GuestBody {
             Poll::Ready(None) => self.progress = Progress::Ended,
             Poll::Ready(Some(Ok(frame))) => {
                 self.sent += frame.data_ref().map_or(0, |data| data.len() as u64);
-                // A server need not ask a body of known length for its end.
-                if self.length.is_some_and(|length| self.sent >= length) {
+                // A server need not ask for the end after trailers, or when it knows the length.
+                if frame.is_trailers() || self.length.is_some_and(|length| self.sent >= length) {
                     self.progress = Progress::Ended;
                 }
             }
             _ => {}
         }
+        let has_more = frame.is_ready() && self.progress == Progress::Sending;
+        self.delivery.enter(if has_more { Phase::AwaitingClient } else { Phase::CaughtUp });
         frame
     }
 
@@ -112,8 +114,7 @@ impl Body for GuestBody {
 
 impl Drop for GuestBody {
     fn drop(&mut self) {
-        if self.progress == Progress::Sending && !self.body.is_end_stream() {
-            self.guest.abort();
-        }
+        let is_cut_short = self.progress == Progress::Sending && !self.body.is_end_stream();
+        self.delivery.enter(if is_cut_short { Phase::Abandoned } else { Phase::CaughtUp });
     }
 }

@@ -4,9 +4,9 @@
 //! rest is turned away with 503. A request that fails is answered with 500, told on the task's
 //! standard error and counted; the task goes on.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::ops::AddAssign;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
@@ -21,14 +21,17 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::WasiBody;
 
 use super::body::{FailureFlag, GuestBody};
+use super::delivery::{Delivery, Phase, STALL_MAX};
 use super::headers::set_forwarded;
-use super::holders::{Holder, Holders};
-use super::instance::{Instance, Linked};
-use super::warm::Warm;
+use super::instance::Linked;
+use super::instances::Instances;
+use super::routes::Routes;
+use super::upload::with_stall_limit;
 use crate::engine::Engines;
 use crate::executor::{Abort, Executor};
 use crate::lifecycle::Stops;
-use crate::state::store;
+use crate::panic::{PANICKED, contain_async};
+use crate::slots::{Slot, SlotShare};
 use crate::task::Task;
 use crate::{Outcome, OutputStream};
 
@@ -37,6 +40,16 @@ use crate::{Outcome, OutputStream};
 pub const REQUESTS_MAX: usize = 128;
 /// How many more wait for their turn.
 pub const REQUESTS_QUEUED_MAX: usize = 1024;
+/// How many health checks of a task run at once. They are sent one at a time, but a handler may go on
+/// after its response.
+const HEALTH_CHECKS_MAX: usize = 4;
+
+/// Which slots a request waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    Traffic,
+    HealthCheck,
+}
 
 pub(super) type Answer = Response<WasiBody>;
 /// A guest's answer, or the error that it gave instead.
@@ -84,7 +97,7 @@ impl AddAssign for RequestCounts {
 /// Answers the requests of one task.
 pub(crate) struct Handler {
     engines: Arc<Engines>,
-    linked: Linked,
+    routes: Routes,
     task: Arc<Task>,
     pub(super) stops: Stops,
     /// Visits and guests that are not finished.
@@ -93,11 +106,10 @@ pub(crate) struct Handler {
     answers: TaskTracker,
     /// None until the task was tried.
     slots: Arc<Semaphore>,
+    check_slots: Arc<Semaphore>,
+    node_slots: Arc<SlotShare>,
     queued: AtomicUsize,
-    /// Instances that wait for their next request, if the service wants that.
-    warm: Option<Warm<Instance>>,
-    /// Those who hold the task's memory.
-    holders: Holders,
+    instances: Instances,
     served: AtomicU64,
     failed: AtomicU64,
     refused: AtomicU64,
@@ -111,18 +123,18 @@ impl Handler {
         task: Arc<Task>,
         stops: Stops,
     ) -> Self {
-        let reuse = task.instance_reuse.unwrap_or_else(|| linked.expects_reuse());
         Self {
-            warm: reuse.then(|| Warm::new(engines.warm_slots())),
+            instances: Instances::new(engines.warm_slots()),
+            node_slots: engines.request_slots.share(),
             engines,
-            linked,
+            routes: Routes::new(linked, &task),
             task,
             stops,
             open: TaskTracker::new(),
             answers: TaskTracker::new(),
             slots: Arc::new(Semaphore::new(0)),
             queued: AtomicUsize::new(0),
-            holders: Holders::default(),
+            check_slots: Arc::new(Semaphore::new(0)),
             served: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -133,31 +145,30 @@ impl Handler {
     /// The task's life: one instance to see whether it can be made at all, then until the stop, then
     /// until what is under way is done.
     pub(crate) async fn run(self: &Arc<Self>, executor: &Executor) -> Option<Outcome> {
+        self.routes.attach(self);
         let handler = self.clone();
         let trial = async move {
-            let began = Instant::now();
             tokio::select! {
                 biased;
                 () = handler.stops.cut.cancelled() => None,
-                made = handler.make_new() => {
-                    handler.engines.instantiations.add(began.elapsed());
-                    made.err()
-                }
+                tried = handler.trial() => tried.err(),
             }
         };
         // Requests wait for its end: they would be in each other's way.
         let tried = executor.spawn(&self.task.account, trial).await;
         let Some(None) = tried else {
             self.slots.close();
+            self.check_slots.close();
             return tried.flatten();
         };
+        self.check_slots.add_permits(HEALTH_CHECKS_MAX);
         self.slots.add_permits(match self.task.limits.requests {
             0 => REQUESTS_MAX,
             stated => stated as usize,
         });
         tokio::select! {
             () = self.stops.asked.cancelled() => {}
-            never = self.tend_warm() => match never {},
+            never = self.instances.warm.tend() => match never {},
         }
         self.finished().await;
         self.answers.close();
@@ -169,14 +180,15 @@ impl Handler {
     pub(crate) async fn finished(&self) {
         self.open.close();
         self.open.wait().await;
-        self.warm.iter().for_each(Warm::clear);
+        self.instances.warm.clear();
     }
 
-    async fn tend_warm(&self) -> Infallible {
-        match &self.warm {
-            Some(warm) => warm.tend().await,
-            None => std::future::pending().await,
-        }
+    async fn trial(&self) -> Result<(), Outcome> {
+        let _slot = self.priority_slot().await;
+        let began = Instant::now();
+        let tried = self.instances.try_all(self.routes.targets()).await;
+        self.engines.instantiations.add(began.elapsed());
+        tried
     }
 
     pub(crate) fn counts(&self) -> RequestCounts {
@@ -197,13 +209,23 @@ impl Handler {
     }
 
     /// Answers a request, or gives it back untouched if too many wait already.
+    #[allow(dead_code, reason = "its caller follows")]
     pub(super) async fn answer(
         self: Arc<Self>,
         request: Request<WasiBody>,
         peer: SocketAddr,
     ) -> Result<Answer, Request<WasiBody>> {
+        self.answer_in(Lane::Traffic, request, peer).await
+    }
+
+    pub(super) async fn answer_in(
+        self: Arc<Self>,
+        lane: Lane,
+        request: Request<WasiBody>,
+        peer: SocketAddr,
+    ) -> Result<Answer, Request<WasiBody>> {
         let began = Instant::now();
-        let Some(slot) = self.slot().await else {
+        let Some(admission) = self.admit(lane).await else {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return Err(request);
         };
@@ -212,134 +234,159 @@ impl Handler {
         if !has_host {
             return Ok(plain(StatusCode::BAD_REQUEST, "the request names no host\n"));
         }
+        self.served.fetch_add(1, Ordering::Relaxed);
+        let answer = contain_async(pin!(self.dispatch(request, peer, admission))).await;
+        self.took.add(began.elapsed());
+        Ok(answer.unwrap_or_else(|| {
+            self.fail(PANICKED);
+            failure()
+        }))
+    }
+
+    /// Waits for a slot of the task and one of the node; `None` if too many requests wait, or the task
+    /// cannot run or is killed.
+    async fn admit(&self, lane: Lane) -> Option<Admission> {
+        let slots = async {
+            let (_of_task, _of_node) = match lane {
+                Lane::Traffic => {
+                    let _queued = Queued::enter(&self.queued)?;
+                    let of_task = self.slots.clone().acquire_owned().await.ok()?;
+                    (of_task, self.node_slots.acquire().await)
+                }
+                Lane::HealthCheck => {
+                    let of_task = self.check_slots.clone().acquire_owned().await.ok()?;
+                    (of_task, self.priority_slot().await)
+                }
+            };
+            Some(Admission { lane, _of_task, _of_node })
+        };
+        tokio::select! {
+            biased;
+            admission = slots => admission,
+            // The end of a killed task waits for all its requests.
+            () = self.stops.cut.cancelled() => None,
+        }
+    }
+
+    /// Any free slot of the node, however many the task's traffic holds.
+    async fn priority_slot(&self) -> Slot {
+        let (reserved, common) =
+            (self.engines.check_slots.share(), self.engines.request_slots.share());
+        tokio::select! {
+            biased;
+            slot = reserved.acquire() => slot,
+            slot = common.acquire() => slot,
+        }
+    }
+
+    async fn dispatch(
+        self: &Arc<Self>,
+        request: Request<WasiBody>,
+        peer: SocketAddr,
+        admission: Admission,
+    ) -> Answer {
         let (mut parts, body) = request.into_parts();
         set_forwarded(&mut parts.headers, peer, "http");
         let (method, path) = (&parts.method, parts.uri.path());
         let tracer = self.task.tracer.as_ref();
         let answered = tracer.and_then(|tracer| tracer.begun(method, path, &mut parts.headers));
-        self.served.fetch_add(1, Ordering::Relaxed);
-        let answer = self.clone().call(Request::from_parts(parts, body), slot).await;
-        self.took.add(began.elapsed());
-        let answer = answer
-            .unwrap_or_else(|| plain(StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n"));
+        let answer = match self.routes.route(&mut parts, peer) {
+            Ok(target) => {
+                let body = with_stall_limit(body, STALL_MAX, &self.task.output);
+                let request = Request::from_parts(parts, body);
+                self.call(target, request, admission).await.unwrap_or_else(failure)
+            }
+            Err(answer) => *answer,
+        };
         if let Some(answered) = answered {
             answered(answer.status());
         }
-        Ok(answer)
+        answer
     }
 
-    /// A place among the running requests of the task and of the node, after waiting for one;
-    /// `None` if too many wait, or the task can't run or is killed.
-    async fn slot(&self) -> Option<Slot> {
-        let _queued = Queued::enter(&self.queued)?;
-        let of_task = tokio::select! {
-            biased;
-            of_task = self.slots.clone().acquire_owned() => of_task.ok()?,
-            // A task that is killed while it is tried has no place for anybody, and its end waits for all.
-            () = self.stops.cut.cancelled() => return None,
-        };
-        let of_node = self.engines.request_slots().acquire_owned().await.ok()?;
-        Some(Slot { _of_task: of_task, _of_node: of_node })
-    }
-
-    /// Gives the request to an instance, on a task of its own: it may go on after it answered.
-    async fn call(self: Arc<Self>, request: Request<WasiBody>, slot: Slot) -> Option<Answer> {
+    /// Gives the request to an instance, in a job of its own: it may go on after it answered.
+    async fn call(
+        self: &Arc<Self>,
+        target: usize,
+        request: Request<WasiBody>,
+        admission: Admission,
+    ) -> Option<Answer> {
         let (sender, head) = oneshot::channel();
         let (flag, failed) = FailureFlag::new();
-        let handler = self.clone();
-        let open = self.open.token();
+        let (delivery, lane) = (Arc::<Delivery>::default(), admission.lane);
+        let (handler, watched, open) = (self.clone(), delivery.clone(), self.open.token());
         let guest = async move {
-            let (_open, _slot) = (open, slot);
-            let run = handler.run_guest(request, sender, flag);
+            let _held = (open, admission);
+            let run = pin!(handler.run_guest(lane, target, request, sender, flag));
             tokio::select! {
+                // In this order, a request that never waits sets no timer.
+                biased;
+                ended = contain_async(run) => ended.unwrap_or_else(|| handler.fail(PANICKED)),
                 () = handler.stops.cut.cancelled() => {}
-                () = run => {}
+                reason = watched.overdue() => handler.fail(&reason),
             }
         };
-        let guest = self.engines.executor().ok()?.spawn(&self.task.account, guest).aborter();
-        // Until the head is there, a client that goes away takes the guest with it.
-        let mut unanswered = AbortOnDrop(Some(guest.clone()));
+        let job = self.engines.executor().ok()?.spawn(&self.task.account, guest);
+        let check = (lane == Lane::HealthCheck).then(|| job.aborter());
+        let mut waiting = WaitingClient { delivery: Some(delivery), check };
         let answer = match head.await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(error)) => {
-                self.fail(&format!("the handler answered with an error: {error}"));
-                return None;
-            }
             // A guest that failed has said why.
             Err(_) if failed.load(Ordering::Acquire) => return None,
-            Err(_) => {
-                self.fail("a request failed: the handler returned without an answer");
+            other => {
+                job.aborter().abort();
+                self.fail(&match other {
+                    Ok(Err(error)) => format!("the handler answered with an error: {error}"),
+                    _ => "the handler returned without an answer".to_owned(),
+                });
                 return None;
             }
         };
-        unanswered.0 = None;
         let (parts, body) = answer.into_parts();
-        let body = GuestBody::new(body, &parts.headers, (guest, self.answers.token()), failed);
+        let tied = (waiting.delivery.take()?, self.answers.token());
+        let body = GuestBody::new(body, &parts.headers, tied, failed);
         Some(Response::from_parts(parts, body.boxed_unsync()))
     }
 
     async fn run_guest(
         &self,
+        lane: Lane,
+        index: usize,
         request: Request<WasiBody>,
         sender: oneshot::Sender<Answered>,
         flag: FailureFlag,
     ) {
-        let (_live, instance) = self.instance().await;
+        let target = &self.routes.targets()[index];
+        let (_holder, instance) = match lane {
+            Lane::Traffic => self.instances.for_traffic(index, target).await,
+            Lane::HealthCheck => self.instances.for_health_check(index, target).await,
+        };
         let mut instance = match instance {
             Ok(instance) => instance,
-            Err(outcome) => return self.fail(&format!("a request failed: {outcome}")),
+            Err(outcome) => return self.fail(&outcome.to_string()),
         };
         // Moved behind the instance, so that it goes before it.
         let flag = flag;
         match instance.serve(request, sender).await {
             Ok(()) => {
                 flag.disarm();
-                if let Some(warm) = self.warm.as_ref().filter(|_| instance.is_reusable()) {
-                    warm.keep(instance);
-                }
+                self.instances.recycle(index, target, instance);
             }
             Err(Outcome::Exited(0)) => flag.disarm(),
-            Err(outcome) => self.fail(&format!("a request failed: {outcome}")),
+            Err(outcome) => self.fail(&outcome.to_string()),
         }
     }
 
-    /// An instance that waits, or a new one. While others of the task hold the memory that this needs, it
-    /// waits for theirs.
-    async fn instance(&self) -> (Holder<'_>, Result<Instance, Outcome>) {
-        if !self.holders.are_awaited() {
-            let holder = self.holders.enter();
-            let made = self.make().await;
-            if !matches!(made, Err(Outcome::OutOfMemory { .. })) {
-                return (holder, made);
-            }
-        }
-        let turn = self.holders.turn().await;
-        loop {
-            let seen = self.holders.seen();
-            let made = self.make().await;
-            let is_final = !matches!(made, Err(Outcome::OutOfMemory { .. }));
-            if is_final || self.holders.were_none_since(seen) {
-                return (self.holders.enter(), made);
-            }
-            turn.one_left().await;
-        }
-    }
-
-    async fn make(&self) -> Result<Instance, Outcome> {
-        if let Some(instance) = self.warm.as_ref().and_then(Warm::take) {
-            return Ok(instance);
-        }
-        self.make_new().await
-    }
-
-    async fn make_new(&self) -> Result<Instance, Outcome> {
-        Instance::new(&self.linked, store(self.linked.engine(), &self.task)).await
-    }
-
-    fn fail(&self, text: &str) {
+    fn fail(&self, reason: &str) {
         self.failed.fetch_add(1, Ordering::Relaxed);
-        self.task.output.line(OutputStream::Stderr, text.as_bytes());
+        self.task
+            .output
+            .line(OutputStream::Stderr, format!("a request failed: {reason}").as_bytes());
     }
+}
+
+fn failure() -> Answer {
+    plain(StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n")
 }
 
 pub(super) fn plain(status: StatusCode, text: &'static str) -> Answer {
@@ -350,9 +397,10 @@ pub(super) fn plain(status: StatusCode, text: &'static str) -> Answer {
 }
 
 /// The right to run one request.
-struct Slot {
+struct Admission {
+    lane: Lane,
     _of_task: OwnedSemaphorePermit,
-    _of_node: OwnedSemaphorePermit,
+    _of_node: Slot,
 }
 
 /// A place in the queue.
@@ -372,12 +420,19 @@ impl Drop for Queued<'_> {
     }
 }
 
-struct AbortOnDrop(Option<Abort>);
+/// Notices a client that leaves before the response's head.
+struct WaitingClient {
+    /// Taken when the head arrives.
+    delivery: Option<Arc<Delivery>>,
+    /// A health check gets no grace period: it would hold up the next one.
+    check: Option<Abort>,
+}
 
-impl Drop for AbortOnDrop {
+impl Drop for WaitingClient {
     fn drop(&mut self) {
-        if let Some(guest) = &self.0 {
-            guest.abort();
+        if let Some(delivery) = &self.delivery {
+            delivery.enter(Phase::Abandoned);
+            self.check.iter().for_each(Abort::abort);
         }
     }
 }

@@ -2,16 +2,19 @@
 
 mod body;
 mod client;
+mod delivery;
 mod handler;
 mod headers;
 mod holders;
 mod instance;
+mod instances;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod permit;
 mod routes;
 mod serve;
 mod tls;
+mod upload;
 mod warm;
 
 pub(crate) use client::Client;

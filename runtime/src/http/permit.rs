@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::{Error, WasiBody};
 
-use super::handler::{Handler, ServeError, plain};
+use super::handler::{Handler, Lane, ServeError, plain};
 use super::http_server;
 
 /// How long a stopping task waits for the first request of a connection that it let in: it was on its
@@ -32,12 +32,19 @@ const FIRST_REQUEST_MAX: Duration = Duration::from_secs(1);
 pub struct Visit {
     handler: Arc<Handler>,
     open: TaskTrackerToken,
+    lane: Lane,
 }
 
 impl Visit {
     /// None if the task is stopping.
     pub(crate) fn new(handler: &Arc<Handler>) -> Option<Self> {
-        Some(Self { open: handler.enter()?, handler: handler.clone() })
+        Some(Self { open: handler.enter()?, handler: handler.clone(), lane: Lane::Traffic })
+    }
+
+    /// Marks its requests as health checks, which do not queue behind the task's traffic.
+    #[must_use]
+    pub fn for_health_check(self) -> Self {
+        Self { lane: Lane::HealthCheck, ..self }
     }
 
     /// Has a request from `peer` answered. It comes back untouched if too many wait already.
@@ -47,7 +54,7 @@ impl Visit {
         peer: SocketAddr,
     ) -> Result<Response<WasiBody>, Request<WasiBody>> {
         let _open = self.open;
-        self.handler.answer(request, peer).await
+        self.handler.answer_in(self.lane, request, peer).await
     }
 
     /// Serves HTTP/1.1 and HTTP/2 on a connection from `peer`, until it ends or the task does.
@@ -56,7 +63,7 @@ impl Visit {
         io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         peer: SocketAddr,
     ) -> Result<(), ServeError> {
-        let Self { handler, open: _open } = self;
+        let Self { handler, open: _open, lane } = self;
         let stops = handler.stops.clone();
         let (begun, is_new) = (CancellationToken::new(), AtomicBool::new(true));
         let first = begun.clone();
@@ -67,9 +74,9 @@ impl Visit {
             let handler = handler.clone();
             async move {
                 let request = request.map(|body| body.map_err(Error::from).boxed_unsync());
-                Ok::<_, Infallible>(handler.answer(request, peer).await.unwrap_or_else(|_| {
-                    plain(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait already\n")
-                }))
+                Ok::<_, Infallible>(handler.answer_in(lane, request, peer).await.unwrap_or_else(
+                    |_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait already\n"),
+                ))
             }
         });
         let server = http_server();

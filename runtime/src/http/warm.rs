@@ -34,9 +34,15 @@ impl<T> Warm<T> {
         Self { places, waiting: Mutex::default(), came: Notify::new() }
     }
 
-    /// The one that served last.
-    pub(super) fn take(&self) -> Option<T> {
-        self.lock().pop().map(|waiting| waiting.instance)
+    /// The one that served last, of those that match.
+    pub(super) fn take(&self, matches: impl Fn(&T) -> bool) -> Option<T> {
+        let mut waiting = self.lock();
+        let index = waiting.iter().rposition(|one| matches(&one.instance))?;
+        Some(waiting.remove(index).instance)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
     }
 
     /// Has it wait, if there is a place.
@@ -93,12 +99,12 @@ mod tests {
             one.keep(instance);
         }
         other.keep(9);
-        assert_eq!(other.take(), None, "there was no place");
-        assert_eq!(one.take(), Some(2), "who served last");
+        assert_eq!(other.take(|_| true), None, "there was no place");
+        assert_eq!(one.take(|_| true), Some(2), "who served last");
         other.keep(10);
-        assert_eq!(other.take(), Some(10));
+        assert_eq!(other.take(|_| true), Some(10));
         one.clear();
-        assert_eq!((one.take(), one.places.available_permits()), (None, 3));
+        assert_eq!((one.take(|_| true), one.places.available_permits()), (None, 3));
     }
 
     #[test]
@@ -107,6 +113,6 @@ mod tests {
         warm.keep('a');
         assert!(warm.expired(Instant::now()).is_empty());
         assert_eq!(warm.expired(Instant::now() + IDLE_MAX).len(), 1);
-        assert_eq!(warm.take(), None);
+        assert_eq!(warm.take(|_| true), None);
     }
 }

@@ -84,7 +84,7 @@ fn task() -> Arc<Task> {
     };
     let executor = Executor::new(1, Ticker::default()).unwrap();
     let account = executor.account(Share::new(NanoCpus(0), NanoCpus(0)));
-    let memory = MemoryBudget::whole(skep_api::Bytes(u64::MAX));
+    let memory = MemoryBudget::standalone(skep_api::Bytes(u64::MAX));
     Arc::new(Task::new(plan, Default::default(), account, memory, Stops::default()).ok().unwrap())
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Bytes, Limits, NanoCpus};
-use skep_runtime::{INSTANCE_COST, LOG_BURST_MAX, Outcome, PrepareError, RuntimeConfig, Sandbox};
+use skep_runtime::{
+    INSTANCE_COST, LOG_BURST_MAX, Outcome, PlanExtension, PrepareError, RuntimeConfig, Sandbox,
+};
 
 use crate::bench::{Bench, LIMIT, Stage, digest};
 use crate::http::{get, stage as http_stage};
@@ -101,14 +103,22 @@ async fn all_tasks_together_have_what_the_node_has_for_them() {
     let config = RuntimeConfig { guest_memory: all, ..RuntimeConfig::new(cache.path().to_owned()) };
     let bench = Bench { runtime: skep_runtime::Runtime::new(config), cache };
     let stage = || Stage::with_limits(limits(Bytes::mib(32)));
-    let holder = start(&bench, "hostile", "hold", stage(), "holds").await;
-    // The second gets what is left of it, though its own limit allows more.
+    let (reserving, mut extension) = (stage(), PlanExtension::default());
+    extension.grant.reserved_memory_bytes = 32 * MIB;
+    let (hostile, output) = (bench.component("hostile").await, reserving.output.clone());
+    let plan = reserving.plan("hostile", &["hold"]);
+    let holder = bench.runtime.start_extended(&hostile, plan, extension).unwrap();
+    output.wait_for("holds").await;
+    // The second gets what the reservation leaves, though its own limit allows more.
     let (outcome, text) = bench.run("rt-acts", &["try-grow", "20", "grow", "20"], stage()).await;
     assert!(text.starts_with("try-grow 20: refused"), "{text}");
     assert_eq!(outcome, Outcome::OutOfGuestMemory { limit: all });
     drop(holder.stop(Duration::ZERO).await);
+    // Without a reservation, the larger task is evicted.
+    let holder = start(&bench, "hostile", "hold", stage(), "holds").await;
     let (outcome, _) = bench.run("rt-acts", &["grow", "20"], stage()).await;
     assert_eq!(outcome, Outcome::Exited(0));
+    assert_eq!(holder.wait().await, Outcome::OutOfGuestMemory { limit: all });
 }
 
 /// A command with three memories and a table, which it grows in turn, by `step` pages or elements,

@@ -223,7 +223,7 @@ async fn a_request_that_never_ends_is_cut_off_when_the_grace_is_over() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_takes_its_instance_with_it() {
+async fn a_handler_whose_client_left_is_cancelled_after_a_grace_period() {
     let stage = stage();
     let output = stage.output.clone();
     let (_bench, sandbox) = start(stage).await;
@@ -237,6 +237,7 @@ async fn a_client_that_goes_away_takes_its_instance_with_it() {
     }
     connection.abort();
     assert!(asking.await.unwrap());
+    output.wait_for("the handler was cancelled 10 s after its client disconnected").await;
     // With the busy instance gone, a stop has nothing to wait for.
     assert_eq!(sandbox.stop(LIMIT).await, Outcome::Stopped, "{}", output.text());
 }

@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_api::{HealthGrant, HealthRequest, Probe, WorkloadKind};
-use skep_runtime::Pipe;
+use skep_runtime::{Pipe, Sandbox};
 use skep_worker_core::{Health, HealthState};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -84,6 +84,13 @@ impl Patient {
     fn connect(&self, port: u16) -> Result<Pipe, String> {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let peer = self.member.ephemeral(loopback);
+        if self.member.http(port).is_some()
+            && let Some(Ok(visit)) = self.running.sandbox().map(Sandbox::enter)
+        {
+            let (near, far) = Pipe::pair();
+            tokio::spawn(visit.for_health_check().serve(far, peer));
+            return Ok(near);
+        }
         let addresses = [loopback, self.member.any_addr()];
         let mut pipes =
             addresses.iter().filter_map(|ip| self.member.accept(SocketAddr::new(*ip, port), peer));

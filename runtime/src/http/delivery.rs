@@ -1,0 +1,79 @@
+//! Cancels a handler whose client has left or stopped reading, so that its slot becomes free.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How long a handler may go on after its client disconnected: enough to finish a transaction.
+const DISCONNECT_GRACE_MAX: Duration = Duration::from_secs(10);
+/// How long a client may send nothing of its request's body, or read nothing of the response's.
+pub(super) const STALL_MAX: Duration = Duration::from_secs(60);
+/// How often a running handler is checked. Counting checks spares each frame a clock read.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// How far a response has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Phase {
+    /// The client has everything that the handler has written.
+    #[default]
+    CaughtUp,
+    /// The client has yet to read what it was given.
+    AwaitingClient,
+    /// The client left before the response was complete.
+    Abandoned,
+}
+
+/// The phase of one response, and how long it has lasted.
+#[derive(Default)]
+pub(super) struct Delivery(Mutex<(Phase, Duration)>);
+
+impl Delivery {
+    pub(super) fn enter(&self, phase: Phase) {
+        *self.lock() = (phase, Duration::ZERO);
+    }
+
+    /// Waits until the handler should be cancelled, and returns the reason.
+    pub(super) async fn overdue(&self) -> String {
+        loop {
+            tokio::time::sleep(CHECK_PERIOD).await;
+            if let Some(reason) = self.advance(CHECK_PERIOD) {
+                return reason;
+            }
+        }
+    }
+
+    fn advance(&self, elapsed: Duration) -> Option<String> {
+        let mut state = self.lock();
+        state.1 += elapsed;
+        let (limit, event) = match state.0 {
+            Phase::CaughtUp => return None,
+            Phase::AwaitingClient => (STALL_MAX, "stopped reading"),
+            Phase::Abandoned => (DISCONNECT_GRACE_MAX, "disconnected"),
+        };
+        let seconds = limit.as_secs();
+        (state.1 > limit)
+            .then(|| format!("the handler was cancelled {seconds} s after its client {event}"))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (Phase, Duration)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_client_that_makes_no_progress_cancels_a_handler() {
+        let delivery = Delivery::default();
+        assert_eq!(delivery.advance(100 * STALL_MAX), None);
+        for _ in 0..3 {
+            delivery.enter(Phase::AwaitingClient);
+            assert_eq!(delivery.advance(STALL_MAX), None);
+        }
+        assert!(delivery.advance(CHECK_PERIOD).unwrap().ends_with("stopped reading"));
+        delivery.enter(Phase::Abandoned);
+        assert_eq!(delivery.advance(DISCONNECT_GRACE_MAX), None);
+        assert!(delivery.advance(CHECK_PERIOD).unwrap().ends_with("disconnected"));
+    }
+}
