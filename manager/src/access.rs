@@ -61,6 +61,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Logs/", &[User, Manager]),
     // What a node answers for itself, at its own sockets.
     rule("/skep.v1.NodeControl/", &[User]),
+    rule("/skep.v1.Archives/", &[User]),
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
@@ -112,6 +113,7 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
         "LoadImage", "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages", "RemoveImage",
         "PruneImages", "CreateVolume", "RemoveVolume", "PruneVolumes", "PutFile", "GetFile",
     ]),
+    (Operator, Reach::Swarm, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
 ];
 
 /// The least role that may call a path, and whose people.

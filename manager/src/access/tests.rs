@@ -43,6 +43,7 @@ fn node(id: u128, role: NodeRole, cluster: u128) -> Caller {
 /// Every call of every service that managers serve, from their descriptions on the wire.
 fn calls() -> Vec<(&'static str, &'static str)> {
     let protos = [
+        include_str!("../../../api/wire/proto/archive.proto"),
         include_str!("../../../api/wire/proto/blobs.proto"),
         include_str!("../../../api/wire/proto/ca.proto"),
         include_str!("../../../api/wire/proto/control.proto"),
@@ -79,7 +80,7 @@ fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
             ("Ca", "GetRoot") => &[User, Manager, Worker, Stranger],
             ("Ca", "Issue") => &[Manager, Worker, Stranger],
             ("Control" | "Logs", _) => &[User, Manager],
-            ("NodeControl", _) => &[User],
+            ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
             ("Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],
             other => panic!("nobody said who may call {other:?}"),

@@ -29,6 +29,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
         "RotateRootCa", "Backup", "UpdateNode", "RemoveNode", "CreateAccess", "ListAccesses",
         "RemoveAccess", "ListDeeds",
     ]),
+    (Operator, "Archives", &["Stat", "Export", "Import"]),
     (Viewer, "Logs", &["Read"]),
     (Viewer, "NodeControl", &[
         "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
@@ -122,7 +123,7 @@ fn swarm() -> Result<(Daemon, u16, Tokens)> {
 /// Every call that people can make, from the descriptions on the wire.
 fn described() -> Result<Vec<(String, String)>> {
     let mut calls = Vec::new();
-    for file in ["control", "logs", "node"] {
+    for file in ["archive", "control", "logs", "node"] {
         let path = repository().join(format!("api/wire/proto/{file}.proto"));
         let mut service = String::new();
         for line in fs::read_to_string(path)?.lines().map(str::trim) {
