@@ -56,6 +56,7 @@ pub(crate) fn print(
     match args.format.as_deref() {
         None if found.is_empty() => out::line("[]"),
         None => out::line(&out::indented(&Value::Array(found.to_vec()))),
+        Some("yaml") => out::print_formatted(&found.into(), Some("yaml")),
         Some(format) => {
             for value in found {
                 out::print_formatted(value, Some(format))?;

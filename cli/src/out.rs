@@ -74,6 +74,7 @@ impl List {
                     .collect();
                 raw(table(header, rows).as_bytes())
             }
+            Some("yaml") => print_formatted(&self.rows.into(), format),
             Some("json") => self.print_lines("{{json .}}"),
             Some(format) => match format.strip_prefix("table ") {
                 Some(template) => self.print_table(template),
@@ -142,7 +143,7 @@ fn text_of(value: Option<&Value>) -> String {
 fn parse(template: &str) -> CliResult<Template> {
     Template::parse(template).map_err(|error| {
         CliError::new(error.to_string())
-            .hint("`--format` takes a Go template, such as '{{.ID}} {{.Name}}', or `json`")
+            .hint("`--format` takes a Go template, such as '{{.ID}} {{.Name}}', `json` or `yaml`")
     })
 }
 
@@ -155,12 +156,20 @@ fn render(template: &Template, value: &Value) -> CliResult<String> {
 pub(crate) fn formatted(value: &Value, format: Option<&str>) -> CliResult<String> {
     let template = match format {
         None => return Ok(indented(value)),
+        Some("yaml") => return yaml(value),
         Some("json") => "{{json .}}",
         Some(template) => template,
     };
     parse(template)?
         .render(value)
         .map_err(|error| CliError::new(format!("template parsing error: {error}")))
+}
+
+/// One YAML document without its final newline. The `---` separates the documents of a stream.
+fn yaml(value: &Value) -> CliResult<String> {
+    let text = serde_yaml::to_string(value)
+        .map_err(|error| CliError::new(format!("cannot format YAML: {error}")))?;
+    Ok(format!("---\n{}", text.strip_suffix('\n').unwrap_or(&text)))
 }
 
 /// JSON as Docker's `inspect` indents it: by four.
@@ -223,6 +232,14 @@ mod tests {
             vec![cells(&["a-longer-name", "4"]), cells(&["demo", "12"])],
         );
         assert_eq!(full, "NAME            SERVICES\na-longer-name   4\ndemo            12\n");
+    }
+
+    #[test]
+    fn yaml_preserves_values_and_their_types() {
+        let value = serde_json::json!([{"a": 1, "b": ["007", "true", "x: y", null], "c": "z\n\n"}]);
+        let text = formatted(&value, Some("yaml")).unwrap() + "\n";
+        assert!(text.starts_with("---\n- a: 1\n"), "{text}");
+        assert_eq!(serde_yaml::from_str::<Value>(&text).unwrap(), value);
     }
 
     #[test]

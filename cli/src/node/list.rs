@@ -104,9 +104,9 @@ fn checked(key: &str, value: &str, words: [&str; 2]) -> CliResult<String> {
 
 /// Whether rows say how a node's certificate is: JSON always does.
 fn shows_tls(args: &ListArgs) -> bool {
-    args.format
-        .as_ref()
-        .is_some_and(|format| format.contains("TLSStatus") || format.contains("json"))
+    args.format.as_ref().is_some_and(|format| {
+        format.contains("TLSStatus") || format.contains("json") || format == "yaml"
+    })
 }
 
 /// Whether a template asks for what Docker's nodes do not have. It is in no JSON line: those are
