@@ -63,6 +63,12 @@ pub(crate) fn expand(text: &str, context: &Context<'_>) -> Result<String, Expand
     Ok(expanded)
 }
 
+/// How many bytes of labels the templates in a text insert.
+pub(crate) fn label_bytes(text: &str, labels: &BTreeMap<String, String>) -> usize {
+    let actions = text.split("}}").filter_map(|part| Some(part.split_once("{{")?.1));
+    actions.filter_map(|action| label(action.trim(), labels)).map(str::len).sum()
+}
+
 fn value<'c>(action: &str, context: &'c Context<'_>) -> Option<&'c str> {
     let field = match action {
         ".Service.ID" => &context.service_id,
@@ -74,14 +80,14 @@ fn value<'c>(action: &str, context: &'c Context<'_>) -> Option<&'c str> {
         ".Task.ID" => &context.task_id,
         ".Task.Name" => &context.task_name,
         ".Task.Slot" => &context.task_slot,
-        _ => return label(action, context),
+        _ => return label(action, context.service_labels),
     };
     Some(field)
 }
 
 /// `index .Service.Labels "key"` and, where the key is a word, `.Service.Labels.key`. A label that
 /// is not there is empty.
-fn label<'c>(action: &str, context: &'c Context<'_>) -> Option<&'c str> {
+fn label<'c>(action: &str, labels: &'c BTreeMap<String, String>) -> Option<&'c str> {
     let word = |key: &&str| key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     let key = match action.strip_prefix(".Service.Labels.") {
         Some(key) => Some(key).filter(word).filter(|key| !key.is_empty())?,
@@ -92,7 +98,7 @@ fn label<'c>(action: &str, context: &'c Context<'_>) -> Option<&'c str> {
             Some(key).filter(|key| !key.contains(['"', '\\']))?
         }
     };
-    Some(context.service_labels.get(key).map_or("", String::as_str))
+    Some(labels.get(key).map_or("", String::as_str))
 }
 
 /// Enough of a text to recognise it in an error.

@@ -16,6 +16,7 @@ use super::*;
 use crate::dialer::Dialer;
 use crate::memory;
 
+mod fuzz;
 mod handshakes;
 mod joining;
 mod keeping;

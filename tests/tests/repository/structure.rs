@@ -13,6 +13,7 @@ use skep_tests::repository;
 const ARROWS: &[(&str, &[&str])] = &[
     ("skep-api", &[]),
     ("skep-wire", &["skep-api"]),
+    ("skep-fuzz", &["skep-api"]),
     ("skep-compose", &["skep-api"]),
     ("skep-template", &["skep-api"]),
     ("skep-images", &["skep-api"]),
@@ -140,7 +141,10 @@ fn arrows_point_down_only() -> Result<()> {
     let arrows: BTreeMap<&str, &[&str]> = ARROWS.iter().copied().collect();
     let mut problems = Vec::new();
     for package in members(&metadata) {
-        let to = package.dependencies.iter().map(|dependency| dependency.name.as_str());
+        // Any crate's tests may use the fuzzer.
+        let to = package.dependencies.iter();
+        let to = to.filter(|to| to.name != "skep-fuzz" || to.kind != DependencyKind::Development);
+        let to = to.map(|dependency| dependency.name.as_str());
         let to: BTreeSet<&str> = to.filter(|name| ours.contains(name)).collect();
         if package.name == HARNESS {
             if to.contains("xtask") {

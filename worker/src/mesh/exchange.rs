@@ -6,6 +6,8 @@
 //! took it, and goes untouched to another one if none did.
 
 mod body;
+#[cfg(test)]
+mod fuzz_tests;
 mod head;
 
 use std::io;

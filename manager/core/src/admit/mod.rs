@@ -12,6 +12,7 @@ mod authority;
 mod config;
 mod differ;
 mod image;
+mod limits;
 mod name;
 mod network;
 mod node;

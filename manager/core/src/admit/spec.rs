@@ -27,6 +27,7 @@ const NANO_CPUS_MIN: i64 = 1_000_000;
 /// refuse what is below zero in the words of whoever reads the text, and cross the wire unsigned.
 pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     name::check_dns(&spec.name)?;
+    super::limits::check_spec(spec)?;
     name::check_labels(&spec.labels)?;
     option::check(&spec.labels)?;
     option::check_sleep(spec)?;

@@ -72,7 +72,7 @@ pub(super) fn response(head: MeshHead, body: HttpBody) -> io::Result<Response<Ht
 
 /// Headers as they were said.
 pub(super) fn headers(said: Vec<MeshHeader>) -> io::Result<HeaderMap> {
-    let mut headers = HeaderMap::with_capacity(said.len());
+    let mut headers = HeaderMap::try_with_capacity(said.len()).map_err(odd)?;
     for MeshHeader { name, value } in said {
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(odd)?;
         let value = HeaderValue::from_maybe_shared(Bytes::from(value)).map_err(odd)?;

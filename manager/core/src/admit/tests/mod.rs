@@ -1,6 +1,7 @@
 //! What users may write, as tables. Numbers are those of semantics part 14.
 
 mod authority;
+mod fuzz;
 mod jobs;
 mod nodes;
 mod objects;
