@@ -7,6 +7,7 @@
 //! system (but for the digest an image tag stood for). An *object* is what the store keeps: an id,
 //! a version, a spec and what the system decided. A *status* is what was observed.
 
+mod abort;
 mod access;
 mod app;
 mod assignment;
@@ -39,6 +40,7 @@ mod text;
 mod time;
 mod units;
 
+pub use abort::{AbortOnPanic, abort_on_panic};
 pub use access::{Access, AccessSpec, Author, Deed, Role};
 pub use app::{App, AppComponent, AppRoute, AppVariable, RouteHandler};
 pub use assignment::{

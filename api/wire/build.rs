@@ -1,7 +1,10 @@
 //! Compiles `proto/*.proto` with protox, so that a build needs no `protoc`.
 
 use std::error::Error;
+use std::fmt::Write;
 use std::path::PathBuf;
+
+use protox::prost_reflect::{DescriptorPool, MessageDescriptor};
 
 /// Messages with a field that holds a secret: their `Debug` is written by hand in
 /// `src/redact.rs`, so that no debug print shows one.
@@ -29,6 +32,7 @@ const NO_DERIVED_DEBUG: [&str; 21] = [
     "skep.v1.RestoreSwarmRequest",
 ];
 
+#[expect(clippy::disallowed_methods, reason = "a build script writes generated code")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
     let mut files = Vec::<PathBuf>::new();
@@ -40,9 +44,32 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     files.sort();
     let descriptors = protox::compile(&files, ["proto"])?;
+    let schema = schema(&DescriptorPool::from_file_descriptor_set(descriptors.clone())?)?;
+    std::fs::write(PathBuf::from(std::env::var("OUT_DIR")?).join("schema.rs"), schema)?;
     tonic_prost_build::configure()
         .btree_map(".")
         .skip_debug(NO_DERIVED_DEBUG)
         .compile_fds(descriptors)?;
     Ok(())
+}
+
+/// The tables of `src/request_limits.rs`.
+fn schema(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
+    let index = |message: &MessageDescriptor| pool.all_messages().position(|m| m == *message);
+    let mut text = String::from("const MESSAGES: &[&[(u32, usize)]] = &[\n");
+    for message in pool.all_messages() {
+        let nested: Vec<_> = message
+            .fields()
+            .filter_map(|field| Some((field.number(), index(field.kind().as_message()?)?)))
+            .collect();
+        writeln!(text, "&{nested:?},")?;
+    }
+    text.push_str("];\nconst METHODS: &[(&str, usize)] = &[\n");
+    for service in pool.services() {
+        for method in service.methods().filter(|method| !method.is_client_streaming()) {
+            let path = format!("/{}/{}", service.full_name(), method.name());
+            writeln!(text, "{:?},", (path, index(&method.input()).ok_or(std::fmt::Error)?))?;
+        }
+    }
+    Ok(text + "];\n")
 }

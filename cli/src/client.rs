@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use skep_node::Connection;
+use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
@@ -21,9 +22,6 @@ use tonic::transport::{Channel, Endpoint};
 use crate::args::Connect;
 use crate::error::{CliError, CliResult};
 use crate::tls;
-
-/// A JSON answer holds at most so much: an `inspect` of a stack with full configs is a few MB.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Where the daemon is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +71,12 @@ pub(crate) struct Token(Option<HeaderValue>);
 
 impl Token {
     fn new(token: Option<&str>) -> CliResult<Self> {
+        /// Far above a real token, and well below the 16 KiB that HTTP/2 headers may have.
+        const TOKEN_BYTES_MAX: usize = 4096;
+        if let Some(bytes) = token.map(str::len).filter(|bytes| *bytes > TOKEN_BYTES_MAX) {
+            let message = format!("the token has {bytes} bytes; the limit is {TOKEN_BYTES_MAX}");
+            return Err(CliError::new(message).hint("copy it as `skep access create` printed it"));
+        }
         let header = |token| {
             let mut value = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
             value.set_sensitive(true);
@@ -116,17 +120,15 @@ impl Client {
     }
 
     pub(crate) fn control(&self) -> ControlClient<Way> {
-        ControlClient::new(self.way())
-            .max_decoding_message_size(skep_wire::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(skep_wire::MESSAGE_BYTES_MAX)
+        ControlClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn node(&self) -> NodeControlClient<Way> {
-        NodeControlClient::new(self.way())
+        NodeControlClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn logs(&self) -> LogsClient<Way> {
-        LogsClient::new(self.way())
+        LogsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     fn way(&self) -> Way {

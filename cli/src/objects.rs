@@ -142,6 +142,7 @@ async fn ls(client: &Client, kind: Kind, args: &ListArgs) -> CliResult<()> {
     let request = filter::objects(&args.filters, &["id", "name", "label"])?;
     let (columns, mut objects) = match kind {
         Kind::Config => {
+            let request = pb::ListRequest { without_data: true, ..request };
             let all = client.control().list_configs(request).await?.into_inner().configs;
             let shown = all.into_iter().map(|config| {
                 let spec = config.spec.unwrap_or_default();

@@ -14,8 +14,6 @@ use skep_wire::{from_status, pb};
 use crate::api::Api;
 use crate::failure::Failure;
 
-/// A compose file and all that comes with it; what managers take of a stack is smaller.
-pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
 /// Where the files are, as far as they know.
 const FOLDER: &str = "/";
 

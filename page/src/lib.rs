@@ -12,6 +12,7 @@ mod act;
 mod api;
 mod assets;
 mod auth;
+mod body;
 mod deploy;
 mod failure;
 mod guard;
@@ -36,10 +37,11 @@ pub use guard::{Place, Transport};
 
 /// The page for who has a key to that door.
 pub fn router(door: Arc<Door>, place: Place) -> Router {
+    let limit = from_fn_with_state(body::BODY_BYTES_MAX, body::limit);
     Router::new()
         .route("/api/{*what}", any(auth::pass))
         .with_state(door.clone())
-        .route("/api/session", get(auth::who).post(auth::enter).delete(auth::leave))
+        .route("/api/session", get(auth::who).post(auth::enter).delete(auth::leave).layer(limit))
         .with_state((door, place.transport))
         .merge(assets::router())
         .layer(from_fn_with_state(Arc::new(place), guard::keep_out))

@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 
 use crate::api::Api;
 use crate::live::{self, Stage};
-use crate::{act, deploy, logs, resources, rotate};
+use crate::{act, body, deploy, logs, resources, rotate};
 
 /// Whoever paints the swarm has it: there is one, however many accesses look.
 pub(crate) type Brush = Arc<Mutex<()>>;
@@ -26,6 +26,7 @@ impl Room {
     pub(crate) fn new(services: Channel, brush: Brush) -> Self {
         let api = Api::new(services);
         let stage = Stage::new(api.clone(), brush);
+        let limit = |bytes_max: usize| axum::middleware::from_fn_with_state(bytes_max, body::limit);
         let router = Router::new()
             .route("/api/live", get(live::watch))
             .with_state(stage.clone())
@@ -36,8 +37,9 @@ impl Room {
             .route("/api/volumes", get(resources::volumes))
             .route("/api/act", post(act::act))
             .route("/api/rotate/{kind}/{name}", post(rotate::rotate))
-            .route("/api/deploy", post(deploy::deploy))
-            .layer(DefaultBodyLimit::max(deploy::BODY_BYTES_MAX))
+            .layer(limit(body::BODY_BYTES_MAX))
+            .route("/api/deploy", post(deploy::deploy).layer(limit(body::DEPLOY_BYTES_MAX)))
+            .layer(DefaultBodyLimit::disable())
             .with_state(api);
         Self { stage, router }
     }

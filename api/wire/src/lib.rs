@@ -17,6 +17,7 @@ mod grant;
 mod image;
 mod object;
 mod redact;
+mod request_limits;
 mod secrecy;
 mod service;
 mod spec;
@@ -25,6 +26,7 @@ mod task;
 mod usage;
 
 pub use error::WireError;
+pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};
 pub use status::{from_status, to_status};
 
@@ -49,6 +51,6 @@ pub mod pb {
 /// dozen of full size (1 MB) fit. Tonic's own limit, 4 MiB, would refuse five.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What a client reads of one answer: lists come in one message, and 10,000 tasks with their
-/// specs take some 20 MB. Larger than what servers read, since a client asked for it.
-pub const ANSWER_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
+/// The largest response that a client accepts: all that gRPC can frame. A list or a node's
+/// assignments come in one message, whose size follows the swarm's state.
+pub const ANSWER_BYTES_MAX: usize = u32::MAX as usize;

@@ -119,7 +119,14 @@ fn piece(file: &mut File) -> std::io::Result<Vec<u8>> {
 }
 
 fn read_key_file(path: &Path) -> CliResult<String> {
-    let text = std::fs::read_to_string(path).map_err(|error| unusable(path, &error))?;
+    let (limit, mut bytes) = (keys::KEY_BYTES_MAX, Vec::new());
+    let read = File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| unusable(path, &error))? as u64 > limit {
+        let message = format!("key file `{}` exceeds the limit of {limit} bytes", path.display());
+        return Err(CliError::new(message).hint("name the file with the key, not the backup"));
+    }
+    let text = skep_api::decode_text(&bytes)
+        .map_err(|error| CliError::new(format!("key file `{}`: {error}", path.display())))?;
     Ok(keys::first_line(&text))
 }
 

@@ -10,7 +10,7 @@ use crate::error::{CliError, CliResult};
 use crate::out;
 
 /// A key is 52 characters long; more than that is not read of what is piped in.
-const KEY_BYTES_MAX: u64 = 4096;
+pub(super) const KEY_BYTES_MAX: u64 = 4096;
 
 /// `skep swarm join-token`
 pub(super) async fn join_token(

@@ -23,13 +23,13 @@ use chacha20poly1305::{AeadInOut, KeyInit, Tag, XChaCha20Poly1305, XNonce};
 use prost::Message;
 use skep_api::{AssignmentItem, AssignmentKey, GrantExtension, NodeExtension, SecretBytes, Time};
 use skep_runtime::lock_secret;
-use skep_wire::{ANSWER_BYTES_MAX, pb};
+use skep_wire::pb;
 use skep_worker_core::Kept;
 use zeroize::Zeroizing;
 
 const ASSIGNMENTS: &str = "assignments";
-/// The largest of the files: what comes in one message. A node that is told more starts without it.
-const FILE_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+/// The largest of the files: 10,000 tasks with grants of 25 kB. A node that is told more starts without it.
+const FILE_BYTES_MAX: usize = 256 << 20;
 /// What secrets and configs take together; the rest is waited for. A task has a megabyte of each at most,
 /// as a rule a few kilobytes.
 const CONTENTS_BYTES_MAX: usize = 256 << 20;
