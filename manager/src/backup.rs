@@ -203,16 +203,21 @@ impl Backup {
         let parts = head.read_u32().await.map_err(|_| damaged("its head"))?;
         let images = head.read_u32().await.map_err(|_| damaged("its head"))?;
         if parts > PARTS_MAX {
-            return Err(Error::invalid(format!("a backup has {PARTS_MAX} MiB at most")));
+            return Err(Error::invalid(format!(
+                "the backup's state has {parts} MiB; the limit is {PARTS_MAX} MiB"
+            )));
         }
         let mut rest =
             Reading { file: Box::new(file), sealer, index, parts, next: 0, is_damaged: false };
-        let mut snapshot = Zeroizing::new(Vec::with_capacity(parts as usize * PART_BYTES));
+        // Memory follows the parts that arrive, not the number that the header claims.
+        let mut pieces = Vec::new();
         for part in 1..=parts {
             let clear = rest.part().await;
             let clear = clear.ok_or_else(|| damaged(&format!("part {part} of {parts}")))?;
-            snapshot.extend_from_slice(&clear);
+            pieces.push(clear);
         }
+        let mut snapshot = Zeroizing::new(Vec::with_capacity(pieces.iter().map(|p| p.len()).sum()));
+        pieces.into_iter().for_each(|piece| snapshot.extend_from_slice(&piece));
         let (snapshot, view) =
             blocking(move || read(&snapshot, level).map(|v| (snapshot, v))).await?;
         Ok(Self { snapshot, view, images, rest })
@@ -324,6 +329,18 @@ mod tests {
         let changes = created.chain([Change::Level(FEATURE_LEVEL)]).collect();
         store.apply(41, &Entry { time: Time::from_secs(1), changes }).expect("applies");
         store.view()
+    }
+
+    #[tokio::test]
+    async fn the_size_that_a_header_claims_is_limited() {
+        let key = BackupKey::fresh().expect("a key");
+        for (parts, reason) in [(PARTS_MAX, "part 1 of 2048"), (u32::MAX, "limit is 2048 MiB")] {
+            let head = [&[0; 8][..], &parts.to_be_bytes(), &[0; 4]].concat();
+            let head = key.sealer().seal(HEAD, 16, |out| out.extend(head)).expect("encrypted");
+            let opened = open(&[FORM, &head].concat(), &key.reveal(), FEATURE_LEVEL).await;
+            let error = opened.map(drop).expect_err("rejected");
+            assert!(error.message.contains(reason), "{error}");
+        }
     }
 
     fn written(key: &BackupKey) -> Vec<u8> {

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use skep_api::IdGen;
+use skep_api::{IdGen, abort_on_panic};
 use skep_manager_core::{Dirty, View, decide, wake_at};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -77,9 +77,9 @@ impl Duties {
                 return;
             }
         };
-        tasks.spawn(lead(self.group.clone(), ids, end.clone()));
-        tasks.spawn(roles::keep(self.group.clone(), end.clone()));
-        tasks.spawn(self.dispatcher.clone().watch_beats(end.clone()));
+        tasks.spawn(abort_on_panic(lead(self.group.clone(), ids, end.clone())));
+        tasks.spawn(abort_on_panic(roles::keep(self.group.clone(), end.clone())));
+        tasks.spawn(abort_on_panic(self.dispatcher.clone().watch_beats(end.clone())));
         self.begun.send_replace(term);
         end.cancelled().await;
     }
@@ -106,6 +106,8 @@ async fn lead(group: Arc<Group>, mut ids: IdGen, stop: CancellationToken) {
                 tracing::debug!(%reason, "a decision was overtaken");
                 wait = Some(RETRY_AFTER);
             }
+            // The compaction loop logs a full disk once.
+            Err(ProposeError::NoSpace { .. }) if group.is_disk_full() => wait = Some(RETRY_AFTER),
             Err(_) if stop.is_cancelled() => return,
             Err(error) => {
                 tracing::error!(%error, "a decision could not be written");

@@ -69,6 +69,11 @@ impl Counted {
 }
 
 impl Manager {
+    /// A warning for users while the disk is too full to store changes.
+    pub fn disk_warning(&self) -> Option<String> {
+        self.group.disk_warning()
+    }
+
     /// What it did so far, and what it has to do now.
     pub fn load(&self) -> ManagerLoad {
         let (group, standing) = (&self.group, self.group.standing());

@@ -1,5 +1,6 @@
 //! A manager: its data folder, its seat in the raft group, its services and its loop.
 
+mod join;
 mod recovery;
 
 use std::collections::BTreeMap;
@@ -10,21 +11,23 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use futures_util::stream::{self, Stream};
 use skep_api::{
     Availability, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, NodeDescription,
     NodeRole, NodeSpec, NodeState, NodeStatus, PeerNode, RaftSeat, Result, Role, SecretBytes,
+    abort_on_panic,
 };
 use skep_images::ImageStore;
 use skep_manager_core::{Change, View, admit_init, mesh_places};
-use skep_wire::pb::raft_membership_client::RaftMembershipClient;
-use skep_wire::{MESSAGE_BYTES_MAX, from_status, pb};
+use skep_wire::{MESSAGE_BYTES_MAX, pb};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+use self::join::JOINING_FILE;
+pub use self::join::has_interrupted_join;
 use crate::access::rights_of;
 use crate::ca::{self, Ca};
 use crate::clock;
@@ -36,13 +39,11 @@ use crate::images::{self, Blobs};
 use crate::keys::{KEY_FILE, KeyError, KeyRing};
 use crate::lead::Duties;
 use crate::level::too_old;
-use crate::lock::{Followed, Lock, wait_until_sealed};
+use crate::lock::{Followed, Lock};
 use crate::logs::Logs;
 use crate::raft::{Dial, Group, Links, Membership, RaftService, Seat, StartError};
 use crate::storage::{Board, DB_FILE, Db, DbError};
 
-/// How long a manager that joins waits until it is one: the swarm's state has to reach it.
-const JOIN_LIMIT: Duration = Duration::from_secs(180);
 /// How long a manager that is alone in its group may take to begin with a leader's duties.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
 
@@ -135,70 +136,12 @@ impl Manager {
     /// Answers [`crate::locked`] if its keys are sealed and no unlock key was given.
     pub async fn open(config: ManagerConfig) -> Result<Self> {
         let founded = found(open_db(&config)?, &config, Seat::Taken).await?;
+        founded.finish_recovery().await;
         let manager = Self::start(config, founded)?;
         if manager.group.is_alone() {
             manager.wait_to_lead().await?;
         }
         Ok(manager)
-    }
-
-    /// Becomes a manager of a swarm whose manager is at `remote`; the node's certificate says
-    /// already that it may. `advertise_addr` is where the others reach it. They do so before this
-    /// comes back: `serve` gets what its port must answer from then on.
-    ///
-    /// If it fails, nothing is left in the folder, and the folder can be used again.
-    pub async fn join(
-        config: ManagerConfig,
-        advertise_addr: &str,
-        remote: &str,
-        serve: impl FnOnce(axum::Router),
-    ) -> Result<Self> {
-        let dir = config.dir.clone();
-        let (file, fresh) = (dir.join(DB_FILE), dir.join(format!("{DB_FILE}.new")));
-        let mut ids = seeded().map_err(|e| io_error(&dir, &e))?;
-        let member = new_member(&mut ids, advertise_addr);
-        let ring = prepare(&dir, &file, &fresh, config.unlock_key.as_ref())?;
-        let db = Db::create(&fresh, ring.sealer(), &member).map_err(start_error)?;
-        let founded = found((db, ring), &config, Seat::Joining).await?;
-        let manager = Self::start(config, founded)?;
-        serve(manager.router());
-        let kept = match manager.ask_to_join(member, remote).await {
-            Ok(()) => keep(&dir, &fresh, &file),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = kept {
-            manager.shutdown().await;
-            // What is left there counts for nothing, and the next try removes it.
-            let _ = fs::remove_file(&fresh);
-            return Err(error);
-        }
-        Ok(manager)
-    }
-
-    /// Asks the leader to be taken in, and waits until the swarm's state is here.
-    async fn ask_to_join(&self, member: pb::Member, remote: &str) -> Result<()> {
-        let mut client = RaftMembershipClient::new(self.group.member.links.to(remote));
-        let level = self.group.member.level;
-        let request = pb::JoinRequest { raft_id: member.id, addr: member.addr, level };
-        let slow = || {
-            Error::new(
-                ErrorKind::Unavailable,
-                format!("this node was not made a manager within {} s", JOIN_LIMIT.as_secs()),
-            )
-            .hint("the link to the other managers is too slow or was cut: try again")
-        };
-        let work = async {
-            client.join(request).await.map_err(|status| from_status(&status))?;
-            let mut moved = self.group.board().watch();
-            let seated = |view: &View| {
-                let seat = view.node(self.group.member.node).and_then(|node| node.seat.as_ref());
-                seat.is_some_and(|seat| seat.raft_id == member.id)
-            };
-            let here = moved.wait_for(|shown| seated(&shown.view)).await;
-            here.map(drop).map_err(|_| Error::internal("the manager stops"))?;
-            wait_until_sealed(self.followed.clone(), self.group.board()).await
-        };
-        tokio::time::timeout(JOIN_LIMIT, work).await.map_err(|_| slow())?
     }
 
     fn start(config: ManagerConfig, founded: Founded) -> Result<Self> {
@@ -221,10 +164,10 @@ impl Manager {
         let begun = sender.subscribe();
         let duties = Duties { group: group.clone(), dispatcher: dispatcher.clone(), begun: sender };
         let mut tasks = JoinSet::new();
-        tasks.spawn(duties.run(stop.clone()));
-        tasks.spawn(images::follow(group.clone(), store, stop.clone()));
+        tasks.spawn(abort_on_panic(duties.run(stop.clone())));
+        tasks.spawn(abort_on_panic(images::follow(group.clone(), store, stop.clone())));
         let followed = lock.watch();
-        tasks.spawn(lock.run(group.clone(), stop.clone()));
+        tasks.spawn(abort_on_panic(lock.run(group.clone(), stop.clone())));
         let (tasks, closed) = (Mutex::new(tasks), Mutex::new(Some(closed)));
         Ok(Self {
             group,
@@ -267,6 +210,7 @@ impl Manager {
             )
             .add_service(pb::raft_membership_server::RaftMembershipServer::new(membership))
             .into_axum_router()
+            .layer(from_fn(crate::request_limits::enforce))
             .layer(from_fn_with_state(state.clone(), forward));
         let raft = RaftService(self.group.clone());
         let own = Routes::new(pb::raft_server::RaftServer::new(raft))
@@ -493,7 +437,7 @@ fn prepare(
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|e| io_error(dir, &e))?;
     // Of a manager that was never made: nothing counts that is sealed with its key.
-    for left in [fresh, &dir.join(KEY_FILE)] {
+    for left in [fresh, &dir.join(JOINING_FILE), &dir.join(KEY_FILE)] {
         match fs::remove_file(left) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error(left, &e)),
             _ => {}

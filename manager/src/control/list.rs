@@ -55,9 +55,16 @@ pub(crate) fn secrets(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Secret> 
 
 /// The configs that a request asks for.
 pub(crate) fn configs(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Config> {
+    let show = |config| {
+        let mut message = pb::Config::from(config);
+        if let Some(spec) = message.spec.as_mut().filter(|_| wanted.without_data) {
+            spec.data = Vec::new();
+        }
+        message
+    };
     let configs = view.configs();
     let wanted = configs.filter(|c| matches(wanted, &row(c.id, &c.spec.name, &c.spec.labels)));
-    wanted.map(pb::Config::from).collect()
+    wanted.map(show).collect()
 }
 
 /// The networks that a request asks for.

@@ -82,6 +82,8 @@ impl Dispatcher {
             match self.await_nodes().await {
                 // A user wrote a node meanwhile.
                 Err(ProposeError::Refused(_)) => {}
+                // Nodes still need their assignments. Their deadlines are kept in memory.
+                Err(ProposeError::NoSpace { .. }) => return Ok(()),
                 done => return done.map_err(Error::from),
             }
         }
@@ -251,7 +253,10 @@ impl Inner {
         self.moved.notify_one();
         // No port above these exists.
         let mesh_port = u16::try_from(request.mesh_port).unwrap_or_default();
-        self.register(node, description, (request.addr, mesh_port)).await?;
+        match self.register(node, description, (request.addr, mesh_port)).await {
+            Err(_) if self.group.is_disk_full() => self.sessions().defer_registration(node),
+            registered => registered?,
+        }
         Ok(Talk { id, node, ended })
     }
 
@@ -276,9 +281,11 @@ impl Inner {
     fn heartbeat(self: &Arc<Self>, request: &Request<pb::HeartbeatRequest>) -> Result<Duration> {
         let talk = self.talk(request, &request.get_ref().session_id)?;
         let view = self.group.board().view();
-        if view.node(talk.node).is_some_and(|node| node.status.state != NodeState::Ready) {
+        let is_stale = self.sessions().is_registration_deferred(talk.node)
+            || view.node(talk.node).is_some_and(|node| node.status.state != NodeState::Ready);
+        if is_stale && !self.group.is_disk_full() {
             // Its loss was written after it had come back, perhaps by a write that nobody knew the end
-            // of: it has to say again that it is there.
+            // of, or its registration met a full disk: it has to register again.
             self.sessions().forget(talk.node);
             return Err(SessionError::Invalid.into());
         }
@@ -453,7 +460,12 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<pb::UpdateTaskStatusRequest>,
     ) -> Answer<pb::UpdateTaskStatusResponse> {
-        let written = self.0.report(request).await;
-        answer(written.map(|()| pb::UpdateTaskStatusResponse {}))
+        match self.0.report(request).await {
+            // This code tells the agent to keep its session and report again later.
+            Err(error) if error.kind == ErrorKind::Unavailable && self.0.group.is_disk_full() => {
+                Err(Status::resource_exhausted(error.message))
+            }
+            written => answer(written.map(|()| pb::UpdateTaskStatusResponse {})),
+        }
     }
 }

@@ -113,6 +113,8 @@ struct Seat {
     opened: VecDeque<Time>,
     /// How far its clock was off at its last beat.
     clock: Option<Skew>,
+    /// Its registration was not stored because the disk was full.
+    registration_deferred: bool,
 }
 
 /// A session and the end of its streams.
@@ -149,6 +151,7 @@ impl Sessions {
             return Err(SessionError::TooMany(node));
         }
         seat.opened.push_back(now);
+        seat.registration_deferred = false;
         seat.deadline = Some((grace(now, period), Lost::Beats));
         let ended = CancellationToken::new();
         if let Some(before) = seat.session.replace(Open { id, ended: ended.clone() }) {
@@ -157,6 +160,15 @@ impl Sessions {
         }
         self.ids.insert(id, node);
         Ok(ended)
+    }
+
+    /// Records that the node must register again when the disk has space.
+    pub(crate) fn defer_registration(&mut self, node: Id<Node>) {
+        self.nodes.entry(node).or_default().registration_deferred = true;
+    }
+
+    pub(crate) fn is_registration_deferred(&self, node: Id<Node>) -> bool {
+        self.nodes.get(&node).is_some_and(|seat| seat.registration_deferred)
     }
 
     /// A beat.

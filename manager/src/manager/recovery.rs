@@ -62,6 +62,18 @@ impl Manager {
 }
 
 impl Founded {
+    /// Completes a `--force-new-cluster` that was interrupted before it updated the nodes.
+    pub(super) async fn finish_recovery(&self) {
+        let (group, view) = (&self.group, self.group.board().view());
+        let seat = view.node(group.member.node).and_then(|node| node.seat.as_ref());
+        if group.is_alone()
+            && seat.is_some_and(|seat| seat.raft_id != group.member.id)
+            && let Err(error) = group.propose(self.seats_of_one(None)).await
+        {
+            tracing::error!(%error, "run `skep swarm init --force-new-cluster` again");
+        }
+    }
+
     /// Writes before anybody else can. A group that can't is stopped.
     async fn write_first(&self, changes: Vec<Change>) -> Result<()> {
         let written = self.group.propose(changes).await;

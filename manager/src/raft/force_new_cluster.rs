@@ -55,11 +55,8 @@ pub(crate) fn begin_from(
         last_membership: StoredMembership::new(Some(last), members),
         snapshot_id: last.to_string(),
     };
-    db.write(|batch| {
-        batch.put(record::VOTE, &vote_to_pb(&Vote::new(FIRST_TERM, member.id)))?;
-        batch.put(record::PURGED, &log_id_to_pb(&last))?;
-        batch.put_snapshot(&snapshot_meta_to_pb(&meta), snapshot)
-    })
+    db.write(|batch| batch.put(record::VOTE, &vote_to_pb(&Vote::new(FIRST_TERM, member.id))))?;
+    db.install_snapshot(&snapshot_meta_to_pb(&meta), snapshot)
 }
 
 fn only(id: u64, addr: &str) -> Membership {

@@ -199,7 +199,8 @@ impl Pulse {
         }
         // Silent without a majority: the others must be able to elect a leader that has one.
         let speaks = self.holds(server) || now.duration_since(since) < lease(beat);
-        let why = if speaks { Why::Lead(beat) } else { Why::See };
+        // The same applies while Raft waits for disk space.
+        let why = if speaks && !self.group.space.is_stalled() { Why::Lead(beat) } else { Why::See };
         for other in others {
             self.ask(other, why);
         }
@@ -300,7 +301,7 @@ impl Pulse {
         if let Some(news) = self.group.member.circle.news() {
             self.log.remember(news);
         }
-        if self.remembered.elapsed() >= REMEMBER_WITHIN {
+        if self.remembered.elapsed() >= REMEMBER_WITHIN && !self.group.is_disk_full() {
             self.remembered = Instant::now();
             if let Err(error) = self.log.write_remembered().await {
                 tracing::warn!(%error, "what is remembered of other managers was not written");

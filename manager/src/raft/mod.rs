@@ -5,6 +5,7 @@
 //! members tell each other (`ask`, `service`, `network`), and what they remember of each other so
 //! that a disk that was set back does no harm (`recall`).
 
+mod compaction;
 mod force_new_cluster;
 mod heartbeat;
 mod leader_transfer;
@@ -26,10 +27,10 @@ mod timing;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex as Lock, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex as Lock, OnceLock, PoisonError, Weak};
 
 use openraft::{BasicNode, CommittedLeaderId};
-use skep_api::{Error, Id, Node, RaftSeat};
+use skep_api::{Error, Id, Node, RaftSeat, abort_on_panic};
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -46,7 +47,7 @@ pub(crate) use self::service::RaftService;
 pub(crate) use self::start::{Seat, StartError};
 use self::timing::lease;
 use crate::load::{Counted, Queue};
-use crate::storage::{Board, Raft};
+use crate::storage::{Board, Db, Raft, Space};
 
 /// The manager's place in the raft group.
 pub(crate) struct Group {
@@ -56,6 +57,10 @@ pub(crate) struct Group {
     board: Arc<Board>,
     /// Where the log is.
     dir: PathBuf,
+    /// Weak, so that the file is closed as soon as Raft stops.
+    db: Weak<Db>,
+    space: Arc<Space>,
+    compaction: compaction::Requests,
     /// Room for proposals under way.
     places: Semaphore,
     /// Held while an entry is timed and queued.
@@ -168,6 +173,7 @@ impl Group {
     /// Begins to stop: all that runs for it ends.
     pub(crate) fn end(&self) {
         self.stop.cancel();
+        self.space.fail_when_full();
     }
 
     /// Stops. What was acknowledged is on the disk already.
@@ -184,7 +190,7 @@ impl Group {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(abort_on_panic(task));
     }
 
     fn publish(&self, standing: Standing) {

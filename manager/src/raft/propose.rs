@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use openraft::error::{ClientWriteError, Fatal};
 use prost::Message;
 use skep_api::{Error, ErrorKind};
-use skep_manager_core::{ApplyError, Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry};
+use skep_manager_core::{ApplyError, Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, Object};
 
 use super::Group;
 use crate::encode::change_to_pb;
@@ -96,6 +96,8 @@ const DISK_RESERVE: u64 = 2 << 20;
 /// How many times its size an entry may take on the disk: redb writes changed pages anew, and keeps
 /// the old ones until the next commit.
 const DISK_FACTOR: u64 = 4;
+/// A generous size for a routine entry.
+const ROUTINE_BYTES: usize = 32 << 10;
 
 /// Swarm's words.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are \
@@ -116,24 +118,64 @@ impl Group {
     pub(crate) async fn propose(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         check_level(&changes, self.board.view().level())?;
         let mut index = self.board.index();
-        for Batch { changes, bytes } in split(changes)? {
-            if let Err(full) = self.check_room(bytes) {
+        let batches = split(changes)?;
+        // Checked for all entries at once, so that a full disk does not leave half a stack.
+        if !batches.is_empty() && self.check_batches(&batches).is_err() {
+            if !self.space.is_stalled() {
+                self.compaction.request_and_wait().await;
+            }
+            if let Err(full) = self.check_batches(&batches) {
                 // One full disk must not keep the others from going on.
                 let others_go_on = self.step_aside().await;
                 return Err(if others_go_on { ProposeError::HandedOver } else { full });
             }
+        }
+        for Batch { changes, .. } in batches {
             index = self.commit(changes).await?;
         }
         Ok(index)
     }
 
-    /// Refuses a change before the disk does: a log that can't be written ends raft.
+    /// New objects must also leave room for the next snapshot. Otherwise the log could never be
+    /// compacted, and removing objects would free nothing.
+    fn check_batches(&self, batches: &[Batch]) -> Result<(), ProposeError> {
+        let grows = batches.iter().flat_map(|batch| &batch.changes).any(|change| {
+            matches!(
+                change,
+                Change::Create(Object::Config(_) | Object::Secret(_) | Object::Service(_))
+            )
+        });
+        let db = self.db.upgrade().filter(|_| grows);
+        let snapshot = db.map_or(0, |db| db.snapshot_bytes() + db.log_bytes());
+        let bytes: usize = batches.iter().map(|batch| batch.bytes).sum();
+        self.check_free(snapshot + DISK_FACTOR * bytes as u64)
+    }
+
+    /// Rejects entries of this size before the disk does.
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), ProposeError> {
-        let needed = DISK_RESERVE + DISK_FACTOR * bytes as u64;
-        // Where the system does not say how much is free, the disk itself has the last word.
-        let Ok(disk) = rustix::fs::statvfs(&self.dir) else { return Ok(()) };
-        let free = disk.f_bavail * disk.f_frsize;
+        self.check_free(DISK_FACTOR * bytes as u64)
+    }
+
+    /// Checks that `bytes` are free besides the reserve.
+    pub(super) fn check_free(&self, bytes: u64) -> Result<(), ProposeError> {
+        let (free, needed) = (self.space.free(), DISK_RESERVE + bytes);
         if free < needed { Err(ProposeError::NoSpace { free, needed }) } else { Ok(()) }
+    }
+
+    /// Whether the disk is too full even for routine writes, such as a node's status.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.check_room(ROUTINE_BYTES).is_err()
+    }
+
+    /// The warning for users while the disk is full.
+    pub(crate) fn disk_warning(&self) -> Option<String> {
+        self.is_disk_full().then(|| {
+            format!(
+                "the disk of {} is full: this manager stores no changes until space is freed; \
+                 its tasks keep running",
+                self.dir.display()
+            )
+        })
     }
 
     async fn commit(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {

@@ -25,6 +25,10 @@ impl Group {
     /// Comes back when the board shows all that was acknowledged before this was called.
     pub(crate) async fn read(&self) -> Result<(), ProposeError> {
         let raft = self.raft().ok_or(ProposeError::NoLeader)?;
+        // Raft cannot respond while it waits for the disk, and a sole member needs no majority.
+        if self.space.is_stalled() && self.is_alone() {
+            return Ok(());
+        }
         let number = self.rounds.came.fetch_add(1, Ordering::SeqCst);
         let served = async {
             let mut served = self.rounds.served.lock().await;

@@ -89,7 +89,10 @@ impl Group {
         if !request.entries.is_empty() {
             let known = self.member.expect_known(level::of_entries(&request.entries));
             known.map_err(|error| to_status(&error))?;
-            full = self.check_room(request.encoded_len()).err();
+            full = self
+                .check_room(request.encoded_len())
+                .inspect_err(|_| self.compaction.request())
+                .err();
         }
         // Who can't write them still has to hear who leads: calls are passed on there.
         let taken = if full.is_some() { Vec::new() } else { request.entries };
@@ -177,6 +180,10 @@ impl Group {
             return Err(Status::resource_exhausted(format!(
                 "raft: the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes"
             )));
+        }
+        if let Err(full) = self.check_free((there + chunk.data.len()) as u64) {
+            self.compaction.request();
+            return Err(Status::resource_exhausted(full.to_string()));
         }
         parts.bytes.extend_from_slice(&chunk.data);
         if !chunk.done {

@@ -9,11 +9,12 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::{BasicNode, Config, RaftMetrics, ServerState, SnapshotPolicy, StorageHelper};
-use skep_api::{Error, Id, Node};
+use skep_api::{Error, ErrorKind, Id, Node};
 use skep_wire::pb;
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::compaction::{Compactor, Requests};
 use super::links::Links;
 use super::member::Member;
 use super::network::{Peers, SNAPSHOT_CHUNK_BYTES};
@@ -64,6 +65,7 @@ pub(crate) enum Seat {
 
 /// The parts that openraft is made of.
 struct Parts {
+    db: Arc<Db>,
     log: LogStore,
     machine: Machine,
 }
@@ -85,8 +87,8 @@ impl Group {
         let member = db.get::<pb::Member>(record::SELF).map_err(StartError::Db)?;
         let pb::Member { id, addr } =
             member.ok_or_else(|| failed(&"the database does not say which member it is"))?;
-        let mut log = LogStore::open(db.clone()).map_err(StartError::Db)?;
-        let mut machine = Machine::open(db, board.clone()).map_err(StartError::Db)?;
+        let mut log = LogStore::open(db.clone()).map_err(StartError::Db)?.purging_after_snapshot();
+        let mut machine = Machine::open(db.clone(), board.clone()).map_err(StartError::Db)?;
         let known = StorageHelper::new(&mut log, &mut machine).get_membership().await;
         let known = known.map_err(|e| failed(&e))?.effective().membership().clone();
         let recall = Recall::restore(log.remembered().map_err(StartError::Db)?);
@@ -97,6 +99,9 @@ impl Group {
             raft: OnceLock::new(),
             board,
             dir,
+            db: Arc::downgrade(&db),
+            space: db.space().clone(),
+            compaction: Requests::default(),
             places: Semaphore::new(PROPOSALS_MAX),
             order: Mutex::default(),
             changes: Mutex::default(),
@@ -110,7 +115,12 @@ impl Group {
             tasks: std::sync::Mutex::default(),
             counted: Counted::default(),
         });
-        let begun = group.begin(Parts { log, machine }, known, seat).await;
+        if db.has_gap().map_err(StartError::Db)? {
+            group.member.give_up(incomplete_snapshot());
+            return Ok(group);
+        }
+        group.space.wait_when_full();
+        let begun = group.begin(Parts { db, log, machine }, known, seat).await;
         if let Err(error) = begun {
             // What it holds is let go of before anybody tries again.
             group.stop().await;
@@ -153,7 +163,7 @@ impl Group {
 
     /// Starts raft, and listens.
     async fn take_part(self: &Arc<Self>, parts: Parts) -> Result<Raft, StartError> {
-        let Parts { log, machine } = parts;
+        let Parts { db, log, machine } = parts;
         let peers = Peers(self.member.clone());
         let own = log.clone();
         let raft = Raft::new(self.member.id, Arc::new(config()), peers, log, machine).await;
@@ -161,7 +171,10 @@ impl Group {
         // It is set once.
         let raft = self.raft.get_or_init(|| raft).clone();
         self.spawn(heartbeat::pulse(self.clone(), raft.clone(), own));
-        self.spawn(compact(self.clone(), raft.clone()));
+        let (compactor, stop) = (Compactor::new(self.clone(), raft.clone(), db), self.stop.clone());
+        self.spawn(async move {
+            stop.run_until_cancelled(compactor.run()).await;
+        });
         Ok(raft)
     }
 
@@ -234,23 +247,12 @@ async fn come_back(group: Arc<Group>, parts: Parts, known: Membership) {
     }
 }
 
-/// Asks for a snapshot when the cluster's interval has passed since the last one. Asked again
-/// while one is made, raft does nothing.
-async fn compact(group: Arc<Group>, raft: Raft) {
-    let mut moved = group.board.watch();
-    loop {
-        let index = moved.borrow_and_update().index;
-        let last = raft.metrics().borrow().snapshot.map_or(0, |id| id.index);
-        if index.saturating_sub(last) >= group.board.snapshot_interval()
-            && let Err(error) = raft.trigger().snapshot().await
-        {
-            tracing::error!(%error, "no snapshot was made");
-        }
-        tokio::select! {
-            () = group.stop.cancelled() => return,
-            _ = moved.changed() => {}
-        }
-    }
+fn incomplete_snapshot() -> Error {
+    let message = "this manager's state is incomplete: an earlier version of Skep was interrupted \
+                   while it installed a snapshot";
+    Error::new(ErrorKind::FailedPrecondition, message).hint(
+        "on another manager, run `skep node demote` and then `skep node promote` for this node",
+    )
 }
 
 /// Not checked by openraft's `validate`: it wants timers that are never used here to be in order.

@@ -13,7 +13,7 @@ use skep_api::{Config, ConfigSpec, Id, IdGen, Meta, Time};
 use skep_manager_core::{Change, Entry, Object};
 use skep_wire::pb;
 
-use super::db::{Db, DbError};
+use super::db::{Db, DbError, record};
 use super::log::LogStore;
 use super::{LogId, RaftEntry, Vote};
 use crate::keys::KeyRing;
@@ -34,6 +34,8 @@ struct Platter {
     unsynced: Vec<Op>,
     /// Operations until the power goes; none while it stays.
     left: Option<u64>,
+    /// Every write fails, as on a full copy-on-write file system.
+    is_full: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -127,6 +129,9 @@ impl StorageBackend for Disk {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut platter = self.platter();
+        if platter.is_full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         platter.spend()?;
         let op = Op::Write(offset, data.to_vec());
         op.on(&mut platter.now);
@@ -184,6 +189,9 @@ async fn write(db: Arc<Db>, known: &mut Acknowledged, rng: &mut IdGen) {
                 }
                 known.purged = Some(upto);
                 known.entries.retain(|index, _| *index > upto.index);
+                if rng.below(2) == 0 && db.shrink().is_err() {
+                    return;
+                }
             }
             2 if next > 0 => {
                 let id = format!("snapshot at {next}");
@@ -233,7 +241,8 @@ async fn life(seed: u64, key: &Path) -> usize {
     let sealer = || KeyRing::load(key, None).expect("the key").sealer();
     let mut disk = Disk::default();
     let member = pb::Member { id: 1, addr: String::new() };
-    let db = Db::create_in(disk.clone(), sealer(), &member).expect("the power is on");
+    let db = Db::create_in(disk.clone(), Path::new("raft.redb"), sealer(), &member)
+        .expect("the power is on");
     let mut known = Acknowledged::default();
     let mut db = Some(db);
     let file = Path::new("raft.redb");
@@ -308,9 +317,38 @@ fn a_disk_without_syncs_loses_what_was_acknowledged() {
     let sealer = KeyRing::create(dir.path()).expect("a key").sealer();
     let disk = Disk::default();
     let member = pb::Member { id: 1, addr: String::new() };
-    let db = Db::create_in(Careless(disk.clone()), sealer, &member).expect("the power is on");
+    let db = Db::create_in(Careless(disk.clone()), Path::new("raft.redb"), sealer, &member)
+        .expect("the power is on");
     drop(db);
     let found = disk.found(&mut IdGen::from_u64(0));
     let sealer = KeyRing::load(dir.path(), None).expect("the key").sealer();
     assert!(Db::open_in(found, Path::new("raft.redb"), sealer).is_err());
+}
+
+#[test]
+fn a_full_disk_can_be_read_and_writes_wait_for_space() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (ring, file) = (KeyRing::create(dir.path()).expect("a key"), dir.path().join("raft.redb"));
+    let member = |id| pb::Member { id, addr: String::new() };
+    let disk = Disk::default();
+    drop(Db::create_in(disk.clone(), &file, ring.sealer(), &member(1)).expect("created"));
+    disk.platter().is_full = true;
+    let db = Db::open_in(disk.clone(), &file, ring.sealer()).expect("opened");
+    assert_eq!(db.get(record::SELF).expect("read"), Some(member(1)));
+    db.space().wait_when_full();
+    // The first write waits for the writes deferred at opening, the second in its own commit.
+    for id in [2, 3] {
+        disk.platter().is_full = true;
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| db.write(|batch| batch.put(record::SELF, &member(id))));
+            while !db.space().is_stalled() {
+                assert!(!writer.is_finished(), "the write must wait");
+                std::thread::yield_now();
+            }
+            disk.platter().is_full = false;
+            writer.join().expect("no panic").expect("written");
+        });
+        let found = Db::open_in(disk.found(&mut IdGen::from_u64(id)), &file, ring.sealer());
+        assert_eq!(found.expect("opened").get(record::SELF).expect("read"), Some(member(id)));
+    }
 }

@@ -4,11 +4,14 @@
 //! returns. A file that is damaged, foreign, of another format or under another key is refused
 //! before a byte of it is changed.
 
+mod compaction;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use prost::Message;
 use redb::backends::FileBackend;
@@ -17,10 +20,12 @@ use redb::{
     StorageBackend, TableDefinition, TableError, WriteTransaction,
 };
 use skep_wire::pb;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use zeroize::Zeroizing;
 
+use self::compaction::SavedSnapshot;
 use super::deferred_writes::Held;
+use super::space::{Space, is_full};
 use crate::crypt::{Place, Sealer, Unsealable};
 use crate::keys::KeyError;
 use crate::level::of_snapshot;
@@ -43,7 +48,8 @@ const ROOT_BROKEN: f64 = 0.3;
 /// at the start, and the few that an append touches fit in here.
 const CACHE_BYTES_MAX: usize = 2 << 20;
 /// A snapshot is sealed in pieces of this size: sealing and opening need a whole piece at once.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// redb rounds each value up to a power of two, so a piece leaves room for its overhead.
+const CHUNK_BYTES_MAX: usize = (64 << 10) - 256;
 
 const FORMATS: TableDefinition<'_, (), u64> = TableDefinition::new("format");
 pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
@@ -136,7 +142,12 @@ pub(super) fn failed(error: impl Into<redb::Error>) -> DbError {
 /// The open database.
 #[derive(Debug)]
 pub(crate) struct Db {
-    redb: Database,
+    /// Shared by transactions, exclusive while the file is shrunk.
+    redb: RwLock<Database>,
+    file: Held,
+    /// Bytes of log entries that no compaction has covered yet.
+    log_bytes: AtomicU64,
+    saved: watch::Sender<SavedSnapshot>,
     /// Exchanged when keys change. Looked up after a transaction was begun: it then opens all that the
     /// transaction sees.
     sealer: RwLock<Arc<Sealer>>,
@@ -159,17 +170,19 @@ impl Db {
             io::ErrorKind::AlreadyExists => DbError::Exists(file.to_owned()),
             _ => DbError::Io { path: file.to_owned(), source },
         })?;
-        Self::create_in(backend, sealer, member)
+        Self::create_in(backend, file, sealer, member)
     }
 
     /// Makes the database of a new member.
     pub(crate) fn create_in(
         backend: impl StorageBackend,
+        file: &Path,
         sealer: Sealer,
         member: &pb::Member,
     ) -> Result<Self, DbError> {
-        let redb = builder().create_with_backend(backend).map_err(failed)?;
-        let db = Self { redb, sealer: RwLock::new(Arc::new(sealer)), level: 0, closed: None };
+        let held = Held::new(backend, Space::of(file));
+        let redb = builder().create_with_backend(held.clone()).map_err(failed)?;
+        let db = Self::new(redb, held, sealer);
         db.write(|batch| {
             batch.txn.open_table(LOG).map_err(failed)?;
             batch.txn.open_table(SNAPSHOT).map_err(failed)?;
@@ -191,7 +204,7 @@ impl Db {
         file: &Path,
         sealer: Sealer,
     ) -> Result<Self, DbError> {
-        let held = Held::new(backend);
+        let held = Held::new(backend, Space::of(file));
         let io_error = |source| DbError::Io { path: file.to_owned(), source };
         let end = distrust(&held).map_err(io_error)?;
         let redb = builder()
@@ -203,13 +216,37 @@ impl Db {
             })
             .create_with_backend(held.clone())
             .map_err(|error| not_opened(file, error))?;
-        let mut db = Self { redb, sealer: RwLock::new(Arc::new(sealer)), level: 0, closed: None };
+        let mut db = Self::new(redb, held, sealer);
         db.level = db.check(file).map_err(|error| match error {
             DbError::Redb(e) => DbError::Damaged { path: file.to_owned(), what: e.to_string() },
             other => other,
         })?;
-        held.release().map_err(io_error)?;
-        Ok(db)
+        match db.file.release() {
+            Err(error) if !is_full(&error) => Err(io_error(error)),
+            _ => Ok(db),
+        }
+    }
+
+    fn new(redb: Database, file: Held, sealer: Sealer) -> Self {
+        Self {
+            redb: RwLock::new(redb),
+            file,
+            log_bytes: AtomicU64::new(0),
+            saved: watch::Sender::default(),
+            sealer: RwLock::new(Arc::new(sealer)),
+            level: 0,
+            closed: None,
+        }
+    }
+
+    /// The guard must outlive the transaction that is begun with it.
+    fn redb(&self) -> RwLockReadGuard<'_, Database> {
+        self.redb.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The disk that holds the file.
+    pub(crate) fn space(&self) -> &Arc<Space> {
+        self.file.space()
     }
 
     /// The feature level that a manager must know to read all that was there when it was opened.
@@ -227,7 +264,8 @@ impl Db {
     /// Whether this is a database of ours, under our key, with every record whole. Answers the feature
     /// level that it needs.
     fn check(&self, file: &Path) -> Result<u32, DbError> {
-        let txn = self.redb.begin_read().map_err(failed)?;
+        let redb = self.redb();
+        let txn = redb.begin_read().map_err(failed)?;
         let formats = match txn.open_table(FORMATS) {
             Err(TableError::Storage(e)) => return Err(failed(e)),
             Err(_) => return Err(DbError::Foreign(file.to_owned())),
@@ -255,8 +293,10 @@ impl Db {
             let needs = needs.map_err(|e| DbError::Content(place, e.to_string()))?;
             level = level.max(needs.normal.map_or(0, |entry| entry.level));
             last = Some(index);
+            self.log_bytes.fetch_add(sealed.value().len() as u64, Ordering::Relaxed);
         }
-        if let Some((_, bytes)) = self.snapshot()? {
+        if let Some((meta, bytes)) = self.snapshot()? {
+            self.note_snapshot(&meta, &bytes);
             level = level.max(of_snapshot(&bytes));
         }
         Ok(level)
@@ -267,7 +307,8 @@ impl Db {
         &self,
         name: &'static str,
     ) -> Result<Option<M>, DbError> {
-        let txn = self.redb.begin_read().map_err(failed)?;
+        let redb = self.redb();
+        let txn = redb.begin_read().map_err(failed)?;
         let records = txn.open_table(RECORDS).map_err(failed)?;
         let Some(sealed) = records.get(name).map_err(failed)? else { return Ok(None) };
         self.decode(Place::Named(name), sealed.value()).map(Some)
@@ -289,7 +330,8 @@ impl Db {
         range: impl RangeBounds<u64>,
         bytes_max: usize,
     ) -> Result<Vec<pb::LogEntry>, DbError> {
-        let txn = self.redb.begin_read().map_err(failed)?;
+        let redb = self.redb();
+        let txn = redb.begin_read().map_err(failed)?;
         let log = txn.open_table(LOG).map_err(failed)?;
         let (mut entries, mut bytes) = (Vec::new(), 0_usize);
         for row in log.range(range).map_err(failed)? {
@@ -306,7 +348,8 @@ impl Db {
 
     /// The last entry of the log.
     pub(crate) fn last_entry(&self) -> Result<Option<pb::LogEntry>, DbError> {
-        let txn = self.redb.begin_read().map_err(failed)?;
+        let redb = self.redb();
+        let txn = redb.begin_read().map_err(failed)?;
         let log = txn.open_table(LOG).map_err(failed)?;
         let Some((index, sealed)) = log.last().map_err(failed)? else { return Ok(None) };
         self.decode(Place::Entry(index.value()), sealed.value()).map(Some)
@@ -314,8 +357,12 @@ impl Db {
 
     /// The snapshot, if there is one.
     pub(crate) fn snapshot(&self) -> Result<Option<StoredSnapshot>, DbError> {
-        let Some(meta) = self.get::<pb::SnapshotMeta>(record::SNAPSHOT)? else { return Ok(None) };
-        let txn = self.redb.begin_read().map_err(failed)?;
+        let redb = self.redb();
+        let txn = redb.begin_read().map_err(failed)?;
+        // One transaction for both: a newer snapshot may be saved at any moment.
+        let records = txn.open_table(RECORDS).map_err(failed)?;
+        let Some(sealed) = records.get(record::SNAPSHOT).map_err(failed)? else { return Ok(None) };
+        let meta: pb::SnapshotMeta = self.decode(Place::Named(record::SNAPSHOT), sealed.value())?;
         let chunks = txn.open_table(SNAPSHOT).map_err(failed)?;
         let parts = u32::try_from(chunks.len().map_err(failed)?).unwrap_or(u32::MAX);
         let (sealer, index) = (self.sealer(), last_index(&meta));
@@ -334,9 +381,11 @@ impl Db {
         &self,
         fill: impl FnOnce(&Batch<'_>) -> Result<(), DbError>,
     ) -> Result<(), DbError> {
-        let mut txn = self.redb.begin_write().map_err(failed)?;
+        self.file.release().map_err(|error| failed(redb::Error::Io(error)))?;
+        let redb = self.redb();
+        let mut txn = redb.begin_write().map_err(failed)?;
         txn.set_durability(Durability::Immediate).map_err(failed)?;
-        fill(&Batch { txn: &txn, sealer: &self.sealer() })?;
+        fill(&Batch { txn: &txn, sealer: &self.sealer(), log_bytes: &self.log_bytes })?;
         txn.commit().map_err(failed)
     }
 
@@ -362,6 +411,7 @@ impl Db {
 pub(crate) struct Batch<'a> {
     pub(super) txn: &'a WriteTransaction,
     pub(super) sealer: &'a Sealer,
+    log_bytes: &'a AtomicU64,
 }
 
 impl Batch<'_> {
@@ -385,6 +435,7 @@ impl Batch<'_> {
         let mut log = self.txn.open_table(LOG).map_err(failed)?;
         for (index, entry) in entries {
             let sealed = self.seal(Place::Entry(*index), entry)?;
+            self.log_bytes.fetch_add(sealed.len() as u64, Ordering::Relaxed);
             log.insert(index, sealed.as_slice()).map_err(failed)?;
         }
         Ok(())

@@ -3,12 +3,15 @@
 //! redb writes while it opens a database (it notes that the file is in use, and repairs after a
 //! crash). `Held` keeps these writes back, in their order and with the syncs between them, until
 //! `release`: a file that turns out to be damaged, foreign or another key's is left as it was.
+//! On a full disk they stay in memory until the first transaction, so the database can be read.
 
 use std::io;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redb::{BackendError, StorageBackend};
+
+use super::space::Space;
 
 /// What was asked of the file and not done yet.
 #[derive(Debug)]
@@ -25,26 +28,44 @@ pub(crate) struct Held(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     file: Box<dyn StorageBackend>,
+    space: Arc<Space>,
     /// The writes so far; none once they go straight through.
     waiting: Mutex<Option<Vec<Op>>>,
 }
 
 impl Held {
     /// Holds back the writes to `file`.
-    pub(crate) fn new(file: impl StorageBackend) -> Self {
-        Self(Arc::new(Inner { file: Box::new(file), waiting: Mutex::new(Some(Vec::new())) }))
+    pub(crate) fn new(file: impl StorageBackend, space: Space) -> Self {
+        let waiting = Mutex::new(Some(Vec::new()));
+        Self(Arc::new(Inner { file: Box::new(file), space: Arc::new(space), waiting }))
     }
 
-    /// Does what was held back, in its order, and lets everything after it through.
+    pub(crate) fn space(&self) -> &Arc<Space> {
+        &self.0.space
+    }
+
+    /// Performs the deferred writes in order and lets later ones through. After an error, the
+    /// remaining writes stay deferred.
     pub(crate) fn release(&self) -> io::Result<()> {
-        let mut waiting = self.waiting();
-        for op in waiting.take().unwrap_or_default() {
-            match op {
-                Op::Write(at, data) => self.0.file.write(at, &data)?,
-                Op::SetLen(len) => self.0.file.set_len(len)?,
-                Op::Sync => self.0.file.sync_data()?,
-            }
+        if self.waiting().is_none() {
+            return Ok(());
         }
+        self.0.space.retry(|| self.flush())
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let mut waiting = self.waiting();
+        let Some(ops) = &mut *waiting else { return Ok(()) };
+        while let Some(op) = ops.first() {
+            match op {
+                Op::Write(at, data) => self.0.file.write(*at, data)?,
+                Op::SetLen(len) => self.0.file.set_len(*len)?,
+                // Never retried: the kernel may have dropped the pages that it could not write.
+                Op::Sync => self.0.file.sync_data().map_err(io::Error::other)?,
+            }
+            ops.remove(0);
+        }
+        *waiting = None;
         Ok(())
     }
 
@@ -120,7 +141,11 @@ impl StorageBackend for Held {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        if self.hold(|| Op::SetLen(len)) { Ok(()) } else { self.0.file.set_len(len) }
+        if self.hold(|| Op::SetLen(len)) {
+            Ok(())
+        } else {
+            self.0.space.retry(|| self.0.file.set_len(len))
+        }
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -131,7 +156,7 @@ impl StorageBackend for Held {
         if self.hold(|| Op::Write(offset, data.to_vec())) {
             return Ok(());
         }
-        self.0.file.write(offset, data)
+        self.0.space.retry(|| self.0.file.write(offset, data))
     }
 
     fn close(&self) -> io::Result<()> {
@@ -185,7 +210,8 @@ mod tests {
         let path = dir.path().join("file");
         std::fs::write(&path, b"0123456789").expect("written");
         let file = std::fs::OpenOptions::new().read(true).write(true).open(&path).expect("open");
-        let held = Held::new(redb::backends::FileBackend::new(file).expect("a backend"));
+        let held =
+            Held::new(redb::backends::FileBackend::new(file).expect("a backend"), Space::default());
 
         held.write(2, b"ab").expect("held");
         held.set_len(5).expect("held");
@@ -210,6 +236,6 @@ mod tests {
         let inner = InMemoryBackend::new();
         inner.set_len(3).expect("memory");
         inner.write(0, b"abc").expect("memory");
-        assert_eq!(bytes(&Held::new(inner)), b"abc");
+        assert_eq!(bytes(&Held::new(inner, Space::default())), b"abc");
     }
 }

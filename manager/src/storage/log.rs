@@ -26,6 +26,7 @@ pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct LogStore {
     db: Arc<Db>,
     memory: Arc<Mutex<Memory>>,
+    purges_after_snapshot: bool,
 }
 
 /// What is known without asking the disk.
@@ -70,7 +71,14 @@ impl LogStore {
             last: last.or(purged),
             remembered: None,
         };
-        Ok(Self { db, memory: Arc::new(Mutex::new(memory)) })
+        Ok(Self { db, memory: Arc::new(Mutex::new(memory)), purges_after_snapshot: false })
+    }
+
+    /// Makes a purge wait until a snapshot on disk covers it. openraft purges while the state
+    /// machine is still saving the leader's snapshot, and a crash in between would lose both. This
+    /// is optional because openraft's storage test suite purges without snapshots.
+    pub(crate) fn purging_after_snapshot(self) -> Self {
+        Self { purges_after_snapshot: true, ..self }
     }
 
     /// What is known of the log without the disk, also when the database is closed.
@@ -254,6 +262,10 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
+        if self.purges_after_snapshot && !self.db.wait_for_snapshot(upto.index).await {
+            let error = AnyError::error("the snapshot that replaces these entries was not saved");
+            return Err(StorageIOError::write_logs(error).into());
+        }
         let purged = self.with_db(move |db| {
             db.write(|batch| {
                 batch.put(record::PURGED, &log_id_to_pb(&upto))?;

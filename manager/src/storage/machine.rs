@@ -186,6 +186,12 @@ impl Machine {
     }
 }
 
+impl Drop for Machine {
+    fn drop(&mut self) {
+        self.db.end_snapshots();
+    }
+}
+
 impl RaftStateMachine<Types> for Machine {
     type SnapshotBuilder = Builder;
 
@@ -230,7 +236,7 @@ impl RaftStateMachine<Types> for Machine {
             StorageIOError::read_snapshot(Some(meta.signature()), AnyError::new(e))
         };
         self.restore(meta, &bytes).map_err(|e| bad(&e))?;
-        save(self.db.clone(), meta.clone(), bytes).await?;
+        save(self.db.clone(), meta.clone(), bytes, Db::install_snapshot).await?;
         Ok(())
     }
 
@@ -256,16 +262,21 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
         let view = self.view.clone();
         let bytes = blocking(move || snapshot_to_pb(&view.snapshot()).encode_to_vec()).await;
-        let bytes = save(self.db.clone(), self.meta.clone(), bytes).await?;
+        let bytes = save(self.db.clone(), self.meta.clone(), bytes, Db::save_snapshot).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(Cursor::new(bytes)) })
     }
 }
 
 /// Keeps the snapshot, in the place of the one before.
-async fn save(db: Arc<Db>, meta: SnapshotMeta, bytes: Vec<u8>) -> Result<Vec<u8>, StorageError> {
+async fn save(
+    db: Arc<Db>,
+    meta: SnapshotMeta,
+    bytes: Vec<u8>,
+    write: fn(&Db, &pb::SnapshotMeta, &[u8]) -> Result<(), DbError>,
+) -> Result<Vec<u8>, StorageError> {
     let signature = meta.signature();
     let (bytes, saved) = blocking(move || {
-        let saved = db.write(|batch| batch.put_snapshot(&snapshot_meta_to_pb(&meta), &bytes));
+        let saved = write(&db, &snapshot_meta_to_pb(&meta), &bytes);
         (bytes, saved)
     })
     .await;

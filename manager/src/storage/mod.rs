@@ -3,6 +3,7 @@
 //! Everything on the disk is protobuf, sealed before it is written. A log append and a vote are
 //! answered when they are there for good.
 
+mod async_runtime;
 #[cfg(test)]
 mod crash_tests;
 mod db;
@@ -11,6 +12,7 @@ mod log;
 mod machine;
 mod raft_pb;
 mod reencrypt;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +29,7 @@ pub(crate) use raft_pb::{
     log_entry_from_pb, log_entry_to_pb, log_id_from_pb, log_id_to_pb, snapshot_meta_from_pb,
     snapshot_meta_to_pb, vote_from_pb, vote_to_pb,
 };
+pub(crate) use space::Space;
 
 openraft::declare_raft_types!(
     /// What raft carries.
@@ -36,6 +39,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = BasicNode,
         SnapshotData = Cursor<Vec<u8>>,
+        AsyncRuntime = async_runtime::AbortingRuntime,
 );
 
 /// What became of one entry. Raft's own entries always succeed.

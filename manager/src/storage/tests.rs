@@ -1,6 +1,8 @@
 //! Raft's own suite on our storage, snapshots against replay, and files that are not ours.
 
+mod fuzz;
 mod golden;
+mod snapshots;
 
 use std::collections::BTreeMap;
 use std::fs;

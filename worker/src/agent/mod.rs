@@ -360,8 +360,16 @@ impl<E: Engine> Agent<E> {
                 session_id: session.to_owned(),
                 reports: reports.iter().map(Into::into).collect(),
             };
-            answer_within(REPORT_TIMEOUT, self.client.clone().update_task_status(request)).await?;
-            self.ends.reports.arrived();
+            let mut client = self.client.clone();
+            match answer_within(REPORT_TIMEOUT, client.update_task_status(request)).await {
+                Ok(_) => self.ends.reports.arrived(),
+                // The leader's disk is full. The session still delivers assignments.
+                Err(SessionError::Refused(status)) if status.code() == Code::ResourceExhausted => {
+                    self.ends.reports.lost();
+                    tokio::time::sleep(BACKOFF_MAX).await;
+                }
+                Err(error) => return Err(error),
+            }
         }
     }
 }

@@ -259,3 +259,21 @@ async fn one_that_goes_on_alone_keeps_also_what_nobody_acknowledged() {
     manager.shutdown().await;
     swarm.ones.clear();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_manager_that_crashed_at_the_end_of_its_join_restores_the_majority() {
+    let mut swarm = Swarm::of(2).await;
+    let id = swarm.one(2).raft_id();
+    swarm.kill(2).await;
+    let dir = swarm.ones[&2].dir.path();
+    std::fs::rename(dir.join("raft.redb"), dir.join("raft.redb.joining")).expect("renamed");
+    wait_for("loss of the majority", || !swarm.one(1).leads()).await;
+    let serve = |router| swarm.links.plug(2, super::node(2), router);
+    let (config, own, remote) =
+        (super::config(&swarm.links, dir, 2), super::addr(2), super::addr(1));
+    let manager = crate::Manager::join(config, &own, &remote, serve).await.expect("joined");
+    assert_eq!(manager.raft_id(), id);
+    swarm.write_surely(1, "after").await;
+    manager.shutdown().await;
+    swarm.stop().await;
+}
