@@ -56,6 +56,7 @@ impl Swarm {
         info.tasks_running = member.worker().running() as u64;
         let Some(manager) = member.manager().await else { return info };
         info.manager = true;
+        info.warnings.extend(manager.disk_warning().map(|text| format!("WARNING: {text}")));
         info.listening.push(format!("tcp://{} (the swarm's nodes)", place.listen_addr));
         let view = manager.view();
         info.feature_level = view.level();

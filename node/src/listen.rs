@@ -58,7 +58,11 @@ pub(crate) async fn open(
             Listen::Unix(path) => {
                 let listener = bind_unix(path, config.group.as_deref())?;
                 places.push(format!("unix://{}", path.display()));
-                tokio::spawn(serve_unix(listener, routes.clone(), stop.clone()));
+                tokio::spawn(skep_api::abort_on_panic(serve_unix(
+                    listener,
+                    routes.clone(),
+                    stop.clone(),
+                )));
             }
             Listen::Tcp(address) => places.push(open_tcp(address, config, routes, stop).await?),
         }
@@ -89,7 +93,13 @@ async fn open_tcp(
     };
     let how = if acceptor.is_some() { "certificates or tokens" } else { "in clear" };
     let guard = if acceptor.is_some() { Guard::Closed } else { Guard::OpenLoopback };
-    tokio::spawn(serve_tcp(listener, acceptor, guard, routes.clone(), stop.clone()));
+    tokio::spawn(skep_api::abort_on_panic(serve_tcp(
+        listener,
+        acceptor,
+        guard,
+        routes.clone(),
+        stop.clone(),
+    )));
     Ok(format!("tcp://{bound} ({how})"))
 }
 
@@ -103,7 +113,13 @@ pub(crate) async fn open_metrics(
         Error::new(ErrorKind::Unavailable, format!("can't listen on {address}: {error}"))
             .hint("give --metrics-addr an address of this machine and a port that is free")
     })?;
-    tokio::spawn(serve_tcp(listener, None, Guard::Metrics, routes.clone(), stop.clone()));
+    tokio::spawn(skep_api::abort_on_panic(serve_tcp(
+        listener,
+        None,
+        Guard::Metrics,
+        routes.clone(),
+        stop.clone(),
+    )));
     Ok(format!("http://{address}/metrics"))
 }
 

@@ -18,7 +18,10 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use futures_util::{Stream, StreamExt};
-use skep_api::{Caller, Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, Time};
+use skep_api::{
+    Caller, Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, SecretBytes, Time,
+    abort_on_panic,
+};
 use skep_manager::{Manager, NodeSeal};
 use skep_worker::{
     Clock, MESH_PORT, Membership, MeshConfig, Parting, Standing, Worker, WorkerConfig,
@@ -63,6 +66,8 @@ struct Common {
     remotes: Arc<Remotes>,
     description: watch::Sender<NodeDescription>,
     show: Show,
+    /// The key that unlocked the node, until an interrupted join is complete.
+    unlock_key: Mutex<Option<SecretBytes>>,
     worker: Worker,
     seat: Mutex<Option<Seat>>,
     seated: watch::Sender<bool>,
@@ -140,6 +145,7 @@ impl Member {
             remotes,
             description,
             show,
+            unlock_key: Mutex::default(),
             worker,
             seat,
             seated,
@@ -148,17 +154,23 @@ impl Member {
         });
         common.show_part(common.seat.lock().await.as_ref());
         let told = watch::Sender::new(None);
-        let renewing = tokio::spawn(keep_renewed(
+        let renewing = tokio::spawn(abort_on_panic(keep_renewed(
             common.identity.clone(),
             told.subscribe(),
             move || Some(channel.clone()),
             CancellationToken::new(),
-        ));
-        let following = tokio::spawn(follow(common.clone(), standing, told));
-        let changing = tokio::spawn(change_managers(common.remotes.clone(), unserved));
-        let calling = tokio::spawn(call_lost(common.clone()));
+        )));
+        let following = tokio::spawn(abort_on_panic(follow(common.clone(), standing, told)));
+        let changing =
+            tokio::spawn(abort_on_panic(change_managers(common.remotes.clone(), unserved)));
+        let calling = tokio::spawn(abort_on_panic(call_lost(common.clone())));
         let following = [renewing, following, changing, calling].map(AbortOnDropHandle::new);
         Ok(Self { common, following })
+    }
+
+    /// Provides the key that opens the database of an interrupted join.
+    pub(crate) async fn resume_join_with(&self, unlock_key: Option<&SecretBytes>) {
+        *self.common.unlock_key.lock().await = unlock_key.cloned();
     }
 
     /// Where it is in its swarm.
@@ -256,7 +268,7 @@ impl Seat {
     fn take(manager: Manager, port: Port, identity: &Arc<Identity>, remotes: &Remotes) -> Self {
         remotes.set_own(Some(as_peer(manager.router(), identity.clone())));
         let sealing = keep_sealed(manager.node_seal(), identity.clone());
-        let sealing = AbortOnDropHandle::new(tokio::spawn(sealing));
+        let sealing = AbortOnDropHandle::new(tokio::spawn(abort_on_panic(sealing)));
         Self { manager: Arc::new(manager), port, sealing }
     }
 
@@ -361,12 +373,20 @@ impl Common {
             Error::new(ErrorKind::Unavailable, "this node knows no manager that it could join")
         })?;
         let asked = remotes::channel(self.remotes.clone(), self.identity.clone());
-        let unlock_key = self.identity.seal_to_join(asked).await?;
+        let unlock_key = match self.identity.seal_to_join(asked).await {
+            // The group may have no leader until this node is back in it.
+            Err(_) if skep_manager::has_interrupted_join(&self.machine.folder.manager()) => {
+                self.unlock_key.lock().await.clone()
+            }
+            told => told?,
+        };
+        self.unlock_key.lock().await.clone_from(&unlock_key);
         let dialer = Dialer::to(&self.identity);
         let config = self.machine.manager_config(self.place.node_id, &dialer, unlock_key.as_ref());
         let (identity, mut port) = (self.identity.clone(), None);
         let serve = |router| port = Some(bound.serve(identity, router));
         let manager = Manager::join(config, &self.place.advertise_addr, &remote, serve).await?;
+        *self.unlock_key.lock().await = None;
         let port = port.ok_or_else(|| Error::internal("the manager was never served"))?;
         Ok(Seat::take(manager, port, &self.identity, &self.remotes))
     }

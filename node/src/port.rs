@@ -23,7 +23,6 @@ use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tower::ServiceExt;
 
 use crate::connection::Connection;
 use crate::identity::Identity;
@@ -84,7 +83,9 @@ impl Bound {
             nodes: Arc::new(Semaphore::new(NODES_MAX)),
             strangers: Arc::new(Guests::new(STRANGERS_MAX)),
         };
-        let accepting = AbortOnDropHandle::new(tokio::spawn(door.accept(self.listener)));
+        let accepting = AbortOnDropHandle::new(tokio::spawn(skep_api::abort_on_panic(
+            door.accept(self.listener),
+        )));
         Port { stop, _accepting: accepting }
     }
 }
@@ -197,8 +198,7 @@ pub(crate) async fn serve(stream: Connection, router: Router, caller: Caller) {
         async move {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(caller);
-            let answer = router.oneshot(request).await;
-            answer.map_err(|never: Infallible| never)
+            Ok::<_, Infallible>(crate::catch_panic::call(router, request).await)
         }
     });
     let serving = http2::Builder::new(TokioExecutor::new())

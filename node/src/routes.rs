@@ -15,8 +15,8 @@ use http::{HeaderMap, Request, Response, StatusCode, Version, header};
 use skep_api::{Caller, Error, ErrorKind, Remote};
 use skep_manager::{Manager, proof_of};
 use tonic::service::Routes as Services;
-use tower::ServiceExt;
 
+use crate::catch_panic::call;
 use crate::listen::{Guard, refused};
 use crate::memory;
 
@@ -179,13 +179,6 @@ async fn local(request: extract::Request, next: Next) -> Response<Body> {
             let message = "Permission denied: this node is no manager, and knows no tokens";
             refuse(Error::new(ErrorKind::PermissionDenied, message).hint("ask a manager")).await
         }
-    }
-}
-
-async fn call(router: Router, request: Request<Body>) -> Response<Body> {
-    match router.oneshot(request).await {
-        Ok(response) => response,
-        Err(never) => match never {},
     }
 }
 

@@ -190,8 +190,9 @@ impl Swarm {
             }
         }
         let place = Place { node_id: peer.node, ..place };
-        self.machine.folder.remember(&place)?;
+        // The marker is written last: a member that knows no manager could never connect.
         self.remotes()?.set(vec![remote]);
+        self.machine.folder.remember(&place)?;
         let member = self.member(place, identity, None).await?;
         let ready = member.ready(peer.role).await;
         *state = State::Member(member);
@@ -285,7 +286,11 @@ impl Swarm {
                 opened => manager = Some((opened?, bound)),
             }
         }
-        self.member(place, identity, manager).await.map(State::Member)
+        let member = self.member(place, identity, manager).await?;
+        if skep_manager::has_interrupted_join(&self.machine.folder.manager()) {
+            member.resume_join_with(unlock_key).await;
+        }
+        Ok(State::Member(member))
     }
 
     fn locked(self: &Arc<Self>, place: Place) -> State {

@@ -365,20 +365,20 @@ fn spawn<E: Engine>(
     stop: CancellationToken,
 ) -> TaskTracker {
     let tasks = TaskTracker::new();
-    tasks.spawn(async move {
+    tasks.spawn(skep_api::abort_on_panic(async move {
         supervising.await;
         // Only now: what was asked before the end is answered.
         if let Some(links) = links {
             links.close().await;
         }
-    });
-    tasks.spawn(async move {
+    }));
+    tasks.spawn(skep_api::abort_on_panic(async move {
         tokio::select! {
             () = stop.cancelled() => {}
             never = agent.run() => match never {},
             never = history.keep() => match never {},
         }
-    });
+    }));
     tasks.close();
     tasks
 }

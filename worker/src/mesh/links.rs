@@ -135,10 +135,10 @@ impl Links {
     /// Leads what others want to `fabric` from now on.
     pub(crate) fn serve(&self, fabric: &Arc<Fabric>) {
         if self.0.fabric.set(Arc::downgrade(fabric)).is_ok() {
-            tokio::spawn(self.clone().accept());
+            tokio::spawn(skep_api::abort_on_panic(self.clone().accept()));
             let listener = self.0.listener.lock().unwrap_or_else(PoisonError::into_inner).take();
             if let Some(listener) = listener {
-                tokio::spawn(self.clone().accept_around(listener));
+                tokio::spawn(skep_api::abort_on_panic(self.clone().accept_around(listener)));
             }
         }
     }
