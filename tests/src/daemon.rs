@@ -239,6 +239,11 @@ impl Daemon {
         self.setup.env = env;
     }
 
+    /// Replaces the binary: the client's at once, the daemon's at its next start.
+    pub fn set_binary(&mut self, binary: PathBuf) {
+        self.binary = binary;
+    }
+
     /// Gives the daemon other arguments from its next start on.
     pub fn set_args(&mut self, args: Vec<String>) {
         self.setup.args = args;

@@ -136,9 +136,13 @@ fn exchange(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> Result<Answer> {
-    stream.write_all(&[request(method, path, headers, body).as_bytes(), body].concat())?;
+    let sent = stream.write_all(&[request(method, path, headers, body).as_bytes(), body].concat());
     let mut bytes = Vec::new();
-    stream.read_to_end(&mut bytes)?;
+    let received = stream.read_to_end(&mut bytes);
+    // A server that rejects a request may close the connection without reading the rest.
+    if !bytes.starts_with(b"HTTP/1.1 4") {
+        sent.and(received)?;
+    }
     parse(&bytes).with_context(|| format!("not HTTP: {}", String::from_utf8_lossy(&bytes)))
 }
 

@@ -7,6 +7,7 @@
 //! daemon's log. `cargo xtask demo` and `bench` drive the release binary with the same handles.
 
 mod daemon;
+mod disk;
 mod files;
 pub mod http;
 pub mod leaks;
@@ -21,8 +22,9 @@ mod visitor;
 mod wait;
 
 pub use daemon::{Daemon, Remote, Setup, binary};
+pub use disk::SmallDisk;
 pub use files::{files_below, guest, repository, with_guest_compiler};
-pub use process::{Finished, free_port};
+pub use process::{Finished, free_port, memory_kb};
 pub use registry::{Access, PASSWORD, Registry, USER};
 pub use sample::Sample;
 pub use visitor::Visitor;

@@ -119,3 +119,11 @@ pub fn free_port() -> Result<u16> {
     }
     bail!("there is no free port between 20000 and 30000")
 }
+
+/// A line of a process's `/proc` status, such as `RssAnon` or `VmHWM`.
+pub fn memory_kb(pid: u32, field: &str) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find(|line| line.starts_with(field));
+    let value = line.and_then(|line| line.split_whitespace().nth(1));
+    Ok(value.with_context(|| format!("process {pid} reports no {field}"))?.parse()?)
+}

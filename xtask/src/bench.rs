@@ -89,6 +89,11 @@ pub(crate) fn core() -> Result<()> {
     run_command(cargo().args(["bench", "--quiet", "-p", "skep-manager-core", "--bench", "core"]))
 }
 
+/// Measures how long refusals take, and how time and memory grow with the size of each input.
+pub(crate) fn limits() -> Result<()> {
+    run_command(&mut release::ignored_tests("process", "limits::")?)
+}
+
 /// Measures what the sandbox costs: the runtime alone, no node.
 pub(crate) fn sandbox() -> Result<()> {
     guests::build()?;

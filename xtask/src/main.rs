@@ -32,6 +32,9 @@ cargo xtask TASK
   bench network    what the way to tasks costs, on the same node and on others; updates under load
   bench cluster    how long a lost worker's tasks and a lost leader's writes take (--runs N)
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
+  bench limits     how quickly oversized inputs are refused, and how cost grows with size
+  soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
+  soak upgrade     a rolling upgrade of three nodes from the first release, under load
   soak sim         many more seeds of the simulator than `test` runs, until one fails
   soak fuzz        every parser, with new seeds and 200,000 inputs each
   soak sandbox     a component of 69 MB (yosys), from its registry
@@ -59,6 +62,9 @@ fn main() -> ExitCode {
         ["bench", "cluster", "--runs", runs] => bench::cluster(Some(runs)),
         ["bench", "--quick"] => bench::run(bench::Idle::Moment),
         ["soak", "fuzz"] => soak::fuzz(),
+        ["bench", "limits"] => bench::limits(),
+        ["soak", "node"] => soak::node::run(),
+        ["soak", "upgrade"] => soak::upgrade::run(),
         ["soak", "sim"] => soak::simulator(),
         ["soak", "sandbox"] => soak::sandbox(),
         ["soak", "ports"] => soak::ports(),

@@ -16,3 +16,12 @@ pub(crate) fn build() -> Result<PathBuf> {
     run(cargo().args(["build", "--quiet", "--release", "-p", "skep-cli"]))?;
     Ok(target_folder()?.join("release/skep"))
 }
+
+/// The command that runs a test target's matching `#[ignore]`d tests against the release binary.
+pub(crate) fn ignored_tests(target: &str, filter: &str) -> Result<std::process::Command> {
+    crate::guests::build()?;
+    let mut tests = cargo();
+    tests.env("SKEP_BIN", build()?).args(["test", "--quiet", "--workspace", "--test", target]);
+    tests.args(["--", "--ignored", "--nocapture", filter]);
+    Ok(tests)
+}

@@ -1,5 +1,8 @@
 //! `cargo xtask soak`: what takes longer than anybody waits for.
 
+pub(crate) mod node;
+pub(crate) mod upgrade;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};

@@ -2,12 +2,10 @@
 //! stays, and nothing is lost.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
-use skep_tests::{Daemon, Setup, free_port, wait_for};
+use anyhow::{Result, ensure};
+use skep_tests::{Daemon, Setup, SmallDisk, free_port, wait_for};
 
 /// Runs a command that must be refused with that text and exit code.
 fn refused(daemon: &Daemon, args: &[&str], code: i32, text: &str) -> Result<()> {
@@ -197,61 +195,11 @@ fn a_folder_that_is_not_ours_is_not_touched() -> Result<()> {
     Ok(())
 }
 
-/// A small file system, seen by processes of its own namespace alone, and full but for a few MB.
-struct Disk {
-    folder: tempfile::TempDir,
-    holder: Child,
-}
-
-impl Disk {
-    /// Needs a machine that gives namespaces to this user, as Debian does.
-    fn new() -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let script = "mount -t tmpfs -o size=16m none \"$0\" && head -c 4m /dev/zero >\"$0/ballast\" && \
-                      echo ready && exec sleep 600";
-        let mut holder = Command::new("unshare")
-            .args(["--mount", "--map-root-user", "sh", "-c", script])
-            .arg(folder.path())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let mut line = String::new();
-        BufReader::new(holder.stdout.take().context("a pipe")?).read_line(&mut line)?;
-        let disk = Self { folder, holder };
-        ensure!(line == "ready\n", "this machine gives no mount namespaces to this user");
-        Ok(disk)
-    }
-
-    /// What starts a program that sees the disk.
-    fn enter(&self) -> Vec<String> {
-        let pid = self.holder.id().to_string();
-        let words = ["nsenter", "--user", "--mount", "--preserve-credentials", "--target", &pid];
-        words.map(str::to_owned).to_vec()
-    }
-
-    fn make_room(&self) -> Result<()> {
-        let enter = self.enter();
-        let mut rm = Command::new(&enter[0]);
-        let status =
-            rm.args(&enter[1..]).arg("rm").arg(self.folder.path().join("ballast")).status()?;
-        ensure!(status.success(), "the ballast stays: {status}");
-        Ok(())
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to end.
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
-    }
-}
-
 #[test]
 fn a_full_disk_is_told_and_loses_nothing() -> Result<()> {
-    let disk = Disk::new()?;
-    let data = Some(disk.folder.path().join("data"));
-    let setup = Setup { data, launcher: disk.enter(), ..Setup::default() };
-    let mut daemon = Daemon::start_with(setup)?;
+    let disk = SmallDisk::new(16)?;
+    fs::write(disk.path("ballast"), vec![0; 4 << 20])?;
+    let mut daemon = Daemon::start_with(disk.setup())?;
     daemon.init_swarm()?;
     let mut stored = Vec::new();
     let error = loop {

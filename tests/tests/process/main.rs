@@ -1,14 +1,18 @@
 //! Tests that start a real daemon. They share one binary, so they link once and run in parallel.
 
 mod access;
+mod churn;
 mod crash;
 mod dashboards;
 mod density;
+mod disk;
 mod docker;
 mod errors;
 mod foreground;
 mod host_access;
 mod ingress;
+mod limits;
+mod lists;
 mod metrics;
 mod otlp;
 mod page;

@@ -20,4 +20,5 @@ mod outside;
 mod rescue;
 mod secrets;
 mod strangers;
+mod upgrade;
 mod workers;
