@@ -7,7 +7,8 @@ use crate::store::View;
 /// The numbers of a service: `running/desired`, and `completed` for a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ServiceStatus {
-    /// Tasks seen RUNNING, whatever is wanted of them: `4/2` while two are still to stop.
+    /// Tasks seen RUNNING, whatever is wanted of them: `4/2` while two are still to stop. Tasks on
+    /// a node that is down or gone do not count.
     pub running: u64,
     /// How many are wanted: replicas, or none of a service that sleeps; tasks a job runs at once (not what remains of it); for a
     /// global service its tasks with desired state RUNNING, for a global job those to be completed
@@ -26,7 +27,7 @@ pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
     let mut to_complete = 0;
     for task in view.tasks_of(service.id).filter(counts) {
         let (seen, desired) = (task.status.state, task.desired);
-        status.running += u64::from(seen == TaskState::Running);
+        status.running += u64::from(runs(view, task));
         status.completed += u64::from(seen == TaskState::Complete);
         to_run += u64::from(desired == TaskState::Running);
         to_complete += u64::from(desired == TaskState::Complete && seen != TaskState::Complete);
@@ -48,10 +49,14 @@ pub fn service_status_of(view: &View, service: Id<Service>) -> ServiceStatus {
     }
     let mut status = ServiceStatus::default();
     for task in view.tasks_of(service) {
-        status.running += u64::from(task.status.state == TaskState::Running);
+        status.running += u64::from(runs(view, task));
         status.completed += u64::from(task.status.state == TaskState::Complete);
     }
     status
+}
+
+fn runs(view: &View, task: &Task) -> bool {
+    task.status.state == TaskState::Running && !task.node.is_some_and(|node| view.is_lost(node))
 }
 
 #[cfg(test)]
@@ -86,6 +91,14 @@ mod tests {
         let (cluster, service) = count(mode, tasks);
         let status = service_status(&cluster.view(), &service);
         (status.running, status.desired, status.completed)
+    }
+
+    #[test]
+    fn tasks_on_a_node_that_is_down_do_not_count_as_running() {
+        let view =
+            cluster("node n1\nnode n2\nsvc web replicas=2\nrun\nnode n2 down\ndecide").view();
+        let status = service_status(&view, view.service_named("web").expect("web"));
+        assert_eq!((status.running, status.desired), (1, 2));
     }
 
     #[test]
