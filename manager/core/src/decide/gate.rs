@@ -51,6 +51,15 @@ pub(crate) fn waits_for(view: &View, service: &Service) -> Vec<String> {
     }
 }
 
+/// The names of the services that keep `service` from its first start.
+pub fn unmet_dependencies(view: &View, service: &Service) -> Vec<String> {
+    if !is_closed(view, service) {
+        return Vec::new();
+    }
+    let needs = Dependency::of(&service.spec.labels).into_iter();
+    needs.filter(|need| unmet(view, need).is_some()).map(|need| need.service).collect()
+}
+
 fn has_started(view: &View, service: &Service) -> bool {
     view.tasks_of(service.id).any(|task| {
         matches!(task.desired, TaskState::Running | TaskState::Complete)

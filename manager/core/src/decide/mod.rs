@@ -17,6 +17,7 @@ pub(crate) mod global;
 mod job;
 mod level;
 mod nodes;
+mod order_fallback;
 mod outdated;
 mod place;
 mod rank;
@@ -39,6 +40,7 @@ use skep_api::{Id, IdGen, Mode, Node, Service, Slot, Time, UpdateState};
 
 pub use self::dirty::Dirty;
 pub(crate) use self::filter::Filter;
+pub use self::gate::unmet_dependencies;
 pub use self::outdated::is_up_to_date;
 pub(crate) use self::place::{is_forgotten, verdicts};
 pub use self::restart::start_at;
@@ -297,6 +299,11 @@ impl Pass<'_> {
         let view = self.draft.view();
         let allocation = endpoint::allocate_tasks(&view);
         let scheduled = place::schedule(&view, allocation, self.draft.now());
+        if !scheduled.changes.is_empty() {
+            // The next pass sees which of their tasks got no node.
+            let updates = view.updating().filter(|service| update::may_fall_back(&view, service));
+            self.left.updates.extend(updates.map(|service| service.id));
+        }
         drop(view);
         self.left.slots.extend(scheduled.left);
         scheduled.changes

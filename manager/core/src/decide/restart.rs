@@ -12,7 +12,7 @@
 //! | ... and the slot's node may get no new task | nothing more: a global service fills it again later |
 //! | a held task's moment came, and the tasks told to stop ended, or are on lost nodes, or a minute passed | desired RUNNING, COMPLETE for a job |
 //! | ... and the service waits for others before its first start ([`super::gate`]) | nothing until then |
-//! | an up-to-date task runs beside older or out-of-date wanted ones | these are told to stop: start-first |
+//! | an up-to-date task runs, or finished as a one-shot, beside older or out-of-date wanted ones | these are told to stop: start-first |
 //! | a job's task is COMPLETE | nothing |
 //! | a task failed under a spec that its service is going back from | nothing: the rollback replaces it |
 //!
@@ -66,7 +66,7 @@ pub(crate) fn reconcile(
     let (lost, live): (Vec<_>, Vec<_>) = wanted.partition(|task| is_lost(view, task, now));
 
     let mut changes: Vec<_> = lost.iter().map(|task| shut(task)).collect();
-    changes.extend(succeeded(view, service, &live).map(shut));
+    changes.extend(succeeded(view, service, &live, &lost).map(shut));
     let last = lost.iter().max_by_key(|task| (task.meta.created_at, task.id));
     if let Some(last) = last.filter(|last| {
         is_restarted(view, last, now)
@@ -247,6 +247,14 @@ pub(crate) fn fate(task: &Task) -> Fate {
     }
 }
 
+/// Whether a task exited with 0 under a policy that then leaves it alone: a one-shot, such as a
+/// migration.
+pub(crate) fn is_finished(view: &View, task: &Task) -> bool {
+    task.status.state == TaskState::Complete
+        && view.compat() == Compat::Skep
+        && view.spec_of(task).is_some_and(|s| s.task.restart.condition != RestartCondition::Any)
+}
+
 /// Whether managers ended a task since its node no longer met its constraints.
 pub(crate) fn is_thrown_out(task: &Task) -> bool {
     task.status.state == TaskState::Rejected && task.status.message == nodes::UNFIT.0
@@ -316,18 +324,20 @@ fn has_successor(view: &View, service: &Service, lost: &Task, live: &[&Task]) ->
     })
 }
 
-/// The wanted tasks of a slot that another one has taken over from: it is up to date, and runs.
+/// The wanted tasks of a slot that another one has taken over from: it is up to date, and runs or
+/// finished before it was seen running.
 fn succeeded<'a>(
     view: &View,
     service: &Service,
     live: &'a [&'a Task],
+    lost: &'a [&'a Task],
 ) -> impl Iterator<Item = &'a Task> {
-    let several = (live.len() > 1).then(|| Outdated::new(view, service));
+    let several = (live.len() + lost.len() > 1).then(|| Outdated::new(view, service));
     let is_old = |task: &Task| several.as_ref().is_some_and(|outdated| outdated.is_outdated(task));
     let age = |task: &Task| (task.meta.created_at, task.id);
-    let runs = live.iter().filter(|task| {
-        several.is_some() && task.status.state == TaskState::Running && !is_old(task)
-    });
+    let runs = live.iter().filter(|task| task.status.state == TaskState::Running);
+    let runs = runs.chain(lost.iter().filter(|task| is_finished(view, task)));
+    let runs = runs.filter(|task| several.is_some() && !is_old(task));
     let heir = runs.max_by_key(|task| age(task)).map(|task| age(task));
     let over = live.iter().filter(|task| {
         heir.is_some_and(|heir| age(task) < heir || (age(task) > heir && is_old(task)))

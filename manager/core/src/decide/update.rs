@@ -7,6 +7,7 @@
 //! | a slot is out of date, and fewer are in flight than may be | a new task in it |
 //! | ... stop-first | the old tasks are told to stop, the new one is held until they did, or for a minute |
 //! | ... start-first | the new one is to run at once; [`super::restart`] tells the old one to stop once it does |
+//! | ... start-first by default, and the new one does not fit beside the old | stop-first: see [`super::order_fallback`] |
 //! | more of the new tasks failed than may | paused, or back to the spec before |
 //! | a rollback's tasks fail | paused, whatever its config says |
 //! | no slot is out of date, and the last new task was watched for long enough | COMPLETED |
@@ -33,7 +34,7 @@ use skep_api::{
 
 use super::outdated::{Difference, Outdated};
 use super::update_progress::{Flights, Pace};
-use super::{global, restart};
+use super::{global, order_fallback, restart};
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
 use crate::revise::revise;
@@ -71,6 +72,10 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
             let replace = |slot: Slot| replace(view, service, slot, order, now, ids);
             slots.into_iter().flat_map(replace).collect()
         }
+        Next::FallBack(tasks) => {
+            let tasks = tasks.into_iter().filter_map(|task| view.task(task));
+            tasks.flat_map(|task| fall_back(view, service, task, now, ids)).collect()
+        }
         Next::Stop(task, action) => stop(view, service, status, task, action),
         Next::Complete => {
             let (state, message) = match status.state {
@@ -88,7 +93,12 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
 
 /// Whether the update of a service has something to do.
 pub(crate) fn is_due(view: &View, service: &Service, now: Time) -> bool {
-    matches!(next(view, service, now), Next::Replace(..) | Next::Stop(..) | Next::Complete)
+    !matches!(next(view, service, now), Next::Nothing | Next::Wait(_))
+}
+
+/// Whether the update of a service is start-first only by default.
+pub(crate) fn may_fall_back(view: &View, service: &Service) -> bool {
+    Pace::of(view, service).is_some_and(|pace| pace.may_fall_back)
 }
 
 /// When the next update that waits for a moment goes on.
@@ -97,7 +107,9 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let moments = view.updating().filter_map(|service| match next(view, service, view.time()) {
         Next::Wait(wait) => wait.until,
         Next::Nothing => None,
-        Next::Replace(..) | Next::Stop(..) | Next::Complete => Some(view.time()),
+        Next::Replace(..) | Next::FallBack(_) | Next::Stop(..) | Next::Complete => {
+            Some(view.time())
+        }
     });
     moments.min().map(|time| (time, "an update waits"))
 }
@@ -167,6 +179,8 @@ enum Next {
     Nothing,
     /// These slots get new tasks, in that order of new and old.
     Replace(Vec<Slot>, UpdateOrder),
+    /// These new tasks have no room beside the old ones.
+    FallBack(Vec<Id<Task>>),
     /// Too many tasks failed, this one last.
     Stop(Id<Task>, UpdateFailureAction),
     /// It is over.
@@ -182,6 +196,12 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
     let flights = Flights::of(view, service, &pace, now);
     if let Some(task) = flights.failed(&pace, now) {
         return Next::Stop(task, pace.action);
+    }
+    if pace.may_fall_back {
+        let blocked = order_fallback::blocked(view, flights.starting());
+        if !blocked.is_empty() {
+            return Next::FallBack(blocked.iter().take(STEP_SLOTS_MAX).map(|t| t.id).collect());
+        }
     }
     let outdated = Outdated::new(view, service);
     let is_due = |slot: &Slot| is_work(view, service, &outdated, *slot, now);
@@ -342,6 +362,21 @@ fn replace(
     let making = Making { slot, origin: Origin::Update, desired, start_after };
     let stops = old.into_iter().map(restart::shut);
     stops.chain([new_task(ids.next(), service, making)]).collect()
+}
+
+/// Replaces the slot of `blocked` stop-first. A desired state never falls, so the task, which no
+/// node has seen, gives way to one that is held until the old one has stopped.
+fn fall_back(
+    view: &View,
+    service: &Service,
+    blocked: &Task,
+    now: Time,
+    ids: &mut IdGen,
+) -> Vec<Change> {
+    let mut changes = replace(view, service, blocked.slot, UpdateOrder::StopFirst, now, ids);
+    changes.retain(|change| *change != restart::shut(blocked));
+    changes.insert(0, Change::Remove(Key::Task(blocked.id)));
+    changes
 }
 
 /// Whether a task is worth keeping until the one that replaces it runs.

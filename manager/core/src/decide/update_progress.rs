@@ -12,7 +12,8 @@
 //! A new task *failed* if it ended before it ran, or within the monitoring period after, or missed
 //! its start deadline. What managers ended themselves, for a node that is lost or drained or a
 //! constraint that no longer holds, is no failure of the new spec (in Swarm it is). Tasks that the
-//! restart policy made are not looked at, so that a slot fails once at most.
+//! restart policy made are not looked at, so that a slot fails once at most. A one-shot task that
+//! exits with 0 has not failed (in Swarm it has).
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use skep_api::{
     UpdateFailureAction, UpdateOrder, UpdateState,
 };
 
-use super::restart::{Fate, STOP_WAIT_MAX, fate, is_thrown_out};
+use super::restart::{Fate, STOP_WAIT_MAX, fate, is_finished, is_thrown_out};
 use crate::store::{Progress, View};
 
 /// How an update goes on: its config, with what is implied spelt out.
@@ -35,6 +36,8 @@ pub(super) struct Pace {
     pub(super) watch: Duration,
     /// Which of the two tasks comes first.
     pub(super) order: UpdateOrder,
+    /// Whether the order is start-first only by default.
+    pub(super) may_fall_back: bool,
     /// What follows too many failures.
     pub(super) action: UpdateFailureAction,
     /// From when on a task that does not run counts as failed.
@@ -56,6 +59,7 @@ impl Pace {
         let config = stated.cloned().unwrap_or_default();
         let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
         let deadline = options.start_deadline;
+        let order = service.update_order(stated, compat);
         Some(Self {
             parallelism: match config.parallelism {
                 0 => usize::MAX,
@@ -63,7 +67,8 @@ impl Pace {
             },
             delay: config.delay,
             watch: watch(&config, compat),
-            order: service.update_order(stated, compat),
+            order,
+            may_fall_back: order == UpdateOrder::StartFirst && config.order.is_none(),
             action: config.failure_action,
             deadline: (compat == Compat::Skep && !deadline.is_zero()).then_some(deadline),
             ratio: config.max_failure_ratio,
@@ -171,6 +176,11 @@ impl<'a> Flights<'a> {
         self.overtaken.iter().filter(move |start| !start.is_late(now)).map(|start| start.task.slot)
     }
 
+    /// The tasks of this update that do not run yet.
+    pub(super) fn starting(&self) -> impl Iterator<Item = &'a Task> {
+        self.starting.iter().map(|start| start.task)
+    }
+
     /// All tasks that are waited for.
     pub(super) fn waited_for(&self) -> impl Iterator<Item = Id<Task>> + Clone {
         self.all_starting().map(|start| start.task.id)
@@ -256,7 +266,7 @@ impl Start<'_> {
 /// Whether a task that ended speaks against the spec that it was made from.
 fn is_failure(view: &View, task: &Task, pace: &Pace) -> bool {
     let by_managers = fate(task) == Fate::Moved || is_thrown_out(task);
-    if by_managers && view.compat() == Compat::Skep {
+    if (by_managers && view.compat() == Compat::Skep) || is_finished(view, task) {
         return false;
     }
     task.status

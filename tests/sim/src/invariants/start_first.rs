@@ -1,8 +1,9 @@
-//! In a start-first update the task that runs is told to stop only when the new one runs.
+//! In a start-first update the task that runs is told to stop only when the new one runs. The
+//! exception is a default order and a new task that got no node.
 
 use skep_api::{Availability, Mode, NodeState, Origin, Task, TaskState, UpdateOrder};
 
-use super::{Checked, name, order, others};
+use super::{Checked, config, name, order, others};
 use crate::group::Applied;
 
 pub(super) fn check(applied: &Applied) -> Checked {
@@ -20,6 +21,13 @@ pub(super) fn check(applied: &Applied) -> Checked {
         let Some(service) = service else { continue };
         let replicated = matches!(service.spec.mode, Mode::Replicated { .. });
         if !replicated || order(view, service) != UpdateOrder::StartFirst {
+            continue;
+        }
+        let is_default = config(service).is_none_or(|config| config.order.is_none());
+        let gave_way = |other: &Task| {
+            other.status.state == TaskState::Pending && view.task(other.id).is_none()
+        };
+        if is_default && others(&applied.before, task).any(gave_way) {
             continue;
         }
         let newer = |other: &&Task| {

@@ -39,7 +39,7 @@ fn behaviour_132_the_top_of_the_range_is_followed_by_the_lowest_gap() {
 fn behaviour_132_a_service_for_which_no_port_is_left_waits_for_one() {
     let all: String = (30000..=32767).map(|port| format!(" port={port}:80")).collect();
     let mut cluster = cluster(&format!("node n1\nsvc all replicas=0{all}\nsvc late port=80\nrun"));
-    assert_eq!(ports(&cluster, "late"), []);
+    assert_eq!(ports(&cluster, "late"), [0_u16; 0]);
     let task = cluster.find("late.1");
     assert_eq!(task.status.err, "no dynamic tcp port left between 30000 and 32767");
     cluster.run("svc udp port=80/udp\nrun");

@@ -1,0 +1,46 @@
+//! Stop-first as the fallback where start-first is only the default.
+//!
+//! | a new task of an update has no node | result |
+//! |---|---|
+//! | the spec states the order | it waits |
+//! | it fits on some node by now | the scheduler places it |
+//! | it would fit on its predecessor's node without the predecessor | the slot is replaced stop-first |
+//! | it would not fit then either | it waits, and the predecessor keeps serving |
+
+use std::collections::BTreeMap;
+
+use skep_api::{Id, Node, Task, TaskState};
+
+use super::filter::Filter;
+use super::place::verdicts;
+use super::restart;
+use crate::draft::Draft;
+use crate::store::View;
+
+/// Those of the `new` tasks, all of one spec, that only their predecessors keep from a node.
+pub(super) fn blocked<'a>(view: &'a View, new: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
+    let pending = new.filter(|task| task.status.state == TaskState::Pending);
+    let mut pairs: Vec<_> =
+        pending.filter_map(|task| Some((task, predecessor(view, task)?))).collect();
+    let Some(&(sample, _)) = pairs.first() else { return Vec::new() };
+    let before = by_node(view, sample);
+    if sample.slot.node().is_none() && before.values().any(Option::is_none) {
+        return Vec::new();
+    }
+    pairs.retain(|(_, (node, _))| before.get(node) == Some(&Some(Filter::Resources)));
+    let mut without = Draft::new(view, view.time());
+    without.add(pairs.iter().map(|(_, (_, old))| restart::shut(old)).collect());
+    let after = by_node(&without.view(), sample);
+    pairs.retain(|(_, (node, _))| after.get(node) == Some(&None));
+    pairs.into_iter().map(|(task, _)| task).collect()
+}
+
+/// The task that serves in the slot of `task`, and its node.
+fn predecessor<'a>(view: &'a View, task: &Task) -> Option<(Id<Node>, &'a Task)> {
+    let mut active = view.tasks_in(task.service, task.slot).filter(|other| other.is_active());
+    active.find_map(|other| Some((other.node?, other)))
+}
+
+fn by_node(view: &View, task: &Task) -> BTreeMap<Id<Node>, Option<Filter>> {
+    verdicts(view, task).into_iter().map(|(node, filter)| (node.id, filter)).collect()
+}
