@@ -87,7 +87,7 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     (Viewer, Reach::Stack, "/skep.v1.Control/", &[
         "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
         "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
-        "ListNetworks", "Watch", "Events",
+        "ListNetworks", "Watch", "Events", "ListPrunedServices",
     ]),
     (Config, Reach::Stack, "/skep.v1.Control/", &[
         "CreateSecret", "UpdateSecret", "RemoveSecret", "CreateConfig", "UpdateConfig", "RemoveConfig",
@@ -96,7 +96,7 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     ]),
     (Operator, Reach::Stack, "/skep.v1.Control/", &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
-        "DeployStack", "RemoveStack",
+        "DeployStack", "RemoveStack", "RollbackStack",
     ]),
     (Operator, Reach::Swarm, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
     (Viewer, Reach::Stack, "/skep.v1.Logs/", &["Read"]),

@@ -25,6 +25,7 @@ mod membership;
 mod nodes;
 mod rescue;
 mod services;
+mod stacks;
 
 use crate::{Dial, Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage};
 

@@ -155,7 +155,12 @@ pub(crate) fn explanation(explanation: Explanation) -> pb::ExplainResponse {
         lines,
     };
     let tasks = explanation.tasks.into_iter().map(task).collect();
-    pb::ExplainResponse { tasks, update: explanation.update, egress: explanation.egress }
+    pb::ExplainResponse {
+        tasks,
+        update: explanation.update,
+        egress: explanation.egress,
+        ..Default::default()
+    }
 }
 
 /// A secret as it is shown: without its content.

@@ -11,6 +11,7 @@ mod image;
 mod list;
 mod membership;
 mod names;
+mod pruned;
 mod write;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,6 +30,7 @@ use skep_manager_core::{
     admit_remove_node, admit_remove_secret, admit_remove_service, admit_rotate_config,
     admit_rotate_secret, admit_update_cluster, admit_update_config, admit_update_node,
     admit_update_secret, admit_update_settings, explain_service, refuse_predefined,
+    unmet_dependencies,
 };
 use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
@@ -296,7 +298,10 @@ impl pb::control_server::Control for Control {
         let service = view.find_service(&request.get_ref().name);
         // What keeps a task from a node may be another stack's.
         let explain = |service| explain_service(&board.view(), service, board.clock.now());
-        answer(service.map(|service| list::explanation(explain(service))))
+        answer(service.map(|service| pb::ExplainResponse {
+            unmet_dependencies: unmet_dependencies(&board.view(), service),
+            ..list::explanation(explain(service))
+        }))
     }
 
     async fn get_task(&self, request: Request<pb::ByName>) -> Answer<pb::TaskRow> {
@@ -476,6 +481,25 @@ impl pb::control_server::Control for Control {
         request: Request<pb::DeployStackRequest>,
     ) -> Answer<pb::DeployStackResponse> {
         answer(self.0.deploy(request.into_inner()).await)
+    }
+
+    async fn list_pruned_services(
+        &self,
+        request: Request<pb::ByName>,
+    ) -> Answer<pb::ListPrunedServicesResponse> {
+        let kept = pruned::list(&self.view(), &request.get_ref().name);
+        let services = kept.iter().map(|(service, at)| pb::PrunedService {
+            service: Some(list::service(service)),
+            pruned_at_ns: at.as_nanos(),
+        });
+        answer(Ok(pb::ListPrunedServicesResponse { services: services.collect() }))
+    }
+
+    async fn rollback_stack(
+        &self,
+        request: Request<pb::RollbackStackRequest>,
+    ) -> Answer<pb::DeployStackResponse> {
+        answer(self.0.rollback_stack(request.into_inner()).await)
     }
 
     async fn remove_stack(

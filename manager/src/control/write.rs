@@ -5,14 +5,15 @@ use skep_api::{
     DescriptorShares, Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion,
 };
 use skep_manager_core::{
-    Action, Admitted, Change, Content, Prune, ServiceWrite, StackRequest, Verb, View,
+    Action, Admitted, Change, Content, Prune, RollbackStep, ServiceWrite, StackRequest, Verb, View,
     admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
-    admit_stack, admit_update_service, closed_ports, note_deed,
+    admit_rollback_stack, admit_stack, admit_update_service, closed_ports, note_deed,
+    unapplied_network_changes,
 };
 use skep_wire::pb;
 
 use super::image::{Found, Lookup, pin};
-use super::{Inner, names};
+use super::{Inner, names, pruned};
 use crate::images::{fetch_listed, hold_by_most};
 use crate::raft::ProposeError;
 
@@ -22,26 +23,16 @@ const ADMISSIONS_MAX: usize = 20;
 
 impl Inner {
     /// Admits and proposes. What comes back was written, and is seen by who reads after it.
-    ///
-    /// For people of one stack it is admitted twice: against what they see, so that what is others' is not
-    /// found, whatever it is called by; and against all there is, whose ports and names are taken.
     pub(super) async fn write<T>(
         &self,
         admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<T> {
         let mut refused = None;
         for _ in 0..ADMISSIONS_MAX {
-            let view = self.group.board().view();
-            if self.stack.is_some() {
-                admit(&self.view(), &mut self.ids())?;
-            }
-            let (mut changes, outcome) = admit(&view, &mut self.ids())?;
+            let (changes, outcome) = self.admitted(&admit)?;
             if changes.is_empty() {
                 return Ok(outcome);
             }
-            admit_owner(&view, self.stack.as_deref(), &mut changes)?;
-            admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
-            note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
             match self.group.propose(changes).await {
                 Ok(_) => return Ok(outcome),
                 Err(error @ ProposeError::Refused(_)) => refused = Some(error),
@@ -49,6 +40,28 @@ impl Inner {
             }
         }
         Err(refused.map_or_else(|| Error::internal("nothing was admitted"), Error::from))
+    }
+
+    /// Runs every check of a write and returns what to propose. A dry run stops here.
+    ///
+    /// For people of one stack it is admitted twice: against what they see, so that what is others' is not
+    /// found, whatever it is called by; and against all there is, whose ports and names are taken.
+    fn admitted<T>(
+        &self,
+        admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
+    ) -> Result<(Vec<Change>, T)> {
+        let view = self.group.board().view();
+        if self.stack.is_some() {
+            admit(&self.view(), &mut self.ids())?;
+        }
+        let (mut changes, outcome) = admit(&view, &mut self.ids())?;
+        if changes.is_empty() {
+            return Ok((changes, outcome));
+        }
+        admit_owner(&view, self.stack.as_deref(), &mut changes)?;
+        admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
+        note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
+        Ok((changes, outcome))
     }
 
     /// Makes something; answers its id.
@@ -176,20 +189,47 @@ impl Inner {
         for spec in &mut stack.services {
             self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
         }
-        if request.dry_run {
-            let view = self.view();
-            let (_, actions) = admit_stack(&view, stack, &mut self.ids())?;
-            let actions = actions.iter().map(action).collect();
-            return Ok(pb::DeployStackResponse { actions, warnings: found.warnings });
-        }
-        found.hold(&self.group, &self.store).await?;
-        let actions = self.write(|view, ids| {
+        found.warnings.extend(unapplied_network_changes(&view, &stack.stack, &stack.networks));
+        let admit = |view: &View, ids: &mut IdGen| -> Result<_> {
             let (mut changes, actions) = admit_stack(view, stack.clone(), ids)?;
             found.complete(view, &*self.images, ids, &mut changes)?;
+            pruned::record(&self.view(), &stack.stack, &mut changes);
+            Ok((changes, actions))
+        };
+        let (_, mut actions) = self.admitted(&admit)?;
+        if !request.dry_run {
+            found.hold(&self.group, &self.store).await?;
+            actions = self.write(admit).await?;
+        }
+        let actions = actions.iter().map(action).collect();
+        Ok(pb::DeployStackResponse { actions, warnings: found.warnings })
+    }
+
+    pub(super) async fn rollback_stack(
+        &self,
+        request: pb::RollbackStackRequest,
+    ) -> Result<pb::DeployStackResponse> {
+        let (view, stack) = (self.view(), &request.stack);
+        let kept = pruned::list(&view, stack);
+        let mut steps = Vec::new();
+        for id in &request.remove {
+            steps.push(RollbackStep::Remove(view.find_service(id)?.id));
+        }
+        for target in &request.targets {
+            let version = target.version.map(SpecVersion);
+            steps.push(match kept.iter().find(|(old, _)| old.id.to_string() == target.service) {
+                Some((old, _)) => RollbackStep::Restore(Box::new(old.clone()), version),
+                None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
+            });
+        }
+        let actions = self.write(|view, ids| {
+            let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;
+            Found::default().complete(view, &*self.images, ids, &mut changes)?;
+            pruned::record(&self.view(), stack, &mut changes);
             Ok((changes, actions))
         });
         let actions = actions.await?.iter().map(action).collect();
-        Ok(pb::DeployStackResponse { actions, warnings: found.warnings })
+        Ok(pb::DeployStackResponse { actions, ..Default::default() })
     }
 
     /// Gives a secret or a config another content.
@@ -217,7 +257,12 @@ impl Inner {
     }
 
     pub(super) async fn remove_stack(&self, stack: &str) -> Result<pb::RemoveStackResponse> {
-        let actions = self.write(|view, _| admit_remove_stack(view, stack)).await?;
+        let actions = self.write(|view, _| {
+            let (mut changes, actions) = admit_remove_stack(view, stack)?;
+            changes.extend(pruned::forget(&self.view(), stack));
+            Ok((changes, actions))
+        });
+        let actions = actions.await?;
         Ok(pb::RemoveStackResponse { actions: actions.iter().map(action).collect() })
     }
 }

@@ -14,7 +14,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Viewer, "Control", &[
         "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
         "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
-        "ListNetworks", "Watch", "Events",
+        "ListNetworks", "Watch", "Events", "ListPrunedServices",
     ]),
     (Config, "Control", &[
         "CreateSecret", "UpdateSecret", "RemoveSecret", "CreateConfig", "UpdateConfig", "RemoveConfig",
@@ -22,7 +22,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     ]),
     (Operator, "Control", &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
-        "PutImage", "RemoveImage", "DeployStack", "RemoveStack",
+        "PutImage", "RemoveImage", "DeployStack", "RemoveStack", "RollbackStack",
     ]),
     (Admin, "Control", &[
         "UpdateCluster", "GetJoinTokens", "RotateJoinToken", "GetUnlockKey", "RotateUnlockKey",

@@ -64,6 +64,9 @@ impl Actions {
                 let before = view.service(next.id)?;
                 Some(differ::differences(&before.spec, &next.spec))
             }
+            Change::Update(Object::Network(next)) => {
+                Some(differ::network_differences(&view.network(next.id)?.spec, &next.spec))
+            }
             _ => None,
         };
         let told = changes.iter().find_map(differs).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! What a new spec of a service changes, in the words of compose files: what a rehearsed deploy shows.
 
-use skep_api::ServiceSpec;
+use skep_api::{NetworkSpec, ServiceSpec};
 
 /// The parts of the spec that are not as they were.
 pub(super) fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {
@@ -32,6 +32,17 @@ pub(super) fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static 
         ("deploy.placement", old.task.placement != new.task.placement),
         ("deploy.update_config", old.update != new.update),
         ("deploy.rollback_config", old.rollback != new.rollback),
+    ];
+    parts.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
+}
+
+/// The parts of a network's spec that are not as they were, except for its addresses.
+pub(super) fn network_differences(old: &NetworkSpec, new: &NetworkSpec) -> Vec<&'static str> {
+    let parts = [
+        ("internal", old.internal != new.internal),
+        ("attachable", old.attachable != new.attachable),
+        ("labels", old.labels != new.labels),
+        ("driver_opts", old.options != new.options),
     ];
     parts.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
 }

@@ -15,6 +15,7 @@ mod image;
 mod limits;
 mod name;
 mod network;
+mod network_update;
 mod node;
 mod option;
 mod ownership;
@@ -27,6 +28,7 @@ mod service;
 mod settings;
 mod spec;
 mod stack;
+mod stack_rollback;
 mod swarm;
 mod task;
 mod templating;
@@ -45,6 +47,7 @@ pub use self::image::{admit_put_image, admit_remove_image};
 pub use self::network::{
     INGRESS_NETWORK, admit_create_network, admit_remove_network, refuse_predefined,
 };
+pub use self::network_update::unapplied_network_changes;
 pub use self::node::{Force, admit_remove_node, admit_update_node};
 pub use self::ownership::admit_owner;
 pub use self::port::closed_ports;
@@ -58,6 +61,7 @@ pub use self::service::{
 pub use self::settings::admit_update_settings;
 pub use self::spec::REPLICAS_MAX;
 pub use self::stack::{Content, Prune, StackRequest, admit_remove_stack, admit_stack};
+pub use self::stack_rollback::{RollbackStep, admit_rollback_stack};
 pub use self::swarm::{admit_init, admit_update_cluster};
 pub use self::task::admit_kill_task;
 

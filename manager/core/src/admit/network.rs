@@ -1,4 +1,4 @@
-//! Networks (semantics part 1.6): made and removed; there is no update of a network.
+//! Networks (semantics part 1.6): creation and removal. Only a deploy updates one.
 
 use std::net::Ipv4Addr;
 
@@ -50,6 +50,19 @@ pub fn admit_create_network(
     mut spec: NetworkSpec,
     ids: &mut IdGen,
 ) -> Result<Admitted<Network>> {
+    check(&mut spec)?;
+    if PREDEFINED.contains(&spec.name.as_str()) || view.network_named(&spec.name).is_some() {
+        let message = format!("network with name {} already exists", spec.name);
+        return Err(Error::new(ErrorKind::AlreadyExists, message));
+    }
+    check_ipam(view, &mut spec.ipam)?;
+    let id = ids.next();
+    let network = Network { id, meta: Meta::default(), spec, subnet: String::new() };
+    Ok(Admitted { id, changes: vec![Change::Create(Object::Network(network))] })
+}
+
+/// Checks a spec, except for its addresses, and fills in the default driver.
+pub(super) fn check(spec: &mut NetworkSpec) -> Result<()> {
     name::check_dns(&spec.name)?;
     name::check_labels(&spec.labels)?;
     if spec.driver.is_empty() {
@@ -62,14 +75,7 @@ pub fn admit_create_network(
     if spec.name == INGRESS_NETWORK && spec.attachable {
         return Err(Error::invalid("ingress network cannot be attachable"));
     }
-    if PREDEFINED.contains(&spec.name.as_str()) || view.network_named(&spec.name).is_some() {
-        let message = format!("network with name {} already exists", spec.name);
-        return Err(Error::new(ErrorKind::AlreadyExists, message));
-    }
-    check_ipam(view, &mut spec.ipam)?;
-    let id = ids.next();
-    let network = Network { id, meta: Meta::default(), spec, subnet: String::new() };
-    Ok(Admitted { id, changes: vec![Change::Create(Object::Network(network))] })
+    Ok(())
 }
 
 /// Checks where a network's addresses are to come from. Whether the subnet is still free is decided

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use skep_api::{
-    EndpointMode, EndpointSpec, Error, ErrorKind, Id, Node, PublishMode, Result, Service,
-    ServiceSpec,
+    EndpointMode, EndpointSpec, Error, ErrorKind, Id, Node, PortConfig, PublishMode, Result,
+    Service, ServiceSpec,
 };
 
 use super::INGRESS_NETWORK;
+use crate::change::{Change, Object};
 use crate::explain::name_some;
 use crate::store::View;
 
@@ -87,4 +88,31 @@ pub(super) fn check_conflicts(view: &View, id: Id<Service>, spec: &ServiceSpec) 
         }
     }
     Ok(())
+}
+
+/// Takes from updated services the ports that their new specs drop, so that another service of the
+/// same request can have them. The allocator would release them too late for that.
+pub(super) fn release_dropped(changes: &mut [Change]) {
+    for change in changes {
+        let Change::Update(Object::Service(service)) = change else { continue };
+        // A port is identified by its number, or by its target if the allocator chooses the number.
+        let key = |port: &PortConfig, number: u16| {
+            (
+                port.protocol,
+                port.mode == PublishMode::Host,
+                number,
+                (number == 0).then_some(port.target),
+            )
+        };
+        let wanted = service.spec.endpoint.ports.iter();
+        let wanted: BTreeSet<_> = wanted.map(|port| key(port, port.published)).collect();
+        let is_kept = |port: &PortConfig| {
+            wanted.contains(&key(port, port.published)) || wanted.contains(&key(port, 0))
+        };
+        if !service.endpoint.ports.iter().all(is_kept) {
+            service.endpoint.ports.retain(is_kept);
+            // The allocator runs for any spec that differs from this.
+            service.endpoint.spec.ports.clone_from(&service.endpoint.ports);
+        }
+    }
 }

@@ -71,13 +71,7 @@ pub fn admit_update_service(
             let changes = draft_update(view, service, *spec)?;
             if changes.is_empty() { rerun(service) } else { changes }
         }
-        ServiceWrite::Rollback => {
-            let previous = service.previous.as_ref().ok_or_else(|| {
-                let message = format!("service {id} does not have a previous spec");
-                Error::new(ErrorKind::FailedPrecondition, message)
-            })?;
-            draft_rollback(view, service, previous)?
-        }
+        ServiceWrite::Rollback => draft_rollback(view, service, previous(service)?)?,
         ServiceWrite::RollbackTo(version) => {
             draft_rollback(view, service, revision(service, version)?)?
         }
@@ -160,7 +154,11 @@ fn resumed(service: &Service) -> Option<Change> {
 }
 
 /// A change back to a spec that the service had. Its tasks follow under that spec's rollback config.
-fn draft_rollback(view: &View, service: &Service, spec: &ServiceSpec) -> Result<Vec<Change>> {
+pub(super) fn draft_rollback(
+    view: &View,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Result<Vec<Change>> {
     let mut changes = draft_update(view, service, spec.clone())?;
     if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
         && !next.spec.mode.is_job()
@@ -177,8 +175,16 @@ fn draft_rollback(view: &View, service: &Service, spec: &ServiceSpec) -> Result<
     Ok(changes)
 }
 
+/// The spec that the service had before its last change.
+pub(super) fn previous(service: &Service) -> Result<&ServiceSpec> {
+    service.previous.as_deref().ok_or_else(|| {
+        let message = format!("service {} does not have a previous spec", service.id);
+        Error::new(ErrorKind::FailedPrecondition, message)
+    })
+}
+
 /// A spec that the service had, by its version.
-fn revision(service: &Service, version: SpecVersion) -> Result<&ServiceSpec> {
+pub(super) fn revision(service: &Service, version: SpecVersion) -> Result<&ServiceSpec> {
     if version == service.spec_version {
         return Ok(&service.spec);
     }

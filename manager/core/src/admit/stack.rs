@@ -13,7 +13,7 @@ use skep_api::{
 
 use super::action::{Action, Actions, Verb};
 use super::version::{self, Choice, Version};
-use super::{config, network, port, refuse_predefined, secret, service};
+use super::{config, network, network_update, port, refuse_predefined, secret, service};
 use crate::change::{Change, Key};
 use crate::store::View;
 
@@ -22,7 +22,7 @@ use crate::store::View;
 pub struct StackRequest {
     /// Its name.
     pub stack: String,
-    /// Its networks; those that are there already are left as they are.
+    /// Its networks; those that are there already are updated, except for their addresses.
     pub networks: Vec<NetworkSpec>,
     /// Its secrets.
     pub secrets: Vec<SecretSpec>,
@@ -194,7 +194,13 @@ impl Deploy {
         spec.labels.insert(STACK_LABEL.to_owned(), self.stack.clone());
         let view = self.acts.view();
         let existing = view.network_named(&spec.name);
-        if existing.is_some_and(|n| n.spec.labels.get(STACK_LABEL) == Some(&self.stack)) {
+        if let Some(old) = existing.filter(|n| n.spec.labels.get(STACK_LABEL) == Some(&self.stack))
+        {
+            let change = network_update::draft(&view, old, spec)
+                .map_err(|error| failed("update", "network", &old.spec.name, error))?;
+            if let Some(change) = change {
+                self.acts.write(Verb::Update, Key::Network(old.id), &old.spec.name, vec![change]);
+            }
             return Ok(());
         }
         let name = spec.name.clone();
@@ -210,7 +216,8 @@ impl Deploy {
         let view = self.acts.view();
         if self.content == Content::Rotates {
             let same = |data: &[u8]| data == spec.data.expose();
-            let versions = version::secrets(&view, &self.stack, &spec.name, same);
+            let mut versions = version::secrets(&view, &self.stack, &spec.name, same);
+            version::compare_templating(&mut versions, &spec.labels);
             let is_taken = |name: &str| view.secret_named(name).is_some();
             let (Choice::Keep(name) | Choice::Make(name)) =
                 version::choose(&spec.name, &versions, is_taken);
@@ -237,7 +244,8 @@ impl Deploy {
         let view = self.acts.view();
         if self.content == Content::Rotates {
             let same = |data: &[u8]| data == spec.data.as_slice();
-            let versions = version::configs(&view, &self.stack, &spec.name, same);
+            let mut versions = version::configs(&view, &self.stack, &spec.name, same);
+            version::compare_templating(&mut versions, &spec.labels);
             let is_taken = |name: &str| view.config_named(name).is_some();
             let (Choice::Keep(name) | Choice::Make(name)) =
                 version::choose(&spec.name, &versions, is_taken);
@@ -315,9 +323,10 @@ impl Deploy {
         let new_ports = old.spec.endpoint != spec.endpoint;
         // What `--force` counted is kept, or a deploy of the same file would replace all tasks.
         spec.task.force_update = old.spec.task.force_update;
-        let changes = service::draft_update(&view, old, spec)
+        let mut changes = service::draft_update(&view, old, spec)
             .map_err(|error| failed("update", "service", &name, error))?;
         drop(view);
+        port::release_dropped(&mut changes);
         self.acts.write(Verb::Update, Key::Service(id), &name, changes);
         Ok(new_ports.then_some(("update", id)))
     }
@@ -387,7 +396,7 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
 }
 
 /// Says which object of the stack was refused, as Docker's client does.
-fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
+pub(super) fn failed(act: &str, kind: &str, name: &str, error: Error) -> Error {
     let code = error.kind.rpc_name();
     let Error { kind: error_kind, message, hint } = error;
     let message =

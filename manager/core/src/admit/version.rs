@@ -18,7 +18,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{ComponentSpec, Meta, STACK_LABEL, Service, ServiceOptions, ServiceSpec, Time};
+use skep_api::{
+    ComponentSpec, Meta, STACK_LABEL, Service, ServiceOptions, ServiceSpec, TEMPLATE_DRIVER_LABEL,
+    Time,
+};
 
 use crate::change::Key;
 use crate::store::View;
@@ -33,6 +36,7 @@ pub(super) struct Version {
     pub(super) name: String,
     /// Whether it holds what is wanted.
     pub(super) same: bool,
+    template_driver: Option<String>,
     made: (Time, u128),
 }
 
@@ -58,6 +62,7 @@ pub(super) fn secrets(
         key: Key::Secret(o.id),
         name: o.spec.name.clone(),
         same: same(o.spec.data.expose()),
+        template_driver: o.spec.labels.get(TEMPLATE_DRIVER_LABEL).cloned(),
         made: (o.meta.created_at, o.id.as_u128()),
     }))
 }
@@ -75,8 +80,16 @@ pub(super) fn configs(
         key: Key::Config(o.id),
         name: o.spec.name.clone(),
         same: same(&o.spec.data),
+        template_driver: o.spec.labels.get(TEMPLATE_DRIVER_LABEL).cloned(),
         made: (o.meta.created_at, o.id.as_u128()),
     }))
+}
+
+/// The same bytes are other content if only one of two objects is a template.
+pub(super) fn compare_templating(versions: &mut [Version], labels: &BTreeMap<String, String>) {
+    for version in versions {
+        version.same &= version.template_driver.as_ref() == labels.get(TEMPLATE_DRIVER_LABEL);
+    }
 }
 
 fn newest_first(versions: impl Iterator<Item = Version>) -> Vec<Version> {

@@ -22,6 +22,11 @@ impl View {
         serde_json::from_slice(&self.tables().records.get(id::<T>(key))?.spec.data).ok()
     }
 
+    /// The version and times of the record of this kind under `key`.
+    pub fn record_meta<T: Record>(&self, key: &str) -> Option<&Meta> {
+        self.tables().records.get(id::<T>(key)).map(|stored| &stored.meta)
+    }
+
     /// All records of this kind with their keys, in no particular order.
     pub fn records<T: Record>(&self) -> impl Iterator<Item = (&str, T)> {
         self.tables().records.iter().filter_map(|stored| {

@@ -363,3 +363,63 @@ fn only_a_stacks_own_objects_are_replaced() {
     "#]],
     );
 }
+
+#[test]
+fn running_services_swap_their_ports_and_a_rollback_swaps_them_back() {
+    let mut cluster = cluster("node n1");
+    let ports = |cluster: &mut Cluster| {
+        cluster.run("run");
+        let view = cluster.view();
+        ["todo_a", "todo_b"]
+            .map(|name| view.service_named(name).expect(name).endpoint.ports[0].published)
+    };
+    for [a, b] in [[80, 81], [81, 80]] {
+        let spec = |name, port| service_spec(name, &[&format!("port={port}:{port}")]);
+        let services = vec![spec("todo_a", a), spec("todo_b", b)];
+        deploy(&mut cluster, StackRequest { services, ..request() });
+        assert_eq!(ports(&mut cluster), [a, b]);
+    }
+    let view = cluster.view();
+    let steps: Vec<_> = view.services().map(|s| RollbackStep::Revert(s.id, None)).collect();
+    let mut admit = |stack: &str, steps: &[RollbackStep]| {
+        admit_rollback_stack(&view, stack, steps, &mut cluster.ids)
+    };
+    assert!(admit("todo", &steps[..1]).unwrap_err().message.contains("already in use"));
+    assert!(admit("other", &steps).unwrap_err().message.contains("not found"));
+    let admitted = admit("todo", &steps);
+    told(&mut cluster, admitted);
+    assert_eq!(ports(&mut cluster), [80, 81]);
+}
+
+#[test]
+fn a_change_to_an_existing_network_is_applied_or_reported() {
+    for (compat, internal, unapplied) in
+        [("", true, "to `ipam` is"), ("\ncompat swarm", false, "to `internal`, `ipam` is")]
+    {
+        let mut cluster = cluster(&format!("node n1{compat}"));
+        deploy(&mut cluster, request());
+        cluster.run("run");
+        let mut next = request();
+        assert_eq!(unapplied_network_changes(&cluster.view(), "todo", &next.networks), [""; 0]);
+        next.networks[0].internal = true;
+        next.networks[0].ipam.subnet = "10.77.0.0/24".to_owned();
+        let warnings = unapplied_network_changes(&cluster.view(), "todo", &next.networks);
+        assert!(warnings.concat().contains(unapplied), "{warnings:?}");
+        let reported = deploy(&mut cluster, next.clone());
+        assert_eq!(reported.contains("Updating network todo_default internal\n"), internal);
+        let view = cluster.view();
+        let network = &view.network_named("todo_default").expect("kept").spec;
+        assert_eq!((network.internal, network.ipam.subnet.as_str()), (internal, ""));
+        next.networks[0].driver = "macvlan".to_owned();
+        assert!(deploy(&mut cluster, next).contains("`macvlan` is not supported"));
+    }
+}
+
+#[test]
+fn turning_templating_on_creates_a_version() {
+    let mut cluster = cluster("node n1");
+    deploy(&mut cluster, request());
+    let mut next = request();
+    next.configs[0].labels.insert(skep_api::TEMPLATE_DRIVER_LABEL.into(), "golang".into());
+    assert!(deploy(&mut cluster, next).contains("Creating config todo_site-v2"));
+}
