@@ -4,6 +4,7 @@
 //! workers reject assignment items that they do not know. Additions therefore travel as JSON in a
 //! config item with the task's own id, which those workers accept and never read.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -18,6 +19,8 @@ use crate::{AssignmentItem, Config, Error, HealthRequest, Id, Protocol, Result, 
 pub struct GrantExtension {
     /// The memory that is guaranteed to the task.
     pub reserved_memory_bytes: u64,
+    /// The labels of the named volumes that the task mounts, by volume.
+    pub volume_labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Host names that resolve to fixed addresses (`extra_hosts`), in lower case.
     pub hosts: Vec<(String, IpAddr)>,
     /// The task's templated configs and secrets, if it has any.

@@ -20,7 +20,7 @@ use cap_std::ambient_authority;
 use cap_std::fs::Dir;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, Task};
+use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task};
 use skep_runtime::{DiskReserve, Space};
 use skep_wire::pb;
 
@@ -193,6 +193,28 @@ impl Volumes {
         }
         self.make_unless_there(&mut self.lock(), name, labels, None)?;
         self.inspect(name)
+    }
+
+    /// Gives a volume the labels of a mount. The stack that a volume belongs to states all of its
+    /// labels; any other mount only adds some.
+    pub(crate) fn label(
+        &self,
+        name: &str,
+        labels: BTreeMap<String, String>,
+    ) -> Result<(), VolumeError> {
+        let mut state = self.lock();
+        let Some(stored) = state.volumes.get_mut(name) else { return Ok(()) };
+        let mut next = stored.clone();
+        if labels.get(STACK_LABEL).is_some_and(|stack| next.labels.get(STACK_LABEL) == Some(stack))
+        {
+            next.labels.clear();
+        }
+        next.labels.extend(labels);
+        if next.labels != stored.labels {
+            write_metadata(&self.0.root.join(name), &next).map_err(io_error("label", name))?;
+            *stored = next;
+        }
+        Ok(())
     }
 
     /// The folder of a named volume, which may hold `size`; made if it is not there.
@@ -426,14 +448,20 @@ fn read_metadata(volume: &Path) -> Metadata {
     })
 }
 
+fn write_metadata(volume: &Path, metadata: &Metadata) -> io::Result<()> {
+    let next = volume.join(format!("{MAKING}{METADATA}"));
+    let file = fs::File::create(&next)?;
+    serde_json::to_writer(&file, metadata).map_err(io::Error::other)?;
+    file.sync_all()?;
+    fs::rename(next, volume.join(METADATA))?;
+    fs::File::open(volume)?.sync_all()
+}
+
 fn make(root: &Path, name: &str, metadata: &Metadata) -> io::Result<()> {
     let making = root.join(format!("{MAKING}{name}"));
     remove_all(&making)?;
     fs::create_dir_all(making.join(DATA))?;
-    let file = fs::File::create_new(making.join(METADATA))?;
-    serde_json::to_writer(&file, metadata).map_err(io::Error::other)?;
-    file.sync_all()?;
-    fs::File::open(&making)?.sync_all()?;
+    write_metadata(&making, metadata)?;
     fs::rename(&making, root.join(name))?;
     // What a database writes durably must be in a folder that is itself on the disk.
     fs::File::open(root)?.sync_all()

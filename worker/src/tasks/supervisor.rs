@@ -438,12 +438,18 @@ async fn prepare<E: Engine>(
     preparing: Arc<Semaphore>,
     task: Assignment,
     files: Vec<PlanFile>,
+    volume_labels: BTreeMap<String, BTreeMap<String, String>>,
 ) -> Result<Prepared, Error> {
     let Ok(_permit) = preparing.acquire().await else {
         unreachable!("the semaphore is never closed")
     };
     let ready = engine.prepare(&task).await?;
-    let dirs = tokio::task::spawn_blocking(move || plan::dirs(&task, &volumes, &binds)).await;
+    let dirs = tokio::task::spawn_blocking(move || {
+        let dirs = plan::dirs(&task, &volumes, &binds)?;
+        volume_labels.into_iter().try_for_each(|(name, labels)| volumes.label(&name, labels))?;
+        Ok::<_, Error>(dirs)
+    })
+    .await;
     let dirs = dirs.unwrap_or_else(|panic| Err(Error::internal(panic.to_string())))?;
     Ok(Prepared { ready, files, dirs })
 }

@@ -52,6 +52,22 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
     })
 }
 
+/// The labels that `spec` states for the named volumes of `task`.
+pub(super) fn volume_labels(
+    view: &View,
+    task: &Task,
+    spec: &ServiceSpec,
+) -> BTreeMap<String, BTreeMap<String, String>> {
+    let expander = Expander { view, task, spec };
+    let labelled = spec.task.component.mounts.iter().filter_map(|mount| match &mount.kind {
+        MountKind::Volume { source: Some(name), labels } if !labels.is_empty() => {
+            Some((expander.expand(name), labels.clone()))
+        }
+        _ => None,
+    });
+    labelled.collect()
+}
+
 /// As the service says now, not when the task was made: who takes the leave back means what is on
 /// disks already.
 fn offline_secrets(view: &View, task: &Task) -> Option<Duration> {

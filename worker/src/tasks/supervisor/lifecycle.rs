@@ -32,6 +32,7 @@ impl<E: Engine> Supervisor<E> {
             self.preparing.clone(),
             task.clone(),
             files,
+            self.wanted.extension(id).unwrap_or_default().volume_labels,
         );
         let sender = self.sender.clone();
         entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
