@@ -27,7 +27,7 @@ pub(crate) use service::{
     Counts, Health, Logs, Options, Restart, Service, ServiceCreate, ServiceScalars, ServiceUpdate,
     Waiting,
 };
-pub(crate) use stack::{ComposeFiles, Dialect, Stack, StackDeploy, StackWaiting};
+pub(crate) use stack::{ComposeFiles, Dialect, Stack, StackDeploy};
 pub(crate) use swarm::{Backup, Ca, Place, Settings, Swarm, SwarmInit, SwarmJoin, SwarmUpdate};
 pub(crate) use system::{Events, InspectAny, System, Task};
 
@@ -343,7 +343,7 @@ pub(crate) enum Objects {
     /// rollback` to return a service to the previous version.
     Rotate {
         #[command(flatten)]
-        waiting: StackWaiting,
+        waiting: Waiting,
         /// Name
         name: String,
         /// File with the new content, or `-` for standard input

@@ -6,12 +6,12 @@ use skep_api::{TEMPLATE_DRIVER_LABEL, Time};
 use skep_wire::pb;
 
 use crate::ago::ago;
-use crate::args::{ListArgs, Objects, StackWaiting};
+use crate::args::{ListArgs, Objects, Waiting};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::out::{self, Column, List, row};
-use crate::progress::After;
-use crate::stack::{print_actions, wait};
+use crate::progress::{self, After};
+use crate::stack::print_actions;
 use crate::{filter, flags, inspect, pretty};
 
 /// More is refused by the managers in any case (a config holds less than 1,024,000 bytes); reading
@@ -43,9 +43,7 @@ pub(crate) async fn run(client: &Client, kind: Kind, verb: Objects) -> CliResult
             inspect::run(client, &args, prefix, "", not_found, pretty).await
         }
         Objects::Rm(names) => rm(client, kind, &names.names).await,
-        Objects::Rotate { waiting, name, file } => {
-            rotate(client, kind, name, &file, &waiting).await
-        }
+        Objects::Rotate { waiting, name, file } => rotate(client, kind, name, &file, waiting).await,
     }
 }
 
@@ -75,9 +73,8 @@ async fn rotate(
     kind: Kind,
     name: String,
     file: &str,
-    waiting: &StackWaiting,
+    waiting: Waiting,
 ) -> CliResult<()> {
-    let timeout = wait::timeout(&waiting.timeout)?;
     let request = pb::RotateRequest { name, data: content(kind, file)? };
     let rotated = match kind {
         Kind::Config => client.control().rotate_config(request).await?,
@@ -88,12 +85,7 @@ async fn rotate(
         out::note(&warning);
     }
     print_actions(&actions)?;
-    match waiting.detach {
-        true => Ok(()),
-        false => {
-            wait::run(client, &wait::parts(&actions), After::Change, waiting.quiet, timeout).await
-        }
-    }
+    progress::wait_for_actions(client, &actions, After::Change, waiting).await
 }
 
 fn content(kind: Kind, file: &str) -> CliResult<Vec<u8>> {

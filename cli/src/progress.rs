@@ -5,35 +5,35 @@
 //!
 //! situation | end
 //! --- | ---
-//! all tasks run and stayed so for the monitor's time | `verify: Service web converged`, well
+//! all tasks run, or ran once and exited with 0, and stayed so for the monitor's time | `verify: Service web converged`, well
 //! a job's tasks are complete | `job complete`, well
 //! the update is paused | `service update paused: ...`, badly
 //! the rollback is paused | `service rollback paused: ...`, badly
 //! an update was rolled back, and that converged | `service rolled back: ...`, badly
-//! the update ended though not all tasks run (failure action continue) | well, without a word
+//! the service cannot converge ([`stall`]) | its cause ([`cause`]), badly
+//! `--timeout` expires | what is still waited for, with exit code 124
 //! Ctrl-C | the work goes on, well
 //!
 //! Docker's client 28 ends well after an automatic rollback. A script that deploys must see that
 //! what it deployed does not run, so here that is an error, as it was in its earlier versions.
 
 mod cause;
+mod current;
 mod group;
 mod job;
+mod observe;
 mod screen;
 mod slots;
+mod stall;
 #[cfg(test)]
 mod tests;
 
 use std::time::{Duration, Instant};
 
 use skep_api::{Mode, Service, Task, UpdateConfig, UpdateState};
-use skep_wire::pb;
 
-use crate::client::Client;
-use crate::error::{CliError, CliResult};
-use crate::out;
-pub(crate) use cause::explain;
-pub(crate) use group::{Ended, Group};
+use crate::args::Waiting;
+pub(crate) use group::{wait_for_actions, wait_for_services};
 use job::Job;
 pub(crate) use screen::{Line, Screen};
 use slots::Slots;
@@ -44,8 +44,8 @@ const SLOTS_SHOWN_MAX: u64 = 20;
 /// Longer errors are cut so that a line stays a line, as Docker does.
 const ERROR_CHARS_MAX: usize = 75;
 
-/// How often a service is looked at while nothing says that something changed.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The exit code when `--timeout` expires, as that of `timeout(1)`.
+pub(crate) const CODE_TIMEOUT: u8 = 124;
 
 /// What is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,13 +54,6 @@ pub(crate) enum After {
     Change,
     /// A rollback that was asked for.
     Rollback,
-}
-
-/// Whether progress is shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Show {
-    Lines,
-    Nothing,
 }
 
 /// Which way an update goes.
@@ -83,70 +76,12 @@ impl Step {
     }
 }
 
-/// Waits until the service has all its tasks and they stayed up for its monitor's time, or until a
-/// job is complete.
-///
-/// Ctrl-C ends the waiting, never the work.
-pub(crate) async fn wait(
-    client: &Client,
-    id: &str,
-    called: &str,
-    after: After,
-    show: Show,
-) -> CliResult<()> {
-    let screen = if show == Show::Nothing { Screen::Quiet } else { Screen::new() };
-    tokio::select! {
-        result = follow(client, id, Waiter::new(called, after), screen) => result,
-        _ = tokio::signal::ctrl_c() => {
-            out::note("Operation continuing in background.");
-            out::note(&format!("Use `skep service ps {called}` to check progress."));
-            Ok(())
-        }
+/// Completes when `--timeout` expires, if it sets a limit.
+pub(crate) async fn expiry(waiting: Waiting) {
+    match waiting.timeout.filter(|timeout| !timeout.is_zero()) {
+        Some(timeout) => tokio::time::sleep(timeout).await,
+        None => std::future::pending().await,
     }
-}
-
-async fn follow(
-    client: &Client,
-    id: &str,
-    mut waiter: Waiter<'_>,
-    mut screen: Screen,
-) -> CliResult<()> {
-    let mut moved = client.control().watch(pb::WatchRequest {}).await?.into_inner();
-    let mut tick = tokio::time::interval(LOOK_EVERY);
-    loop {
-        let (service, tasks) = read(client, id).await?;
-        let (lines, end) = waiter.look(&service, &tasks, Instant::now());
-        screen.show(&lines)?;
-        match end {
-            None => {}
-            Some(End::Silent | End::Unsettled) => return Ok(()),
-            Some(End::Job) => return screen.end("job complete"),
-            Some(End::Failed(message)) => {
-                drop(screen);
-                return Err(CliError::new(explain(client, id, message).await?)
-                    .hint(format!("`skep service ps {} --no-trunc` says why", waiter.called)));
-            }
-        }
-        tokio::select! {
-            message = moved.message() => {
-                message?;
-            }
-            _ = tick.tick() => {}
-        }
-    }
-}
-
-async fn read(client: &Client, id: &str) -> CliResult<(Service, Vec<Task>)> {
-    let by_name = pb::ByName { name: id.to_owned() };
-    let service = Service::try_from(client.control().get_service(by_name).await?.into_inner())?;
-    let request = pb::ListTasksRequest {
-        services: vec![id.to_owned()],
-        up_to_date: true,
-        ..Default::default()
-    };
-    let rows = client.control().list_tasks(request).await?.into_inner().tasks;
-    let tasks = rows.into_iter().map(|row| Task::try_from(row.task.unwrap_or_default()));
-    Ok((service, tasks.collect::<Result<_, _>>()?))
 }
 
 /// How waiting ends.
@@ -154,8 +89,6 @@ async fn read(client: &Client, id: &str) -> CliResult<(Service, Vec<Task>)> {
 enum End {
     /// Nothing more is to be said.
     Silent,
-    /// The update is over, and not all tasks run.
-    Unsettled,
     /// A job is done.
     Job,
     /// It did not go as it was wanted.
@@ -222,8 +155,8 @@ impl<'a> Waiter<'a> {
         }
         let counter = self.counter.get_or_insert_with(|| counter_for(service));
         let step = match counter {
-            Counter::Slots(slots) => slots.step(tasks, service.replicas(), way),
-            Counter::Job(job) => job.step(tasks),
+            Counter::Slots(slots) => slots.step(service, tasks, way),
+            Counter::Job(job) => job.step(service, tasks),
         };
         lines.extend(step.lines);
         let end = if step.converged {
@@ -232,7 +165,7 @@ impl<'a> Waiter<'a> {
             if self.stable_since.take().is_some() {
                 lines.push(Line::told("verify", "Detected task failure"));
             }
-            (state == Some(UpdateState::Completed)).then_some(End::Unsettled)
+            None
         };
         (lines, end)
     }
@@ -257,6 +190,10 @@ impl<'a> Waiter<'a> {
             lines.push(Line::told("verify", text));
             return None;
         }
+        // The slots of a global service that the update has not reached are not counted.
+        if service.spec.mode == Mode::Global && current::is_updating(service) {
+            return None;
+        }
         lines.push(Line::told("verify", format!("Service {} converged", self.called)));
         match (self.after, &self.rolled_back) {
             (After::Change, Some(why)) => failed("service rolled back", why),
@@ -270,13 +207,12 @@ fn failed(what: &str, message: &str) -> Option<End> {
 }
 
 fn counter_for(service: &Service) -> Counter {
-    let iteration = service.job.map_or(0, |job| job.iteration);
     match service.spec.mode {
         Mode::Replicated { .. } | Mode::Global => Counter::Slots(Slots::default()),
         Mode::ReplicatedJob { max_concurrent, total_completions } => {
-            Counter::Job(Job::replicated(iteration, max_concurrent, total_completions))
+            Counter::Job(Job::replicated(max_concurrent, total_completions))
         }
-        Mode::GlobalJob => Counter::Job(Job::global(iteration)),
+        Mode::GlobalJob => Counter::Job(Job::global()),
     }
 }
 

@@ -8,7 +8,7 @@ use skep_wire::pb;
 use crate::args;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::{out, service};
+use crate::{out, progress, service};
 
 /// How long the last lines of a job are waited for once it has ended: its node may be lost with them.
 const LAST_LINES_MAX: Duration = Duration::from_secs(10);
@@ -29,6 +29,11 @@ pub(crate) async fn run(client: &Client, args: args::Run) -> CliResult<()> {
     }
     let ended = tokio::select! {
         ended = attached(client, &id) => ended,
+        () = progress::expiry(job.waiting) => {
+            return Err(CliError::new("the job did not end within the timeout")
+                .hint(format!("it keeps running; `skep service rm {id}` stops it"))
+                .code(progress::CODE_TIMEOUT));
+        }
         _ = tokio::signal::ctrl_c() => {
             kill(client, &id).await?;
             Err(CliError::silent(CODE_INTERRUPTED))

@@ -9,11 +9,12 @@ use skep_api::{
 };
 use skep_wire::pb;
 
+pub(crate) use self::history::revert;
 use crate::args::{self, Inspect, ListArgs, ServiceCreate, ServiceUpdate, TaskListArgs, Waiting};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::out::{self, Column, List, row, text};
-use crate::progress::{After, Show};
+use crate::progress::After;
 use crate::waits::Waits;
 use crate::{filter, flags, inspect, logs, pretty, progress, registry_auth, spec, tasks};
 
@@ -34,7 +35,7 @@ pub(crate) async fn run(client: &Client, verb: args::Service) -> CliResult<()> {
         args::Service::Ps { watch: true, list, services } => watch(client, &list, &services).await,
         args::Service::Inspect(inspect) => show(client, &inspect).await,
         args::Service::Logs(logs) => logs::run(client, &logs).await,
-        args::Service::Scale { detach, scales } => scale::run(client, detach, &scales).await,
+        args::Service::Scale { waiting, scales } => scale::run(client, waiting, &scales).await,
         args::Service::Update(update) => self::update(client, &update).await,
         args::Service::Rollback { to, waiting, service } => {
             history::rollback(client, &service, to, waiting).await
@@ -72,11 +73,7 @@ async fn wait(
     after: After,
     waiting: Waiting,
 ) -> CliResult<()> {
-    if waiting.detach {
-        return Ok(());
-    }
-    let show = if waiting.quiet { Show::Nothing } else { Show::Lines };
-    progress::wait(client, id, called, after, show).await
+    progress::wait_for_services(client, &[(id.to_owned(), called)], after, waiting).await
 }
 
 fn warn(warnings: &[String]) {
@@ -148,6 +145,7 @@ fn ingress_ports(ports: &[PortConfig]) -> String {
         match runs.last_mut() {
             Some((first, more))
                 if first.protocol == port.protocol
+                    && first.host_ip() == port.host_ip()
                     && first.published.checked_add(*more + 1) == Some(port.published)
                     && first.target.checked_add(*more + 1) == Some(port.target) =>
             {
@@ -163,7 +161,7 @@ fn ingress_ports(ports: &[PortConfig]) -> String {
         .into_iter()
         .map(|(port, more)| {
             let (published, target) = (range(port.published, more), range(port.target, more));
-            format!("*:{published}->{target}/{}", port.protocol.name())
+            format!("{}:{published}->{target}/{}", tasks::host_address(port), port.protocol.name())
         })
         .collect();
     texts.join(", ")
@@ -363,6 +361,8 @@ mod tests {
     fn runs_of_published_ports_are_joined() {
         let port = |published, target| PortConfig { published, target, ..PortConfig::default() };
         assert_eq!(ingress_ports(&[port(8081, 80)]), "*:8081->80/tcp");
+        let local = PortConfig { name: "@::1".to_owned(), ..port(81, 81) };
+        assert_eq!(ingress_ports(&[port(80, 80), local]), "*:80->80/tcp, [::1]:81->81/tcp");
         let many = [port(8002, 82), port(8000, 80), port(8001, 81), port(9000, 90)];
         assert_eq!(ingress_ports(&many), "*:8000-8002->80-82/tcp, *:9000->90/tcp");
     }

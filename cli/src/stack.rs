@@ -4,9 +4,9 @@ mod deploy;
 mod files;
 mod remove;
 mod revisions;
+mod rollback;
 mod running;
 mod up;
-pub(crate) mod wait;
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(client: &Client, verb: args::Stack) -> CliResult<()> {
         args::Stack::Ps { list, stack } => ps(client, &list, &stack).await,
         args::Stack::Rm { detach, names } => remove::run(client, &names.names, detach).await,
         args::Stack::Rollback { to, waiting, stack } => {
-            revisions::rollback(client, &stack, to, &waiting).await
+            rollback::run(client, &stack, to, waiting).await
         }
         args::Stack::Services { list, stack } => services(client, &list, &stack).await,
     }
@@ -79,22 +79,29 @@ fn check_name(stack: &str) -> CliResult<()> {
     Ok(())
 }
 
+fn nothing_found(stack: &str) -> CliError {
+    CliError::new(format!("nothing found in stack: {stack}"))
+        .hint("`skep stack ls` lists the stacks")
+}
+
 fn of_stack(stack: &str) -> String {
     format!("{STACK_LABEL}={stack}")
 }
 
 /// The services of a stack, by name; an error if there are none.
 async fn services_of(client: &Client, stack: &str) -> CliResult<Vec<skep_api::Service>> {
+    let services = list_services(client, stack).await?;
+    if services.is_empty() { Err(nothing_found(stack)) } else { Ok(services) }
+}
+
+/// The services of a stack, by name.
+async fn list_services(client: &Client, stack: &str) -> CliResult<Vec<skep_api::Service>> {
     check_name(stack)?;
     let request = pb::ListRequest { labels: vec![of_stack(stack)], ..Default::default() };
     let rows = client.control().list_services(request).await?.into_inner().services;
     let mut services = Vec::with_capacity(rows.len());
     for row in rows {
         services.push(skep_api::Service::try_from(row.service.unwrap_or_default())?);
-    }
-    if services.is_empty() {
-        return Err(CliError::new(format!("nothing found in stack: {stack}"))
-            .hint("`skep stack ls` lists the stacks"));
     }
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     Ok(services)
@@ -140,8 +147,7 @@ async fn ps(client: &Client, args: &TaskListArgs, stack: &str) -> CliResult<()> 
     request.labels.push(of_stack(stack));
     let rows = client.control().list_tasks(request).await?.into_inner().tasks;
     if rows.is_empty() {
-        return Err(CliError::new(format!("nothing found in stack: {stack}"))
-            .hint("`skep stack ls` lists the stacks"));
+        return Err(nothing_found(stack));
     }
     tasks::print(client, rows, args).await
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use serde_json::Value;
-use skep_api::{PublishMode, Task, TaskState};
+use skep_api::{PortConfig, PublishMode, Task, TaskState};
 use skep_wire::pb;
 
 use crate::ago::ago;
@@ -172,13 +172,30 @@ impl Shown {
     }
 }
 
+/// The address that a port is published on, or `*` for all.
+pub(crate) fn host_address(port: &PortConfig) -> String {
+    match port.host_ip() {
+        None => "*".to_owned(),
+        Some(ip) if ip.is_ipv6() => format!("[{ip}]"),
+        Some(ip) => ip.to_string(),
+    }
+}
+
 fn host_ports(task: &Task) -> String {
     if task.status.state != TaskState::Running {
         return String::new();
     }
     let host = task.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let ports: Vec<String> = host
-        .map(|port| format!("*:{}->{}/{}", port.published, port.target, port.protocol.name()))
+        .map(|port| {
+            format!(
+                "{}:{}->{}/{}",
+                host_address(port),
+                port.published,
+                port.target,
+                port.protocol.name()
+            )
+        })
         .collect();
     ports.join(",")
 }

@@ -16,6 +16,8 @@ pub(crate) struct Waits {
     pub(crate) update: Vec<String>,
     /// Where outside the swarm the service's tasks may connect to.
     pub(crate) egress: String,
+    /// The services that keep it from its first start.
+    pub(crate) dependencies: Vec<String>,
 }
 
 impl Waits {
@@ -55,6 +57,7 @@ impl Waits {
         self.tasks.extend(told.tasks.into_iter().map(|task| (task.task, task.lines)));
         self.update.extend(told.update);
         self.egress = told.egress;
+        self.dependencies = told.unmet_dependencies;
         Ok(())
     }
 

@@ -83,7 +83,8 @@ pub fn folded(lines: Vec<String>) -> Vec<String> {
             let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
             number(at) && number(of) && line.len() > name.len() + 1
         });
-        if slot_error || (counted && !first && !full) || kept.last() == Some(&line) {
+        let is_reason = line.split(": ").take(2).any(|part| part == "waiting");
+        if slot_error || is_reason || (counted && !first && !full) || kept.last() == Some(&line) {
             continue;
         }
         kept.push(line);

@@ -1,6 +1,7 @@
 //! The flags of `skep service`, the verb that has the most.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgAction, Args, Subcommand};
 
@@ -32,10 +33,8 @@ pub(crate) enum Service {
     Logs(Logs),
     /// Set the number of replicas of services
     Scale {
-        /// Do not wait for the service to converge
-        #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, default_value = "false",
-            default_missing_value = "true", require_equals = true, value_name = "BOOL", hide_default_value = true)]
-        detach: bool,
+        #[command(flatten)]
+        waiting: Waiting,
         /// SERVICE=REPLICAS
         #[arg(required = true, value_name = "SERVICE=REPLICAS")]
         scales: Vec<String>,
@@ -212,13 +211,16 @@ pub(crate) struct Options {
     pub(crate) strategy: Option<String>,
 }
 
-/// How `create`, `update` and `rollback` wait.
+/// How a command waits for the services that it changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
 pub(crate) struct Waiting {
-    /// Do not wait for the service to converge
+    /// Do not wait for services to converge
     #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, default_value = "false",
         default_missing_value = "true", require_equals = true, value_name = "BOOL", hide_default_value = true)]
     pub(crate) detach: bool,
+    /// Maximum time to wait; `0s` sets no limit (default: as long as there is progress)
+    #[arg(long, value_name = "DURATION", value_parser = skep_api::parse_duration)]
+    pub(crate) timeout: Option<Duration>,
     /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,

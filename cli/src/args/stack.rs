@@ -2,7 +2,7 @@
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
-use super::{FormatOnly, ListArgs, Names, TaskListArgs};
+use super::{FormatOnly, ListArgs, Names, TaskListArgs, Waiting};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Stack {
@@ -57,7 +57,7 @@ pub(crate) enum Stack {
         #[arg(long, value_name = "REVISION")]
         to: Option<u64>,
         #[command(flatten)]
-        waiting: StackWaiting,
+        waiting: Waiting,
         /// Stack name
         stack: String,
     },
@@ -116,23 +116,7 @@ pub(crate) struct StackDeploy {
     #[arg(long, conflicts_with_all = ["dry_run", "detach"])]
     pub(crate) rollback_on_failure: bool,
     #[command(flatten)]
-    pub(crate) waiting: StackWaiting,
+    pub(crate) waiting: Waiting,
     /// Stack name (default: `name:` in the compose file)
     pub(crate) stack: Option<String>,
-}
-
-/// How long several services are waited for.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct StackWaiting {
-    /// Do not wait for the services to converge
-    #[arg(short, long, action = ArgAction::Set, num_args = 0..=1, default_value = "false",
-        default_missing_value = "true", require_equals = true, value_name = "BOOL",
-        hide_default_value = true)]
-    pub(crate) detach: bool,
-    /// Maximum time to wait; `0s` sets no limit
-    #[arg(long, default_value = "0s", value_name = "DURATION", hide_default_value = true)]
-    pub(crate) timeout: String,
-    /// Suppress progress output
-    #[arg(short, long)]
-    pub(crate) quiet: bool,
 }

@@ -92,7 +92,7 @@ fn node(number: u128, role: NodeRole) -> Node {
 }
 
 #[test]
-fn what_became_of_a_role_is_told_in_dockers_words() {
+fn behaviour_191_what_became_of_a_role_is_told_in_dockers_words() {
     let (worker, manager) = (node(1, NodeRole::Worker), node(2, NodeRole::Manager));
     for (name, node, role, text) in [
         ("n1", &worker, NodeRole::Manager, "Node n1 promoted to a manager in the swarm."),

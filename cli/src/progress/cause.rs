@@ -1,27 +1,160 @@
-//! What an update went wrong with: managers say which task failed, and tasks say why.
+//! The text of a wait: what it is for, and when it fails, the cause, the last log lines and the fix.
 
-use skep_api::{Task, TaskState};
+use std::time::Duration;
+
+use skep_api::{Service, Task, TaskState, format_duration};
 use skep_wire::pb;
 
+use super::current::{by_slot, has_converged, is_updating};
+use super::stall::{Obstacle, has_no_node, is_retry};
 use crate::client::Client;
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
+use crate::escape;
+use crate::waits::Waits;
 
-/// What went wrong with a service, and the last of its tasks' own words about it.
-pub(crate) async fn explain(client: &Client, id: &str, message: String) -> CliResult<String> {
-    let request = pb::ListTasksRequest { services: vec![id.to_owned()], ..Default::default() };
-    let rows = client.control().list_tasks(request).await?.into_inner().tasks;
-    let tasks = rows.into_iter().map(|row| Task::try_from(row.task.unwrap_or_default()));
-    let tasks: Vec<Task> = tasks.collect::<Result<_, _>>()?;
-    Ok(match last_failure(&tasks) {
-        Some(why) => format!("{message}\nthe last failure: {why}"),
-        None => message,
+/// Enough for a panic message or the end of a stack trace.
+const LOG_LINES_MAX: u64 = 10;
+/// A log line may be far longer than a screen.
+const LOG_LINE_CHARS_MAX: usize = 500;
+/// The task's node may be unreachable, and the error is useful without its log.
+const LOG_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Fixes, by a part of the task's error.
+const FIXES: [(&str, &str); 5] = [
+    ("bind source path", "create the directory on the node, or use a volume"),
+    ("bind", "use a volume or a config, or start the daemon with `--allow-bind PATH`"),
+    (
+        "image",
+        "check the image name, load it with `skep image load`, or pass `--with-registry-auth`",
+    ),
+    ("unhealthy", "correct the health check, or give the task a longer start period"),
+    ("memory", "raise the service's memory limit"),
+];
+
+/// What a service waits for. The text stays the same while the situation does.
+pub(super) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option<String> {
+    let slots = by_slot(service, tasks);
+    let late = slots.values().filter(|task| !has_converged(service, task));
+    let Some(task) = late.min_by_key(|task| task.status.err.is_empty()) else {
+        let has_more = is_updating(service) && service.replicas() != Some(slots.len() as u64);
+        let is_delayed = has_more && waits.update.iter().any(|line| line.contains("delay"));
+        return is_delayed.then(|| "the delay between tasks".to_owned());
+    };
+    Some(match task.status.state {
+        _ if has_no_node(task) => placement(task, waits),
+        _ if !task.status.err.is_empty() => task.status.err.lines().next()?.to_owned(),
+        TaskState::New | TaskState::Pending => "scheduling".to_owned(),
+        TaskState::Assigned | TaskState::Accepted => {
+            "the node has not picked up the task".to_owned()
+        }
+        TaskState::Preparing => "pulling and compiling the image".to_owned(),
+        TaskState::Ready if !waits.dependencies.is_empty() => dependencies(waits),
+        TaskState::Ready if is_retry(task) => {
+            let delay = format_duration(service.spec.task.restart.delay);
+            let after = last_failure(service, tasks).map_or("the task ended", failure_text);
+            format!("restart delay of {delay} ({after})")
+        }
+        TaskState::Ready => "the previous task is stopping".to_owned(),
+        TaskState::Starting => "the task is starting and is not healthy yet".to_owned(),
+        _ => return None,
     })
 }
 
-pub(super) fn last_failure(tasks: &[Task]) -> Option<&str> {
-    let failed = tasks.iter().filter(|task| {
-        let state = task.status.state;
-        matches!(state, TaskState::Failed | TaskState::Rejected) && !task.status.err.is_empty()
+/// The error for an obstacle. It has a hint unless the cause is in a failed task.
+pub(super) fn obstacle(obstacle: Obstacle, tasks: &[Task], waits: &Waits) -> CliError {
+    const PLACEMENT_FIX: &str = "change the service's constraints, reservations or ports, or add a \
+                                 node that fits; `skep node ls` lists the nodes";
+    match obstacle {
+        Obstacle::NoNode => {
+            let why = tasks.iter().find(|task| has_no_node(task)).map(|t| placement(t, waits));
+            CliError::new(format!("no node takes a task: {}", why.unwrap_or_default()))
+                .hint(PLACEMENT_FIX)
+        }
+        Obstacle::NoEligibleNode => {
+            CliError::new("no active node meets the service's constraints").hint(PLACEMENT_FIX)
+        }
+        Obstacle::Dependency => {
+            CliError::new(format!("the service {}, which makes no progress", dependencies(waits)))
+                .hint("deploy or repair that service, or remove it from `depends_on`")
+        }
+        Obstacle::NotRestarted => {
+            CliError::new("a task ended, and the restart policy allows no further attempt")
+        }
+        Obstacle::Rejected => CliError::new("nodes reject the service's tasks"),
+        Obstacle::UpdateOver => CliError::new("the update is over, and not all of its tasks run"),
+        Obstacle::Failing => CliError::new("the service's tasks keep failing"),
+    }
+}
+
+fn placement(task: &Task, waits: &Waits) -> String {
+    let details = if task.status.state == TaskState::Pending { waits.about(task) } else { &[] };
+    escape::field(&[std::slice::from_ref(&task.status.err), details].concat().join("; "))
+}
+
+fn dependencies(waits: &Waits) -> String {
+    escape::field(&format!("depends on {}", waits.dependencies.join(", ")))
+}
+
+/// Adds the last failure among `tasks` to an error, with its log and a fix.
+pub(super) async fn add_failure(
+    client: &Client,
+    service: &Service,
+    tasks: &[Task],
+    error: &mut CliError,
+) {
+    let name = &service.spec.name;
+    let more = format!("see `skep service ps --no-trunc {name}` and `skep service logs {name}`");
+    let Some(task) = last_failure(service, tasks) else {
+        error.hint.get_or_insert(more);
+        return;
+    };
+    error.message += &format!("\nthe last failure: {}", escape::field(failure_text(task)));
+    let log = tokio::time::timeout(LOG_WAIT_MAX, log_tail(client, task)).await;
+    if let Ok(Ok(log)) = log
+        && !log.is_empty()
+    {
+        error.message += &format!("\nthe last log lines of {}:{log}", task.short_name(name));
+    }
+    error.hint.get_or_insert(format!("{}; {more}", fix(task)));
+}
+
+fn fix(task: &Task) -> &'static str {
+    if task.status.state == TaskState::Complete {
+        return "a service that runs once needs the restart condition `on-failure` or `none`";
+    }
+    let known = FIXES.iter().find(|(cause, _)| failure_text(task).contains(*cause));
+    known.map_or("correct the cause and update the service", |(_, fix)| *fix)
+}
+
+async fn log_tail(client: &Client, task: &Task) -> CliResult<String> {
+    let request = pb::LogsRequest {
+        tasks: vec![task.id.to_string()],
+        stdout: true,
+        stderr: true,
+        tail: Some(LOG_LINES_MAX),
+        ..Default::default()
+    };
+    let mut stream = client.logs().read(request).await?.into_inner();
+    let mut log = String::new();
+    while let Some(message) = stream.message().await? {
+        for line in message.lines {
+            log.push_str("\n  | ");
+            log.extend(String::from_utf8_lossy(&line.text).chars().take(LOG_LINE_CHARS_MAX));
+        }
+    }
+    Ok(log)
+}
+
+/// The task that most recently ended when it should not have.
+pub(super) fn last_failure<'a>(service: &Service, tasks: &'a [Task]) -> Option<&'a Task> {
+    let failed = tasks.iter().filter(|task| match task.status.state {
+        TaskState::Failed | TaskState::Rejected => !task.status.err.is_empty(),
+        TaskState::Complete => !has_converged(service, task),
+        _ => false,
     });
-    failed.max_by_key(|task| task.status.at)?.status.err.lines().next()
+    failed.max_by_key(|task| task.status.at)
+}
+
+pub(super) fn failure_text(task: &Task) -> &str {
+    task.status.err.lines().next().unwrap_or("the task exited with code 0")
 }

@@ -1,127 +1,264 @@
-//! Several services at once, as a stack has them: a line for each, which says how far it is.
+//! The loop that waits for one or more services. It only reads: ending it changes nothing.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use skep_api::Task;
+use skep_api::{Service, Task};
 use skep_wire::pb;
-use tokio::time::Interval;
 
 use super::screen::{Line, Screen};
-use super::{After, End, LOOK_EVERY, Waiter, read};
+use super::stall::{Obstacle, Stall, Surroundings, is_retry, is_under_way};
+use super::{After, CODE_TIMEOUT, End, Waiter, cause, observe};
+use crate::args::Waiting;
 use crate::client::Client;
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
+use crate::waits::Waits;
+use crate::{escape, out};
 
-/// Services that are waited for.
-pub(crate) struct Group<'a> {
+/// How often services are read while nothing signals a change.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How often managers are asked for reasons, which costs them a pass over the nodes.
+const EXPLAIN_EVERY: Duration = Duration::from_secs(1);
+/// How long a timeout may be exceeded to collect the cause.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// A stack was changed, and one of its services did not converge.
+const CODE_FAILED: u8 = 2;
+
+/// Waits for services, given as id and name, showing the tasks of one after the other as Docker does.
+pub(crate) async fn wait_for_services(
+    client: &Client,
+    services: &[(String, &str)],
+    after: After,
+    waiting: Waiting,
+) -> CliResult<()> {
+    let members = services.iter().map(|(id, name)| Member::new(id, name, after)).collect();
+    Group { client, members, waiting, layout: Layout::Tasks }.wait().await
+}
+
+/// Waits for the services that `actions` created or updated, with one line for each.
+pub(crate) async fn wait_for_actions(
+    client: &Client,
+    actions: &[pb::Action],
+    after: After,
+    waiting: Waiting,
+) -> CliResult<()> {
+    let services = actions.iter().filter(|a| a.kind == "service" && a.verb != "Removing");
+    let members = services.map(|action| Member::new(&action.id, &action.name, after)).collect();
+    Group { client, members, waiting, layout: Layout::Services }.wait().await
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    Tasks,
+    Services,
+}
+
+struct Group<'a> {
+    client: &'a Client,
+    /// The services that have not converged yet.
     members: Vec<Member<'a>>,
-    screen: Screen,
+    waiting: Waiting,
+    layout: Layout,
 }
 
 struct Member<'a> {
     id: &'a str,
     name: &'a str,
     waiter: Waiter<'a>,
-    tasks: Vec<Task>,
-    ended: bool,
+    stall: Stall,
+    is_starting: bool,
+    explained_at: Instant,
+    waits: Waits,
+    dependencies_stall: bool,
+    reason: Option<String>,
 }
 
-/// How a look at all of them ended.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
-    Not,
-    /// All run, or completed.
-    All,
-    /// A service does not, and why.
-    Badly(String, String),
-}
-
-/// Says when to look again.
-pub(crate) struct Moved {
-    stream: tonic::Streaming<pb::WatchMessage>,
-    tick: Interval,
-}
-
-impl Moved {
-    /// Waits until something changed, or a moment passed.
-    pub(crate) async fn next(&mut self) -> CliResult<()> {
-        tokio::select! {
-            message = self.stream.message() => {
-                message?;
-            }
-            _ = self.tick.tick() => {}
+impl Group<'_> {
+    async fn wait(mut self) -> CliResult<()> {
+        if self.waiting.detach {
+            return Ok(());
         }
-        Ok(())
+        let expired = super::expiry(self.waiting);
+        tokio::select! {
+            result = Box::pin(self.follow()) => result,
+            () = expired => Err(Box::pin(self.timed_out()).await),
+            _ = tokio::signal::ctrl_c() => {
+                out::note("Operation continuing in background.");
+                out::note(&format!("Use `skep service ps {}` to check progress.", self.names(" ")));
+                Ok(())
+            }
+        }
+    }
+
+    async fn follow(&mut self) -> CliResult<()> {
+        let mut moved = self.client.control().watch(pb::WatchRequest {}).await?.into_inner();
+        let mut tick = tokio::time::interval(LOOK_EVERY);
+        let mut screen = self.screen();
+        loop {
+            let mut at = 0;
+            while at < self.members.len() {
+                if !self.look(at, &mut screen).await? {
+                    at += 1;
+                    continue;
+                }
+                self.members.remove(at);
+                if self.layout == Layout::Tasks {
+                    screen = self.screen();
+                }
+            }
+            if self.members.is_empty() {
+                return Ok(());
+            }
+            tokio::select! {
+                message = moved.message() => {
+                    message?;
+                }
+                _ = tick.tick() => {}
+            }
+        }
+    }
+
+    fn screen(&self) -> Screen {
+        if self.waiting.quiet { Screen::Quiet } else { Screen::new() }
+    }
+
+    /// Reads and shows one member. Returns whether it has converged.
+    async fn look(&mut self, at: usize, screen: &mut Screen) -> CliResult<bool> {
+        let around = self.surroundings(at);
+        let member = &mut self.members[at];
+        let (service, tasks) = observe::service(self.client, member.id).await?;
+        let reason = member.explain(self.client, &service, &tasks).await?;
+        if self.layout == Layout::Services || at == 0 {
+            let (lines, end) = member.waiter.look(&service, &tasks, Instant::now());
+            screen.show(&self.layout.lines(member.name, lines, reason))?;
+            match end {
+                None => {}
+                Some(End::Silent) => return Ok(true),
+                Some(End::Job) => return self.layout.end_job(member.name, screen).map(|()| true),
+                Some(End::Failed(why)) => {
+                    return Err(self.failed(&service, CliError::new(why)).await);
+                }
+            }
+        }
+        let obstacle = member.stall.look(&service, &tasks, around, Instant::now());
+        // An explicit timeout replaces every estimate. A task without a successor is a fact.
+        match obstacle.filter(|o| self.waiting.timeout.is_none() || *o == Obstacle::NotRestarted) {
+            None => Ok(false),
+            Some(obstacle) => {
+                let error = cause::obstacle(obstacle, &tasks, &member.waits);
+                Err(self.failed(&service, error).await)
+            }
+        }
+    }
+
+    fn surroundings(&self, at: usize) -> Surroundings {
+        let member = &self.members[at];
+        let mut others = self.members.iter().filter(|other| other.id != member.id);
+        Surroundings {
+            others_start: others.clone().any(|other| other.is_starting),
+            // A service of this group that depends on no other is judged by itself.
+            dependencies_stall: member.dependencies_stall
+                && others.all(|other| !other.waits.dependencies.is_empty()),
+        }
+    }
+
+    async fn failed(&self, service: &Service, mut error: CliError) -> CliError {
+        if error.hint.is_none() {
+            // After a rollback the failed task is no longer up to date.
+            let id = service.id.to_string();
+            let all = observe::tasks(self.client, &id, pb::ListTasksRequest::default()).await;
+            cause::add_failure(self.client, service, &all.unwrap_or_default(), &mut error).await;
+        }
+        if self.layout == Layout::Services || self.members.len() > 1 {
+            error.message = format!("{}: {}", service.spec.name, error.message);
+        }
+        if self.layout == Layout::Services { error.code(CODE_FAILED) } else { error }
+    }
+
+    async fn timed_out(&self) -> CliError {
+        let mut error = CliError::new(format!("not everything runs in time: {}", self.names(", ")))
+            .hint(format!(
+                "the swarm keeps trying; see `skep service ps --no-trunc {}`",
+                self.names(" ")
+            ))
+            .code(CODE_TIMEOUT);
+        let causes = async {
+            for member in &self.members {
+                let Ok((service, tasks)) = observe::service(self.client, member.id).await else {
+                    continue;
+                };
+                if let Some(reason) = cause::reason(&service, &tasks, &member.waits) {
+                    error.message += &format!("\n{}: {}", member.name, escape::field(&reason));
+                    cause::add_failure(self.client, &service, &tasks, &mut error).await;
+                }
+            }
+        };
+        // The managers may be what does not respond.
+        let _ = tokio::time::timeout(REPORT_WAIT_MAX, causes).await;
+        error
+    }
+
+    fn names(&self, separator: &str) -> String {
+        self.members.iter().map(|member| member.name).collect::<Vec<_>>().join(separator)
     }
 }
 
-impl<'a> Group<'a> {
-    /// Services by their ids and names.
-    pub(crate) fn new(
-        services: impl Iterator<Item = (&'a str, &'a str)>,
-        after: After,
-        quiet: bool,
-    ) -> Self {
-        let member = |(id, name)| Member {
+impl<'a> Member<'a> {
+    fn new(id: &'a str, name: &'a str, after: After) -> Self {
+        Self {
             id,
             name,
             waiter: Waiter::new(name, after),
-            tasks: Vec::new(),
-            ended: false,
-        };
-        let screen = if quiet { Screen::Quiet } else { Screen::new() };
-        Self { members: services.map(member).collect(), screen }
-    }
-
-    pub(crate) async fn watch(&self, client: &Client) -> CliResult<Moved> {
-        let stream = client.control().watch(pb::WatchRequest {}).await?.into_inner();
-        Ok(Moved { stream, tick: tokio::time::interval(LOOK_EVERY) })
-    }
-
-    /// Looks at those that are still on their way, and shows how far they are.
-    pub(crate) async fn look(&mut self, client: &Client) -> CliResult<Ended> {
-        for member in self.members.iter_mut().filter(|member| !member.ended) {
-            let (service, tasks) = read(client, member.id).await?;
-            let (lines, end) = member.waiter.look(&service, &tasks, Instant::now());
-            member.tasks = tasks;
-            let shown = lines.into_iter().filter(is_about_all);
-            let shown: Vec<Line> =
-                shown.map(|line| Line { name: member.name.to_owned(), ..line }).collect();
-            self.screen.show(&shown)?;
-            match end {
-                None => {}
-                Some(End::Silent) => member.ended = true,
-                Some(End::Job) => {
-                    member.ended = true;
-                    self.screen.show(&[Line::told(member.name, "job complete")])?;
-                }
-                // One service ends like that, with the failure action `continue`, as with Docker; of
-                // a stack it is to be known whether it runs.
-                Some(End::Unsettled) => {
-                    let why = "the update is over, and not all of its tasks run".to_owned();
-                    return Ok(Ended::Badly(member.name.to_owned(), why));
-                }
-                Some(End::Failed(why)) => return Ok(Ended::Badly(member.name.to_owned(), why)),
-            }
+            stall: Stall::default(),
+            is_starting: false,
+            explained_at: Instant::now(),
+            waits: Waits::default(),
+            dependencies_stall: false,
+            reason: None,
         }
-        let all = self.members.iter().all(|member| member.ended);
-        Ok(if all { Ended::All } else { Ended::Not })
     }
 
-    /// The tasks, as they were seen last, of services that are not there yet; by service.
-    pub(crate) fn tasks(&self) -> impl Iterator<Item = (&'a str, &Task)> {
-        let late = self.members.iter().filter(|member| !member.ended);
-        late.flat_map(|member| member.tasks.iter().map(|task| (member.name, task)))
-    }
-
-    /// The names of the services that are not there yet.
-    pub(crate) fn waited_for(&self) -> Vec<&'a str> {
-        let late = self.members.iter().filter(|member| !member.ended);
-        late.map(|member| member.name).collect()
+    /// Refreshes what the service waits for. Returns the reason once it has lasted a moment.
+    async fn explain(
+        &mut self,
+        client: &Client,
+        service: &Service,
+        tasks: &[Task],
+    ) -> CliResult<Option<String>> {
+        self.is_starting = tasks.iter().any(|task| is_under_way(task) && !is_retry(task));
+        let lasting = cause::reason(service, tasks, &self.waits)
+            .filter(|now| self.reason.as_ref() == Some(now));
+        if self.explained_at.elapsed() >= EXPLAIN_EVERY {
+            self.waits = Waits::of_service(client, self.id).await?;
+            let names = &self.waits.dependencies;
+            self.dependencies_stall =
+                !names.is_empty() && !observe::dependencies_advance(client, names).await?;
+            self.reason = cause::reason(service, tasks, &self.waits);
+            self.explained_at = Instant::now();
+        }
+        Ok(lasting)
     }
 }
 
-/// Lines of single tasks are for who waits for one service.
-fn is_about_all(line: &Line) -> bool {
-    ["overall progress", "verify", "rollback", "job progress", "active tasks"]
-        .contains(&&*line.name)
+impl Layout {
+    fn lines(self, name: &str, mut lines: Vec<Line>, reason: Option<String>) -> Vec<Line> {
+        const SUMS: [&str; 4] = ["overall progress", "verify", "rollback", "job progress"];
+        let mut title = "waiting".to_owned();
+        if self == Self::Services {
+            lines.retain(|line| SUMS.contains(&line.name.as_str()));
+            lines.iter_mut().for_each(|line| name.clone_into(&mut line.name));
+            title = format!("{name}: waiting");
+        }
+        lines.push(match reason {
+            Some(reason) => Line::told(title, reason),
+            None => Line::removed(title),
+        });
+        lines
+    }
+
+    fn end_job(self, name: &str, screen: &mut Screen) -> CliResult<()> {
+        match self {
+            Self::Tasks => screen.end("job complete"),
+            Self::Services => screen.show(&[Line::told(name, "job complete")]),
+        }
+    }
 }

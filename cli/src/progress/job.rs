@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Slot, Task, TaskState};
+use skep_api::{Service, Slot, Task, TaskState};
 
+use super::current::by_slot;
 use super::screen::Line;
 use super::{SLOTS_SHOWN_MAX, Step, error_line};
 
 /// What is remembered of a job from one look to the next.
 #[derive(Debug)]
 pub(super) struct Job {
-    /// The iteration that is waited for; tasks of others are not looked at.
-    iteration: u64,
     kind: Kind,
     started: bool,
 }
@@ -28,17 +27,17 @@ enum Kind {
 }
 
 impl Job {
-    pub(super) const fn replicated(iteration: u64, concurrent: u64, total: u64) -> Self {
-        Self { iteration, kind: Kind::Replicated { concurrent, total }, started: false }
+    pub(super) const fn replicated(concurrent: u64, total: u64) -> Self {
+        Self { kind: Kind::Replicated { concurrent, total }, started: false }
     }
 
-    pub(super) const fn global(iteration: u64) -> Self {
-        Self { iteration, kind: Kind::Global(BTreeSet::new()), started: false }
+    pub(super) const fn global() -> Self {
+        Self { kind: Kind::Global(BTreeSet::new()), started: false }
     }
 
     /// Looks at the service's tasks.
-    pub(super) fn step(&mut self, tasks: &[Task]) -> Step {
-        let slots = self.by_slot(tasks);
+    pub(super) fn step(&mut self, service: &Service, tasks: &[Task]) -> Step {
+        let slots = by_slot(service, tasks);
         let mut lines = Vec::new();
         let first = !std::mem::replace(&mut self.started, true);
         let complete = match &mut self.kind {
@@ -70,6 +69,10 @@ impl Job {
                     }
                     lines.push(done_line(0, nodes.len() as u64));
                 }
+                // A node that was lost meanwhile will not complete its task.
+                if !slots.is_empty() {
+                    nodes.retain(|node| slots.contains_key(node));
+                }
                 let ours: BTreeMap<Slot, &Task> =
                     slots.into_iter().filter(|(slot, _)| nodes.contains(slot)).collect();
                 let shown = ours.values().filter(|_| ours.len() as u64 <= SLOTS_SHOWN_MAX);
@@ -80,19 +83,6 @@ impl Job {
             }
         };
         Step { lines, converged: complete }
-    }
-
-    /// The newest task of each slot: of several, the one in the lower state.
-    fn by_slot<'a>(&self, tasks: &'a [Task]) -> BTreeMap<Slot, &'a Task> {
-        let mut slots: BTreeMap<Slot, &Task> = BTreeMap::new();
-        let gone = |state| matches!(state, TaskState::Remove | TaskState::Orphaned);
-        let ours = tasks.iter().filter(|task| task.job_iteration == self.iteration);
-        for task in ours.filter(|task| !gone(task.desired) && !gone(task.status.state)) {
-            if slots.get(&task.slot).is_none_or(|old| task.status.state < old.status.state) {
-                slots.insert(task.slot, task);
-            }
-        }
-        slots
     }
 }
 

@@ -7,7 +7,7 @@ use std::io::IsTerminal;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::error::CliResult;
-use crate::out;
+use crate::{escape, out};
 
 /// A line of progress: `1/3: running`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,11 +25,17 @@ pub(crate) enum Kind {
     Told,
     /// Terminals only: a state that will be another in a moment, as Docker does it.
     Passing,
+    /// Takes the line of that name off a terminal.
+    Removed,
 }
 
 impl Line {
     pub(crate) fn told(name: impl Into<String>, text: impl Into<String>) -> Self {
         Self { name: name.into(), text: text.into(), kind: Kind::Told }
+    }
+
+    pub(super) const fn removed(name: String) -> Self {
+        Self { name, text: String::new(), kind: Kind::Removed }
     }
 
     pub(super) fn passing(name: impl Into<String>, text: impl Into<String>) -> Self {
@@ -64,6 +70,14 @@ impl Screen {
     fn show_one(&mut self, line: &Line) -> CliResult<()> {
         match self {
             Self::Quiet => Ok(()),
+            Self::Live { bars, lines } if line.kind == Kind::Removed => {
+                if let Some(at) = lines.iter().position(|(name, _)| *name == line.name) {
+                    let (_, bar) = lines.remove(at);
+                    bar.finish_and_clear();
+                    bars.remove(&bar);
+                }
+                Ok(())
+            }
             Self::Live { bars, lines } => {
                 let found = lines.iter().find(|(name, _)| *name == line.name);
                 let bar = match found {
@@ -73,16 +87,16 @@ impl Screen {
                         &lines[lines.len() - 1].1
                     }
                 };
-                bar.set_message(line.text.clone());
+                bar.set_message(escape::field(&line.text));
                 Ok(())
             }
-            Self::Plain { .. } if line.kind == Kind::Passing => Ok(()),
+            Self::Plain { .. } if line.kind != Kind::Told => Ok(()),
             Self::Plain { last } => {
                 if last.get(&line.name) == Some(&line.text) {
                     return Ok(());
                 }
                 last.insert(line.name.clone(), line.text.clone());
-                out::line(&format!("{}: {}", line.name, line.text))
+                out::line(&format!("{}: {}", line.name, escape::field(&line.text)))
             }
         }
     }
@@ -108,7 +122,7 @@ impl Drop for Screen {
 
 fn bar(name: &str) -> ProgressBar {
     let style = ProgressStyle::with_template("{prefix}: {msg}");
-    let bar = ProgressBar::new_spinner().with_prefix(name.to_owned());
+    let bar = ProgressBar::new_spinner().with_prefix(escape::field(name));
     // The template above is a constant that parses; a bar without it would still work.
     if let Ok(style) = style { bar.with_style(style) } else { bar }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Slot, Task, TaskState};
+use skep_api::{Service, Slot, Task, TaskState};
 
+use super::current::{by_slot, has_converged};
 use super::screen::Line;
 use super::{SLOTS_SHOWN_MAX, Step, Way, error_line};
 
@@ -20,8 +21,8 @@ pub(super) struct Slots {
 impl Slots {
     /// Looks at the service's tasks that are up to date. A global service states no replicas: it is
     /// to have as many tasks as there are slots.
-    pub(super) fn step(&mut self, tasks: &[Task], replicas: Option<u64>, way: Way) -> Step {
-        let slots = by_slot(tasks);
+    pub(super) fn step(&mut self, service: &Service, tasks: &[Task], way: Way) -> Step {
+        let (slots, replicas) = (by_slot(service, tasks), service.replicas());
         let wanted = replicas.unwrap_or(slots.len() as u64);
         let mut lines = Vec::new();
         if !self.started {
@@ -35,8 +36,8 @@ impl Slots {
                 lines.extend((1..=wanted).map(|at| Line::told(format!("{at}/{wanted}"), " ")));
             }
         }
-        self.done &= slots.values().all(|task| task.status.state == TaskState::Running);
-        let running = slots.values().filter(|task| runs(task)).count() as u64;
+        self.done &= slots.values().all(|task| has_converged(service, task));
+        let running = slots.values().filter(|task| has_converged(service, task)).count() as u64;
         if !self.done {
             for task in slots.values() {
                 lines.extend(self.slot_line(task, wanted));
@@ -63,7 +64,8 @@ impl Slots {
             return Some(error_line(name, task));
         }
         let lives = task.is_wanted() && !task.status.state.is_terminal();
-        lives.then(|| Line::passing(name, task.status.state.name()))
+        (lives || task.status.state == TaskState::Complete)
+            .then(|| Line::passing(name, task.status.state.name()))
     }
 }
 
@@ -73,23 +75,4 @@ fn overall(running: u64, wanted: u64, way: Way) -> Line {
         Way::Back => "rolling back update: ",
     };
     Line::told("overall progress", format!("{what}{running} out of {wanted} tasks"))
-}
-
-fn runs(task: &Task) -> bool {
-    task.is_wanted() && task.status.state == TaskState::Running
-}
-
-/// The task that counts in each slot: the one that is wanted most, and of two that are wanted alike
-/// the one that is behind, since it is the newer one. Docker leaves out tasks on nodes that are down
-/// too; here they are no longer wanted once their node is.
-fn by_slot(tasks: &[Task]) -> BTreeMap<Slot, &Task> {
-    let mut slots: BTreeMap<Slot, &Task> = BTreeMap::new();
-    let gone = |state| matches!(state, TaskState::Remove | TaskState::Orphaned);
-    for task in tasks.iter().filter(|task| !gone(task.desired) && !gone(task.status.state)) {
-        let key = |task: &Task| (task.desired, task.status.state);
-        if slots.get(&task.slot).is_none_or(|old| key(task) < key(old)) {
-            slots.insert(task.slot, task);
-        }
-    }
-    slots
 }

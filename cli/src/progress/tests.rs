@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use skep_api::{
-    Id, JobStatus, Node, ServiceSpec, Slot, TaskState, Time, UpdateConfig, UpdateStatus,
+    Id, JobStatus, Node, RestartCondition, ServiceSpec, Slot, TaskState, Time, UpdateConfig,
+    UpdateStatus,
 };
 
 use super::screen::Kind;
@@ -61,7 +62,7 @@ fn look_at(
 }
 
 #[test]
-fn a_replicated_service_converges_when_all_ran_for_the_monitors_time() {
+fn behaviour_190_a_replicated_service_converges_when_all_ran_for_the_monitors_time() {
     let service = service(Mode::Replicated { replicas: 2 });
     let mut waiter = Waiter::new("web", After::Change);
     let start = Instant::now();
@@ -122,7 +123,7 @@ fn a_monitor_of_zero_is_no_wait() {
 }
 
 #[test]
-fn each_end_of_an_update_is_told() {
+fn behaviour_190_each_end_of_an_update_is_told() {
     let plain = || with_monitor(service(Mode::Replicated { replicas: 1 }), Duration::ZERO);
     let message = "update paused due to failure or early termination of task x";
     let bad = |text: &str| Some(End::Failed(text.to_owned()));
@@ -144,7 +145,7 @@ fn each_end_of_an_update_is_told() {
                 "service rollback paused: update paused due to failure or early termination of task x",
             ),
         ),
-        (After::Change, UpdateState::Completed, TaskState::Failed, Some(End::Unsettled)),
+        (After::Change, UpdateState::Completed, TaskState::Failed, None),
         (After::Change, UpdateState::Completed, TaskState::Running, Some(End::Silent)),
         (After::Rollback, UpdateState::RollbackCompleted, TaskState::Running, Some(End::Silent)),
         (
@@ -216,7 +217,7 @@ fn more_than_twenty_slots_are_told_as_a_sum() {
 }
 
 #[test]
-fn a_global_service_waits_for_tasks_and_then_counts_its_slots() {
+fn behaviour_190_a_global_service_waits_for_tasks_and_then_counts_its_slots() {
     let service = with_monitor(service(Mode::Global), Duration::ZERO);
     let mut waiter = Waiter::new("g", After::Change);
     let (lines, end) = look(&mut waiter, &service, &[]);
@@ -236,7 +237,7 @@ fn a_global_service_waits_for_tasks_and_then_counts_its_slots() {
 }
 
 #[test]
-fn a_replicated_job_ends_when_all_its_tasks_are_complete() {
+fn behaviour_190_a_replicated_job_ends_when_all_its_tasks_are_complete() {
     let mut service = service(Mode::ReplicatedJob { max_concurrent: 2, total_completions: 10 });
     service.job = Some(JobStatus { iteration: 3, last_execution: Time::from_nanos(1) });
     let slot = |number, state| {
@@ -314,6 +315,35 @@ fn the_last_task_that_failed_says_why() {
         task(TaskState::Failed, 3, ""),
         task(TaskState::Running, 4, "it runs"),
     ];
-    assert_eq!(cause::last_failure(&tasks), Some("port 80 is taken"));
-    assert_eq!(cause::last_failure(&tasks[2..]), None);
+    assert_eq!(
+        cause::last_failure(&service, &tasks).map(cause::failure_text),
+        Some("port 80 is taken")
+    );
+    assert_eq!(cause::last_failure(&service, &tasks[2..]), None);
+}
+
+#[test]
+fn a_service_that_ran_once_has_converged_unless_it_restarts() {
+    for (condition, state, expected) in [
+        (RestartCondition::None, TaskState::Complete, Some(End::Silent)),
+        (RestartCondition::OnFailure, TaskState::Complete, Some(End::Silent)),
+        (RestartCondition::None, TaskState::Failed, None),
+        (RestartCondition::Any, TaskState::Complete, None),
+    ] {
+        let mut service = with_monitor(service(Mode::Replicated { replicas: 1 }), Duration::ZERO);
+        Arc::make_mut(&mut service.spec).task.restart.condition = condition;
+        let earlier = task(&service, Slot::Number(1), TaskState::Complete);
+        let mut last = task(&service, Slot::Number(1), state);
+        last.meta.created_at = Time::from_secs(1);
+        let (_, end) = look(&mut Waiter::new("web", After::Change), &service, &[earlier, last]);
+        assert_eq!(end, expected, "{condition:?} {state:?}");
+    }
+}
+
+#[test]
+fn a_global_service_does_not_wait_for_a_drained_node() {
+    let service = with_monitor(service(Mode::Global), Duration::ZERO);
+    let tasks = [(1, TaskState::Running), (2, TaskState::Shutdown)]
+        .map(|(node, state)| task(&service, Slot::Node(Id::from_u128(node)), state));
+    assert_eq!(look(&mut Waiter::new("g", After::Change), &service, &tasks).1, Some(End::Silent));
 }

@@ -46,6 +46,13 @@ pub(super) async fn rollback(
     to: Option<u64>,
     waiting: Waiting,
 ) -> CliResult<()> {
+    let id = revert(client, name, to).await?;
+    out::line(name)?;
+    super::wait(client, &id, name, After::Rollback, waiting).await
+}
+
+/// Starts the rollback of a service. Returns its id.
+pub(crate) async fn revert(client: &Client, name: &str, to: Option<u64>) -> CliResult<String> {
     let by_name = pb::ByName { name: name.to_owned() };
     let service = client.control().get_service(by_name).await?.into_inner();
     let id = service.id.clone();
@@ -59,8 +66,7 @@ pub(super) async fn rollback(
     };
     let answer = client.control().update_service(request).await?.into_inner();
     super::warn(&answer.warnings);
-    out::line(name)?;
-    super::wait(client, &id, name, After::Rollback, waiting).await
+    Ok(id)
 }
 
 struct Shown<'a> {

@@ -3,6 +3,7 @@
 use skep_api::ServiceSpec;
 
 use super::change;
+use crate::args::Waiting;
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::progress::{self, After};
@@ -10,7 +11,7 @@ use crate::{out, spec};
 
 /// Sets the number of tasks of several services; what one can't be given keeps the others from
 /// nothing. Then waits for each.
-pub(super) async fn run(client: &Client, detach: bool, scales: &[String]) -> CliResult<()> {
+pub(super) async fn run(client: &Client, waiting: Waiting, scales: &[String]) -> CliResult<()> {
     let wanted = scales.iter().map(|scale| parse(scale)).collect::<CliResult<Vec<_>>>()?;
     let (mut errors, mut scaled) = (Errors::default(), Vec::new());
     for (name, replicas) in wanted {
@@ -31,16 +32,8 @@ pub(super) async fn run(client: &Client, detach: bool, scales: &[String]) -> Cli
             }
         }
     }
-    if !detach {
-        for (id, name) in scaled {
-            match progress::wait(client, &id, name, After::Change, progress::Show::Lines).await {
-                Ok(()) => {}
-                Err(error) => {
-                    errors
-                        .push(CliError { message: format!("{name}: {}", error.message), ..error });
-                }
-            }
-        }
+    if let Err(error) = progress::wait_for_services(client, &scaled, After::Change, waiting).await {
+        errors.push(error);
     }
     errors.into_result()
 }

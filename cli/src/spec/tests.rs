@@ -431,3 +431,12 @@ fn no_flag_goes_with_rollback_but_how_to_wait() {
         assert_eq!(asked(line), refused, "{line}");
     }
 }
+
+#[test]
+fn everything_after_the_image_belongs_to_the_component() {
+    let spec = create("-e A=1 img:1 -p 8999 -e X=1 --help -H x -- y");
+    assert_eq!(spec.task.component.args.join(" "), "-p 8999 -e X=1 --help -H x -- y");
+    assert_eq!(spec.task.component.env, ["A=1"]);
+    assert!(spec.endpoint.ports.is_empty());
+    assert_eq!(create("img:1 -- -d").task.component.args, ["-d"]);
+}

@@ -3,23 +3,18 @@
 //! Docker's client returns at once unless told otherwise; this one waits, since a script that deploys
 //! must know whether what it deployed runs.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use skep_compose::{Compat, Conversion, Interpolation, discover};
 use skep_wire::pb;
 
 use super::files::{self, Files, Found};
-use super::wait;
-use super::{check_name, print_actions, revisions};
+use super::{check_name, print_actions, rollback};
 use crate::args::StackDeploy;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::progress::After;
+use crate::progress::{self, After};
 use crate::{out, registry_auth};
-
-/// A deploy went through, and a service of it does not run.
-pub(super) const CODE_FAILED: u8 = 2;
 
 pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     refuse_file(args)?;
@@ -33,7 +28,6 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         ))
         .hint("it is always, changed or never"));
     }
-    let timeout = wait::timeout(&args.waiting.timeout)?;
     let found = files::load(&args.files, Interpolation::On)?;
     let stack = name(args, &found)?;
     for warning in &found.loaded.warnings {
@@ -47,17 +41,14 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         return rehearsed(&done.actions);
     }
     print_actions(&done.actions)?;
-    if args.waiting.detach {
-        return Ok(());
-    }
-    let parts = wait::parts(&done.actions);
-    let waited = wait::run(client, &parts, After::Change, args.waiting.quiet, timeout).await;
-    match waited {
+    match progress::wait_for_actions(client, &done.actions, After::Change, args.waiting).await {
         Err(error) if args.rollback_on_failure => {
-            out::note(&error.message);
-            put_back(client, &done.actions).await?;
-            Err(CliError::new(format!("stack {stack} was rolled back: {}", error.message))
-                .code(error.code))
+            rollback::undo(client, &stack, &done.actions)
+                .await
+                .inspect_err(|_| error.print())
+                .map_err(|failed| failed.code(error.code))?;
+            let message = format!("stack {stack} was rolled back: {}", error.message);
+            Err(CliError { message, ..error })
         }
         waited => waited,
     }
@@ -127,28 +118,5 @@ fn rehearsed(actions: &[pb::Action]) -> CliResult<()> {
         1 => "1 object would change; nothing was changed".to_owned(),
         count => format!("{count} objects would change; nothing was changed"),
     });
-    Ok(())
-}
-
-/// Takes back what a deploy did to services: new ones go, changed ones become what they were.
-async fn put_back(client: &Client, actions: &[pb::Action]) -> CliResult<()> {
-    let mut told = BTreeSet::new();
-    for action in actions.iter().filter(|action| action.kind == "service") {
-        if !told.insert(&action.id) {
-            continue;
-        }
-        match action.verb.as_str() {
-            "Creating" => {
-                out::line(&format!("Removing service {}", action.name))?;
-                let by_name = pb::ByName { name: action.id.clone() };
-                client.control().remove_service(by_name).await?;
-            }
-            "Updating" if !action.changes.is_empty() => {
-                out::line(&format!("Rolling back service {} (id: {})", action.name, action.id))?;
-                revisions::service_back(client, &action.id, None).await?;
-            }
-            _ => {}
-        }
-    }
     Ok(())
 }

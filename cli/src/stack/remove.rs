@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use skep_wire::pb;
 
-use super::{check_name, of_stack, print_actions};
+use super::{list_services, print_actions};
 use crate::client::Client;
 use crate::error::{CliResult, Errors};
 use crate::out;
@@ -21,8 +21,7 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> CliResult<()> {
     let mut errors = Errors::default();
     for stack in stacks {
-        check_name(stack)?;
-        let ids = services(client, stack).await?;
+        let ids = list_services(client, stack).await?.iter().map(|s| s.id.to_string()).collect();
         let request = pb::RemoveStackRequest { stack: stack.clone() };
         match client.control().remove_stack(request).await {
             Ok(done) => {
@@ -45,12 +44,6 @@ pub(super) async fn run(client: &Client, stacks: &[String], detach: bool) -> Cli
         }
     }
     errors.into_result()
-}
-
-async fn services(client: &Client, stack: &str) -> CliResult<Vec<String>> {
-    let request = pb::ListRequest { labels: vec![of_stack(stack)], ..Default::default() };
-    let rows = client.control().list_services(request).await?.into_inner().services;
-    Ok(rows.into_iter().filter_map(|row| Some(row.service?.id)).collect())
 }
 
 async fn tasks_ended(client: &Client, ids: Vec<String>) -> CliResult<()> {

@@ -1,22 +1,21 @@
-//! What a stack was before: `stack history` and `stack rollback`.
+//! What a stack was before: `stack history`.
 //!
-//! Every service keeps its last specs and until when each held. A revision of a stack is a moment at
-//! which one of its services changed or was made; a deploy is one moment, since it is one entry. So
-//! there is nothing to store, and a stack has as many revisions as its services have specs.
+//! Every service keeps its last specs and until when each held, and managers keep recently pruned
+//! services. A revision of a stack is a moment at which one of its services was created, changed or
+//! pruned. A deploy is one moment, since it is one entry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Service, Time};
 use skep_wire::pb;
+use tonic::Code;
 
-use super::services_of;
-use super::wait::{self, Part};
+use super::{list_services, nothing_found};
 use crate::ago::ago;
-use crate::args::{ListArgs, StackWaiting};
+use crate::args::ListArgs;
 use crate::client::Client;
-use crate::error::{CliError, CliResult};
-use crate::out::{self, Column, List, row};
-use crate::progress::After;
+use crate::error::CliResult;
+use crate::out::{Column, List, row};
 
 const COLUMNS: &[Column] = &[("Revision", "REVISION"), ("Since", "SINCE"), ("Changed", "CHANGED")];
 
@@ -25,17 +24,18 @@ const REVISIONS_MAX: usize = 5;
 
 /// A moment, and the services that changed then.
 #[derive(Debug, PartialEq, Eq)]
-struct Revision {
+pub(super) struct Revision {
     /// From 1 for the newest: what `--to` takes.
-    number: u64,
-    since: Time,
+    pub(super) number: u64,
+    pub(super) since: Time,
     changed: Vec<String>,
 }
 
 /// Lists the moments, the newest first.
 pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> CliResult<()> {
-    let services = services_of(client, stack).await?;
-    let rows = revisions(&services)
+    let rows = History::read(client, stack)
+        .await?
+        .revisions()
         .into_iter()
         .map(|revision| {
             row([
@@ -49,87 +49,65 @@ pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> Cl
         .print(args.format.as_deref(), args.quiet)
 }
 
-/// Makes every service what it was at a revision; at the one before the newest if none is named.
-pub(super) async fn rollback(
-    client: &Client,
-    stack: &str,
-    to: Option<u64>,
-    waiting: &StackWaiting,
-) -> CliResult<()> {
-    let timeout = wait::timeout(&waiting.timeout)?;
-    let services = services_of(client, stack).await?;
-    let revisions = revisions(&services);
-    let number = to.unwrap_or(2);
-    let Some(revision) = revisions.iter().find(|revision| revision.number == number) else {
-        return Err(CliError::new(match to {
-            None => format!("stack {stack} has nothing to go back to: it did not change"),
-            Some(number) => format!("stack {stack} has no revision {number}"),
-        })
-        .hint(format!("`skep stack history {stack}` lists what there is")));
-    };
-    let mut parts = Vec::new();
-    for service in &services {
-        let name = &service.spec.name;
-        match at(service, revision.since) {
-            At::Current => {}
-            At::Version(version) => {
-                let id = service.id.to_string();
-                out::line(&format!("Rolling back service {name} (id: {id})"))?;
-                service_back(client, &id, Some(version)).await?;
-                parts.push(Part { id, name: name.clone() });
+/// The present and former services of a stack.
+#[derive(Default)]
+pub(super) struct History {
+    pub(super) services: Vec<Service>,
+    /// With the time at which each was pruned.
+    pub(super) pruned: Vec<(Service, Time)>,
+    /// The leader is of a release that keeps no pruned services and has no `RollbackStack` call.
+    pub(super) is_legacy: bool,
+}
+
+impl History {
+    pub(super) async fn read(client: &Client, stack: &str) -> CliResult<Self> {
+        let mut history = Self { services: list_services(client, stack).await?, ..Self::default() };
+        match client.control().list_pruned_services(pb::ByName { name: stack.to_owned() }).await {
+            Ok(response) => {
+                for row in response.into_inner().services {
+                    let service = Service::try_from(row.service.unwrap_or_default())?;
+                    history.pruned.push((service, Time::from_nanos(row.pruned_at_ns)));
+                }
             }
-            At::Nothing => out::note(&format!(
-                "service {name} was not there then; `skep service rm {name}` removes it"
-            )),
-            At::Forgotten => {
-                out::note(&format!("what service {name} was then is forgotten; it stays as it is"))
+            // Managers allow calls that they do not know to administrators only.
+            Err(status)
+                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+            {
+                history.is_legacy = true;
+            }
+            Err(status) => return Err(status.into()),
+        }
+        if history.services.is_empty() && history.pruned.is_empty() {
+            return Err(nothing_found(stack));
+        }
+        Ok(history)
+    }
+
+    /// The revisions, newest first.
+    pub(super) fn revisions(&self) -> Vec<Revision> {
+        let present = self.services.iter().map(|service| (service, None));
+        let all = present.chain(self.pruned.iter().map(|(service, at)| (service, Some(*at))));
+        let mut moments: BTreeMap<Time, BTreeSet<String>> = BTreeMap::new();
+        for (service, pruned_at) in all {
+            let changes = service.history.iter().map(|former| former.until);
+            for moment in changes.chain([service.meta.created_at]).chain(pruned_at) {
+                moments.entry(moment).or_default().insert(service.spec.name.clone());
             }
         }
+        let newest = moments.into_iter().rev().take(REVISIONS_MAX).zip(1..);
+        newest
+            .map(|((since, names), number)| Revision {
+                number,
+                since,
+                changed: Vec::from_iter(names),
+            })
+            .collect()
     }
-    match waiting.detach {
-        true => Ok(()),
-        false => wait::run(client, &parts, After::Rollback, waiting.quiet, timeout).await,
-    }
-}
-
-/// Makes a service what it was in a version, or before its last change.
-pub(super) async fn service_back(client: &Client, id: &str, to: Option<u64>) -> CliResult<()> {
-    let by_name = pb::ByName { name: id.to_owned() };
-    let service = client.control().get_service(by_name).await?.into_inner();
-    let request = pb::UpdateServiceRequest {
-        id: service.id,
-        version: service.meta.unwrap_or_default().version,
-        spec: service.spec,
-        rollback: true,
-        rollback_to: to,
-        ..Default::default()
-    };
-    for warning in client.control().update_service(request).await?.into_inner().warnings {
-        out::note(&warning);
-    }
-    Ok(())
-}
-
-fn revisions(services: &[Service]) -> Vec<Revision> {
-    let moments = |service: &Service| {
-        let changes = service.history.iter().map(|former| former.until);
-        changes.chain([service.meta.created_at]).collect::<BTreeSet<Time>>()
-    };
-    let all: BTreeSet<Time> = services.iter().flat_map(&moments).collect();
-    let newest = all.into_iter().rev().take(REVISIONS_MAX);
-    newest
-        .zip(1..)
-        .map(|(since, number)| {
-            let changed = services.iter().filter(|service| moments(service).contains(&since));
-            let changed = changed.map(|service| service.spec.name.clone()).collect();
-            Revision { number, since, changed }
-        })
-        .collect()
 }
 
 /// What a service was at a moment.
 #[derive(Debug, PartialEq, Eq)]
-enum At {
+pub(super) enum At {
     Current,
     Version(u64),
     /// It had not been made.
@@ -138,7 +116,7 @@ enum At {
     Forgotten,
 }
 
-fn at(service: &Service, moment: Time) -> At {
+pub(super) fn at(service: &Service, moment: Time) -> At {
     if service.meta.created_at > moment {
         return At::Nothing;
     }
@@ -183,7 +161,8 @@ mod tests {
     fn a_revision_is_a_moment_at_which_services_changed() {
         let services =
             [service("s_a", 1, &[3, 5]), service("s_b", 1, &[5]), service("s_c", 5, &[])];
-        let found: Vec<_> = revisions(&services)
+        let found: Vec<_> = History { services: services.to_vec(), ..History::default() }
+            .revisions()
             .into_iter()
             .map(|revision| (revision.number, revision.since.as_nanos(), revision.changed.concat()))
             .collect();
@@ -202,6 +181,9 @@ mod tests {
         let busy = service("s_a", 1, &[10, 11, 12, 13, 14]);
         assert_eq!(at(&busy, Time::from_nanos(5)), At::Forgotten);
         assert_eq!(at(&busy, Time::from_nanos(10)), At::Version(2));
-        assert_eq!(revisions(&[busy]).len(), REVISIONS_MAX);
+        assert_eq!(
+            History { services: vec![busy], ..History::default() }.revisions().len(),
+            REVISIONS_MAX
+        );
     }
 }

@@ -167,7 +167,7 @@ fn leaving_is_for_the_node_itself() {
 }
 
 #[test]
-fn how_to_join_is_told_in_dockers_lines() {
+fn behaviour_191_how_to_join_is_told_in_dockers_lines() {
     let expected = "To add a worker to this swarm, run the following command:\n\n    \
         skep swarm join --token SWMTKN-1-a-b 10.99.0.1:2377\n";
     assert_eq!(keys::command(NodeRole::Worker, "SWMTKN-1-a-b", "10.99.0.1:2377"), expected);
@@ -177,7 +177,7 @@ fn how_to_join_is_told_in_dockers_lines() {
 }
 
 #[test]
-fn how_to_unlock_is_told_in_dockers_lines() {
+fn behaviour_191_how_to_unlock_is_told_in_dockers_lines() {
     let expected = "To unlock a swarm manager after it restarts, run the `skep swarm unlock`\n\
         command and provide the following key:\n\n    \
         SWMKEY-1-xHx3eMyIOJz21jEC62IxOy1cFRfLv8UZ7FaH6yPqcik\n\n\
@@ -240,7 +240,7 @@ fn flags_of_the_root_go_together() {
 }
 
 #[test]
-fn a_rotation_is_shown_as_dockers_client_shows_it() {
+fn behaviour_191_a_rotation_is_shown_as_dockers_client_shows_it() {
     // Managers count nodes while there is a rotation.
     let state = |rotating, nodes_done| pb::RootCaState {
         cert: "abc".to_owned(),

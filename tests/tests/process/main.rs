@@ -2,9 +2,11 @@
 
 mod access;
 mod churn;
+mod client;
 mod crash;
 mod dashboards;
 mod density;
+mod deploying;
 mod disk;
 mod docker;
 mod errors;

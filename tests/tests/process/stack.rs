@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use skep_tests::{Daemon, Finished};
 
 /// Writes a compose file and deploys it, with further arguments.
-fn deploy(daemon: &Daemon, text: &str, more: &[&str]) -> Result<Finished> {
+pub(crate) fn deploy(daemon: &Daemon, text: &str, more: &[&str]) -> Result<Finished> {
     let file = daemon.folder().join("compose.yaml");
     fs::write(&file, text)?;
     let file = file.to_string_lossy();
@@ -23,7 +23,7 @@ fn site(content: &str, image: &str) -> String {
     )
 }
 
-fn ends(finished: &Finished, code: i32, text: &str) -> Result<()> {
+pub(crate) fn ends(finished: &Finished, code: i32, text: &str) -> Result<()> {
     let said = format!("{}{}", finished.stdout, finished.stderr);
     ensure!(finished.code == code && said.contains(text), "not {code} and `{text}`: {finished:?}");
     Ok(())

@@ -1,0 +1,50 @@
+//! Reading the state of a service that is waited for.
+
+use std::collections::BTreeSet;
+
+use skep_api::{Service, Task, TaskState, WorkloadKind};
+use skep_wire::pb;
+
+use super::stall::is_under_way;
+use crate::client::Client;
+use crate::error::CliResult;
+use crate::waits::Waits;
+
+/// A service and its up-to-date tasks.
+pub(super) async fn service(client: &Client, id: &str) -> CliResult<(Service, Vec<Task>)> {
+    let by_name = pb::ByName { name: id.to_owned() };
+    let service = Service::try_from(client.control().get_service(by_name).await?.into_inner())?;
+    let filter = pb::ListTasksRequest { up_to_date: true, ..Default::default() };
+    Ok((service, tasks(client, id, filter).await?))
+}
+
+/// The tasks of a service that pass `filter`.
+pub(super) async fn tasks(
+    client: &Client,
+    id: &str,
+    filter: pb::ListTasksRequest,
+) -> CliResult<Vec<Task>> {
+    let request =
+        pb::ListTasksRequest { services: vec![id.to_owned()], without_specs: true, ..filter };
+    let rows = client.control().list_tasks(request).await?.into_inner().tasks;
+    rows.into_iter().map(|row| Ok(Task::try_from(row.task.unwrap_or_default())?)).collect()
+}
+
+/// Whether one of the unmet dependencies `names`, or one of theirs, is starting or may yet complete.
+pub(super) async fn dependencies_advance(client: &Client, names: &[String]) -> CliResult<bool> {
+    let (mut queue, mut seen) = (names.to_vec(), BTreeSet::new());
+    while let Some(name) = queue.pop() {
+        if !seen.insert(name.clone()) {
+            continue;
+        }
+        // A dependency need not exist.
+        let Ok((service, tasks)) = service(client, &name).await else { continue };
+        let may_exit = service.workload.is_none_or(|workload| workload.kind != WorkloadKind::Http);
+        let runs = |task: &Task| task.is_wanted() && task.status.state == TaskState::Running;
+        if tasks.iter().any(|task| is_under_way(task) || (may_exit && runs(task))) {
+            return Ok(true);
+        }
+        queue.extend(Waits::of_service(client, &name).await?.dependencies);
+    }
+    Ok(false)
+}
