@@ -196,7 +196,8 @@ impl Inner {
             pruned::record(&self.view(), &stack.stack, &mut changes);
             Ok((changes, actions))
         };
-        let (_, mut actions) = self.admitted(&admit)?;
+        let (changes, mut actions) = self.admitted(&admit)?;
+        self.group.check_proposal(changes)?;
         if !request.dry_run {
             found.hold(&self.group, &self.store).await?;
             actions = self.write(admit).await?;

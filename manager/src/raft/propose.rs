@@ -178,6 +178,12 @@ impl Group {
         })
     }
 
+    /// Refuses what [`Self::propose`] would refuse for its size or feature level.
+    pub(crate) fn check_proposal(&self, changes: Vec<Change>) -> Result<(), ProposeError> {
+        check_level(&changes, self.board.view().level())?;
+        split(changes).map(drop)
+    }
+
     async fn commit(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         let raft = self.raft().ok_or(ProposeError::NoLeader)?;
         // It is never closed.
