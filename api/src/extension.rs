@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AssignmentItem, Config, Error, HealthRequest, Id, Protocol, Result, Task};
+use crate::{AssignmentItem, Config, Error, HealthRequest, Id, Protocol, Result, StoreSpec, Task};
 
 /// The part of a task's grant that [`Grant`](crate::Grant) has no field for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -29,6 +29,8 @@ pub struct GrantExtension {
     pub strict_imports: bool,
     /// Whether a component is refused if it uses WASI 0.3.
     pub deny_wasi_0_3: bool,
+    /// The stores that the task's service declares, by label.
+    pub stores: BTreeMap<String, StoreSpec>,
     /// The method, headers and body of the task's HTTP health check.
     pub health_request: Box<HealthRequest>,
 }

@@ -33,6 +33,7 @@ mod record;
 mod reference;
 mod secret;
 mod spec;
+mod store;
 mod subnet;
 mod swarm_settings;
 mod task;
@@ -81,6 +82,9 @@ pub use spec::{
     Mount, MountKind, NetworkAttachment, Placement, PortConfig, Preference, Protocol, PublishMode,
     Resources, RestartCondition, RestartPolicy, SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
     UpdateFailureAction, UpdateOrder,
+};
+pub use store::{
+    HostedStore, RedisServer, STORES_MAX, StoreLocation, StoreRecord, StoreSpec, StoreTable,
 };
 pub use subnet::Subnet;
 pub use swarm_settings::{SwarmSettings, Wasi03Policy};

@@ -64,6 +64,8 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Archives/", &[User]),
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
+    rule("/skep.v1.Stores/", &[User]),
+    rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Hold", &[Manager]),
     rule("/skep.v1.Raft/", &[Manager]),
@@ -100,6 +102,9 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     ]),
     (Operator, Reach::Swarm, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
     (Viewer, Reach::Stack, "/skep.v1.Logs/", &["Read"]),
+    (Viewer, Reach::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
+    // An operator could deploy a service that reads and writes the same data.
+    (Operator, Reach::Stack, "/skep.v1.Stores/", &["ExportStore", "ImportStore", "RemoveStore"]),
     // Who comes in by the page does so with the rights that they opened it with.
     (Viewer, Reach::Stack, "/skep.v1.NodeControl/", &["Info", "OpenPage"]),
     // Docker's client asks what a tag stands for before it deploys.

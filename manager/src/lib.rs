@@ -30,6 +30,7 @@ mod request_limits;
 mod response;
 mod roles;
 mod storage;
+mod store_jobs;
 #[cfg(test)]
 mod tests;
 

@@ -31,7 +31,7 @@ pub use self::join::has_interrupted_join;
 use crate::access::rights_of;
 use crate::ca::{self, Ca};
 use crate::clock;
-use crate::control::{Called, Control, ResolveImage};
+use crate::control::{Called, Control, ResolveImage, StoreService};
 use crate::crypt::{NodeSeal, random, sync_dir};
 use crate::dispatcher::Dispatcher;
 use crate::forward::{Forward, admit, forward};
@@ -200,7 +200,10 @@ impl Manager {
     pub fn router(&self) -> axum::Router {
         let state = self.forward();
         let membership = Membership(self.group.clone());
+        let stores = StoreService { control: self.control.clone(), jobs: self.logs.store_jobs() };
         let led = Routes::new(Called(self.control.clone()))
+            .add_service(pb::stores_server::StoresServer::new(stores.clone()))
+            .add_service(pb::store_broker_server::StoreBrokerServer::new(stores))
             .add_service(self.dispatcher_server())
             .add_service(self.ca_server())
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))

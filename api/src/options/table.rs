@@ -148,6 +148,21 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "stores",
+        kind: Kind::Mapping {
+            schema: r#"{"additionalProperties": {"type": ["object", "null"],
+                "properties": {"size": {"type": ["string", "integer"]}, "url": {"type": "string"},
+                               "password_secret": {"type": "string"}},
+                "additionalProperties": false}}"#,
+            check: |value| crate::StoreSpec::parse_all(value).map(drop),
+        },
+        example: r#"{"cache": {"size": "100MB"}}"#,
+        help: "The key-value and SQLite stores that the service may open besides `default`. Each \
+               can have a `size`, and the `url` and `password_secret` of a Redis or Valkey server.",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "strategy",
         kind: Kind::Choice(&["spread", "binpack"]),
         default: Some("spread"),

@@ -37,6 +37,7 @@ pub mod planted;
 mod revise;
 mod status;
 mod store;
+mod stores;
 #[cfg(test)]
 mod testing;
 
@@ -67,3 +68,4 @@ pub use store::{
     ApplyError, Event, Happened, KeptSpec, RECORDS_LEVEL, RestoreError, Snapshot, Store, TaskEvent,
     TaskHappened, View,
 };
+pub use stores::StoreName;

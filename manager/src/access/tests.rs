@@ -51,6 +51,7 @@ fn calls() -> Vec<(&'static str, &'static str)> {
         include_str!("../../../api/wire/proto/logs.proto"),
         include_str!("../../../api/wire/proto/node.proto"),
         include_str!("../../../api/wire/proto/raft.proto"),
+        include_str!("../../../api/wire/proto/stores.proto"),
     ];
     let mut calls = Vec::new();
     for proto in protos {
@@ -82,6 +83,8 @@ fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
             ("Control" | "Logs", _) => &[User, Manager],
             ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
+            ("Stores", _) => &[User],
+            ("StoreBroker", _) => &[Manager, Worker],
             ("Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],
             other => panic!("nobody said who may call {other:?}"),
         };

@@ -27,7 +27,13 @@ pub(crate) struct Called(pub(crate) Control);
 impl Control {
     /// The service to who makes that call, and was let in.
     fn called_by(&self, request: &http::Request<Body>) -> Result<Self> {
-        let (extensions, board) = (request.extensions(), self.0.group.board());
+        let call = request.uri().path().rsplit('/').next().unwrap_or_default();
+        self.for_caller(request.extensions(), call)
+    }
+
+    /// The service with the rights of the caller in `extensions`. The audit log records `call`.
+    pub(super) fn for_caller(&self, extensions: &http::Extensions, call: &str) -> Result<Self> {
+        let board = self.0.group.board();
         let (view, caller) = (board.view(), extensions.get());
         let stack = access::stack_of(&view, board.clock.now(), caller)?;
         let node = passed_on_by(extensions).unwrap_or(self.0.node);
@@ -38,7 +44,7 @@ impl Control {
                 Some(Remote(from)) => format!("{from} at {node}"),
                 None => node.to_owned(),
             },
-            call: request.uri().path().rsplit('/').next().unwrap_or_default().to_owned(),
+            call: call.to_owned(),
         };
         Ok(Self(Arc::new(Inner { stack, by, ..Inner::clone(&self.0) })))
     }

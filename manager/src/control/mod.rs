@@ -12,6 +12,7 @@ mod list;
 mod membership;
 mod names;
 mod pruned;
+mod stores;
 mod write;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,6 +39,7 @@ use tonic::{Request, Status};
 
 pub(crate) use self::authorized::Called;
 pub use self::image::{CompiledImage, ResolveImage, ResolvedImage};
+pub(crate) use self::stores::StoreService;
 use crate::ca::{self, UNLOCK_KEY_LEN};
 use crate::raft::Group;
 use crate::response::{Answer, Messages, answer};

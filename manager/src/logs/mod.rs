@@ -24,6 +24,7 @@ use crate::access;
 use crate::load::Queue;
 use crate::raft::Group;
 use crate::response::{Answer, Messages, answer};
+use crate::store_jobs::StoreJobs;
 
 /// The log services: of those who read, and of the nodes that publish. Cheap to copy.
 #[derive(Clone)]
@@ -32,12 +33,19 @@ pub struct Logs(Arc<Inner>);
 struct Inner {
     group: Arc<Group>,
     broker: Broker,
+    store_jobs: StoreJobs,
     stop: CancellationToken,
 }
 
 impl Logs {
     pub(crate) fn new(group: Arc<Group>, stop: CancellationToken) -> Self {
-        Self(Arc::new(Inner { group, broker: Broker::default(), stop }))
+        let (broker, store_jobs) = Default::default();
+        Self(Arc::new(Inner { group, broker, store_jobs, stop }))
+    }
+
+    /// The store jobs that nodes receive through their subscriptions.
+    pub(crate) fn store_jobs(&self) -> StoreJobs {
+        self.0.store_jobs.clone()
     }
 
     /// The readings that are open.
@@ -47,7 +55,7 @@ impl Logs {
 }
 
 /// The node that calls.
-fn node<T>(request: &Request<T>) -> Result<Id<Node>> {
+pub(crate) fn node<T>(request: &Request<T>) -> Result<Id<Node>> {
     match request.extensions().get::<Caller>() {
         Some(Caller::Node(peer)) => Ok(peer.node),
         _ => Err(Error::new(
@@ -191,7 +199,10 @@ impl pb::log_broker_server::LogBroker for Logs {
         &self,
         request: Request<pb::SubscribeRequest>,
     ) -> Answer<Self::SubscribeStream> {
-        answer(node(&request).map(|node| wanted(self.0.clone(), node).boxed()))
+        answer(node(&request).map(|node| {
+            let jobs = self.0.store_jobs.offers(node).map(Ok);
+            stream::select(wanted(self.0.clone(), node), jobs).boxed()
+        }))
     }
 
     async fn publish(

@@ -31,6 +31,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     name::check_labels(&spec.labels)?;
     option::check(&spec.labels)?;
     option::check_sleep(spec)?;
+    crate::stores::check_passwords(spec)?;
     check_mode(spec.mode)?;
     check_job(spec)?;
     check_task(&spec.task)?;

@@ -10,6 +10,7 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
     let mut extension = GrantExtension::default();
     extension.reserved_memory_bytes = spec.task.reservations.memory.0;
     extension.volume_labels = super::grant::volume_labels(view, task, spec);
+    extension.stores = skep_api::StoreSpec::declared(&spec.labels);
     let hosts = spec.labels.get(EXTRA_HOSTS_LABEL).and_then(|text| parse_extra_hosts(text).ok());
     extension.hosts = hosts.unwrap_or_default();
     if let Some(check) = &spec.task.component.healthcheck {

@@ -49,6 +49,7 @@ pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, Assig
         }
     }
     networks.into_iter().filter_map(|network| route::names(view, network)).for_each(&mut add);
+    crate::stores::assignments(view, node).into_iter().for_each(&mut add);
     route::ingress_routes(view).for_each(&mut add);
     port_address::restrict(view, node, &mut items);
     let peers = peer::places(view, node, items.values());

@@ -1,0 +1,225 @@
+//! Key-value and SQLite stores: what services declare, managers record and nodes are told.
+//!
+//! A component opens a store by its *label*. The store belongs to the service's stack, or to the
+//! service itself outside any stack, and its data lives on one *home node*.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::{Bytes, Config, Error, Id, Node, Record, Result, Service};
+
+/// How many stores one stack or lone service has: each keeps files open on its home node.
+pub const STORES_MAX: usize = 64;
+/// The length of a label, as of other names.
+const LABEL_BYTES_MAX: usize = 63;
+
+/// A store's entry in the option `stores`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StoreSpec {
+    /// The size limit of the key-value data, and separately of the SQLite database.
+    pub size_bytes: Option<u64>,
+    /// The server that holds the key-value data instead of the home node.
+    pub redis: Option<RedisServer>,
+}
+
+/// A Redis or Valkey server.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RedisServer {
+    /// Its host name or IP address.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// The database number.
+    pub database: u32,
+    /// The ACL user.
+    pub user: Option<String>,
+    /// The path in the task of the secret that holds the password.
+    pub password_file: Option<String>,
+}
+
+impl StoreSpec {
+    /// The service label of the option.
+    pub const OPTION: &'static str = "skep.stores";
+    /// The label of the store that needs no declaration.
+    pub const DEFAULT: &'static str = "default";
+    /// The size limit unless a service sets one.
+    pub const SIZE_DEFAULT: Bytes = Bytes::mib(1024);
+    /// The highest size limit: an export copies the whole store.
+    pub const SIZE_MAX: Bytes = Bytes::mib(64 * 1024);
+
+    /// The stores that the labels of an admitted service declare.
+    pub fn declared(labels: &BTreeMap<String, String>) -> BTreeMap<String, Self> {
+        labels.get(Self::OPTION).and_then(|value| Self::parse_all(value).ok()).unwrap_or_default()
+    }
+
+    /// Parses the value of the option. Errors never repeat a URL, which could hold a password.
+    pub fn parse_all(value: &str) -> Result<BTreeMap<String, Self>> {
+        let invalid = |rule: String| Error::invalid(format!("label {}: {rule}", Self::OPTION));
+        let stores: BTreeMap<String, Option<BTreeMap<String, Value>>> = serde_json::from_str(value)
+            .map_err(|_| {
+                invalid(r#"must be a mapping like `{"cache": {"size": "1GB"}}`"#.into())
+            })?;
+        if stores.len() > STORES_MAX {
+            return Err(invalid(format!("at most {STORES_MAX} stores, got {}", stores.len())));
+        }
+        let parse = |(label, fields): (String, Option<_>)| {
+            Self::check_label(&label).map_err(|error| invalid(error.message))?;
+            let spec = Self::parse(fields.unwrap_or_default())
+                .map_err(|rule| invalid(format!("store `{label}`: {rule}")))?;
+            Ok((label, spec))
+        };
+        stores.into_iter().map(parse).collect()
+    }
+
+    /// Refuses an invalid label.
+    pub fn check_label(label: &str) -> Result<()> {
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+        if (1..=LABEL_BYTES_MAX).contains(&label.len()) && label.bytes().all(allowed) {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the name {label:?} must be 1 to {LABEL_BYTES_MAX} letters, digits, `_`, `.` or `-`"
+        )))
+    }
+
+    fn parse(fields: BTreeMap<String, Value>) -> std::result::Result<Self, String> {
+        let (mut spec, mut secret) = (Self::default(), None);
+        for (key, value) in fields {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            match key.as_str() {
+                "size" => {
+                    let range = Bytes::mib(1)..=Self::SIZE_MAX;
+                    let size = text.parse::<Bytes>().ok().filter(|size| range.contains(size));
+                    let rule = || format!("size {text:?} must be from 1MiB to {}", Self::SIZE_MAX);
+                    spec.size_bytes = Some(size.ok_or_else(rule)?.0);
+                }
+                "url" => {
+                    spec.redis = Some(RedisServer::parse(&text).ok_or(
+                        "url must be `redis://[USER@]HOST[:PORT][/DATABASE]`, without TLS; \
+                         give a password through `password_secret`",
+                    )?);
+                }
+                "password_secret" if text.starts_with('/') => secret = Some(text),
+                "password_secret" => secret = Some(format!("/run/secrets/{text}")),
+                _ => return Err(format!("{key:?} is not `size`, `url` or `password_secret`")),
+            }
+        }
+        match &mut spec.redis {
+            Some(server) => server.password_file = secret,
+            None if secret.is_some() => return Err("`password_secret` needs a `url`".to_owned()),
+            None => {}
+        }
+        Ok(spec)
+    }
+}
+
+impl RedisServer {
+    fn parse(url: &str) -> Option<Self> {
+        let rest = url.strip_prefix("redis://").or_else(|| url.strip_prefix("valkey://"))?;
+        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let (user, address) = authority.split_once('@').unzip();
+        let address = address.unwrap_or(authority);
+        let (host, port) = match address.rsplit_once(':') {
+            Some((host, port)) if !address.ends_with(']') => (host, port.parse().ok()?),
+            _ => (address, 6379),
+        };
+        let is_name = |name: &str| name.split('.').all(|part| StoreSpec::check_label(part).is_ok());
+        let host = match host.strip_prefix('[') {
+            Some(ip) => ip.strip_suffix(']')?.parse::<std::net::Ipv6Addr>().ok()?.to_string(),
+            None => is_name(host).then(|| host.to_ascii_lowercase())?,
+        };
+        let database = if database.is_empty() { 0 } else { database.parse().ok()? };
+        let is_valid = port != 0 && user.is_none_or(is_name);
+        let user = user.map(str::to_owned);
+        is_valid.then_some(Self { host, port, database, user, password_file: None })
+    }
+}
+
+/// Where a store's data is. Managers write it only after the home node has created the files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreRecord {
+    /// Names the data on the home node. An import gives the store a new id.
+    pub id: Id<StoreRecord>,
+    /// The home node.
+    pub home: Id<Node>,
+}
+
+impl Record for StoreRecord {
+    const KIND: &'static str = "store";
+}
+
+/// What one node knows about stores.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StoreTable {
+    /// The stores of the services with a task on the node, by label.
+    pub locations: BTreeMap<Id<Service>, BTreeMap<String, StoreLocation>>,
+    /// The stores whose home is the node.
+    pub hosted: BTreeMap<Id<StoreRecord>, HostedStore>,
+}
+
+impl StoreTable {
+    /// The id of the config item that carries the table as JSON.
+    pub const ID: Id<Config> = Id::from_u128(u128::from_be_bytes(*b"\0\0\0\0\0store table"));
+}
+
+/// How a task finds a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreLocation {
+    /// The data and its node.
+    pub record: StoreRecord,
+    /// The home node's host name, for error messages.
+    pub home_name: String,
+}
+
+/// The rules that a home node enforces for a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostedStore {
+    /// The size limit.
+    pub size_bytes: u64,
+    /// The nodes that run a task of the store's owner.
+    pub clients: BTreeSet<Id<Node>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn declarations_are_parsed() {
+        let stores = StoreSpec::parse_all(
+            r#"{"a": null, "b": {"size": "2MB"},
+                "c": {"url": "valkey://app@[::1]:7000/3", "password_secret": "pw"}}"#,
+        )
+        .unwrap();
+        assert_eq!((&stores["a"], stores["b"].size_bytes), (&StoreSpec::default(), Some(2 << 20)));
+        let (user, password_file) = (Some("app".into()), Some("/run/secrets/pw".into()));
+        let server =
+            RedisServer { host: "::1".into(), port: 7000, database: 3, user, password_file };
+        assert_eq!(stores["c"].redis, Some(server));
+    }
+
+    #[test]
+    fn invalid_declarations_name_the_rule_and_no_password() {
+        for (value, rule) in [
+            ("cache", "must be a mapping"),
+            (r#"{"a/b": {}}"#, "letters, digits"),
+            (r#"{"a": {"size": 5}}"#, "from 1MiB to 64GiB"),
+            (r#"{"a": {"sise": "1GB"}}"#, "\"sise\" is not"),
+            (r#"{"a": {"password_secret": "pw"}}"#, "needs a `url`"),
+            (r#"{"a": {"url": "redis://u:hunter2@db"}}"#, "`password_secret`"),
+            (r#"{"a": {"url": "rediss://db"}}"#, "without TLS"),
+            (r#"{"a": {"url": "redis://db:0"}}"#, "url must be"),
+        ] {
+            let message = StoreSpec::parse_all(value).unwrap_err().message;
+            assert!(message.contains(rule) && !message.contains("hunter2"), "{message}");
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Key-value and SQLite stores: their owners and names, and what nodes are told about them.
+//!
+//! A store is named `OWNER/LABEL`. Its owner is a stack, or `service:NAME` outside any stack. A task
+//! supplies only the label, so it cannot name another owner's store. A store has no record until
+//! it is first opened, and keeps it when its owner is removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use skep_api::{
+    AssignmentItem, Error, ErrorKind, HostedStore, Id, Node, Result, STACK_LABEL, STORES_MAX,
+    Service, ServiceSpec, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
+};
+
+use crate::change::Change;
+use crate::path::{self, SECRETS_DIR};
+use crate::store::{RECORDS_LEVEL, View};
+
+/// Marks an owner that is a service outside any stack.
+const LONE: &str = "service:";
+
+/// The name of a store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoreName {
+    owner: String,
+    label: String,
+}
+
+impl StoreName {
+    /// Parses `STACK/LABEL` or `service:SERVICE/LABEL`.
+    pub fn parse(name: &str) -> Result<Self> {
+        let is_owner = |owner: &str| !owner.is_empty() && !owner.contains(char::is_control);
+        let parts = name.rsplit_once('/').filter(|(owner, _)| is_owner(owner));
+        let (owner, label) = parts.ok_or_else(|| {
+            Error::invalid(format!("{name:?} is not a store name")).hint(
+                "write `STACK/default`, or `service:NAME/default` for a service outside any stack",
+            )
+        })?;
+        StoreSpec::check_label(label)?;
+        Ok(Self { owner: owner.to_owned(), label: label.to_owned() })
+    }
+
+    /// The store that a task of `node` means by `label`, if it is granted one.
+    pub fn granted(view: &View, node: Id<Node>, task: Id<Task>, label: &str) -> Result<Self> {
+        let running = view.task(task).filter(|task| task.node == Some(node) && may_run(task));
+        let declares = |task: &&Task| view.spec_of(task).is_some_and(|spec| opens(spec, label));
+        let owner = running.filter(declares).and_then(|task| task_owner(view, task));
+        let owner = owner.ok_or_else(|| {
+            let message = format!("task {task} has no store {label:?} on this node");
+            Error::new(ErrorKind::PermissionDenied, message)
+        })?;
+        Ok(Self { owner, label: label.to_owned() })
+    }
+
+    /// The owning stack; empty for a lone service.
+    pub fn stack(&self) -> &str {
+        if self.owner.starts_with(LONE) { "" } else { &self.owner }
+    }
+
+    /// The store's record.
+    pub fn find(&self, view: &View) -> Result<StoreRecord> {
+        view.record(&self.to_string()).ok_or_else(|| {
+            Error::not_found(format!("no such store: {self}"))
+                .hint("a store exists once a task has opened it; see `skep store ls`")
+        })
+    }
+
+    /// The services that may open the store.
+    pub fn services<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a Service> {
+        view.services().filter(|service| {
+            let is_owner = match stack(service) {
+                Some(stack) => stack == self.owner,
+                None => self.owner.strip_prefix(LONE) == Some(&service.spec.name),
+            };
+            is_owner && opens(&service.spec, &self.label)
+        })
+    }
+
+    /// The largest size that a service declares, or the default.
+    pub fn size_bytes(&self, view: &View) -> u64 {
+        let size = |of: &Service| StoreSpec::declared(&of.spec.labels).get(&self.label)?.size_bytes;
+        self.services(view).filter_map(size).max().unwrap_or(StoreSpec::SIZE_DEFAULT.0)
+    }
+
+    /// Points the name at `record`, provided that it still points at `replaced`.
+    pub fn admit_put(
+        &self,
+        view: &View,
+        record: StoreRecord,
+        replaced: Option<StoreRecord>,
+    ) -> Result<Change> {
+        let refused = |message: String| Error::new(ErrorKind::FailedPrecondition, message);
+        let home_level = view.node(record.home).map_or(0, |node| node.description.level);
+        if view.level().min(home_level) < RECORDS_LEVEL {
+            let message = "stores need this release of Skep on all managers and on the home node";
+            return Err(refused(message.to_owned()).hint("`skep node ls` shows the versions"));
+        }
+        if self.find(view).ok() != replaced {
+            return Err(Error::new(
+                ErrorKind::AlreadyExists,
+                format!("store {self} already exists"),
+            )
+            .hint("add `--force` to replace its data"));
+        }
+        let siblings = Self::all(view).filter(|(name, _)| name.owner == self.owner);
+        if replaced.is_none() && siblings.count() >= STORES_MAX {
+            return Err(refused(format!("{} already has {STORES_MAX} stores", self.owner))
+                .hint("remove one with `skep store rm`"));
+        }
+        Ok(view.put_record(&self.to_string(), self.stack(), &record))
+    }
+
+    /// All stores, in no particular order.
+    pub fn all(view: &View) -> impl Iterator<Item = (Self, StoreRecord)> {
+        view.records().filter_map(|(name, record)| Some((Self::parse(name).ok()?, record)))
+    }
+}
+
+impl std::fmt::Display for StoreName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.owner, self.label)
+    }
+}
+
+/// Refuses a store whose password is not one of the service's secrets.
+pub(crate) fn check_passwords(spec: &ServiceSpec) -> Result<()> {
+    for (label, store) in StoreSpec::declared(&spec.labels) {
+        let Some(file) = store.redis.and_then(|server| server.password_file) else { continue };
+        let mut secrets = spec.task.component.secrets.iter();
+        if !secrets.any(|of| path::absolute(SECRETS_DIR, &of.target.name).as_ref() == Ok(&file)) {
+            let message = format!("store `{label}`: the service has no secret at {file:?}");
+            return Err(Error::invalid(message)
+                .hint("add the secret to the service, and give its target as `password_secret`"));
+        }
+    }
+    Ok(())
+}
+
+/// The store table of `node` and the addresses of the home nodes in it; nothing if it is empty.
+pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
+    let table = table(view, node);
+    if table == StoreTable::default() {
+        return Vec::new();
+    }
+    let locations = table.locations.values().flat_map(BTreeMap::values);
+    let homes: BTreeSet<_> = locations.map(|location| location.record.home).collect();
+    let peers = crate::mesh_places(view).filter(|at| at.node != node && homes.contains(&at.node));
+    let json = serde_json::to_vec(&table).expect("all map keys are strings");
+    let table = AssignmentItem::Config(StoreTable::ID, Arc::new(json));
+    peers.map(AssignmentItem::Peer).chain([table]).collect()
+}
+
+fn table(view: &View, node: Id<Node>) -> StoreTable {
+    let (mut table, stores) = (StoreTable::default(), Vec::from_iter(StoreName::all(view)));
+    if stores.is_empty() {
+        return table;
+    }
+    let replicas = match stores.iter().any(|(_, record)| record.home == node) {
+        true => replicas(view, view.tasks()),
+        false => replicas(view, view.tasks_on(node)),
+    };
+    for (name, record) in stores {
+        let replicas = replicas.get(&name.owner).map_or(&[][..], Vec::as_slice);
+        for (service, _) in replicas.iter().filter(|(_, at)| *at == node) {
+            let home = view.node(record.home).map(|home| home.description.hostname.clone());
+            let home_name = home.unwrap_or_else(|| format!("{} (removed)", record.home));
+            let locations = table.locations.entry(*service).or_default();
+            locations.insert(name.label.clone(), StoreLocation { record, home_name });
+        }
+        if record.home == node {
+            let clients = replicas.iter().map(|(_, at)| *at).collect();
+            let size_bytes = name.size_bytes(view);
+            table.hosted.insert(record.id, HostedStore { size_bytes, clients });
+        }
+    }
+    table
+}
+
+/// A service and a node that runs it.
+type Replica = (Id<Service>, Id<Node>);
+
+/// Where these tasks run, by owner.
+fn replicas<'a>(
+    view: &View,
+    tasks: impl Iterator<Item = &'a Task>,
+) -> BTreeMap<String, Vec<Replica>> {
+    let (mut seen, mut replicas) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+    for task in tasks.filter(|task| may_run(task)) {
+        if let Some(node) = task.node
+            && seen.insert((task.service, node))
+            && view.node(node).is_some()
+            && let Some(owner) = task_owner(view, task)
+        {
+            replicas.entry(owner).or_default().push((task.service, node));
+        }
+    }
+    replicas
+}
+
+/// A task keeps its stores while it stops, so that it can save its state.
+fn may_run(task: &Task) -> bool {
+    !task.status.state.is_terminal()
+}
+
+fn opens(spec: &ServiceSpec, label: &str) -> bool {
+    label == StoreSpec::DEFAULT || StoreSpec::declared(&spec.labels).contains_key(label)
+}
+
+fn stack(service: &Service) -> Option<&str> {
+    // A service from before objects had owners has only the label.
+    let owner = Some(service.meta.stack.as_str()).filter(|stack| !stack.is_empty());
+    owner.or_else(|| stack_label(&service.spec))
+}
+
+fn stack_label(spec: &ServiceSpec) -> Option<&str> {
+    spec.labels.get(STACK_LABEL).map(String::as_str).filter(|stack| !stack.is_empty())
+}
+
+fn task_owner(view: &View, task: &Task) -> Option<String> {
+    let spec = view.spec_of(task)?;
+    let stack = match view.service(task.service) {
+        Some(service) => stack(service),
+        // Only the spec of a removed service is left. A stack-scoped credential cannot forge the
+        // label, but can leave it out of a service named `STACK_...`.
+        None if spec.name.contains('_') => Some(stack_label(spec)?),
+        None => stack_label(spec),
+    };
+    Some(stack.map_or_else(|| format!("{LONE}{}", spec.name), str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::cluster;
+
+    #[test]
+    fn a_store_is_granted_to_the_tasks_of_its_owner_only() {
+        let mut swarm = cluster(
+            "node n1\nnode n2\nsvc shop_web label=com.docker.stack.namespace:shop\nsvc shop\n\
+             task shop_web.1 running n1\ntask shop.1 running n2",
+        );
+        let [web, lone] = ["shop_web.1", "shop.1"].map(|name| swarm.find(name));
+        let (view, n1, n2) = (swarm.view(), web.node.unwrap(), lone.node.unwrap());
+        assert_eq!(assignments(&view, n1), []);
+        let name = |node, task, label| {
+            StoreName::granted(&view, node, task, label).map(|name| name.to_string()).ok()
+        };
+        assert_eq!(name(n1, web.id, "default").unwrap(), "shop/default");
+        assert_eq!(name(n2, lone.id, "default").unwrap(), "service:shop/default");
+        assert_eq!([name(n2, web.id, "default"), name(n1, web.id, "other")], [None, None]);
+
+        let record = StoreRecord { id: Id::from_u128(1), home: n2 };
+        swarm.apply(vec![view.put_record("shop/default", "shop", &record)]);
+        for script in ["wait 1", "rm shop_web"] {
+            swarm.run(script);
+            let [client, home] = [n1, n2].map(|node| table(&swarm.view(), node));
+            assert_eq!(client.locations[&web.service]["default"].record, record);
+            assert_eq!(home.hosted[&record.id].clients, [n1].into());
+            assert!(home.locations.is_empty() && client.hosted.is_empty());
+        }
+    }
+}

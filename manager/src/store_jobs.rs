@@ -1,0 +1,111 @@
+//! Jobs that the leader gives to the home node of a store.
+//!
+//! Managers never dial nodes. A node learns of a job through its log subscription and calls back;
+//! the two streams of that call carry the job's data under gRPC's flow control.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::stream::{self, Stream};
+use skep_api::{Error, ErrorKind, Id, Node, Result};
+use skep_wire::pb;
+use skep_wire::pb::store_job_reply::Reply;
+use tokio::sync::{mpsc, oneshot, watch};
+use tonic::Streaming;
+
+/// How long a ready node may take to call back, reconnecting to a new leader included.
+const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Jobs that wait for their node; each normally waits for one round trip.
+const WAITING_MAX: usize = 1024;
+
+/// The jobs that wait for their node. Cheap to copy.
+#[derive(Clone, Default)]
+pub(crate) struct StoreJobs(watch::Sender<BTreeMap<u64, Waiting>>);
+
+struct Waiting {
+    node: Id<Node>,
+    job: pb::StoreJob,
+    accepted: oneshot::Sender<RunningJob>,
+}
+
+/// The leader's end of a job. Dropping it cancels the job.
+pub(crate) struct RunningJob {
+    pub(crate) upload: mpsc::Sender<pb::StoreChunk>,
+    pub(crate) replies: Box<Streaming<pb::StoreJobReply>>,
+}
+
+impl StoreJobs {
+    /// Offers a job to `node`. Returns `None` if the node does not accept it in time.
+    pub(crate) async fn start(&self, node: Id<Node>, job: pb::StoreJob) -> Option<RunningJob> {
+        let (accepted, running) = oneshot::channel();
+        self.0.send_modify(|jobs| {
+            jobs.retain(|_, waiting| !waiting.accepted.is_closed());
+            if jobs.len() < WAITING_MAX {
+                jobs.insert(job.id, Waiting { node, job, accepted });
+            }
+        });
+        tokio::time::timeout(CALLBACK_TIMEOUT, running).await.ok()?.ok()
+    }
+
+    /// The jobs for `node`, each once.
+    pub(crate) fn offers(
+        &self,
+        node: Id<Node>,
+    ) -> impl Stream<Item = pb::SubscriptionsMessage> + Send + use<> {
+        stream::unfold((self.0.subscribe(), Vec::new()), move |(mut jobs, mut sent)| async move {
+            let is_new =
+                |waiting: &Waiting| waiting.node == node && !sent.contains(&waiting.job.id);
+            let store_jobs = {
+                let all = jobs.wait_for(|all| all.values().any(is_new)).await.ok()?;
+                let new = all.values().filter(|waiting| is_new(waiting));
+                let new = new.map(|waiting| waiting.job.clone()).collect();
+                sent = all.keys().copied().collect();
+                new
+            };
+            Some((pb::SubscriptionsMessage { store_jobs, ..Default::default() }, (jobs, sent)))
+        })
+    }
+
+    /// Connects the call of `node` to the job that was offered to it.
+    pub(crate) fn accept(&self, node: Id<Node>, id: u64, running: RunningJob) -> Result<()> {
+        let mut waiting = None;
+        self.0.send_if_modified(|jobs| {
+            waiting = jobs.extract_if(id..=id, |_, waiting| waiting.node == node).next();
+            false
+        });
+        let accepted = waiting.and_then(|(_, waiting)| waiting.accepted.send(running).ok());
+        accepted.ok_or_else(|| Error::not_found(format!("store job {id} is not waiting")))
+    }
+}
+
+impl RunningJob {
+    /// The next piece of an export.
+    pub(crate) async fn chunk(&mut self) -> Result<pb::StoreChunk> {
+        match self.reply().await {
+            Some(Reply::Data(data)) => Ok(pb::StoreChunk { data, end: false }),
+            last => outcome(last).map(|_| pb::StoreChunk { data: Vec::new(), end: true }),
+        }
+    }
+
+    /// Waits for the end of a job that sends no data.
+    pub(crate) async fn finish(mut self) -> Result<pb::StoreUsage> {
+        outcome(self.reply().await)
+    }
+
+    async fn reply(&mut self) -> Option<Reply> {
+        self.replies.message().await.ok()??.reply
+    }
+}
+
+fn outcome(last: Option<Reply>) -> Result<pb::StoreUsage> {
+    match last {
+        Some(Reply::Done(usage)) => Ok(usage),
+        // The text can quote names from a guest's database, and goes to a terminal.
+        Some(Reply::Error(text)) => {
+            Err(Error::new(ErrorKind::FailedPrecondition, text.replace(char::is_control, " ")))
+        }
+        _ => {
+            Err(Error::new(ErrorKind::Unavailable, "lost the connection to the store's home node"))
+        }
+    }
+}
