@@ -6,8 +6,6 @@ use std::time::Instant;
 use skep_api::Durations;
 use wasmtime::Engine;
 use wasmtime_wasi::p2;
-#[cfg(feature = "wasi-0-3")]
-use wasmtime_wasi::p3;
 
 use crate::state::{State, store};
 use crate::task::Task;
@@ -18,13 +16,13 @@ pub(crate) enum Linked {
     V2(p2::bindings::CommandPre<State>),
     /// Of WASI 0.3.
     #[cfg(feature = "wasi-0-3")]
-    V3(p3::bindings::CommandPre<State>),
+    V3(crate::entry::EntryPoint),
 }
 
 enum Guest {
     V2(p2::bindings::Command),
     #[cfg(feature = "wasi-0-3")]
-    V3(p3::bindings::Command),
+    V3(wasmtime::component::TypedFunc<(), (Result<(), ()>,)>),
 }
 
 /// Runs a command to its end, and notes how long it took to make its instance. Dropping the future ends it
@@ -42,9 +40,8 @@ pub(crate) async fn run(command: &Linked, task: &Arc<Task>, instantiations: &Dur
         Ok(Guest::V2(command)) => command.wasi_cli_run().call_run(&mut store).await,
         #[cfg(feature = "wasi-0-3")]
         Ok(Guest::V3(command)) => {
-            let run =
-                store.run_concurrent(async |store| command.wasi_cli_run().call_run(store).await);
-            run.await.flatten()
+            let run = store.run_concurrent(async |store| command.call_concurrent(store, ()).await);
+            run.await.flatten().map(|(result,)| result)
         }
         Err(error) => Err(error),
     };

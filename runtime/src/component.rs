@@ -3,22 +3,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use skep_api::{Digest, WorkloadKind};
-use wasmtime::component::{Component as Code, InstancePre};
+use skep_api::{Digest, GrantExtension, WorkloadKind};
+use wasmtime::component::Component as Code;
 use wasmtime_wasi::p2;
-#[cfg(feature = "wasi-0-3")]
-use wasmtime_wasi::p3;
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
-#[cfg(feature = "wasi-0-3")]
-use wasmtime_wasi_http::p3::bindings::ServicePre;
 
 use crate::cache::{CodeCache, Entry};
 use crate::compiler::{CompileElsewhere, CompileLimit, Compiled};
 use crate::engine::{Engines, Host};
 #[cfg(feature = "wasi-0-3")]
+use crate::entry::EntryPoint;
+use crate::host::link_with_traps;
+#[cfg(feature = "wasi-0-3")]
 use crate::interfaces::Line;
-use crate::interfaces::{entry, host_offers};
-use crate::state::State;
+use crate::interfaces::{entry, is_wasi_0_3};
 use crate::target::OWN;
 use crate::{command, http};
 
@@ -30,6 +28,8 @@ pub(crate) struct Prepared {
     digest: Digest,
     imports: Vec<String>,
     exports: Vec<String>,
+    /// The imported interfaces and functions that trap, because the host lacks them.
+    missing: Vec<String>,
     pub(crate) workload: Workload,
 }
 
@@ -61,6 +61,21 @@ impl Component {
     /// What it exports, sorted.
     pub fn exports(&self) -> &[String] {
         &self.0.exports
+    }
+
+    /// Refuses the component if the swarm's settings, as the grant carries them, forbid it.
+    pub fn check_policy(&self, grant: &GrantExtension) -> Result<(), skep_api::Error> {
+        let Prepared { imports, exports, missing, .. } = &*self.0;
+        if grant.strict_imports && !missing.is_empty() {
+            return Err(PrepareError::Imports(missing.clone()).into());
+        }
+        match exports.iter().chain(imports).find(|name| is_wasi_0_3(name)) {
+            Some(name) if grant.deny_wasi_0_3 => Err(skep_api::Error::invalid(format!(
+                "the component uses WASI 0.3 (`{name}`), which is not allowed for this service; \
+                 see `skep swarm update --wasi-0-3`"
+            ))),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -192,43 +207,32 @@ fn link(
     let mut exports: Vec<_> = ty.exports(&host.engine).map(|(name, _)| name.to_owned()).collect();
     imports.sort();
     exports.sort();
-    let missing: Vec<_> = imports.iter().filter(|name| !host_offers(name)).cloned().collect();
-    if !missing.is_empty() {
-        return Err(PrepareError::Imports(missing));
-    }
     let entry = entry(exports.iter().map(String::as_str));
     let (kind, line) = entry.ok_or(PrepareError::NotRunnable)?;
+    // An HTTP component that does not fit the pool runs without it.
+    let pool = (kind == WorkloadKind::Http).then(|| engines.pooled().ok()).flatten();
+    let (host, code) =
+        pool.and_then(|pool| Some((pool, reload(pool).ok()?))).unwrap_or((host, code));
+    let link_error = |error| PrepareError::Link(format!("{error:#}"));
+    let (pre, missing) = link_with_traps(&host.linker, &code).map_err(link_error)?;
     let workload = match kind {
-        WorkloadKind::Command => {
-            let pre = instance_pre(host, &code)?;
-            match line {
-                #[cfg(feature = "wasi-0-3")]
-                Line::Wasi03 => p3::bindings::CommandPre::new(pre).map(command::Linked::V3),
-                _ => p2::bindings::CommandPre::new(pre).map(command::Linked::V2),
-            }
-            .map(Workload::Command)
+        WorkloadKind::Command => match line {
+            #[cfg(feature = "wasi-0-3")]
+            Line::Wasi03 => EntryPoint::new(pre, "wasi:cli/run", "run").map(command::Linked::V3),
+            _ => p2::bindings::CommandPre::new(pre).map(command::Linked::V2),
         }
-        WorkloadKind::Http => {
-            // A component that does not fit the pool runs without it.
-            let pooled = engines.pooled().ok().and_then(|pool| Some((pool, reload(pool).ok()?)));
-            let pre = match &pooled {
-                Some((pool, code)) => instance_pre(pool, code)?,
-                None => instance_pre(host, &code)?,
-            };
-            match line {
-                #[cfg(feature = "wasi-0-3")]
-                Line::Wasi03 => ServicePre::new(pre).map(http::Linked::V3),
-                _ => ProxyPre::new(pre).map(http::Linked::V2),
+        .map(Workload::Command),
+        WorkloadKind::Http => match line {
+            #[cfg(feature = "wasi-0-3")]
+            Line::Wasi03 => {
+                EntryPoint::new(pre, "wasi:http/handler", "handle").map(http::Linked::V3)
             }
-            .map(Workload::Http)
+            _ => ProxyPre::new(pre).map(http::Linked::V2),
         }
+        .map(Workload::Http),
     };
-    let workload = workload.map_err(|error| PrepareError::Link(format!("{error:#}")))?;
-    Ok(Component(Arc::new(Prepared { digest, imports, exports, workload })))
-}
-
-fn instance_pre(host: &Host, code: &Code) -> Result<InstancePre<State>, PrepareError> {
-    host.linker.instantiate_pre(code).map_err(|error| PrepareError::Link(format!("{error:#}")))
+    let workload = workload.map_err(link_error)?;
+    Ok(Component(Arc::new(Prepared { digest, imports, exports, missing, workload })))
 }
 
 fn load_file(host: &Host, path: &Path) -> wasmtime::Result<Code> {

@@ -1,9 +1,15 @@
 //! What a component may import, and what its exports make of it.
 //!
-//! The one list of the host's interfaces: images are checked against it when they are stored, the
-//! linker is asked at run time. A test holds the list and the linker together.
+//! The lists here name core WASI, and a test holds them and the linker together. All other
+//! interfaces are registered in [`crate::host`].
 
-use skep_api::WorkloadKind;
+use skep_api::{Workload, WorkloadKind};
+
+/// The versions under which the linker defines core WASI.
+const WASI_0_2: &str = "0.2.12";
+pub(crate) const WASI_0_3: &str = "0.3.0";
+/// A release candidate with the same types and functions as 0.3.0.
+pub(crate) const WASI_0_3_RC: &str = "0.3.0-rc-2026-03-15";
 
 /// A release line: versions of one are compatible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +96,40 @@ pub const PREVIEW1: &str = "wasi_snapshot_preview1";
 /// Whether the host has that import, `wasi:http/types@0.2.3`: versions of one line are compatible.
 /// Of a module it is [`PREVIEW1`], and nothing else.
 pub fn host_offers(import: &str) -> bool {
+    is_core(import) || crate::host::names().any(|name| name == import)
+}
+
+/// Whether an image with this import can start. A component's import that the host lacks traps
+/// when called; a module's, written `env.f`, cannot be linked.
+pub fn host_links(import: &str) -> bool {
+    import.contains(':') || !import.contains('.')
+}
+
+/// The platform that a node must advertise for a component with these imports. `entry` is the
+/// platform that its exports require.
+pub fn required_platform(entry: &str, imports: &[String]) -> String {
+    let uses_0_3 = imports.iter().any(|import| is_wasi_0_3(import));
+    let is_plain = imports.iter().all(|import| is_core(import) && !import.ends_with(WASI_0_3_RC));
+    let platform = if uses_0_3 { Workload::PLATFORM_0_3 } else { entry };
+    [platform, if is_plain { "" } else { Workload::PLATFORM_APPS }].concat()
+}
+
+/// Whether an import or export belongs to WASI 0.3.
+pub(crate) fn is_wasi_0_3(name: &str) -> bool {
+    name.starts_with("wasi:") && matches!(released(name), Some((_, Line::Wasi03)))
+}
+
+/// The name under which the linker has, or would have, an import.
+pub(crate) fn linked_name(import: &str) -> String {
+    match released(import).filter(|_| is_core(import) && !import.ends_with(WASI_0_3_RC)) {
+        Some((interface, Line::Own)) => format!("{interface}@0.1.0"),
+        Some((interface, Line::Wasi02)) => format!("{interface}@{WASI_0_2}"),
+        Some((interface, Line::Wasi03)) => format!("{interface}@{WASI_0_3}"),
+        None => import.to_owned(),
+    }
+}
+
+fn is_core(import: &str) -> bool {
     import == PREVIEW1
         || released(import).is_some_and(|(interface, line)| match line {
             Line::Own | Line::Wasi02 => HOST_INTERFACES.contains(&interface),
@@ -117,10 +157,11 @@ pub(crate) fn entry<'a>(
 /// The interface without its version, and the line of that; none for others.
 fn released(name: &str) -> Option<(&str, Line)> {
     let (interface, version) = name.split_once('@')?;
+    let version = if version == WASI_0_3_RC { WASI_0_3 } else { version };
     let lines = [("0.1.", Line::Own), ("0.2.", Line::Wasi02), ("0.3.", Line::Wasi03)];
     let patch = |(begin, line)| Some((version.strip_prefix(begin)?, line));
     let (patch, line) = lines.into_iter().find_map(patch)?;
-    // A prerelease (`0.2.0-rc-2023-12-05`) is another interface altogether.
+    // Any other prerelease (`0.2.0-rc-2023-12-05`) is another interface altogether.
     let is_release = !patch.is_empty() && patch.bytes().all(|b| b.is_ascii_digit());
     (is_release && interface.starts_with(OWN) == (line == Line::Own)).then_some((interface, line))
 }
@@ -153,6 +194,20 @@ mod tests {
         ] {
             assert!(!host_offers(import), "{import}");
         }
+    }
+
+    #[test]
+    fn imports_beyond_plain_wasi_need_a_node_that_runs_apps() {
+        for (import, platform) in [
+            ("wasi:io/poll@0.2.3", "wasip2"),
+            ("fermyon:spin/sqlite@2.0.0", "wasip2+apps"),
+            ("office:printer/paper@0.3.0", "wasip2+apps"),
+            ("wasi:http/types@0.3.0-rc-2026-03-15", "wasip3+apps"),
+        ] {
+            assert_eq!(required_platform("wasip2", &[import.to_owned()]), platform);
+            assert!(host_links(import));
+        }
+        assert!(!host_links("env.f"));
     }
 
     #[test]

@@ -21,6 +21,7 @@
 //! [`INBOX_MAX`], [`LINE_MAX`], [`MEMORY_ENTRY_COST`], [`OPEN_FILES_MAX`], [`PATH_MAX`],
 //! [`CODE_CACHE_MAX`], and those of its grant.
 
+mod app;
 mod cache;
 mod code;
 mod command;
@@ -29,9 +30,12 @@ mod component;
 mod cpu;
 mod datagram;
 mod engine;
+#[cfg(feature = "wasi-0-3")]
+mod entry;
 mod executor;
 mod files;
 mod heap;
+mod host;
 mod http;
 mod interfaces;
 mod lifecycle;
@@ -60,7 +64,9 @@ mod target;
 mod task;
 mod ticker;
 mod trap;
+mod variables;
 
+pub use app::AppPart;
 pub use cache::CODE_CACHE_MAX;
 pub use code::let_go_of_code;
 pub use compiler::{CompileElsewhere, CompileLimit, Compiled};
@@ -78,7 +84,7 @@ pub use http::{
 };
 #[cfg(feature = "wasi-0-3")]
 pub use interfaces::HOST_INTERFACES_0_3;
-pub use interfaces::{HOST_INTERFACES, PREVIEW1, host_offers};
+pub use interfaces::{HOST_INTERFACES, PREVIEW1, host_links, host_offers, required_platform};
 pub use listener::{BACKLOG_MAX, Listener, ListenerHandle, listener};
 pub use memory::{INSTANCE_COST, MEMORY_DEFAULT};
 pub use network::{Answerer, Connection, Network, NetworkError, Server};

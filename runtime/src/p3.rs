@@ -18,10 +18,16 @@ use wasmtime::component::{
     StreamReader, StreamResult,
 };
 use wasmtime::{AsContextMut, StoreContextMut, ensure};
+use wasmtime_wasi::cli::{WasiCli, WasiCliView};
+use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView};
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, Pollable, StreamError};
-use wasmtime_wasi::p3::bindings::{filesystem, sockets};
+use wasmtime_wasi::p3::bindings::{cli, clocks, filesystem, random, sockets};
+use wasmtime_wasi::random::{WasiRandom, WasiRandomView};
+use wasmtime_wasi_http::p3::bindings::http;
+use wasmtime_wasi_http::{WasiHttp, WasiHttpView};
 
 use crate::files::HasFiles;
+use crate::interfaces::{WASI_0_3, WASI_0_3_RC};
 use crate::sockets::HasSockets;
 use crate::state::State;
 use crate::stdio::LineWriter;
@@ -29,16 +35,28 @@ use crate::stdio::LineWriter;
 /// The most that is read or written at once.
 const PIECE_MAX: usize = 64 * 1024;
 
+/// The versions under which WASI 0.3 is linked.
+pub(crate) const VERSIONS: [&str; 2] = [WASI_0_3, WASI_0_3_RC];
+
 /// Everything that a guest of WASI 0.3 can import besides what 0.2 has.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    wasmtime_wasi::p3::cli::add_to_linker(linker)?;
-    wasmtime_wasi::p3::clocks::add_to_linker(linker)?;
-    wasmtime_wasi::p3::random::add_to_linker(linker)?;
-    wasmtime_wasi_http::p3::add_to_linker(linker)?;
-    filesystem::types::add_to_linker::<State, HasFiles>(linker, State::files)?;
-    filesystem::preopens::add_to_linker::<State, HasFiles>(linker, State::files)?;
-    sockets::types::add_to_linker::<State, HasSockets>(linker, State::sockets)?;
-    sockets::ip_name_lookup::add_to_linker::<State, HasSockets>(linker, State::sockets)?;
+    macro_rules! link {
+        ($package:ident: $($interface:ident),+ => $host:ty, $view:expr) => {$(
+            let name = concat!(stringify!($package), "/", stringify!($interface)).replace('_', "-");
+            for version in VERSIONS {
+                let mut instance = linker.instance(&format!("wasi:{name}@{version}"))?;
+                $package::$interface::add_to_linker_instance::<State, $host>(&mut instance, $view)?;
+            }
+        )+};
+    }
+    link!(cli: environment, exit, stdin, stdout, stderr => WasiCli, State::cli);
+    link!(cli: terminal_input, terminal_output => WasiCli, State::cli);
+    link!(cli: terminal_stdin, terminal_stdout, terminal_stderr => WasiCli, State::cli);
+    link!(clocks: types, monotonic_clock, system_clock => WasiClocks, State::clocks);
+    link!(random: random, insecure, insecure_seed => WasiRandom, State::random);
+    link!(http: client, types => WasiHttp, State::http);
+    link!(filesystem: types, preopens => HasFiles, State::files);
+    link!(sockets: types, ip_name_lookup => HasSockets, State::sockets);
     Ok(())
 }
 

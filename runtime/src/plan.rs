@@ -34,6 +34,8 @@ pub struct PlanExtension {
     pub image_files: Option<crate::ImageFiles>,
     /// The stores that the task may open. With `None`, no store exists.
     pub stores: Option<Arc<dyn Stores>>,
+    /// Set by [`Runtime::start_app`](crate::Runtime::start_app).
+    pub(crate) app: Option<Arc<crate::app::ResolvedApp>>,
 }
 
 /// A read-only file.

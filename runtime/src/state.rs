@@ -61,6 +61,10 @@ impl State {
         }
     }
 
+    pub(crate) fn task(&self) -> &Arc<Task> {
+        &self.task
+    }
+
     pub(crate) fn stops(&self) -> &Stops {
         &self.task.stops
     }
@@ -107,6 +111,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
     wasmtime_wasi_http::p2::add_only_http_to_linker_async(&mut linker)?;
     lifecycle::add_to_linker(&mut linker)?;
+    crate::host::add_to_linker(&mut linker)?;
     linker.allow_shadowing(true);
     // What reaches outside is ours.
     filesystem::types::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;

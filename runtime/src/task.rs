@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use skep_api::Limits;
 
 use crate::StartError;
+use crate::app::{Scope, with_components};
 use crate::executor::Account;
 use crate::files::Tree;
 use crate::lifecycle::Stops;
@@ -12,9 +13,10 @@ use crate::listener::ListenerCloser;
 use crate::memory::MemoryBudget;
 use crate::sockets::SocketQuota;
 use crate::stdio::Pace;
-use crate::{Network, Output, Plan, PlanExtension, Tracer};
+use crate::{Network, Output, Plan, PlanExtension, PlanFile, Tracer};
 
 /// A started plan.
+#[derive(Clone)]
 pub(crate) struct Task {
     pub(crate) args: Vec<String>,
     pub(crate) env: Vec<(String, String)>,
@@ -32,6 +34,12 @@ pub(crate) struct Task {
     pub(crate) open_stdin: bool,
     pub(crate) instance_reuse: Option<bool>,
     pub(crate) extension: PlanExtension,
+    /// The secrets and configs, which are also variables.
+    pub(crate) files: Arc<[PlanFile]>,
+    /// In an HTTP app, each component's view of this task.
+    pub(crate) components: Vec<Arc<Self>>,
+    /// In a component's view, the component's settings and permissions.
+    pub(crate) scope: Option<Arc<Scope>>,
     listeners: Arc<Mutex<Listeners>>,
 }
 
@@ -51,11 +59,11 @@ impl Task {
     ) -> Result<Self, StartError> {
         let grant = plan.grant;
         let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
-        let mut tree = Tree::new(plan.files, plan.dirs, &cwd)?;
+        let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
         if let Some(files) = &extension.image_files {
             tree = tree.with_image_files(files);
         }
-        Ok(Self {
+        Ok(with_components(Self {
             args: grant.args,
             env: grant.env,
             tree: Arc::new(tree),
@@ -72,31 +80,21 @@ impl Task {
             open_stdin: grant.open_stdin,
             instance_reuse: grant.instance_reuse,
             extension,
+            files: plan.files.into(),
+            components: Vec::new(),
+            scope: None,
             listeners: Arc::default(),
-        })
+        }))
     }
 
     /// The same task with other arguments behind the program's name, and another output.
     pub(crate) fn again(&self, args: Vec<String>, output: Arc<dyn Output>) -> Self {
         Self {
             args: self.args.iter().take(1).cloned().chain(args).collect(),
-            env: self.env.clone(),
-            cwd: self.cwd.clone(),
-            limits: self.limits,
-            account: self.account.clone(),
-            memory: self.memory.clone(),
-            tree: self.tree.clone(),
-            sockets: self.sockets.clone(),
-            network: self.network.clone(),
             output,
-            tracer: self.tracer.clone(),
-            pace: self.pace.clone(),
-            stops: self.stops.clone(),
             // What is run again has nothing to wait for.
             open_stdin: false,
-            instance_reuse: self.instance_reuse,
-            extension: self.extension.clone(),
-            listeners: self.listeners.clone(),
+            ..self.clone()
         }
     }
 

@@ -26,7 +26,8 @@ use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::bindings::http::types as p3;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
-use super::tls;
+use super::{routes, tls};
+use crate::app::Internal;
 use crate::sockets::SocketPermit;
 use crate::task::Task;
 use crate::{Answerer, Connection, NetworkError, Server};
@@ -210,16 +211,28 @@ async fn reach(task: &Task, authority: &Authority, is_encrypted: bool) -> Result
     let port = authority.port_u16().unwrap_or(if is_encrypted { HTTPS_PORT } else { HTTP_PORT });
     let host = authority.host();
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let mut network = &task.network;
+    if let Some(scope) = &task.scope {
+        let host = host.to_ascii_lowercase();
+        let scheme = if is_encrypted { "https" } else { "http" };
+        scope.egress.check(scheme, &host, port).map_err(|_| Error::HttpRequestDenied)?;
+        if let Some(to) = Internal::of(&host) {
+            return routes::internal(task, &to)
+                .map(Reached::Handler)
+                .ok_or(Error::DestinationNotFound);
+        }
+        network = &scope.egress.network;
+    }
     let ips = match host.parse::<IpAddr>() {
         Ok(ip) => vec![ip],
-        Err(_) => task.network.resolve(host).await.map_err(network_error)?,
+        Err(_) => network.resolve(host).await.map_err(network_error)?,
     };
     let mut last = NetworkError::NameUnknown;
     for ip in ips {
         let at = SocketAddr::new(ip, port);
         let server = match is_encrypted {
-            true => task.network.connect(at).await.map(Server::Connection),
-            false => task.network.request_to(at).await,
+            true => network.connect(at).await.map(Server::Connection),
+            false => network.request_to(at).await,
         };
         match server {
             Ok(Server::Connection(Connection { pipe, .. })) if is_encrypted => {

@@ -49,6 +49,9 @@ const HEALTH_CHECKS_MAX: usize = 4;
 pub(super) enum Lane {
     Traffic,
     HealthCheck,
+    /// From another component of the same app. Its caller holds a slot, so queueing could deadlock.
+    /// It counts as one of the task's sockets instead.
+    Internal,
 }
 
 pub(super) type Answer = Response<WasiBody>;
@@ -209,15 +212,6 @@ impl Handler {
     }
 
     /// Answers a request, or gives it back untouched if too many wait already.
-    #[allow(dead_code, reason = "its caller follows")]
-    pub(super) async fn answer(
-        self: Arc<Self>,
-        request: Request<WasiBody>,
-        peer: SocketAddr,
-    ) -> Result<Answer, Request<WasiBody>> {
-        self.answer_in(Lane::Traffic, request, peer).await
-    }
-
     pub(super) async fn answer_in(
         self: Arc<Self>,
         lane: Lane,
@@ -251,12 +245,13 @@ impl Handler {
                 Lane::Traffic => {
                     let _queued = Queued::enter(&self.queued)?;
                     let of_task = self.slots.clone().acquire_owned().await.ok()?;
-                    (of_task, self.node_slots.acquire().await)
+                    (Some(of_task), self.node_slots.acquire().await)
                 }
                 Lane::HealthCheck => {
                     let of_task = self.check_slots.clone().acquire_owned().await.ok()?;
-                    (of_task, self.priority_slot().await)
+                    (Some(of_task), self.priority_slot().await)
                 }
+                Lane::Internal => (None, self.node_slots.try_acquire()?),
             };
             Some(Admission { lane, _of_task, _of_node })
         };
@@ -360,6 +355,7 @@ impl Handler {
         let (_holder, instance) = match lane {
             Lane::Traffic => self.instances.for_traffic(index, target).await,
             Lane::HealthCheck => self.instances.for_health_check(index, target).await,
+            Lane::Internal => self.instances.for_internal(index, target).await,
         };
         let mut instance = match instance {
             Ok(instance) => instance,
@@ -399,7 +395,7 @@ pub(super) fn plain(status: StatusCode, text: &'static str) -> Answer {
 /// The right to run one request.
 struct Admission {
     lane: Lane,
-    _of_task: OwnedSemaphorePermit,
+    _of_task: Option<OwnedSemaphorePermit>,
     _of_node: Slot,
 }
 

@@ -10,8 +10,6 @@ use wasmtime_wasi_http::p2::body::{HostFutureTrailers, HostIncomingBody, HostOut
 use wasmtime_wasi_http::p2::types::{
     HostIncomingRequest, HostOutgoingResponse, HostResponseOutparam,
 };
-#[cfg(feature = "wasi-0-3")]
-use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
 use wasmtime_wasi_http::{WasiBody, WasiHttpView};
 
 use super::handler::Answered;
@@ -30,13 +28,13 @@ pub(crate) enum Linked {
     V2(ProxyPre<State>),
     /// Of WASI 0.3.
     #[cfg(feature = "wasi-0-3")]
-    V3(ServicePre<State>),
+    V3(crate::entry::EntryPoint),
 }
 
 enum Guest {
     V2(Proxy),
     #[cfg(feature = "wasi-0-3")]
-    V3(Service),
+    V3(p3::Handle),
 }
 
 impl Linked {
@@ -118,7 +116,7 @@ impl Instance {
             #[cfg(feature = "wasi-0-3")]
             Guest::V3(service) => {
                 self.unanswered = Some(answer);
-                p3::handle(&mut self.store, service, request, &mut self.unanswered).await
+                p3::handle(&mut self.store, *service, request, &mut self.unanswered).await
             }
         }
     }

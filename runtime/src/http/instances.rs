@@ -16,6 +16,9 @@ use crate::state::store;
 /// How soon a health check tries again if it found no memory. It does not join the queue.
 const CHECK_RETRY_PERIOD: Duration = Duration::from_millis(10);
 
+/// How long a request between components waits for memory, which its own callers may hold.
+const INTERNAL_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// An instance with its place among the holders of the task's memory, which must outlive it.
 type Provided<'a> = (Holder<'a>, Result<Instance, Outcome>);
 
@@ -82,6 +85,14 @@ impl Instances {
                 return (holder, made);
             }
             tokio::time::sleep(CHECK_RETRY_PERIOD).await;
+        }
+    }
+
+    /// Skips the queue as a health check does, but not for ever.
+    pub(super) async fn for_internal(&self, index: usize, target: &Target) -> Provided<'_> {
+        match tokio::time::timeout(INTERNAL_WAIT_MAX, self.for_health_check(index, target)).await {
+            Ok(provided) => provided,
+            Err(_) => (self.holders.enter(), self.reuse_or_create(index, target).await),
         }
     }
 

@@ -5,15 +5,22 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 
 use http::Request;
+use http::header::HOST;
+use http::uri::Scheme;
 use http_body_util::BodyExt;
 use tokio::sync::oneshot;
 use wasmtime::Store;
-use wasmtime_wasi_http::p3::bindings::Service;
+use wasmtime::component::{Resource, TypedFunc};
+use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::{self, Response};
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView};
 
 use super::handler::Answered;
 use crate::state::State;
+
+/// The guest's `handle` function.
+pub(super) type Handle =
+    TypedFunc<(Resource<p3::Request>,), (Result<Resource<Response>, ErrorCode>,)>;
 
 /// Tells whether the request was received whole.
 type Received = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
@@ -22,18 +29,24 @@ type Received = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 /// stays in `unanswered` if it fails.
 pub(super) async fn handle(
     store: &mut Store<State>,
-    service: &Service,
+    service: Handle,
     request: Request<WasiBody>,
     unanswered: &mut Option<oneshot::Sender<Answered>>,
 ) -> wasmtime::Result<()> {
     let done = store.run_concurrent(async |store| {
         let (request, received) = store.with(|mut store| {
             let hooks = store.data_mut().http().hooks;
-            let (request, received) = p3::Request::from_http(hooks, request);
-            (request, Box::pin(received) as Received)
+            let host = request.headers().get(HOST).and_then(|host| host.as_bytes().try_into().ok());
+            let (mut request, received) = p3::Request::from_http(hooks, request);
+            let received = Box::pin(received) as Received;
+            // An HTTP/1.1 request line has neither, and SDKs build the URL from them.
+            request.scheme.get_or_insert(Scheme::HTTP);
+            request.authority = request.authority.or(host);
+            (store.data_mut().table().push(request), received)
         });
-        let (answered, taken) = match service.handle(store, request).await? {
+        let (answered, taken) = match service.call_concurrent(store, (request?,)).await?.0 {
             Ok(response) => {
+                let response = store.with(|mut store| store.data_mut().table().delete(response))?;
                 let response =
                     store.with(|store| Response::into_http(response, store, received))?;
                 let (taking, taken) = oneshot::channel::<()>();

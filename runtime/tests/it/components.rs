@@ -36,16 +36,8 @@ async fn what_can_not_run_here_is_refused_by_name() {
     let error = refused("(component)").await;
     assert!(matches!(error, PrepareError::NotRunnable), "{error}");
     let error = refused(
-        r#"(component (import "wasi:nn/tensor@0.2.0" (instance)) (import "my:own/thing" (instance)))"#,
-    )
-    .await;
-    assert_eq!(
-        error.to_string(),
-        "it imports what this host does not have: my:own/thing, wasi:nn/tensor@0.2.0"
-    );
-    let error = refused(
         r#"(component
-            (import "wasi:cli/stdin@0.2.0" (instance (export "nothing-like-it" (func))))
+            (import "wasi:cli/stdin@0.2.0" (instance (export "get-stdin" (func))))
             (instance $run) (export "wasi:cli/run@0.2.0" (instance $run)))"#,
     )
     .await;

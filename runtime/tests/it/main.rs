@@ -1,6 +1,7 @@
 //! The runtime with real components: those of `tests/guests`, and a few written by hand.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod apps;
 mod bench;
 mod cache;
 mod commands;
@@ -11,6 +12,7 @@ mod escapes;
 mod files;
 mod hostile;
 mod http;
+mod imports;
 mod lifetime;
 #[cfg(feature = "wasi-0-3")]
 mod p3;

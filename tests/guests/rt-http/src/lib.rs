@@ -5,6 +5,7 @@
 //! - `/served`: how many requests this instance has had; `/greedy`: the same, after it took all the memory
 //!   that it got; `/keep`: the same, and it never gives its answer's body back;
 //! - `/get/AUTHORITY/PATH`: what another server answers; `/gets/…`: the same over https;
+//! - any other path that ends in `?describe`: the environment, `/file` and the `spin-*` headers;
 //! - `/trap`, `/oom`, `/silent` (returns without an answer), `/cut` (traps in the middle of its
 //!   answer), `/spin` (never returns), `/late` (answers, then writes `/tmp/late`).
 
@@ -72,6 +73,7 @@ impl wasip2::exports::http::incoming_handler::Guest for Acts {
             path => match (path.strip_prefix("/get/"), path.strip_prefix("/gets/")) {
                 (Some(rest), _) => answer(out, 200, &get(Scheme::Http, rest)),
                 (_, Some(rest)) => answer(out, 200, &get(Scheme::Https, rest)),
+                _ if path.ends_with("?describe") => answer(out, 200, describe(&request).as_bytes()),
                 _ => answer(out, 404, b"no such act"),
             },
         }
@@ -95,6 +97,19 @@ fn headers(request: &IncomingRequest) -> String {
         text += &format!("{name}: {}\n", values.join(", "));
     }
     text
+}
+
+fn describe(request: &IncomingRequest) -> String {
+    let headers = request.headers().entries().into_iter();
+    let headers = headers.filter(|(name, _)| name.starts_with("spin-"));
+    let mut lines: Vec<_> = headers
+        .map(|(name, value)| (name, String::from_utf8_lossy(&value).into_owned()))
+        .chain(std::env::vars())
+        .chain(std::fs::read_to_string("/file").map(|text| ("file".to_owned(), text)))
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    lines.sort();
+    lines.join("\n")
 }
 
 fn echo(request: &IncomingRequest, out: ResponseOutparam) {

@@ -1,4 +1,4 @@
-//! Imports an interface that no host offers: it is refused before it could run.
+//! Calls an interface that no host offers.
 
 wit_bindgen::generate!({
     inline: "

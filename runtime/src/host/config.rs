@@ -1,0 +1,100 @@
+//! `wasi:config` and Spin's variables.
+//!
+//! A component of a Spin app reads the variables that its manifest declares for it. Any other
+//! component reads the service's [`Variables`].
+
+use wasmtime::Result;
+use wasmtime::component::{ComponentType, Lower};
+
+use super::define::{Blocking, Convention, call};
+use super::{Definitions, Interface};
+use crate::task::Task;
+use crate::variables::{Lookup, Variables};
+
+pub(super) const INTERFACES: &[Interface] = &[
+    ("wasi:config/store@0.2.0-rc.1", wasi),
+    ("wasi:config/store@0.2.0-draft", wasi),
+    ("wasi:config/store@0.2.0-draft-2024-09-27", wasi),
+    ("wasi:config/runtime@0.2.0-draft", wasi),
+    ("fermyon:spin/variables@2.0.0", spin::<Blocking>),
+    #[cfg(feature = "wasi-0-3")]
+    ("spin:variables/variables@3.0.0", spin::<super::define::Concurrent>),
+];
+
+/// The longest name of a Spin variable, that of a file name. Errors repeat the name.
+const NAME_MAX: usize = 255;
+
+#[derive(ComponentType, Lower)]
+#[component(variant)]
+#[expect(dead_code, reason = "the type must have all cases of the interface")]
+enum WasiError {
+    #[component(name = "upstream")]
+    Upstream(String),
+    #[component(name = "io")]
+    Io(String),
+}
+
+#[derive(ComponentType, Lower)]
+#[component(variant)]
+#[expect(dead_code, reason = "the type must have all cases of the interface")]
+enum SpinError {
+    #[component(name = "invalid-name")]
+    InvalidName(String),
+    #[component(name = "undefined")]
+    Undefined(String),
+    #[component(name = "provider")]
+    Provider(String),
+    #[component(name = "other")]
+    Other(String),
+}
+
+fn wasi(to: &mut Definitions<'_>) -> Result<()> {
+    to.func_wrap("get", |store, (name,): (String,)| {
+        let value = get(store.data().task(), &name, Variables::get);
+        Ok((value.map(|value| value.map(str::to_owned)).map_err(WasiError::Upstream),))
+    })?;
+    to.func_wrap("get-all", |store, (): ()| {
+        let task = store.data().task();
+        let all = match &task.scope {
+            Some(scope) => scope.variables.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect(),
+            None => service_variables(task).all(),
+        };
+        let all = all.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Ok((Ok::<Vec<_>, WasiError>(all.collect()),))
+    })
+}
+
+fn spin<C: Convention>(to: &mut Definitions<'_>) -> Result<()> {
+    C::define(to, "get", |state, (name,): (String,)| {
+        call(std::future::ready(get_spin(state.task(), &name)))
+    })
+}
+
+fn get_spin(task: &Task, name: &str) -> Result<String, SpinError> {
+    let is_valid = name.len() <= NAME_MAX
+        && name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+    if !is_valid {
+        return Err(SpinError::InvalidName(format!(
+            "`{name:.NAME_MAX$}` is not a variable name: use up to {NAME_MAX} lower-case letters, \
+             digits and underscores, starting with a letter"
+        )));
+    }
+    let value = get(task, name, Variables::get_spin).map_err(SpinError::Provider)?;
+    value.map(str::to_owned).ok_or_else(|| SpinError::Undefined(format!("`{name}` is not set")))
+}
+
+fn get<'a>(
+    task: &'a Task,
+    name: &str,
+    lookup: fn(Variables<'a>, &str) -> Lookup<'a>,
+) -> Lookup<'a> {
+    match &task.scope {
+        Some(scope) => Ok(scope.variables.get(name).map(|value| value.as_str())),
+        None => lookup(service_variables(task), name),
+    }
+}
+
+fn service_variables(task: &Task) -> Variables<'_> {
+    Variables { env: &task.env, files: &task.files }
+}

@@ -1,0 +1,61 @@
+//! The host interfaces beyond core WASI.
+//!
+//! To add one, write a module with an `INTERFACES` table and list the table in [`MODULES`]. The
+//! linker, the deploy warnings and the scheduler all follow from that list. A module reads the
+//! task's grant through [`State::task`] and keeps per-instance data in the resource table.
+//!
+//! The interfaces are declared as Rust types, not generated from WIT, so the versions of an
+//! interface share their code. Wasmtime checks the types against each component that it links.
+
+mod config;
+mod define;
+mod logging;
+mod missing;
+mod spin_key_value;
+mod sqlite;
+#[cfg(feature = "wasi-0-3")]
+mod stream;
+mod wasi_key_value;
+
+use wasmtime::component::{Linker, LinkerInstance};
+
+pub(crate) use missing::link_with_traps;
+
+use crate::state::State;
+
+const MODULES: &[&[Interface]] = &[
+    config::INTERFACES,
+    logging::INTERFACES,
+    spin_key_value::INTERFACES,
+    sqlite::INTERFACES,
+    wasi_key_value::INTERFACES,
+];
+
+/// The exact import name of an interface, and the function that defines it.
+type Interface = (&'static str, fn(&mut Definitions<'_>) -> wasmtime::Result<()>);
+
+/// The functions and resources of one interface.
+type Definitions<'a> = LinkerInstance<'a, State>;
+
+/// The import names of all these interfaces.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    MODULES.iter().copied().flatten().map(|(name, _)| *name)
+}
+
+pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    let mut interfaces = MODULES.iter().copied().flatten();
+    interfaces.try_for_each(|(name, define)| define(&mut linker.instance(name)?))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_lists_every_interface() {
+        let manual = include_str!("../../../docs/interfaces.md");
+        for name in super::names() {
+            let (interface, version) = name.split_once('@').unwrap_or((name, ""));
+            let is_listed = |row: &str| row.contains(interface) && row.contains(version);
+            assert!(manual.lines().any(is_listed), "{name}");
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! A service's variables: its secrets and configs by file name, and its environment.
+
+use std::collections::BTreeSet;
+
+use crate::{FileData, PlanFile};
+
+/// The prefix of environment variables that set a Spin variable.
+const SPIN_PREFIX: &str = "SPIN_VARIABLE_";
+
+/// The sources of a service's variables.
+#[derive(Clone, Copy)]
+pub(crate) struct Variables<'a> {
+    pub(crate) env: &'a [(String, String)],
+    pub(crate) files: &'a [PlanFile],
+}
+
+/// The value of a variable if it is set, or why it cannot be read.
+pub(crate) type Lookup<'a> = Result<Option<&'a str>, String>;
+
+impl<'a> Variables<'a> {
+    /// The variable with exactly this name: a secret, else a config, else the environment.
+    pub(crate) fn get(self, name: &str) -> Lookup<'a> {
+        let files = self.readable().filter(|file| file_name(file) == name);
+        match files.min_by_key(|file| matches!(file.data, FileData::Public(_))) {
+            Some(file) => str::from_utf8(file.data.bytes()).map(Some).map_err(|_| {
+                format!("variable `{name}` is not UTF-8; read `{}` instead", file.path)
+            }),
+            None => Ok(self.env.iter().rfind(|(key, _)| key == name).map(|(_, value)| &**value)),
+        }
+    }
+
+    /// The Spin variable `name`: `SPIN_VARIABLE_NAME`, else `name`, else `NAME`.
+    pub(crate) fn get_spin(self, name: &str) -> Lookup<'a> {
+        let prefixed = spin_env_name(name);
+        let spellings = [&prefixed, name, &prefixed[SPIN_PREFIX.len()..]];
+        spellings.into_iter().find_map(|name| self.get(name).transpose()).transpose()
+    }
+
+    /// All variables whose values are text, sorted by name.
+    pub(crate) fn all(self) -> Vec<(&'a str, &'a str)> {
+        let env = self.env.iter().map(|(name, _)| name.as_str());
+        let names: BTreeSet<_> = env.chain(self.readable().map(file_name)).collect();
+        names.into_iter().filter_map(|name| Some((name, self.get(name).ok()??))).collect()
+    }
+
+    fn readable(self) -> impl Iterator<Item = &'a PlanFile> {
+        self.files.iter().filter(|file| file.mode & 0o444 != 0)
+    }
+}
+
+/// The environment variable that sets the Spin variable `name`.
+pub(crate) fn spin_env_name(name: &str) -> String {
+    format!("{SPIN_PREFIX}{}", name.to_ascii_uppercase())
+}
+
+fn file_name(file: &PlanFile) -> &str {
+    file.path.rsplit('/').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::SecretBytes;
+
+    use super::*;
+
+    #[test]
+    fn sources_have_a_fixed_precedence() {
+        let file = |path: &str, mode, data| PlanFile { path: path.into(), mode, data };
+        let config = |bytes: &[u8]| FileData::Public(bytes.to_vec().into());
+        let files = [
+            file("/a", 0o444, config(b"config")),
+            file("/run/secrets/a", 0o400, FileData::Secret(SecretBytes::new(b"secret".to_vec()))),
+            file("/etc/b", 0o444, config(b"config\n")),
+            file("/binary", 0o444, config(b"\xff")),
+            file("/unreadable", 0, config(b"x")),
+        ];
+        let env = [("a", "env"), ("b", "env"), ("C", "upper"), ("SPIN_VARIABLE_B", "")];
+        let env = env.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let variables = Variables { env: &env, files: &files };
+        let all = [("C", "upper"), ("SPIN_VARIABLE_B", ""), ("a", "secret"), ("b", "config\n")];
+        assert_eq!(variables.all(), all);
+        assert!(variables.get("binary").is_err());
+        assert_eq!((variables.get("c"), variables.get("unreadable")), (Ok(None), Ok(None)));
+        let spin = ["a", "b", "c", "d"].map(|name| variables.get_spin(name));
+        assert_eq!(spin, [Some("secret"), Some(""), Some("upper"), None].map(Ok));
+    }
+}

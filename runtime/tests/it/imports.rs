@@ -1,0 +1,39 @@
+//! Imports that the host lacks.
+
+use skep_api::GrantExtension;
+use skep_runtime::Outcome;
+
+use crate::bench::{Bench, Stage};
+use crate::components::{command, prepare};
+
+#[tokio::test]
+async fn a_missing_import_traps_with_its_name() {
+    let (outcome, _) = Bench::new().run("wants-printer", &[], Stage::default()).await;
+    let name = "`acme:office/printer@1.2.0#print`";
+    assert!(matches!(&outcome, Outcome::Trapped(why) if why.contains(name)), "{outcome}");
+}
+
+#[tokio::test]
+async fn unused_missing_imports_run_unless_the_swarm_is_strict() {
+    let imports = r#"
+        (import "wasi:io/poll@0.2.3" (instance $poll
+            (export "pollable" (type (sub resource)))
+            (export "newer" (func))))
+        (alias export $poll "pollable" (type $pollable))
+        (import "my:own/thing" (instance
+            (export "pollable" (type $alias (eq $pollable)))
+            (export "thing" (type (sub resource)))
+            (export "subscribe" (func (result (own $alias))))))
+        (import "bare" (func))"#;
+    let bench = Bench::new();
+    let component = prepare(&bench, &command(imports, "")).await.unwrap();
+    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &[])).unwrap();
+    assert_eq!(sandbox.wait().await, Outcome::Exited(0));
+
+    let mut grant = GrantExtension::default();
+    grant.deny_wasi_0_3 = true;
+    component.check_policy(&grant).unwrap();
+    grant.strict_imports = true;
+    let error = component.check_policy(&grant).unwrap_err();
+    assert!(error.message.ends_with(": bare, my:own/thing, wasi:io/poll@0.2.3#newer"), "{error}");
+}
