@@ -6,6 +6,7 @@
 //! well, over an in-memory transport.
 
 mod addr;
+mod archives;
 mod catch_panic;
 mod config;
 mod connection;

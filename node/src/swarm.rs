@@ -345,7 +345,11 @@ impl Swarm {
     }
 
     fn show(self: &Arc<Self>, part: Part) {
-        self.routes.set_grpc(Services::new(Service::server(self.clone())), part);
+        self.routes.set_grpc(
+            Services::new(Service::server(self.clone()))
+                .add_service(crate::archives::server(self.clone())),
+            part,
+        );
     }
 
     /// The machine under it.

@@ -68,10 +68,10 @@ pub(crate) async fn get_file(swarm: &Swarm, request: pb::GetFileRequest) -> Resu
     Ok(ReceiverStream::new(receiver))
 }
 
-fn task_id(text: &str) -> Result<Id<Task>> {
+pub(crate) fn task_id(text: &str) -> Result<Id<Task>> {
     text.parse().map_err(|_| {
         let shown: String = text.chars().take(64).collect();
-        Error::invalid(format!("`{shown}` is no task's id"))
+        Error::invalid(format!("`{shown}` is not a task ID"))
     })
 }
 

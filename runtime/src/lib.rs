@@ -75,7 +75,7 @@ pub use compiler::{CompileLimits, Compiler, compile_if_asked};
 pub use component::{Component, PrepareError};
 pub use datagram::{DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox};
 pub use files::{
-    DiskReserve, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
+    DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };
 pub use heap::give_back_memory;
 pub use http::{

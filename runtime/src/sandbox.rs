@@ -172,6 +172,11 @@ impl Sandbox {
         (outcome, output.take())
     }
 
+    /// The task's files, for copying directories in and out.
+    pub fn files(&self) -> crate::FileTree {
+        crate::FileTree(self.task.tree.clone())
+    }
+
     /// Opens a file in one of its folders, by the name that its guests have for it.
     pub async fn open_file(&self, path: &str) -> Result<TaskFile, skep_api::Error> {
         self.task.tree.open_outside(path, Access::Read).await

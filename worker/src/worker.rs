@@ -313,6 +313,12 @@ impl Worker {
         running.sandbox().ok_or_else(|| not_here(task))?.open_file(path).await
     }
 
+    /// The files of a task that runs on this node.
+    pub fn files(&self, task: Id<Task>) -> Result<skep_runtime::FileTree, Error> {
+        let running = self.present.get(task).ok_or_else(|| not_here(task))?;
+        Ok(running.sandbox().ok_or_else(|| not_here(task))?.files())
+    }
+
     /// Makes or replaces a file in a folder of a task that runs here.
     pub async fn create_file(&self, task: Id<Task>, path: &str) -> Result<TaskFile, Error> {
         let running = self.present.get(task).ok_or_else(|| not_here(task))?;

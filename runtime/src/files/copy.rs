@@ -138,7 +138,7 @@ impl TaskFile {
     }
 }
 
-fn write_memory(open: &Open, at: u64, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn write_memory(open: &Open, at: u64, bytes: &[u8]) -> io::Result<()> {
     let mut done = 0;
     while done < bytes.len() {
         done += open.write(at + done as u64, &bytes[done..]).map_err(in_memory)?;
@@ -152,7 +152,7 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-fn in_memory(code: ErrorCode) -> io::Error {
+pub(super) fn in_memory(code: ErrorCode) -> io::Error {
     use io::ErrorKind as Kind;
     let kind = match code {
         ErrorCode::NoEntry => Kind::NotFound,

@@ -12,6 +12,7 @@
 //! `..` is resolved by name before anything is looked up. Links inside a volume are the volume's own:
 //! they lead to its files, also where a config hides one of them under another name.
 
+mod archive;
 mod copy;
 mod descriptor;
 mod host;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 use wasmtime::component::HasData;
 use wasmtime_wasi::filesystem::WasiFilesystemCtxView;
 
+pub use archive::FileTree;
 pub(crate) use copy::Access;
 pub use copy::TaskFile;
 pub use image::ImageFiles;

@@ -2,4 +2,5 @@
 
 pub(crate) mod assignment_cache;
 pub(crate) mod binds;
+mod volume_files;
 pub(crate) mod volumes;

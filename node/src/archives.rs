@@ -1,0 +1,192 @@
+//! The `Archives` service: tar streams to and from this node's tasks and volumes.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, Cursor, Read, Write};
+use std::sync::Arc;
+
+use skep_api::{Error, ErrorKind, Result};
+use skep_runtime::FileTree;
+use skep_wire::pb::archives_server::{Archives, ArchivesServer};
+use skep_wire::{pb, to_status};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::routes::no_swarm;
+use crate::swarm::{State, Swarm};
+use crate::tasks::task_id;
+
+/// Concurrent transfers. Each holds a thread and a list of paths; further ones wait.
+const TRANSFERS_MAX: usize = 4;
+/// Chunks buffered for a slow client before an export pauses.
+const CHUNKS_QUEUED_MAX: usize = 4;
+const CHUNK_BYTES: usize = 256 << 10;
+
+type Reply<T> = std::result::Result<T, Status>;
+
+pub(crate) fn server(swarm: Arc<Swarm>) -> ArchivesServer<Service> {
+    ArchivesServer::new(Service { swarm, transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)) })
+}
+
+#[derive(Clone)]
+pub(crate) struct Service {
+    swarm: Arc<Swarm>,
+    transfers: Arc<Semaphore>,
+}
+
+#[tonic::async_trait]
+impl Archives for Service {
+    async fn stat(
+        &self,
+        request: Request<pb::ArchiveLocation>,
+    ) -> Reply<Response<pb::ArchiveStat>> {
+        let (tree, path) = self.open(request.get_ref()).await.map_err(status)?;
+        let found = tokio::task::spawn_blocking(move || tree.is_directory(&path)).await;
+        let is_directory = found.map_err(internal).flatten().map_err(status)?;
+        Ok(Response::new(pb::ArchiveStat { is_directory }))
+    }
+
+    type ExportStream = ReceiverStream<Reply<pb::ArchiveExportChunk>>;
+
+    async fn export(
+        &self,
+        request: Request<pb::ArchiveLocation>,
+    ) -> Reply<Response<Self::ExportStream>> {
+        let (tree, path) = self.open(request.get_ref()).await.map_err(status)?;
+        let (sender, receiver) = mpsc::channel(CHUNKS_QUEUED_MAX);
+        let (service, download) = (self.clone(), Download(sender.clone()));
+        let export = move || {
+            let mut archive = BufWriter::with_capacity(CHUNK_BYTES, &download);
+            // If the client has disconnected, the next write fails too.
+            let mut warn = |warning| drop(download.send(Vec::new(), vec![warning]));
+            tree.export(&path, &mut archive, &mut warn)?;
+            archive.flush().map_err(internal)
+        };
+        tokio::spawn(async move {
+            if let Err(error) = service.transfer(export).await {
+                // The client may have disconnected.
+                let _ = sender.send(Err(status(error))).await;
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn import(
+        &self,
+        request: Request<Streaming<pb::ArchiveImportChunk>>,
+    ) -> Reply<Response<pb::ArchiveImported>> {
+        let mut stream = request.into_inner();
+        let pb::ArchiveImportChunk { location, data, last } =
+            stream.message().await?.unwrap_or_default();
+        let upload = Upload { stream, chunk: Cursor::new(data), last, tokio: Handle::current() };
+        let (service, location) = (self.clone(), location.unwrap_or_default());
+        // Spawned so that cleanup also runs when the client disconnects.
+        let import = tokio::spawn(async move {
+            match location.volume.is_empty() {
+                true => service.extract(&location, upload).await,
+                false => service.import_volume(&location, upload).await,
+            }
+        });
+        import.await.map_err(internal).flatten().map_err(status)?;
+        Ok(Response::new(pb::ArchiveImported {}))
+    }
+}
+
+impl Service {
+    async fn open(&self, location: &pb::ArchiveLocation) -> Result<(FileTree, String)> {
+        let state = self.swarm.state().await;
+        let State::Member(member) = &*state else { return Err(no_swarm()) };
+        Ok(match location.volume.as_str() {
+            "" => (member.worker().files(task_id(&location.task)?)?, location.path.clone()),
+            volume => (member.worker().volumes().files(volume)?, "/".to_owned()),
+        })
+    }
+
+    async fn import_volume(&self, location: &pb::ArchiveLocation, upload: Upload) -> Result<()> {
+        let (volumes, name) = (self.swarm.volume_store().await?, &location.volume);
+        let is_new = volumes.inspect(name).is_err();
+        let volume = volumes.create(name, BTreeMap::new())?;
+        if let Some(task) = volume.used_by.first() {
+            let message = format!("cannot import into volume {name}: it is in use by task {task}");
+            return Err(Error::new(ErrorKind::FailedPrecondition, message)
+                .hint("scale the service to 0 first, or import into a new volume"));
+        }
+        let result = self.extract(location, upload).await;
+        // A task or another import may have written to the new volume in the meantime.
+        let is_empty = || volume.mountpoint.read_dir().is_ok_and(|mut all| all.next().is_none());
+        if result.is_err()
+            && is_new
+            && is_empty()
+            && let Err(error) = volumes.remove(name).await
+        {
+            tracing::warn!(%error, "cannot remove the volume of a failed import");
+        }
+        result
+    }
+
+    async fn extract(&self, location: &pb::ArchiveLocation, mut upload: Upload) -> Result<()> {
+        let (tree, path) = self.open(location).await?;
+        let tokio = Handle::current();
+        self.transfer(move || tree.import(&path, &mut upload, &tokio)).await
+    }
+
+    /// Runs `work` on its own thread: a slow client must not occupy the small blocking pool.
+    async fn transfer(&self, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
+        let _permit = self.transfers.acquire().await.map_err(internal)?;
+        let (sender, result) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("archive".to_owned());
+        thread.spawn(move || drop(sender.send(work()))).map_err(internal)?;
+        result.await.map_err(internal)?
+    }
+}
+
+/// A blocking writer to the client.
+struct Download(mpsc::Sender<Reply<pb::ArchiveExportChunk>>);
+
+impl Download {
+    fn send(&self, data: Vec<u8>, warnings: Vec<String>) -> io::Result<()> {
+        let sent = self.0.blocking_send(Ok(pb::ArchiveExportChunk { data, warnings }));
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for &Download {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.send(data.to_vec(), Vec::new()).map(|()| data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A blocking reader from the client. Fails if the stream ends before its last chunk.
+struct Upload {
+    stream: Streaming<pb::ArchiveImportChunk>,
+    chunk: Cursor<Vec<u8>>,
+    last: bool,
+    tokio: Handle,
+}
+
+impl Read for Upload {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.chunk.read(buffer)?;
+            if read > 0 || self.last || buffer.is_empty() {
+                return Ok(read);
+            }
+            let next = self.tokio.block_on(self.stream.message()).map_err(io::Error::other)?;
+            let next = next.ok_or_else(|| io::Error::other("the upload was interrupted"))?;
+            (self.chunk, self.last) = (Cursor::new(next.data), next.last);
+        }
+    }
+}
+
+fn status(error: Error) -> Status {
+    to_status(&error)
+}
+
+fn internal(error: impl std::fmt::Display) -> Error {
+    Error::internal(format!("the transfer failed: {error}"))
+}

@@ -1,0 +1,108 @@
+//! Tar export and import of a task's directories or of a volume.
+//!
+//! Both work with a task's own rights: paths resolve beneath a mount, writes count against its size
+//! limit, and configs and secrets can be neither read nor replaced. Every call blocks.
+
+mod export;
+mod import;
+mod location;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use skep_api::{Error, ErrorKind};
+use tokio::runtime::Handle;
+
+use self::location::{Kind, Location};
+use super::space::Space;
+use super::tree::{Found, Tree, components};
+use crate::{PlanDir, PlanDirSource};
+
+/// Memory for the paths that one transfer tracks: about half a million typical entries.
+const PATH_MEMORY_MAX: usize = 64 << 20;
+/// Bookkeeping per tracked path, in addition to its text.
+const PATH_OVERHEAD: usize = 64;
+
+/// The files of a task or a volume, accessed from outside the sandbox.
+pub struct FileTree(pub(crate) Arc<Tree>);
+
+impl FileTree {
+    /// A host directory, mounted at `/`.
+    pub fn of_directory(directory: cap_std::fs::Dir, space: Arc<Space>) -> Result<Self, Error> {
+        let source = PlanDirSource::HostDir(directory, space);
+        let root = PlanDir { path: "/".to_owned(), source, read_only: false };
+        Ok(Self(Arc::new(Tree::new(Vec::new(), vec![root], "/")?)))
+    }
+
+    /// Whether the absolute `path` is a directory. Symbolic links are not followed.
+    pub fn is_directory(&self, path: &str) -> Result<bool, Error> {
+        Ok(match self.0.find(&split(&normalize(path)?)) {
+            Found::Folder(..) => true,
+            Found::Place(place) => Location::new(&self.0, place)
+                .and_then(|location| location.stat())
+                .is_ok_and(|stat| stat.kind == Kind::Directory),
+            Found::File(_) | Found::Missing | Found::NotFolder => false,
+        })
+    }
+
+    /// Writes the contents of the directory `path` as a tar archive. Calls `warn` for each entry
+    /// that is left out.
+    pub fn export(
+        &self,
+        path: &str,
+        archive: &mut dyn Write,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<(), Error> {
+        if !self.is_directory(path)? {
+            return Err(Error::invalid(format!("{path:?} is not a directory")));
+        }
+        export::run(&self.0, &normalize(path)?, archive, warn)
+    }
+
+    /// Extracts a tar archive into the directory `path`, which is created if necessary. An archive
+    /// that is invalid, incomplete or too large changes nothing.
+    pub fn import(&self, path: &str, archive: &mut dyn Read, tokio: &Handle) -> Result<(), Error> {
+        import::run(&self.0, &normalize(path)?, archive, tokio)
+    }
+}
+
+/// An absolute path as `/a/b`. The root is the empty string.
+fn normalize(path: &str) -> Result<String, Error> {
+    Ok(components(path)?.into_iter().flat_map(|name| ["/", name]).collect())
+}
+
+/// The names in a normalized path.
+fn split(path: &str) -> Vec<String> {
+    path.split('/').skip(1).map(str::to_owned).collect()
+}
+
+/// Counts tracked paths against [`PATH_MEMORY_MAX`].
+#[derive(Default)]
+struct PathBudget(usize);
+
+impl PathBudget {
+    fn charge(&mut self, path: &str) -> io::Result<()> {
+        self.0 += path.len() + PATH_OVERHEAD;
+        match self.0 > PATH_MEMORY_MAX {
+            true => Err(io::Error::other("too many entries for one transfer; copy them in parts")),
+            false => Ok(()),
+        }
+    }
+
+    fn refund(&mut self, path: &str) {
+        self.0 = self.0.saturating_sub(path.len() + PATH_OVERHEAD);
+    }
+}
+
+fn failed(action: &str, path: &str, error: &io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            let message = format!("{path:?} does not fit: the mount or the disk is full");
+            Error::new(ErrorKind::FailedPrecondition, message)
+                .hint("`skep system df` shows disk usage")
+        }
+        _ => Error::invalid(format!("cannot {action} {path:?}: {error}")),
+    }
+}

@@ -1,0 +1,146 @@
+use std::fs;
+use std::os::unix::fs::{MetadataExt, symlink};
+
+use skep_api::Bytes;
+use tar::EntryType::{self, Directory, Fifo, GNULongName, Link, Regular, Symlink};
+
+use super::*;
+use crate::{DiskReserve, FileData, PlanFile};
+
+/// A task with a volume at `/data`, a config inside it, `/tmp`, and a read-only `/fixed`.
+struct Fixture {
+    host: tempfile::TempDir,
+    tree: FileTree,
+    tokio: tokio::runtime::Runtime,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let host = tempfile::tempdir().unwrap();
+        let volume = host.path().join("volume");
+        fs::create_dir(&volume).unwrap();
+        let volume =
+            cap_std::fs::Dir::open_ambient_dir(volume, cap_std::ambient_authority()).unwrap();
+        let size = Bytes::kib(256);
+        let space = Space::new(&volume, Some(size), DiskReserve::Bytes(Bytes(0))).unwrap();
+        let mount =
+            |path: &str, source, read_only| PlanDir { path: path.into(), source, read_only };
+        let mounts = vec![
+            mount("/data", PlanDirSource::HostDir(volume, space), false),
+            mount("/tmp", PlanDirSource::Memory(size), false),
+            mount("/fixed", PlanDirSource::Memory(size), true),
+        ];
+        let data = FileData::Public(Arc::new(b"private".to_vec()));
+        let files = vec![PlanFile { path: "/data/app.conf".into(), mode: 0o444, data }];
+        let tree = FileTree(Arc::new(Tree::new(files, mounts, "/").unwrap()));
+        Self { host, tree, tokio: tokio::runtime::Runtime::new().unwrap() }
+    }
+
+    fn import(&self, path: &str, mut archive: &[u8]) -> Result<(), Error> {
+        self.tree.import(path, &mut archive, self.tokio.handle())
+    }
+
+    /// Warnings, then entries as `name=content`.
+    fn export(&self, path: &str) -> Vec<String> {
+        let (mut bytes, mut lines) = (Vec::new(), Vec::new());
+        self.tree.export(path, &mut bytes, &mut |warning| lines.push(warning)).unwrap();
+        for entry in tar::Archive::new(&bytes[..]).entries().unwrap() {
+            let mut entry = entry.unwrap();
+            let target = entry.link_name().unwrap().unwrap_or_default();
+            let mut line = format!("{}={}", entry.path().unwrap().display(), target.display());
+            entry.read_to_string(&mut line).unwrap();
+            lines.push(line);
+        }
+        lines
+    }
+}
+
+/// Entries are a type, a name that is not validated, and the content or link target.
+fn archive(entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
+    let mut builder = tar::Builder::new(Vec::new());
+    for &(kind, name, mut content) in entries {
+        let mut header = tar::Header::new_gnu();
+        header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+        if matches!(kind, Link | Symlink) {
+            header.set_link_name(std::mem::take(&mut content)).unwrap();
+        }
+        header.set_entry_type(kind);
+        header.set_size(content.len() as u64);
+        header.set_mode(0o4750);
+        header.set_mtime(1000);
+        header.set_cksum();
+        builder.append(&header, content.as_bytes()).unwrap();
+    }
+    builder.into_inner().unwrap()
+}
+
+#[test]
+fn an_import_merges_and_is_exported_again() {
+    let fixture = Fixture::new();
+    let long = "ü".repeat(100);
+    for root in ["/data/new", "/tmp"] {
+        fixture.import(root, &archive(&[(Regular, "a/b", "old"), (Regular, "kept", "1")])).unwrap();
+        let entries = [
+            (Directory, "./", ""),
+            (Regular, "./a/b", "first"),
+            (Regular, "a/b", "last"),
+            (Link, "copy", "./a/b"),
+            (Directory, "empty/", ""),
+            (GNULongName, "././@LongLink", &long),
+            (Regular, "short", "2"),
+        ];
+        fixture.import(root, &archive(&entries)).unwrap();
+        let expected = ["a=", "a/b=last", "copy=last", "empty=", "kept=1", &format!("{long}=2")];
+        assert_eq!(fixture.export(root), expected, "{root}");
+    }
+    let file = fs::metadata(fixture.host.path().join("volume/new/a/b")).unwrap();
+    assert_eq!((file.mode() & 0o7777, file.mtime()), (0o750, 1000));
+}
+
+#[test]
+fn an_export_spans_mounts_without_configs_or_link_targets() {
+    let fixture = Fixture::new();
+    fixture.import("/", &archive(&[(Symlink, "data/up", ".."), (Symlink, "tmp/a", "b")])).unwrap();
+    let warning = "skipped \"/data/app.conf\": it is a config or a secret";
+    assert_eq!(fixture.export("/"), [warning, "data=", "data/up=..", "fixed=", "tmp=", "tmp/a=b"]);
+    assert!(!fixture.tree.is_directory("/data/up/volume").unwrap());
+}
+
+#[test]
+fn a_rejected_archive_changes_nothing() {
+    let fixture = Fixture::new();
+    symlink("..", fixture.host.path().join("volume/up")).unwrap();
+    fixture.import("/data", &archive(&[(Regular, "file", "old")])).unwrap();
+    let (before, large) = (fixture.export("/"), "x".repeat(2 << 20));
+    let valid = [
+        (Regular, "data/file", "new"),
+        (Symlink, "data/a/link", "../.."),
+        (Regular, "tmp/a/b", ""),
+    ];
+    for (entry, reason) in [
+        ((Regular, "data/../../x", ""), "must not contain `..`"),
+        ((Regular, "/data/x", ""), "must be relative"),
+        ((Regular, "data/up/x", ""), "is not a directory"),
+        ((Regular, "data/a/link/x", ""), "is not a directory"),
+        ((Regular, "data/a", ""), "a directory with that name"),
+        ((Symlink, "data/x", "/x"), "relative targets"),
+        ((Link, "data/x", "data/app.conf"), "not in the archive"),
+        ((Fifo, "data/x", ""), "only files"),
+        ((Regular, "data/app.conf", ""), "config or a secret"),
+        ((Regular, "fixed/x", ""), "read-only"),
+        ((Regular, "other/x", ""), "not in a volume"),
+        ((Regular, "data/x", &large), "does not fit"),
+        ((Regular, "tmp/x", &large), "does not fit"),
+        ((GNULongName, "././@LongLink", &large), "a header exceeds"),
+    ] {
+        let error = fixture.import("/", &archive(&[&valid[..], &[entry]].concat())).unwrap_err();
+        assert!(error.message.contains(reason), "{}: {error}", entry.1);
+        assert_eq!(fixture.export("/"), before, "{}", entry.1);
+    }
+    for length in [0, 100, 513, 1024, 2048] {
+        let error = fixture.import("/", &archive(&valid)[..length]).unwrap_err();
+        assert!(error.message.contains("truncated"), "{length}: {error}");
+        assert_eq!(fixture.export("/"), before, "{length}");
+    }
+    assert_eq!(fs::read_dir(&fixture.host).unwrap().count(), 1);
+}
