@@ -4,6 +4,7 @@
 //! defaults are Swarm's.
 
 mod access;
+mod context;
 mod dropped;
 mod local;
 mod network;
@@ -19,7 +20,8 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use access::{Access, AccessCreate};
-pub(crate) use local::{Cp, Run, Up};
+pub(crate) use context::{Context, ContextSettings};
+pub(crate) use local::{Build, Cp, Language, New, Run, Up};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};
 pub(crate) use rollout::Rollout;
@@ -49,6 +51,9 @@ pub(crate) struct Connect {
     /// For `skep daemon`, a `unix://` or `tcp://` address to listen on (repeatable).
     #[arg(short = 'H', long = "host", env = "SKEP_HOST", global = true, value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
+    /// Context to use; overrides SKEP_HOST, SKEP_CONTEXT and `skep context use`
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) context: Option<String>,
     /// CA certificate to trust (`tcp://` only)
     #[arg(long, global = true, value_name = "FILE", env = "SKEP_TLS_CA_CERT")]
     pub(crate) tlscacert: Option<PathBuf>,
@@ -68,7 +73,14 @@ pub(crate) struct Connect {
 impl Connect {
     /// Connects to `host` without TLS or a token.
     pub(crate) fn to(host: String) -> Self {
-        Self { hosts: vec![host], tlscacert: None, tlscert: None, tlskey: None, access_token: None }
+        Self {
+            hosts: vec![host],
+            context: None,
+            tlscacert: None,
+            tlscert: None,
+            tlskey: None,
+            access_token: None,
+        }
     }
 }
 
@@ -76,6 +88,10 @@ impl Connect {
 pub(crate) enum Verb {
     /// Run or restart a node
     Daemon(Box<Daemon>),
+    /// Create a Rust, Python or JavaScript project
+    New(New),
+    /// Build components and load them as images
+    Build(Build),
     /// Run one task, stream its output and exit with its exit code
     Run(Box<Run>),
     /// Build and run a compose file on a temporary node until Ctrl-C
@@ -88,6 +104,9 @@ pub(crate) enum Verb {
     /// Manage access tokens and client certificates
     #[command(subcommand, arg_required_else_help = true)]
     Access(Access),
+    /// Manage contexts (named daemon addresses)
+    #[command(subcommand, arg_required_else_help = true)]
+    Context(Context),
     /// Manage nodes
     #[command(subcommand, arg_required_else_help = true)]
     Node(Node),
@@ -360,6 +379,24 @@ pub(crate) enum Volume {
         labels: Vec<String>,
         /// Volume name (default: random)
         name: Option<String>,
+    },
+    /// Write a volume's files to a tar archive
+    Export {
+        /// Output file, or `-` for standard output
+        #[arg(short, long, value_name = "FILE", default_value = "-")]
+        output: PathBuf,
+        /// Volume name
+        name: String,
+    },
+    /// Extract a tar archive into a volume that is not in use
+    ///
+    /// Creates the volume if necessary. Replaces files of the same name and keeps the others.
+    Import {
+        /// Volume name
+        name: String,
+        /// A .tar or .tar.gz file, or `-` for standard input
+        #[arg(default_value = "-")]
+        file: PathBuf,
     },
     /// Remove unused volumes
     Prune {

@@ -10,6 +10,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use skep_node::Connection;
 use skep_wire::ANSWER_BYTES_MAX;
+use skep_wire::pb::archives_client::ArchivesClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
@@ -21,22 +22,35 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::args::Connect;
 use crate::error::{CliError, CliResult};
-use crate::tls;
+use crate::{ssh, tls};
 
 /// Where the daemon is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Address {
     Unix(PathBuf),
     Tcp(String),
+    Ssh(ssh::Destination),
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::Tcp(address) => write!(f, "tcp://{address}"),
+            Self::Ssh(destination) => write!(f, "{destination}"),
+        }
+    }
 }
 
 impl Address {
-    /// Reads `unix:///path` or `tcp://host:port`.
+    /// Parses `unix:///path`, `tcp://host:port` or `ssh://user@host`.
     pub(crate) fn parse(text: &str) -> CliResult<Self> {
         if let Some(path) = text.strip_prefix("unix://") {
             if path.starts_with('/') {
                 return Ok(Self::Unix(path.into()));
             }
+        } else if let Some(destination) = text.strip_prefix("ssh://") {
+            return ssh::Destination::parse(destination).map(Self::Ssh);
         } else if let Some(address) = text.strip_prefix("tcp://") {
             let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
             if port.is_some() {
@@ -44,12 +58,16 @@ impl Address {
             }
         }
         Err(CliError::new(format!("`{text}` is not an address of a daemon"))
-            .hint("use unix:///path/to/skep.sock or tcp://host:port"))
+            .hint("use unix:///path/to/skep.sock, tcp://host:port or ssh://user@host"))
     }
 
-    /// `/run/skep/skep.sock` for root, else `$XDG_RUNTIME_DIR/skep/skep.sock`.
-    pub(crate) fn default_socket() -> Self {
-        Self::Unix(skep_node::default_socket())
+    /// The address in `connect`, or the user's default socket.
+    pub(crate) fn of(connect: &Connect) -> CliResult<Self> {
+        match connect.hosts.as_slice() {
+            [] => Ok(Self::Unix(skep_node::default_socket())),
+            [host] => Self::parse(host),
+            _ => Err(CliError::new("specify only one -H")),
+        }
     }
 }
 
@@ -105,11 +123,7 @@ impl Interceptor for Token {
 impl Client {
     /// A client for the address that flags and environment name.
     pub(crate) fn new(connect: &Connect) -> CliResult<Self> {
-        let address = match connect.hosts.as_slice() {
-            [] => Address::default_socket(),
-            [host] => Address::parse(host)?,
-            _ => return Err(CliError::new("specify only one -H")),
-        };
+        let address = Address::of(connect)?;
         let tls = tls::client_config(connect)?;
         let way = (address.clone(), tls.clone());
         let channel = skep_node::channel(Endpoint::from_static("http://localhost"), move || {
@@ -127,6 +141,10 @@ impl Client {
         NodeControlClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
+    pub(crate) fn archives(&self) -> ArchivesClient<Way> {
+        ArchivesClient::new(self.way())
+    }
+
     pub(crate) fn logs(&self) -> LogsClient<Way> {
         LogsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
@@ -138,19 +156,30 @@ impl Client {
     /// Says plainly if there is no daemon: every command does this first, because the errors of the
     /// transport below tell nobody what to do.
     pub(crate) async fn check(&self) -> CliResult<()> {
-        open(&self.address, self.tls.clone())
-            .await
-            .map(drop)
-            .map_err(|error| self.no_daemon(&error))
+        if !matches!(self.address, Address::Ssh(_)) {
+            return self.connect().await.map(drop);
+        }
+        // Each ssh connection is a login, so test the one that the command goes on to use.
+        match self.node().info(skep_wire::pb::InfoRequest {}).await {
+            // Only transport errors have a source.
+            Err(status) if std::error::Error::source(&status).is_some() => {
+                Err(self.no_daemon(&std::io::Error::other(status.message())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Opens a new connection to the daemon.
+    pub(crate) async fn connect(&self) -> CliResult<Connection> {
+        open(&self.address, self.tls.clone()).await.map_err(|error| self.no_daemon(&error))
     }
 
     fn no_daemon(&self, error: &std::io::Error) -> CliError {
-        let place = match &self.address {
-            Address::Unix(path) => format!("unix://{}", path.display()),
-            Address::Tcp(address) => format!("tcp://{address}"),
-        };
-        let message = format!("Cannot connect to the Skep daemon at {place}: {error}");
+        let message = format!("Cannot connect to the Skep daemon at {}: {error}", self.address);
         CliError::new(message).hint(match error.kind() {
+            _ if matches!(self.address, Address::Ssh(_)) => {
+                "check that `ssh USER@HOST skep info` works".to_owned()
+            }
             std::io::ErrorKind::PermissionDenied => {
                 "run as the user who runs the daemon, or start it with `--group`".to_owned()
             }
@@ -185,8 +214,7 @@ impl Client {
     }
 
     async fn ask(&self, method: http::Method, path: &str) -> CliResult<(http::StatusCode, Value)> {
-        let stream =
-            open(&self.address, self.tls.clone()).await.map_err(|error| self.no_daemon(&error))?;
+        let stream = self.connect().await?;
         let broken = |what: &dyn std::fmt::Display| {
             CliError::new(format!("the daemon's answer to {path} can't be read: {what}"))
         };
@@ -223,6 +251,7 @@ async fn open(
 ) -> std::io::Result<Connection> {
     match address {
         Address::Unix(path) => Ok(Box::new(open_unix(path).await?)),
+        Address::Ssh(destination) => destination.connect().await,
         Address::Tcp(address) => {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;

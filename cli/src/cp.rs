@@ -1,7 +1,4 @@
-//! `skep cp`: a file into a folder of a task, or out of one.
-//!
-//! A task's folders are its volumes and those in memory, under the names that it has for them. They are
-//! on its own node, which is the one to ask.
+//! `skep cp`: copies files and directories to and from a task on the connected node.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +10,7 @@ use crate::args;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::image::{self, Source};
-use crate::{flags, out};
+use crate::{archive, flags, out};
 
 /// One side of a copy.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,30 +34,34 @@ pub(crate) async fn run(client: &Client, args: &args::Cp) -> CliResult<()> {
     match (Side::read(&args.from), Side::read(&args.to)) {
         (Side::Here(file), Side::Task { task, path }) => put(client, file, task, path).await,
         (Side::Task { task, path }, Side::Here(file)) => get(client, task, path, file).await,
-        (Side::Here(_), Side::Here(_)) => Err(CliError::new("no task is named")
-            .hint("name one side of the copy as TASK:/PATH: `skep cp app.db web.1:/data/app.db`")),
+        (Side::Here(_), Side::Here(_)) => Err(CliError::new("neither path is in a task")
+            .hint("write one path as TASK:/PATH: `skep cp app.db web.1:/data/app.db`")),
         _ => Err(CliError::new("copying between tasks is not supported")
-            .hint("copy the file here first: `skep cp web.1:/data/x x`")),
+            .hint("copy to a local path first: `skep cp web.1:/data/x x`")),
     }
 }
 
 async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<()> {
+    let task = find(client, task).await?;
+    let into_directory = is_directory(client, &task, path).await?;
+    if file == "-" && into_directory {
+        return archive::import(client, location(&task, path), file.into()).await;
+    }
+    if file != "-" && Path::new(file).is_dir() {
+        let path = match directory_name(file).filter(|_| into_directory) {
+            Some(name) => format!("{path}/{name}"),
+            None => path.to_owned(),
+        };
+        return archive::import_directory(client, location(&task, &path), file.into()).await;
+    }
     let source: Source = match file {
         "-" => Box::new(tokio::io::stdin()),
-        file => {
-            let opened = tokio::fs::File::open(file).await.map_err(|error| failed(file, &error))?;
-            if opened.metadata().await?.is_dir() {
-                return Err(CliError::new(format!("{file} is a folder"))
-                    .hint("files are copied one by one"));
-            }
-            Box::new(opened)
-        }
+        file => Box::new(tokio::fs::File::open(file).await.map_err(|error| failed(file, &error))?),
     };
-    let path = match path.ends_with('/') {
-        true => format!("{path}{}", name_of(file)?),
+    let path = match into_directory || path.ends_with('/') {
+        true => format!("{}/{}", path.trim_end_matches('/'), name_of(file)?),
         false => path.to_owned(),
     };
-    let task = find(client, task).await?;
     let first = pb::PutFileRequest { task, path, data: Vec::new() };
     let chunks =
         image::chunks(source).map(|data| pb::PutFileRequest { data, ..Default::default() });
@@ -69,7 +70,24 @@ async fn put(client: &Client, file: &str, task: &str, path: &str) -> CliResult<(
 }
 
 async fn get(client: &Client, task: &str, path: &str, file: &str) -> CliResult<()> {
-    let request = pb::GetFileRequest { task: find(client, task).await?, path: path.to_owned() };
+    let task = find(client, task).await?;
+    if is_directory(client, &task, path).await? {
+        let (from, mut to) = (location(&task, path), PathBuf::from(file));
+        if file == "-" {
+            return archive::export(client, from, to).await;
+        }
+        if to.is_dir() {
+            to.extend(directory_name(path));
+        }
+        if to.exists() && !to.is_dir() {
+            return Err(CliError::new(format!(
+                "cannot copy a directory to the file {}",
+                to.display()
+            )));
+        }
+        return archive::export_directory(client, from, to).await;
+    }
+    let request = pb::GetFileRequest { task, path: path.to_owned() };
     let mut chunks = client.node().get_file(request).await?.into_inner();
     if file == "-" {
         while let Some(chunk) = chunks.message().await? {
@@ -93,7 +111,28 @@ async fn get(client: &Client, task: &str, path: &str, file: &str) -> CliResult<(
     written.await
 }
 
-/// The id of a task of the node that is asked.
+fn location(task: &str, path: &str) -> pb::ArchiveLocation {
+    pb::ArchiveLocation { task: task.to_owned(), path: path.to_owned(), ..Default::default() }
+}
+
+async fn is_directory(client: &Client, task: &str, path: &str) -> CliResult<bool> {
+    use tonic::Code::{PermissionDenied, Unavailable, Unimplemented};
+    match client.archives().stat(location(task, path)).await {
+        Ok(stat) => Ok(stat.into_inner().is_directory),
+        // Older nodes reject the call with one of these, depending on their role, but copy files.
+        Err(status) if matches!(status.code(), Unimplemented | PermissionDenied | Unavailable) => {
+            Ok(false)
+        }
+        Err(status) => Err(status.into()),
+    }
+}
+
+/// The name of a directory's copy inside an existing directory. `DIR/.` copies only the contents.
+fn directory_name(path: &str) -> Option<&str> {
+    path.trim_end_matches('/').rsplit('/').next().filter(|name| !["", ".", ".."].contains(name))
+}
+
+/// The ID of a task on the connected node.
 async fn find(client: &Client, name: &str) -> CliResult<String> {
     let found = client.control().get_task(pb::ByName { name: name.to_owned() }).await;
     let row = match found {
@@ -107,7 +146,7 @@ async fn find(client: &Client, name: &str) -> CliResult<String> {
     if task.node.is_some() && task.node != asked.node_id {
         let (node, here) = (row.node_name, asked.node_name);
         return Err(CliError::new(format!("task {name} runs on node {node}, not on {here}"))
-            .hint(format!("its folders are there: ask {node} with `-H`, for task {}", task.id)));
+            .hint(format!("connect to {node} with `-H` and use the task ID {}", task.id)));
     }
     Ok(task.id)
 }
@@ -115,7 +154,8 @@ async fn find(client: &Client, name: &str) -> CliResult<String> {
 fn name_of(path: &str) -> CliResult<&str> {
     let name = Path::new(path).file_name().and_then(|name| name.to_str());
     name.filter(|_| path != "-").ok_or_else(|| {
-        CliError::new(format!("`{path}` has no name for the copy")).hint("name the file, too")
+        CliError::new(format!("cannot derive a file name from `{path}`"))
+            .hint("add a file name to the destination")
     })
 }
 

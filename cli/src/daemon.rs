@@ -1,5 +1,7 @@
 //! `skep daemon`: settings from flags and `--config FILE`, then the node.
 
+mod config_file;
+
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -56,20 +58,10 @@ struct Settings {
     tlskey: Option<PathBuf>,
 }
 
-fn settings(path: Option<&PathBuf>) -> CliResult<Settings> {
-    let Some(path) = path else { return Ok(Settings::default()) };
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| CliError::new(format!("{}: {error}", path.display())))?;
-    toml::from_str(&text).map_err(|error| {
-        CliError::new(format!("{}: {error}", path.display())).hint(
-            "the keys are the daemon's flags without dashes before them: data-root = \"/srv/skep\"",
-        )
-    })
-}
-
 /// Runs a node until SIGTERM or SIGINT.
 pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
-    let file = settings(args.config.as_ref())?;
+    let file: Settings =
+        args.config.as_deref().map(config_file::read).transpose()?.unwrap_or_default();
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
     // openraft tells of a member that can't be reached fifty times a second: the manager tells it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
@@ -152,6 +144,10 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
         listen.push(match Address::parse(host)? {
             Address::Unix(path) => Listen::Unix(path),
             Address::Tcp(address) => Listen::Tcp(address),
+            Address::Ssh(_) => {
+                return Err(CliError::new(format!("the daemon cannot listen on {host}"))
+                    .hint("use a unix:// or tcp:// address in -H and SKEP_HOST"));
+            }
         });
     }
     if listen.is_empty() {

@@ -35,6 +35,14 @@ impl CliError {
         self
     }
 
+    /// A failed file operation, as `open PATH: reason`.
+    pub(crate) fn io(action: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
+        let causes =
+            std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+        let cause = causes.last().map(|cause| format!(": {cause}")).unwrap_or_default();
+        Self::new(format!("{action} {}: {}{cause}", path.display(), crate::flags::os_text(error)))
+    }
+
     /// A flag's value that can't be read, in the words of Docker's client.
     pub(crate) fn flag(flag: &str, value: &str, why: &dyn fmt::Display) -> Self {
         Self::new(format!("invalid argument {value:?} for \"{flag}\" flag: {why}")).code(125)

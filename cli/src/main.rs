@@ -6,8 +6,10 @@
 mod access;
 mod ago;
 mod all_nodes;
+mod archive;
 mod args;
 mod client;
+mod context;
 mod cp;
 mod daemon;
 mod error;
@@ -21,6 +23,7 @@ mod inspect;
 mod local_tasks;
 mod logs;
 mod network;
+mod new;
 mod node;
 mod objects;
 mod out;
@@ -30,12 +33,14 @@ mod registry_auth;
 mod run;
 mod service;
 mod spec;
+mod ssh;
 mod stack;
 mod swarm;
 mod system;
 mod task;
 mod tasks;
 mod tls;
+mod toolchain;
 mod top;
 mod ui;
 mod volume;
@@ -101,8 +106,14 @@ fn run(cli: Cli) -> CliResult<()> {
         }
         Verb::Logout { registry } => return registry_auth::logout(&registry),
         Verb::Up(args) => return stack::up(&args),
+        Verb::New(args) => return new::run(&args),
+        Verb::Context(verb) => return context::run(&connect, verb),
         _ => {}
     }
+    let connect = match verb {
+        Verb::System(args::System::DialStdio { .. }) => context::local(connect),
+        _ => context::resolve(connect)?,
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let client = Client::new(&connect)?;
@@ -121,6 +132,7 @@ fn needs_daemon(verb: &Verb) -> bool {
 async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
     match verb {
         Verb::Run(args) => Box::pin(run::run(client, *args)).await,
+        Verb::Build(args) => stack::build::run(client, &args).await,
         Verb::Cp(args) => cp::run(client, &args).await,
         Verb::Swarm(verb) => swarm::run(client, *verb).await,
         Verb::Access(verb) => access::run(client, verb).await,
@@ -143,8 +155,11 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Ps { all, list } => local_tasks::ps(client, &list, all).await,
         Verb::Logs(args) => local_tasks::read_logs(client, &args).await,
         Verb::Daemon(_) => daemon::restart(client).await,
-        Verb::Up(_) | Verb::Completion { .. } | Verb::Login { .. } | Verb::Logout { .. } => {
-            Err(CliError::new("this command needs no daemon"))
-        }
+        Verb::Up(_)
+        | Verb::New(_)
+        | Verb::Context(_)
+        | Verb::Completion { .. }
+        | Verb::Login { .. }
+        | Verb::Logout { .. } => Err(CliError::new("this command needs no daemon")),
     }
 }

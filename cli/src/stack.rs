@@ -1,5 +1,6 @@
 //! `skep stack`.
 
+pub(crate) mod build;
 mod deploy;
 mod files;
 mod remove;

@@ -26,6 +26,13 @@ pub(crate) async fn run(client: &Client, verb: System) -> CliResult<()> {
             let usage = client.node().disk_usage(pb::DiskUsageRequest {}).await?.into_inner();
             if verbose { print_each(&usage) } else { print_sums(&usage, format.as_deref()) }
         }
+        System::DialStdio { announce } => {
+            let daemon = client.connect().await?;
+            if announce {
+                crate::ssh::announce()?;
+            }
+            crate::ssh::relay(daemon).await
+        }
         System::Events(args) => events::run(client, &args).await,
         System::Info(args) => info::info(client, &args).await,
         System::Prune { all, volumes, force } => {

@@ -7,7 +7,7 @@ use crate::args::{self, ListArgs};
 use crate::client::Client;
 use crate::error::{CliResult, Errors};
 use crate::out::{self, Column, List, row};
-use crate::{all_nodes, filter, inspect, pretty, system};
+use crate::{all_nodes, archive, filter, inspect, pretty, system};
 
 const COLUMNS: &[Column] = &[("Driver", "DRIVER"), ("Name", "VOLUME NAME")];
 /// A volume is on one node: the same name elsewhere is another one.
@@ -29,6 +29,25 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
             let made =
                 client.node().create_volume(pb::CreateVolumeRequest { name, labels }).await?;
             out::line(&made.into_inner().name)
+        }
+        args::Volume::Export { output, name } => {
+            let request = pb::VolumeByName { name: name.clone(), force: false };
+            if !client.node().get_volume(request).await?.into_inner().used_by.is_empty() {
+                out::note(&format!(
+                    "Warning: volume {name} is in use, so the archive may be inconsistent"
+                ));
+            }
+            archive::export(
+                client,
+                pb::ArchiveLocation { volume: name, ..Default::default() },
+                output,
+            )
+            .await
+        }
+        args::Volume::Import { name, file } => {
+            let volume = pb::ArchiveLocation { volume: name.clone(), ..Default::default() };
+            archive::import(client, volume, file).await?;
+            out::line(&name)
         }
         args::Volume::Prune { all, force } => {
             let which = if all { "all volumes" } else { "all anonymous volumes" };

@@ -1,10 +1,44 @@
-//! The flags of `skep run`, `skep up` and `skep cp`.
+//! The flags of `skep new`, `skep build`, `skep run`, `skep up` and `skep cp`.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::{ComposeFiles, ServiceCreate};
+
+#[derive(Debug, Args)]
+pub(crate) struct New {
+    /// Project language
+    #[arg(short, long, value_enum, default_value_t = Language::Rust)]
+    pub(crate) lang: Language,
+    /// Directory to create; its name also names the stack and the image
+    pub(crate) name: PathBuf,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Language {
+    Rust,
+    #[value(alias = "py")]
+    Python,
+    #[value(alias = "javascript")]
+    Js,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Build {
+    #[command(flatten)]
+    pub(crate) files: ComposeFiles,
+    /// Build one project directory, without a compose file, and give its image this name
+    #[arg(short, long, value_name = "NAME", conflicts_with = "ComposeFiles")]
+    pub(crate) tag: Option<String>,
+    /// With --tag: the Cargo target, the Python module, or the file that `npm run build` writes
+    #[arg(long, requires = "tag")]
+    pub(crate) target: Option<String>,
+    /// Services to build (default: all with `build:`), or a project directory
+    #[arg(value_name = "SERVICE|DIRECTORY")]
+    pub(crate) names: Vec<String>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct Run {

@@ -100,6 +100,9 @@ pub(crate) enum Dialect {
 pub(crate) struct StackDeploy {
     #[command(flatten)]
     pub(crate) files: ComposeFiles,
+    /// First build and load the images of services that have `build:`
+    #[arg(long, conflicts_with_all = ["dry_run", "resolve_image"])]
+    pub(crate) build: bool,
     /// Remove services that are no longer in the files
     #[arg(long)]
     pub(crate) prune: bool,

@@ -34,6 +34,13 @@ pub(crate) enum System {
         #[arg(long, value_name = "TEMPLATE", conflicts_with = "verbose")]
         format: Option<String>,
     },
+    /// Relay standard input and output to the daemon; `ssh://` clients run this
+    #[command(hide = true)]
+    DialStdio {
+        /// Print a marker line once connected
+        #[arg(long)]
+        announce: bool,
+    },
     /// Stream events from services, nodes and other objects
     Events(Events),
     /// Show node and swarm information

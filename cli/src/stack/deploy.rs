@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use skep_compose::{Compat, Conversion, Interpolation, discover};
+use skep_compose::{Compat, Interpolation, discover};
 use skep_wire::pb;
 
 use super::files::{self, Files, Found};
@@ -28,8 +28,14 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         ))
         .hint("it is always, changed or never"));
     }
-    let found = files::load(&args.files, Interpolation::On)?;
+    let mut found = files::load(&args.files, Interpolation::On)?;
     let stack = name(args, &found)?;
+    let mut services = found.loaded.project.services.values();
+    if args.build {
+        super::build::services(client, &mut found, &stack).await?;
+    } else if services.any(|service| !service.build.context.is_empty()) {
+        out::note("Using existing images; pass --build to build them first");
+    }
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
@@ -77,26 +83,16 @@ fn name(args: &StackDeploy, found: &Found) -> CliResult<String> {
 }
 
 fn request(args: &StackDeploy, found: &Found, stack: &str) -> CliResult<pb::DeployStackRequest> {
-    let conversion = Conversion { env: files::environment(), compat: found.compat };
-    let spec = skep_compose::convert(stack, &found.loaded.project, &conversion, &Files);
-    let mut spec = spec.map_err(skep_api::Error::from)?;
-    if args.with_registry_auth {
-        for service in &mut spec.services {
-            let component = &mut service.task.component;
-            component.registry_auth = registry_auth::for_image(&component.image)?;
-        }
-    }
+    let credentials = |image: &str| match args.with_registry_auth {
+        true => registry_auth::for_image(image),
+        false => Ok(None),
+    };
     Ok(pb::DeployStackRequest {
-        stack: stack.to_owned(),
-        networks: spec.networks.iter().map(Into::into).collect(),
-        secrets: spec.secrets.iter().map(Into::into).collect(),
-        configs: spec.configs.iter().map(Into::into).collect(),
-        services: spec.services.iter().map(Into::into).collect(),
-        external_networks: spec.external_networks,
         prune: args.prune,
         resolve_image: args.resolve_image.clone(),
         dry_run: args.dry_run,
         fixed_content: found.compat == Compat::Swarm,
+        ..found.request(stack, credentials)?
     })
 }
 

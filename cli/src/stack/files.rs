@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use skep_compose::{Compat, Interpolation, Loaded, Options, ReadFile, SourceFile, discover};
+use skep_api::SecretBytes;
+use skep_compose::{
+    Compat, Conversion, Interpolation, Loaded, Options, ReadFile, SourceFile, discover,
+};
+use skep_wire::pb;
 
 use crate::args::{ComposeFiles, Dialect};
 use crate::error::{CliError, CliResult};
@@ -30,14 +34,49 @@ pub(super) struct Found {
     pub(super) compat: Compat,
 }
 
-/// Reads the files of the command line, or else those of the folder.
+impl Found {
+    /// The stack's name: `given`, else from the environment or the file, else the directory's.
+    pub(super) fn project_name(&self, given: Option<&str>) -> CliResult<String> {
+        let name =
+            discover::name(given, &environment(), &self.folder, &self.loaded.project.name, &Files);
+        Ok(name
+            .map_err(skep_api::Error::from)?
+            .unwrap_or_else(|| discover::name_of_folder(&self.folder)))
+    }
+
+    /// The stack's objects as a deploy request, with the registry `credentials` of each image.
+    pub(super) fn request(
+        &self,
+        stack: &str,
+        credentials: impl Fn(&str) -> CliResult<Option<SecretBytes>>,
+    ) -> CliResult<pb::DeployStackRequest> {
+        let conversion = Conversion { env: environment(), compat: self.compat };
+        let spec = skep_compose::convert(stack, &self.loaded.project, &conversion, &Files);
+        let mut spec = spec.map_err(skep_api::Error::from)?;
+        for service in &mut spec.services {
+            let component = &mut service.task.component;
+            component.registry_auth = credentials(&component.image)?;
+        }
+        Ok(pb::DeployStackRequest {
+            stack: stack.to_owned(),
+            networks: spec.networks.iter().map(Into::into).collect(),
+            secrets: spec.secrets.iter().map(Into::into).collect(),
+            configs: spec.configs.iter().map(Into::into).collect(),
+            services: spec.services.iter().map(Into::into).collect(),
+            external_networks: spec.external_networks,
+            ..Default::default()
+        })
+    }
+}
+
+/// Reads the files that [`paths`] selects.
 pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResult<Found> {
     let compat = match args.compat {
         None => Compat::Both,
         Some(Dialect::Swarm) => Compat::Swarm,
         Some(Dialect::Spec) => Compat::Spec,
     };
-    let files = chosen(args, compat)?;
+    let files = paths(args)?;
     let current = std::env::current_dir()?;
     let working_dir = match files[0].as_str() {
         "-" => current,
@@ -60,12 +99,13 @@ pub(super) fn load(args: &ComposeFiles, interpolation: Interpolation) -> CliResu
     Ok(Found { loaded, folder, compat })
 }
 
-fn chosen(args: &ComposeFiles, compat: Compat) -> CliResult<Vec<String>> {
+/// The compose files on the command line, or else those in the current directory. Never empty.
+pub(super) fn paths(args: &ComposeFiles) -> CliResult<Vec<String>> {
     if !args.files.is_empty() {
         return Ok(args.files.clone());
     }
     let mut found = Vec::new();
-    if compat != Compat::Swarm {
+    if args.compat != Some(Dialect::Swarm) {
         let folder = std::env::current_dir()?.to_string_lossy().into_owned();
         let files = discover::files(&folder, &environment(), &Files);
         found = files.map_err(skep_api::Error::from)?;

@@ -1,189 +1,128 @@
-//! `skep up`: a compose file on a node of its own, in the foreground, for whoever works on it.
+//! `skep up`: builds a compose file and runs it on a temporary node, in the foreground.
 //!
-//! The node is in this process, and all that it keeps is in a temporary folder: Ctrl-C takes both away.
-//! Components are built here (`build:`), and with `--watch` built and deployed again when files change.
-//! A mistake in a file ends nothing then: it is told, and the next change is waited for.
+//! The node runs in this process and keeps its data in a temporary directory; Ctrl-C removes both.
+//! With `--watch`, an error is printed and the next change starts another attempt.
 
-mod build;
-mod changes;
 mod node;
 mod show;
+mod watch;
 
-use std::path::PathBuf;
-use std::time::Duration;
+use std::path::{Path, PathBuf, absolute};
 
-use skep_compose::{Conversion, Interpolation, Project, Warning, discover};
+use skep_compose::Interpolation;
 use skep_wire::pb;
 
-use self::changes::Stamps;
 use self::node::Node;
-use super::files::{self, Files, Found};
-use super::print_actions;
-use crate::args;
+use self::watch::Watcher;
+use super::files::{self, Found};
+use super::{build, print_actions};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::{out, registry_auth};
-
-/// How often files are looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+use crate::{args, out, registry_auth};
 
 pub(super) fn run(args: &args::Up) -> CliResult<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        // Files that can't be read are told before anything is started.
-        let found = files::load(&args.files, Interpolation::On)?;
         let stopped = skep_node::stop_signal()?;
-        let folder = PathBuf::from(&found.folder);
-        let node = Node::start(args.ingress_addr, folder)?;
-        let work = async {
-            let client = node.client().await?;
-            Up { client, args, name: name(args, &found)? }.work(found).await
-        };
-        let ended = tokio::select! {
-            ended = work => ended,
+        let mut node = None;
+        let result = tokio::select! {
+            result = Box::pin(serve(args, &mut node)) => result,
             () = stopped => {
                 out::note("\nStopping");
                 Ok(())
             }
         };
-        // If the node ended by itself, it knows why.
-        node.stop().and(ended)
+        // If the node failed, its error is the cause.
+        node.map_or(Ok(()), Node::stop).and(result)
     })
 }
 
-fn name(args: &args::Up, found: &Found) -> CliResult<String> {
-    let (given, in_file) = (args.stack.as_deref(), &found.loaded.project.name);
-    let chosen = discover::name(given, &files::environment(), &found.folder, in_file, &Files);
-    let chosen = chosen.map_err(skep_api::Error::from)?;
-    Ok(chosen.unwrap_or_else(|| discover::name_of_folder(&found.folder)))
-}
-
-/// What runs, and where.
-struct Up<'a> {
-    client: Client,
-    args: &'a args::Up,
-    name: String,
-}
-
-impl Up<'_> {
-    /// Deploys, shows what tasks write, and deploys again when files change. Never ends well by itself.
-    async fn work(&self, found: Found) -> CliResult<()> {
-        let mut places = places(&found);
-        let before = Stamps::read(&places);
-        self.deploy(found).await?;
-        let showing = show::run(&self.client, &self.name, self.args.ingress_addr);
-        if !self.args.watch {
-            return showing.await;
-        }
-        tokio::select! {
-            ended = showing => ended,
-            never = self.watch(&mut places, before) => match never {},
-        }
-    }
-
-    async fn watch(
-        &self,
-        places: &mut Vec<PathBuf>,
-        mut before: Stamps,
-    ) -> std::convert::Infallible {
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let now = Stamps::read(places);
-            let Some(changed) = now.news(&before) else { continue };
-            out::note(&format!("{} changed", changed.display()));
-            before = now;
-            let again = async {
-                let found = files::load(&self.args.files, Interpolation::On)?;
-                *places = self::places(&found);
-                self.deploy(found).await
-            };
-            if let Err(error) = again.await {
-                error.print();
-            }
-        }
-    }
-
-    async fn deploy(&self, found: Found) -> CliResult<()> {
-        for warning in &found.loaded.warnings {
-            if let Some(text) = worth_telling(warning) {
-                out::note(&text);
-            }
-        }
-        let mut project = found.loaded.project;
-        self.build(&mut project, &found.folder).await?;
-        let conversion = Conversion { env: files::environment(), compat: found.compat };
-        let spec = skep_compose::convert(&self.name, &project, &conversion, &Files);
-        let mut spec = spec.map_err(skep_api::Error::from)?;
-        for service in &mut spec.services {
-            let component = &mut service.task.component;
-            component.registry_auth = registry_auth::for_image(&component.image)?;
-        }
-        let request = pb::DeployStackRequest {
-            stack: self.name.clone(),
-            networks: spec.networks.iter().map(Into::into).collect(),
-            secrets: spec.secrets.iter().map(Into::into).collect(),
-            configs: spec.configs.iter().map(Into::into).collect(),
-            services: spec.services.iter().map(Into::into).collect(),
-            external_networks: spec.external_networks,
-            prune: true,
-            resolve_image: "always".to_owned(),
-            ..Default::default()
-        };
-        let done = self.client.control().deploy_stack(request).await?.into_inner();
-        done.warnings.iter().for_each(|warning| out::note(warning));
-        print_actions(&done.actions)
-    }
-
-    /// Builds what is to be built, puts it into the node's store, and names it.
-    async fn build(&self, project: &mut Project, folder: &str) -> CliResult<()> {
-        for (key, service) in &mut project.services {
-            if service.build.context.is_empty() {
-                continue;
-            }
-            if service.image.is_empty() {
-                service.image = format!("{}-{key}:up", self.name).to_lowercase();
-            }
-            let context = PathBuf::from(folder).join(&service.build.context);
-            let component = build::component(key, &context, &service.build.target).await?;
-            let file = tokio::fs::File::open(&component).await.map_err(|error| {
-                CliError::new(format!(
-                    "open {}: {}",
-                    component.display(),
-                    crate::flags::os_text(&error)
-                ))
-            })?;
-            crate::image::upload(&self.client, &service.image, Box::new(file)).await?;
-        }
-        Ok(())
-    }
-}
-
-/// All that is deployed comes from there.
-fn places(found: &Found) -> Vec<PathBuf> {
-    let folder = PathBuf::from(&found.folder);
-    let contexts = found.loaded.project.services.values().map(|service| &service.build.context);
-    let contexts =
-        contexts.filter(|context| !context.is_empty()).map(|context| folder.join(context));
-    let mut places: Vec<PathBuf> = contexts.chain([folder.clone()]).collect();
-    // What lies in another one is looked at with it.
-    let all = places.clone();
-    places.retain(|place| !all.iter().any(|other| other != place && place.starts_with(other)));
-    places.dedup();
-    places
-}
-
-/// A warning without `build`, which has its effect here.
-fn worth_telling(warning: &Warning) -> Option<String> {
-    let warning = match warning {
-        Warning::Unsupported(keys) => {
-            let mut keys = keys.clone();
-            keys.retain(|key| key != "build");
-            if keys.is_empty() {
-                return None;
-            }
-            Warning::Unsupported(keys)
-        }
-        other => other.clone(),
+/// Runs until an error. The caller owns the node, so that it can stop it after a cancellation.
+async fn serve(args: &args::Up, node: &mut Option<Node>) -> CliResult<()> {
+    let mut watcher = args.watch.then(|| start_watching(&args.files)).transpose()?;
+    let found = match &mut watcher {
+        Some(watcher) => load_when_valid(&args.files, watcher).await,
+        None => files::load(&args.files, Interpolation::On)?,
     };
-    Some(warning.to_string().trim_end_matches('\n').to_owned())
+    let stack = found.project_name(args.stack.as_deref())?;
+    let node = node.insert(Node::start(args.ingress_addr, PathBuf::from(&found.folder))?);
+    let client = node.client().await?;
+    let output = show::run(&client, &stack, args.ingress_addr);
+    let Some(mut watcher) = watcher else {
+        deploy(&client, &stack, found).await?;
+        return output.await;
+    };
+    let redeploy = async {
+        let mut found = found;
+        loop {
+            if let Err(error) = deploy(&client, &stack, found).await {
+                report(&error);
+            }
+            watcher.changed().await;
+            found = load_when_valid(&args.files, &mut watcher).await;
+        }
+    };
+    tokio::select! {
+        result = output => result,
+        result = redeploy => result,
+    }
+}
+
+fn start_watching(compose: &args::ComposeFiles) -> CliResult<Watcher> {
+    let paths = files::paths(compose)?;
+    let mut watcher = Watcher::default();
+    for path in paths.iter().chain(&compose.env_files) {
+        if path == "-" {
+            return Err(CliError::new("--watch cannot read a compose file from standard input")
+                .hint("save it to a file and pass that with -c"));
+        }
+        std::fs::metadata(path).map_err(|error| CliError::io("open", path.as_ref(), &error))?;
+        watcher.add(absolute(path)?);
+    }
+    let directory = absolute(&paths[0])?.with_file_name("");
+    watcher.add(directory.join(".env"));
+    watcher.add(directory);
+    out::line(&watch::banner())?;
+    Ok(watcher)
+}
+
+/// Loads the compose files, retrying after each change, and watches the paths that they name.
+async fn load_when_valid(compose: &args::ComposeFiles, watcher: &mut Watcher) -> Found {
+    let found = loop {
+        match files::load(compose, Interpolation::On) {
+            Ok(found) => break found,
+            Err(error) => report(&error),
+        }
+        watcher.changed().await;
+    };
+    let services = || found.loaded.project.services.values();
+    for context in services().filter_map(|service| build::context(&found.folder, &service.build)) {
+        watcher.add(context);
+    }
+    for mount in services().flat_map(|service| &service.volumes) {
+        if mount.kind == "bind" && !mount.read_only {
+            watcher.exclude(Path::new(&found.folder).join(&mount.source));
+        }
+    }
+    found
+}
+
+fn report(error: &CliError) {
+    error.print();
+    out::note("Waiting for a change");
+}
+
+async fn deploy(client: &Client, stack: &str, mut found: Found) -> CliResult<()> {
+    build::services(client, &mut found, stack).await?;
+    for warning in &found.loaded.warnings {
+        out::note(warning.to_string().trim_end_matches('\n'));
+    }
+    let request = pb::DeployStackRequest {
+        prune: true,
+        resolve_image: "always".to_owned(),
+        ..found.request(stack, registry_auth::for_image)?
+    };
+    let done = client.control().deploy_stack(request).await?.into_inner();
+    done.warnings.iter().for_each(|warning| out::note(warning));
+    print_actions(&done.actions)
 }

@@ -1,6 +1,8 @@
 //! Tests that start a real daemon. They share one binary, so they link once and run in parallel.
 
 mod access;
+mod archives;
+mod build;
 mod churn;
 mod client;
 mod crash;
@@ -20,6 +22,7 @@ mod otlp;
 mod page;
 mod pages;
 mod registry;
+mod remote;
 mod running;
 mod samples;
 mod sdk;

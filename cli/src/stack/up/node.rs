@@ -95,7 +95,7 @@ impl Node {
         match self.running.take().map(JoinHandle::join) {
             None => Ok(()),
             Some(Ok(ended)) => ended,
-            Some(Err(_)) => Err(CliError::new("the node broke down")),
+            Some(Err(_)) => Err(CliError::new("the node panicked")),
         }
     }
 }
@@ -110,7 +110,7 @@ impl Folder {
         let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
         made.map_err(|error| {
             CliError::new(format!("{}: {}", path.display(), crate::flags::os_text(&error)))
-                .hint("TMPDIR names another place for temporary files")
+                .hint("set TMPDIR to a writable directory")
         })?;
         Ok(Self(path))
     }
@@ -123,7 +123,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            crate::out::note(&format!("{} stays: {error}", self.0.display()));
+            crate::out::note(&format!("cannot remove {}: {error}", self.0.display()));
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) async fn run(client: &Client, stack: &str, ingress: IpAddr) -> CliRes
         tokio::select! {
             moved = moves.message() => {
                 if moved?.is_none() {
-                    return Err(CliError::new("the node has ended"));
+                    return Err(CliError::new("the node stopped"));
                 }
                 for service in shown.look_at_services().await? {
                     let services = vec![service];
@@ -44,13 +44,22 @@ struct Shown<'a> {
     stack: &'a str,
     ingress: IpAddr,
     services: BTreeSet<String>,
+    /// The port announcements already printed.
+    ports: BTreeSet<String>,
     /// Tasks by their ids: what they are called, and what was said of them last.
     tasks: BTreeMap<String, (String, String)>,
 }
 
 impl<'a> Shown<'a> {
     fn new(client: &'a Client, stack: &'a str, ingress: IpAddr) -> Self {
-        Self { client, stack, ingress, services: BTreeSet::new(), tasks: BTreeMap::new() }
+        Self {
+            client,
+            stack,
+            ingress,
+            services: BTreeSet::new(),
+            ports: BTreeSet::new(),
+            tasks: BTreeMap::new(),
+        }
     }
 
     /// Tells where new services listen; answers their ids.
@@ -60,14 +69,16 @@ impl<'a> Shown<'a> {
         let mut new = Vec::new();
         for row in rows {
             let service = Service::try_from(row.service.unwrap_or_default())?;
-            if !self.services.insert(service.id.to_string()) {
-                continue;
+            if self.services.insert(service.id.to_string()) {
+                new.push(service.id.to_string());
             }
-            new.push(service.id.to_string());
             for port in &service.endpoint.ports {
                 let at = SocketAddr::new(self.ingress, port.published);
                 let name = self.short(&service.spec.name);
-                out::note(&format!("{name} listens on {at} ({})", port.protocol.name()));
+                let line = format!("{name} is published on {at} ({})", port.protocol.name());
+                if self.ports.insert(line.clone()) {
+                    out::note(&line);
+                }
             }
         }
         Ok(new)
@@ -119,9 +130,10 @@ impl<'a> Shown<'a> {
 fn news(task: &Task) -> String {
     let err = &task.status.err;
     match task.status.state {
-        TaskState::Running if task.is_wanted() => "runs".to_owned(),
+        TaskState::Running if task.is_wanted() => "is running".to_owned(),
+        TaskState::Preparing => "is preparing its component".to_owned(),
         TaskState::Complete => "is complete".to_owned(),
-        TaskState::Pending if !err.is_empty() => format!("waits: {err}"),
+        TaskState::Pending if !err.is_empty() => format!("is pending: {err}"),
         TaskState::Failed | TaskState::Rejected => format!("failed: {err}"),
         _ => String::new(),
     }

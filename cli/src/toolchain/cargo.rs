@@ -1,60 +1,41 @@
-//! Components out of `build:`: a Cargo project, or a file that something else builds.
+//! Builds a Rust project and finds the component among Cargo's artifacts.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use serde_json::Value;
-use tokio::process::Command;
 
+use super::{INSTALL_RUST_TARGET, Job, execute};
 use crate::error::{CliError, CliResult};
-use crate::out;
 
-/// What components are built for.
 const TARGET: &str = "wasm32-wasip2";
 
-/// A component that cargo made: the name of what it was made of, and where it is.
+/// A Cargo target's name and its `.wasm` file.
 type Made = (String, PathBuf);
 
-/// Builds the component of a service, and answers where it is.
-pub(super) async fn component(service: &str, context: &Path, target: &str) -> CliResult<PathBuf> {
-    if context.extension().is_some_and(|extension| extension == "wasm") {
-        return Ok(context.to_owned());
-    }
-    if !context.join("Cargo.toml").is_file() {
-        let message =
-            format!("service {service}: there is no Cargo project in {}", context.display());
-        return Err(CliError::new(message).hint(
-            "`build:` names the folder of a Cargo.toml, or a `.wasm` file that something else builds",
-        ));
-    }
-    out::note(&format!("Building {service}"));
-    let made = cargo(service, context).await?;
-    choose(service, target, made)
-}
-
-async fn cargo(service: &str, context: &Path) -> CliResult<Vec<Made>> {
-    let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let built = Command::new(program)
+pub(super) async fn build(job: &Job<'_>) -> CliResult<PathBuf> {
+    let mut cargo = job.command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo
         .args(["build", "--release", "--target", TARGET])
         .args(["--message-format", "json-render-diagnostics"])
-        .current_dir(context)
-        .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
-        .kill_on_drop(true)
-        .output()
-        .await;
-    let built = built.map_err(|error| {
-        CliError::new(format!("cargo can't be started: {}", crate::flags::os_text(&error)))
-            .hint("https://rustup.rs installs it")
-    })?;
-    if !built.status.success() {
-        return Err(CliError::new(format!("service {service} does not build"))
-            .hint(format!("if the target is missing: `rustup target add {TARGET}`")));
+        .stdout(Stdio::piped());
+    let install = format!("install Rust from https://rustup.rs, then run `{INSTALL_RUST_TARGET}`");
+    let output = execute(&mut cargo, &install).await?;
+    if !output.status.success() {
+        let hint = lacks_target(job).await.then(|| job.install_hint(INSTALL_RUST_TARGET));
+        return Err(CliError { hint, ..job.failure("cargo", &output) });
     }
-    Ok(String::from_utf8_lossy(&built.stdout).lines().filter_map(made).collect())
+    let messages = String::from_utf8_lossy(&output.stdout);
+    choose(job.name, job.target, messages.lines().filter_map(made).collect())
 }
 
-/// Reads a line of what cargo tells.
+async fn lacks_target(job: &Job<'_>) -> bool {
+    let mut rustc = job.command(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+    let output = rustc.args(["--print", "target-libdir", "--target", TARGET]).output().await;
+    output.is_ok_and(|output| !Path::new(String::from_utf8_lossy(&output.stdout).trim()).is_dir())
+}
+
+/// Parses one of Cargo's JSON messages.
 fn made(line: &str) -> Option<Made> {
     let message: Value = serde_json::from_str(line).ok()?;
     let kinds = message["target"]["kind"].as_array()?;
@@ -75,12 +56,14 @@ fn choose(service: &str, target: &str, mut made: Vec<Made>) -> CliResult<PathBuf
     }
     match made.len() {
         1 if target.is_empty() => Ok(made.swap_remove(0).1),
-        0 => Err(CliError::new(format!("service {service}: the project has no component"))
-            .hint("it needs a program, or a library with `crate-type = [\"cdylib\"]`")),
+        0 => Err(CliError::new(format!("cannot build {service}: Cargo produced no component"))
+            .hint("add a binary target or a library with `crate-type = [\"cdylib\"]`")),
         _ => {
             let names: Vec<_> = made.into_iter().map(|(name, _)| name).collect();
-            Err(CliError::new(format!("service {service}: the project has no `{wanted}`"))
-                .hint(format!("name one with `build.target`: {}", names.join(", "))))
+            Err(CliError::new(format!(
+                "cannot build {service}: no Cargo target is named `{wanted}`"
+            ))
+            .hint(format!("select one with `build.target` or --target: {}", names.join(", "))))
         }
     }
 }

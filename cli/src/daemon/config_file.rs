@@ -1,0 +1,63 @@
+//! Reads the daemon's `--config` file: YAML if its name ends in `.yaml` or `.yml`, otherwise TOML.
+
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+
+use crate::error::{CliError, CliResult};
+
+pub(super) fn read<T: DeserializeOwned + Default>(path: &Path) -> CliResult<T> {
+    parse(path, &std::fs::read(path).map_err(|error| CliError::io("open", path, &error))?)
+}
+
+fn parse<T: DeserializeOwned + Default>(path: &Path, bytes: &[u8]) -> CliResult<T> {
+    let invalid =
+        |reason: &dyn std::fmt::Display| CliError::new(format!("{}: {reason}", path.display()));
+    let text = skep_api::decode_text(bytes).map_err(|error| invalid(&error))?;
+    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    let parsed = if extension == "yaml" || extension == "yml" {
+        serde_yaml::from_str::<Option<T>>(&text)
+            .map(Option::unwrap_or_default)
+            .map_err(|error| invalid(&error))
+    } else {
+        toml::from_str(&text).map_err(|error| invalid(&error))
+    };
+    parsed.map_err(|error| match text.lines().position(|line| line.contains('\u{a0}')) {
+        Some(line) => error.hint(format!("line {} has a non-breaking space; use a plain space", line + 1)),
+        None => error.hint(
+            "keys are flag names: `data-root: /srv/skep` in a .yaml file, `data-root = \"/srv/skep\"` in TOML",
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::daemon::Settings;
+
+    fn settings(name: &str, bytes: &[u8]) -> CliResult<String> {
+        parse::<Settings>(name.as_ref(), bytes).map(|settings| format!("{settings:?}"))
+    }
+
+    #[test]
+    fn yaml_and_toml_give_the_same_settings() {
+        let toml = settings("skep.conf", b"node-name = '007'\nallow-bind = ['/srv']").unwrap();
+        let yaml = "\u{feff}node-name: 007\rallow-bind:\r\n  - /srv\n";
+        let utf16: Vec<u8> = yaml.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(settings("skep.yaml", yaml.as_bytes()).unwrap(), toml);
+        assert_eq!(settings("skep.YML", &utf16).unwrap(), toml);
+        assert_eq!(settings("a.yml", b"# empty\n").unwrap(), settings("a.toml", b"").unwrap());
+    }
+
+    #[test]
+    fn errors_name_their_cause() {
+        for (text, cause) in [
+            ("data_root: /x", "unknown field `data_root`"),
+            ("group: a\ngroup: b", "duplicate"),
+            ("host:\n\u{a0} - x", "line 2 has a non-breaking space"),
+        ] {
+            let error = format!("{:?}", settings("a.yaml", text.as_bytes()).unwrap_err());
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

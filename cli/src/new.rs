@@ -1,0 +1,106 @@
+//! `skep new`: creates a project from the templates in `cli/templates`, which the binary embeds.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use crate::args::{self, Language};
+use crate::error::{CliError, CliResult};
+use crate::{out, toolchain};
+
+/// Leaves room for suffixes such as `_default` within the 63 characters of an object name.
+const NAME_LENGTH_MAX: usize = 48;
+
+/// A path in the project and its content. `{{name}}` stands for the project's name.
+type Template = (&'static str, &'static str);
+
+const COMPOSE: Template = ("compose.yaml", include_str!("../templates/compose.yaml"));
+const RUST: &[Template] = &[
+    COMPOSE,
+    (".gitignore", "/target\n"),
+    (".cargo/config.toml", include_str!("../templates/rust/config.toml")),
+    ("Cargo.toml", include_str!("../templates/rust/Cargo.toml.in")),
+    ("src/lib.rs", include_str!("../templates/rust/lib.rs")),
+];
+const PYTHON: &[Template] = &[
+    COMPOSE,
+    (".gitignore", "/.venv\n/app.wasm\n__pycache__\n"),
+    ("app.py", include_str!("../templates/python/app.py")),
+    ("wit/world.wit", include_str!("../templates/python/world.wit")),
+];
+const JAVASCRIPT: &[Template] = &[
+    COMPOSE,
+    (".gitignore", "/node_modules\n/app.wasm\n"),
+    ("app.js", include_str!("../templates/js/app.js")),
+    ("build.mjs", include_str!("../templates/js/build.mjs")),
+    ("package.json", include_str!("../templates/js/package.json.in")),
+    ("wit/world.wit", include_str!("../templates/js/world.wit")),
+];
+
+pub(crate) fn run(args: &args::New) -> CliResult<()> {
+    let (templates, setup) = match args.lang {
+        Language::Rust => (RUST, toolchain::INSTALL_RUST_TARGET),
+        Language::Python => (PYTHON, toolchain::INSTALL_PYTHON_TOOLS),
+        Language::Js => (JAVASCRIPT, toolchain::INSTALL_JS_TOOLS),
+    };
+    create(&args.name, templates)?;
+    let directory = args.name.display();
+    out::line(&format!(
+        "Created {directory}. In that directory, run:\n  {setup}\n  skep up --watch"
+    ))
+}
+
+fn create(directory: &Path, templates: &[Template]) -> CliResult<()> {
+    let absolute = std::path::absolute(directory)?;
+    let name = absolute.file_name().unwrap_or_default().to_string_lossy();
+    if !is_name(&name) {
+        return Err(CliError::new(format!("invalid project name {name:?}")).hint(format!(
+            "use up to {NAME_LENGTH_MAX} lowercase letters and digits, starting with a letter, with \
+             `-` or `_` between words: `my-app`"
+        )));
+    }
+    let mut existing = directory.read_dir().into_iter().flatten().flatten();
+    if existing.any(|entry| entry.file_name() != ".git") {
+        return Err(CliError::new(format!(
+            "{} already exists and is not empty",
+            directory.display()
+        ))
+        .hint("choose another name"));
+    }
+    for (file, content) in templates {
+        let path = directory.join(file);
+        let failed = |error: io::Error| CliError::io("create", &path, &error);
+        fs::create_dir_all(path.with_file_name("")).map_err(failed)?;
+        fs::write(&path, content.replace("{{name}}", &name)).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Whether `name` is valid for a Cargo package, an npm package, an image and a stack.
+fn is_name(name: &str) -> bool {
+    let is_word =
+        |word: &str| !word.is_empty() && word.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9'));
+    name.len() <= NAME_LENGTH_MAX
+        && name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name.split(['-', '_']).all(is_word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_project_needs_a_valid_name_and_an_empty_directory() {
+        let parent = tempfile::tempdir().unwrap();
+        for name in ["My", "1st", "a b", "a-", "a\"", "é", "..", &"a".repeat(49)] {
+            let error = create(&parent.path().join(name), RUST).unwrap_err();
+            assert!(error.message.starts_with("invalid project name"), "{name}");
+        }
+        assert_eq!(parent.path().read_dir().unwrap().count(), 0);
+        let project = parent.path().join("apps/my-app_2");
+        create(&project, RUST).unwrap();
+        assert!(fs::read_to_string(project.join("Cargo.toml")).unwrap().contains("\"my-app_2\""));
+        assert!(create(&project, PYTHON).unwrap_err().message.contains("not empty"));
+        assert!(!project.join("app.py").exists());
+    }
+}

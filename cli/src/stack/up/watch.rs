@@ -1,0 +1,208 @@
+//! Detects source changes by polling, which also works on network and virtual file systems.
+//!
+//! file | watched
+//! --- | ---
+//! named as an input: compose files, `.env`, a `.wasm` build context | yes
+//! git-ignored, hidden, an editor's backup, or known build output | no
+//! in a writable bind mount | no
+//! receives this process's output | no
+//! rewritten by every build | only between builds
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use ignore::WalkBuilder;
+
+use crate::out;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Files per directory tree. Scanning more would take longer than the poll interval.
+const FILES_MAX: usize = 50_000;
+/// Consecutive builds that may change a file before it counts as their output.
+const REWRITES_MAX: u32 = 2;
+/// How much of the end of a changed file is searched for the banner.
+const TAIL_BYTES_MAX: u64 = 1 << 20;
+const BUILD_DIRECTORIES: [&str; 3] = ["target", "node_modules", "__pycache__"];
+const IGNORED_SUFFIXES: [&str; 3] = [".wasm", "~", "#"];
+
+/// The modification time and size of each file.
+type Snapshot = BTreeMap<PathBuf, (Option<SystemTime>, u64)>;
+
+#[derive(Default)]
+pub(super) struct Watcher {
+    roots: BTreeSet<PathBuf>,
+    excluded: BTreeSet<PathBuf>,
+    snapshot: Snapshot,
+    /// For each file that the last build changed, how many consecutive builds did.
+    rewrites: BTreeMap<PathBuf, u32>,
+}
+
+/// The line to print when watching starts. It identifies a copy of the output, as `tee` writes.
+pub(super) fn banner() -> String {
+    format!("Watching for changes (process {}); press Ctrl-C to stop", std::process::id())
+}
+
+impl Watcher {
+    /// Starts watching a file or a directory tree.
+    pub(super) fn add(&mut self, root: PathBuf) {
+        if self.roots.insert(root.clone()) {
+            let files = self.scan(&root);
+            if files.len() == FILES_MAX {
+                out::note(&format!(
+                    "Warning: watching only {FILES_MAX} files in {}; list generated files in .gitignore",
+                    root.display()
+                ));
+            }
+            for (path, stamp) in files {
+                self.snapshot.entry(path).or_insert(stamp);
+            }
+        }
+    }
+
+    /// Stops watching a path, unless it contains a root.
+    pub(super) fn exclude(&mut self, path: PathBuf) {
+        if !self.roots.iter().any(|root| root.starts_with(&path)) {
+            self.snapshot.retain(|file, _| !file.starts_with(&path));
+            self.excluded.insert(path);
+        }
+    }
+
+    /// Called after a build. Waits for a change, which may have happened during that build.
+    pub(super) async fn changed(&mut self) {
+        let mut changed = self.changes_during_build();
+        while changed.is_empty() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            changed = self.changes();
+            // No build is running, so these are not build output.
+            self.rewrites.retain(|path, _| !changed.contains(path));
+        }
+        out::note(&format!("{} changed", changed[0].display()));
+    }
+
+    fn changes_during_build(&mut self) -> Vec<PathBuf> {
+        let mut changed = self.changes();
+        let count = |path: &PathBuf| self.rewrites.get(path).map_or(1, |count| count + 1);
+        self.rewrites = changed.iter().map(|path| (path.clone(), count(path))).collect();
+        for path in changed.extract_if(.., |path| self.rewrites[path] > REWRITES_MAX) {
+            out::note(&format!(
+                "{} is rewritten during every build: add it to .gitignore, or save it again to rebuild",
+                path.display()
+            ));
+        }
+        changed
+    }
+
+    /// The files that were created, modified or removed since the last call.
+    fn changes(&mut self) -> Vec<PathBuf> {
+        let now: Snapshot = self.roots.iter().flat_map(|root| self.scan(root)).collect();
+        let written = now.iter().filter(|(path, stamp)| match self.snapshot.get(*path) {
+            Some(before) => before != *stamp,
+            // The first build creates it.
+            None => !path.ends_with("Cargo.lock"),
+        });
+        let removed = self.snapshot.iter().filter(|(path, _)| !now.contains_key(*path));
+        let paths = written.chain(removed).map(|(path, _)| path.clone());
+        let (logs, changed): (Vec<_>, _) =
+            paths.partition(|path| is_own_output(path).unwrap_or(false));
+        self.snapshot = now;
+        logs.into_iter().for_each(|log| self.exclude(log));
+        changed
+    }
+
+    fn scan(&self, root: &Path) -> Snapshot {
+        // Outside a repository, only the project's own ignore files apply.
+        let in_repository = root.ancestors().any(|directory| directory.join(".git").exists());
+        let excluded = self.excluded.clone();
+        let mut walk = WalkBuilder::new(root);
+        walk.require_git(in_repository).parents(in_repository).follow_links(true);
+        walk.filter_entry(move |entry| {
+            let name = entry.file_name().to_string_lossy();
+            !BUILD_DIRECTORIES.contains(&&*name)
+                && !IGNORED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+                && !excluded.contains(entry.path())
+        });
+        let files = walk.build().flatten().filter_map(|entry| {
+            let found = entry.metadata().ok().filter(|found| found.is_file())?;
+            Some((entry.into_path(), (found.modified().ok(), found.len())))
+        });
+        files.take(FILES_MAX).collect()
+    }
+}
+
+fn is_own_output(path: &Path) -> io::Result<bool> {
+    let mut file = File::open(path)?;
+    let found = file.metadata()?;
+    for stream in [io::stdout().as_fd(), io::stderr().as_fd()] {
+        let stream = File::from(stream.try_clone_to_owned()?).metadata()?;
+        if (stream.dev(), stream.ino()) == (found.dev(), found.ino()) {
+            return Ok(true);
+        }
+    }
+    let mut tail = Vec::new();
+    file.seek(SeekFrom::Start(found.len().saturating_sub(TAIL_BYTES_MAX)))?;
+    file.take(TAIL_BYTES_MAX).read_to_end(&mut tail)?;
+    Ok(String::from_utf8_lossy(&tail).contains(&banner()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn write(path: &Path, text: &str) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    #[test]
+    fn only_sources_count_as_changes() {
+        let project = tempfile::tempdir().unwrap();
+        let at = |name: &str| project.path().join(name);
+        write(&at(".gitignore"), "/dist\n*.db\n!seed.db\n.env\n");
+        let mut watcher = Watcher::default();
+        for root in ["", ".env", "dist/input.wasm"] {
+            watcher.add(at(root));
+        }
+        watcher.exclude(at("mounted"));
+        watcher.exclude(at(""));
+        write(&at("output.txt"), &banner());
+        for name in [
+            "target/x",
+            ".hidden",
+            "Cargo.lock",
+            "dist/x",
+            "a/b.db",
+            "app.wasm",
+            "a~",
+            "mounted/x",
+            "output.txt",
+        ] {
+            write(&at(name), "x");
+            assert!(watcher.changes().is_empty(), "{name}");
+        }
+        for name in ["src/lib.rs", ".env", "Cargo.lock", "seed.db", "dist/input.wasm"] {
+            write(&at(name), "other");
+            assert_eq!(watcher.changes(), [at(name)]);
+        }
+        fs::remove_file(at("src/lib.rs")).unwrap();
+        assert_eq!(watcher.changes(), [at("src/lib.rs")]);
+    }
+
+    #[test]
+    fn a_file_that_every_build_writes_stops_causing_builds() {
+        let project = tempfile::tempdir().unwrap();
+        let mut watcher = Watcher::default();
+        watcher.add(project.path().to_owned());
+        let rebuilds = ["1", "22", "333", "4444"].map(|text| {
+            write(&project.path().join("bundle.js"), text);
+            watcher.changes_during_build().len()
+        });
+        assert_eq!(rebuilds, [1, 1, 0, 0]);
+    }
+}

@@ -1,0 +1,6 @@
+name: "{{name}}"
+services:
+  web:
+    build: .
+    image: "{{name}}:latest"
+    ports: ["8080:8080"]

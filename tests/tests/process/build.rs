@@ -1,0 +1,46 @@
+//! `skep build` without compilers. `pages.rs` builds each project template with the real ones.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use skep_tests::{Daemon, guest};
+
+#[test]
+fn a_missing_tool_is_named_with_its_install_command() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    for (language, tool, install) in [
+        ("rust", "cargo", "rustup target add wasm32-wasip2"),
+        ("python", "componentize-py", "pip install componentize-py"),
+        ("js", "npm", "apt install npm"),
+    ] {
+        daemon.skep(&["new", "--lang", language, language])?.ok()?;
+        let mut build = daemon.client();
+        build.args(["build", language]).env("PATH", daemon.folder()).env_remove("CARGO");
+        let error = daemon.run(&mut build)?.refused()?;
+        ensure!(
+            error.contains(&format!("cannot run {tool}")) && error.contains(install),
+            "{error}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn images_are_loaded_only_if_every_selected_service_builds() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    fs::copy(guest("files")?, daemon.folder().join("a.wasm"))?;
+    let compose = "name: app\nservices: {a: {build: a.wasm}, b: {build: home}, c: {image: x}}\n";
+    fs::write(daemon.folder().join("compose.yaml"), compose)?;
+    for (command, reason) in [
+        (&["build"][..], "cannot build b: no project"),
+        (&["stack", "deploy", "--build"], "cannot build b: no project"),
+        (&["build", "a", "c"], "\"c\" is not a service with `build:`"),
+    ] {
+        let error = daemon.skep(command)?.refused()?;
+        ensure!(error.contains(reason), "{error}");
+    }
+    assert_eq!(daemon.skep(&["image", "ls", "--format", "yaml"])?.ok()?, "---\n[]\n");
+    assert_eq!(daemon.skep(&["build", "a"])?.ok()?, "Loaded image: app-a:latest\n");
+    assert_eq!(daemon.skep(&["build", "-t", "one:1", "a.wasm"])?.ok()?, "Loaded image: one:1\n");
+    Ok(())
+}
