@@ -93,8 +93,12 @@ fn play(file: &str, heading: &str) -> Result<()> {
 
     let scripts: Vec<String> = page.steps.iter().map(|step| step.commands.clone()).collect();
     let script = scripts.join(&format!("echo '{MARK}'\n")).replace("skep swarm init", &init);
+    // A page enters each project that `skep new` creates; its published port changes there.
+    let cd = format!(
+        "cd() {{ command cd \"$1\"; sed -i s/8080/{port}/g compose.yaml $(find . -name app.py); }}"
+    );
     let mut shell = Command::new("sh");
-    shell.args(["-ec", &format!("exec 2>&1\n{script}")]).current_dir(&folder);
+    shell.args(["-ec", &format!("exec 2>&1\n{cd}\n{script}")]).current_dir(&folder);
     let finished = daemon.run_within(with_tools(&daemon, &mut shell)?, LIMIT)?;
     ensure!(finished.code == 0, "{file}: {finished:?}");
     for (step, printed) in page.steps.iter().zip(finished.stdout.split(&format!("{MARK}\n"))) {
@@ -118,6 +122,7 @@ fn with_tools<'a>(daemon: &Daemon, shell: &'a mut Command) -> Result<&'a mut Com
     with_guest_compiler(shell, vec![tools, sdk.join("bin")])?;
     shell
         .env("SKEP_HOST", daemon.host())
+        .env("XDG_CONFIG_HOME", daemon.folder())
         .env("ZIG_GLOBAL_CACHE_DIR", sdk.join("zig-cache"))
         .env("ZIG_LOCAL_CACHE_DIR", sdk.join("zig-cache"));
     Ok(shell)
@@ -126,6 +131,16 @@ fn with_tools<'a>(daemon: &Daemon, shell: &'a mut Command) -> Result<&'a mut Com
 #[test]
 fn getting_started_works_as_it_is_written() -> Result<()> {
     play("getting-started.md", "")
+}
+
+#[test]
+fn the_volumes_guide_works_as_it_is_written() -> Result<()> {
+    play("volumes.md", "")
+}
+
+#[test]
+fn the_contexts_guide_works_as_it_is_written() -> Result<()> {
+    play("remote-access.md", "\n## Contexts\n")
 }
 
 #[test]
