@@ -57,6 +57,7 @@ mod sandbox;
 mod secret;
 mod slots;
 mod sockets;
+mod sql_memory;
 mod state;
 mod stdio;
 mod store;
@@ -99,6 +100,7 @@ pub use rate::{LOG_BURST_MAX, LOG_RATE_MAX};
 pub use runtime::{Load, Runtime, RuntimeConfig};
 pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, StartError};
 pub use secret::lock_secret;
+pub use sql_memory::SqlMemory;
 pub use stdio::LINE_MAX;
 pub use store::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,

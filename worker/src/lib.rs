@@ -9,6 +9,7 @@
 //! | `mesh` | connections to the tasks of other nodes |
 //! | `egress` | connections that leave the swarm, and the rules that deny them |
 //! | `storage` | volumes, bind mounts and cached assignments |
+//! | `stores` | key-value and SQLite stores, on this node and over the mesh |
 //! | `telemetry` | logs, usage history, traffic counters and OTLP export |
 //!
 //! Invariants:
@@ -30,6 +31,7 @@ mod fabric;
 mod ingress;
 mod mesh;
 mod storage;
+mod stores;
 mod tasks;
 mod telemetry;
 #[cfg(test)]

@@ -27,6 +27,7 @@ use crate::mesh::{Alone, Links, MeshConfig, PeerLoad};
 use crate::storage::assignment_cache::{Keep, SealKey};
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
+use crate::stores::NodeStores;
 use crate::tasks::engine::{Engine, Sandboxes};
 use crate::tasks::inventory::{Present, ServiceLoad, Usage};
 use crate::tasks::supervisor::{Parts, Supervisor};
@@ -158,7 +159,8 @@ impl Worker {
         let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
         let logs = open_logs(&config)?;
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
-        let (fabric, links) = fabric(node, config.mesh);
+        let (fabric, links) = fabric(node, config.mesh.clone());
+        let stores = NodeStores::new(&config, links.as_ref(), &channel);
         let mesh_port = links.as_ref().map_or(0, Links::port);
         let (sender, assignments) = mpsc::channel(ASSIGNMENTS_MAX);
         let (asker, asks) = mpsc::channel(ASKS_MAX);
@@ -177,7 +179,7 @@ impl Worker {
         };
         let identity = (node, Place { addr: config.addr, mesh_port });
         let history = History::new(node, present.clone(), fabric.calls().clone());
-        let kept = Kept::new(&logs, &volumes, links.as_ref(), &history);
+        let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
         let agent = Agent::new(channel, identity, config.description, engine.clone(), kept, ends);
         let line = agent.line();
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
@@ -190,6 +192,7 @@ impl Worker {
             fabric,
             volumes: volumes.clone(),
             binds: config.binds,
+            stores,
             logs: logs.clone(),
             reports,
             asks,
@@ -197,9 +200,8 @@ impl Worker {
             present: present.clone(),
             tracer,
         };
-        let supervisor = Supervisor::new(parts, keep, config.clock);
         let stop = CancellationToken::new();
-        let supervising = supervisor.run(assignments, stop.clone());
+        let supervising = Supervisor::new(parts, keep, config.clock).run(assignments, stop.clone());
         let tasks = spawn(supervising, agent, history, links.clone(), stop.clone());
         Ok(Self {
             volumes,

@@ -45,7 +45,8 @@ impl DiskReserve {
     /// Unless a node is told otherwise.
     pub const DEFAULT: Self = Self::Percent(5);
 
-    fn of(self, total: u64) -> u64 {
+    /// The reserve of a disk of `total` bytes.
+    pub fn of(self, total: u64) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes.0,
             Self::Percent(percent) => (total / 100 * u64::from(percent)).max(Self::MIN.0),

@@ -12,6 +12,7 @@
 mod fallback;
 mod load;
 mod reachability;
+mod stores;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,6 +43,7 @@ use super::tcp_fallback::{self, Lifeline};
 use super::{Call, Mesh, MeshConfig, Packet, Passport, transport};
 use crate::fabric::{Fabric, Refusal, Taken};
 use crate::ingress::request::Silence;
+use crate::stores::Home;
 use crate::tasks::engine::Stream;
 
 /// How long connecting to a node may take, with the handshake.
@@ -84,6 +86,7 @@ struct Inner {
     hear_of: Arc<dyn Fn(SocketAddr) + Send + Sync>,
     /// What takes the calls of others.
     fabric: OnceLock<Weak<Fabric>>,
+    stores: OnceLock<Weak<Home>>,
     nodes: Mutex<BTreeMap<Id<Node>, Other>>,
     waiting: Arc<Semaphore>,
     /// Where others come who can't make a link.
@@ -122,6 +125,7 @@ impl Links {
             passport: config.passport,
             hear_of: config.hear_of,
             fabric: OnceLock::new(),
+            stores: OnceLock::new(),
             nodes: Mutex::default(),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
         })))
@@ -333,6 +337,10 @@ impl Links {
         let Ok(Ok(asked)) = tokio::time::timeout(CALL_TIMEOUT, read).await else { return };
         let (call, purpose) = match asked {
             Asked::Task(call, purpose) => (call, purpose),
+            Asked::Store(store) => {
+                let Some(home) = self.0.stores.get().and_then(Weak::upgrade) else { return };
+                return Box::pin(home.serve(node, store, stream)).await;
+            }
             Asked::Packets => {
                 let ended = tcp_fallback::receive(stream, |packet| self.0.take(node, packet)).await;
                 return tracing::debug!(%node, ?ended, "a connection for datagrams ended");

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use prost::Message;
-use skep_api::{Id, Protocol};
+use skep_api::{Id, Protocol, StoreRecord};
 use skep_runtime::DATAGRAM_MAX;
 use skep_wire::pb;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -38,6 +38,8 @@ pub(super) enum Asked {
     Packets,
     /// Nothing: it tells where a manager is.
     Manager(SocketAddr),
+    /// To use a store whose home is the called node.
+    Store(Id<StoreRecord>),
 }
 
 /// What a connection is opened for.
@@ -66,6 +68,11 @@ pub(super) fn manager_bytes(manager: SocketAddr) -> Vec<u8> {
     bytes_of(&pb::MeshCall { manager: manager.to_string(), ..pb::MeshCall::default() })
 }
 
+/// The same for a store.
+pub(super) fn store_bytes(store: Id<StoreRecord>) -> Vec<u8> {
+    bytes_of(&pb::MeshCall { store: id_bytes(store), ..pb::MeshCall::default() })
+}
+
 fn bytes_of(call: &pb::MeshCall) -> Vec<u8> {
     let call = call.encode_to_vec();
     // It has no field that could make it longer than the limit.
@@ -85,6 +92,9 @@ pub(super) async fn read_asked(from: &mut (impl AsyncRead + Unpin)) -> io::Resul
     let mut bytes = vec![0; len];
     from.read_exact(&mut bytes).await?;
     let call = pb::MeshCall::decode(&bytes[..]).map_err(odd)?;
+    if !call.store.is_empty() {
+        return read_id(&call.store).map(Asked::Store);
+    }
     if !call.manager.is_empty() {
         return address(&call.manager).map(Asked::Manager);
     }

@@ -207,7 +207,7 @@ fn extension_keys(kept: &Kept) -> BTreeSet<AssignmentKey> {
         AssignmentItem::Task(task) => Some(GrantExtension::id(task.task)),
         _ => None,
     });
-    ids.chain([NodeExtension::ID]).map(AssignmentKey::Config).collect()
+    ids.chain([NodeExtension::ID, skep_api::StoreTable::ID]).map(AssignmentKey::Config).collect()
 }
 
 /// The file of a secret or config, and what is in it.

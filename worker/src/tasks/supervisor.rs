@@ -32,6 +32,7 @@ use crate::ingress::{Publisher, Troubles};
 use crate::storage::assignment_cache::Keep;
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
+use crate::stores::NodeStores;
 use crate::tasks::engine::{Engine, Ready, Running};
 use crate::tasks::health::{self, Patient};
 use crate::tasks::inventory::Present;
@@ -58,6 +59,7 @@ pub(crate) struct Parts<E> {
     pub(crate) publisher: Publisher,
     pub(crate) volumes: Volumes,
     pub(crate) binds: Binds,
+    pub(crate) stores: Arc<NodeStores>,
     pub(crate) logs: Logs,
     pub(crate) reports: Arc<Reports>,
     /// Who asks for the tasks that are here.
@@ -193,6 +195,7 @@ impl<E: Engine> Supervisor<E> {
             self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());
             self.parts.fabric.outside().set_peers(self.wanted.peers());
         }
+        self.parts.stores.update(&self.wanted);
         for network in affected.names {
             match self.wanted.names(network) {
                 Some(table) => self.parts.fabric.set_names(table),

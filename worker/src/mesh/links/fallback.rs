@@ -134,7 +134,7 @@ impl Links {
 
 impl Inner {
     /// What connections with a node hang on; none if it was removed.
-    fn line(&self, node: Id<Node>) -> Option<Lifeline> {
+    pub(super) fn line(&self, node: Id<Node>) -> Option<Lifeline> {
         let mut nodes = self.nodes();
         let other = nodes.entry(node).or_default();
         (other.place != Some(PeerPlace::Removed)).then(|| other.line.clone())

@@ -66,6 +66,7 @@ impl<E: Engine> Supervisor<E> {
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
         let plan = Plan { grant, files, dirs, network, output, tracer };
         let extension = plan::extension(task, &self.wanted);
+        let extension = extension.map(|extension| self.parts.stores.grant(task, &plan, extension));
         match extension.and_then(|extension| ready.start(plan, extension)) {
             Ok(running) => {
                 if kind == WorkloadKind::Http {

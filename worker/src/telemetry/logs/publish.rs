@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use skep_api::PeerNode;
@@ -15,6 +16,7 @@ use tonic::{Code, Status};
 use super::{Logs, server};
 use crate::mesh::Links;
 use crate::storage::volumes::Volumes;
+use crate::stores::NodeStores;
 use crate::telemetry::history::History;
 
 /// How many readings one node serves at once: each has files open.
@@ -30,6 +32,7 @@ pub(crate) struct Kept {
     /// None if nothing leads to other nodes.
     pub(crate) links: Option<Links>,
     history: History,
+    stores: Arc<NodeStores>,
 }
 
 impl Kept {
@@ -38,9 +41,10 @@ impl Kept {
         volumes: &Volumes,
         links: Option<&Links>,
         history: &History,
+        stores: &Arc<NodeStores>,
     ) -> Self {
         let (logs, volumes, history) = (logs.clone(), volumes.clone(), history.clone());
-        Self { logs, volumes, links: links.cloned(), history }
+        Self { logs, volumes, links: links.cloned(), history, stores: stores.clone() }
     }
 }
 
@@ -53,6 +57,9 @@ pub(crate) async fn serve(
     let mut readings: BTreeMap<u64, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(message) = wanted.message().await? {
         readings.retain(|id, reading| !message.end.contains(id) && !reading.is_finished());
+        for job in message.store_jobs {
+            tokio::spawn(kept.stores.clone().run_job(job));
+        }
         for pb::Subscription { id, request } in message.begin {
             if readings.len() >= READINGS_MAX {
                 tracing::warn!(id, "too many read this node's logs");

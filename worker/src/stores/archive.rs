@@ -1,0 +1,111 @@
+//! A store as one SQLite file: its database, plus a table with its key-value data.
+//!
+//! Every function blocks.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use rusqlite::backup::{Backup, StepResult};
+use rusqlite::{Connection, OptionalExtension};
+use skep_runtime::{SqlMemory, StoreResult};
+use skep_wire::pb;
+
+use super::confine::{as_host, confine};
+use super::database::{connect, sqlite, used_bytes};
+use super::home::{KEY_VALUE_FILE, SQL_FILE, existing};
+use super::key_value::{SCHEMA, TABLE, put};
+use super::sql::MEMORY_BYTES_MAX;
+use super::{KEY_BYTES_MAX, VALUE_BYTES_MAX, check_size, failed};
+
+/// Creates an empty store in `directory`.
+pub(super) fn create(directory: &Path) -> StoreResult<()> {
+    let keys = create_file(&directory.join(KEY_VALUE_FILE))?;
+    keys.execute_batch(SCHEMA).map_err(sqlite)?;
+    journal_mode(&keys, "WAL")?;
+    journal_mode(&create_file(&directory.join(SQL_FILE))?, "WAL")
+}
+
+pub(super) fn measure(directory: &Path) -> StoreResult<pb::StoreUsage> {
+    let keys = connect(&existing(directory, KEY_VALUE_FILE)?)?;
+    let count = keys.query_row("SELECT count(*) FROM skep_key_value", [], |row| row.get(0));
+    Ok(pb::StoreUsage {
+        keys: count.map_err(sqlite)?,
+        key_value_bytes: used_bytes(&keys)?,
+        sqlite_bytes: used_bytes(&connect(&existing(directory, SQL_FILE)?)?)?,
+    })
+}
+
+/// Writes a snapshot of each database of a store to `file`. Guests can keep writing.
+pub(super) fn export(directory: &Path, file: &Path) -> StoreResult<()> {
+    let (sql, mut archive) = (connect(&existing(directory, SQL_FILE)?)?, create_file(file)?);
+    let copied = Backup::new(&sql, &mut archive).and_then(|backup| backup.step(-1));
+    if copied.map_err(sqlite)? != StepResult::Done {
+        return Err(failed("the database is locked; try again"));
+    }
+    // The copy has the source's journal mode, which this connection has not noticed.
+    drop(archive);
+    let archive = connect(file)?;
+    journal_mode(&archive, "DELETE")?;
+    archive.execute_batch(SCHEMA).map_err(sqlite)?;
+    copy_keys(&connect(&existing(directory, KEY_VALUE_FILE)?)?, &archive)
+}
+
+/// Turns the archive at [`SQL_FILE`] in `directory` into a store. The archive's schema can run
+/// code, so it is confined like a guest.
+pub(super) fn import(directory: &Path, cancelled: &Arc<AtomicBool>) -> StoreResult<()> {
+    let import = || {
+        let path = directory.join(SQL_FILE);
+        let (len, archive) = (path.metadata().map_err(failed)?.len(), connect(&path)?);
+        confine(&archive, cancelled).map_err(sqlite)?;
+        if len == 0 || len != used_bytes(&archive)? {
+            return Err(failed("it is not a complete SQLite database"));
+        }
+        let check = archive.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
+        if let Some(damage) = Some(check.map_err(sqlite)?).filter(|check| check != "ok") {
+            return Err(failed(damage));
+        }
+        let keys = create_file(&directory.join(KEY_VALUE_FILE))?;
+        keys.execute_batch(SCHEMA).map_err(sqlite)?;
+        let kind = "SELECT type FROM pragma_table_list(?)";
+        let kind = archive.query_row(kind, [TABLE], |row| row.get::<_, String>(0));
+        match kind.optional().map_err(sqlite)?.as_deref() {
+            None => {}
+            Some("table") => {
+                // Computed columns must not expand a small file to fill the disk.
+                keys.pragma_update(None, "max_page_count", len / 1024 + 16).map_err(sqlite)?;
+                copy_keys(&archive, &keys)?;
+                let drop_table = "PRAGMA foreign_keys = OFF; DROP TABLE skep_key_value";
+                archive.execute_batch(drop_table).map_err(sqlite)?;
+            }
+            Some(_) => return Err(failed(format!("`{TABLE}` must be an ordinary table"))),
+        }
+        journal_mode(&keys, "WAL")?;
+        as_host(&archive, || journal_mode(&archive, "WAL"))
+    };
+    let imported = SqlMemory::new(MEMORY_BYTES_MAX as usize).charge(cancelled, import);
+    imported.map_err(|error| failed(format!("cannot import the file: {error}")))
+}
+
+fn copy_keys(from: &Connection, to: &Connection) -> StoreResult<()> {
+    let transaction = to.unchecked_transaction().map_err(sqlite)?;
+    let query = "SELECT CAST(key AS TEXT), CAST(value AS BLOB) FROM skep_key_value";
+    let mut query = from.prepare(query).map_err(sqlite)?;
+    for entry in query.query_map([], |row| Ok((row.get(0)?, row.get(1)?))).map_err(sqlite)? {
+        let (key, value): (String, Vec<u8>) = entry.map_err(sqlite)?;
+        check_size("key", key.len(), KEY_BYTES_MAX)?;
+        check_size("value", value.len(), VALUE_BYTES_MAX)?;
+        put(to, &key, Some(&value))?;
+    }
+    transaction.commit().map_err(sqlite)
+}
+
+fn create_file(path: &Path) -> StoreResult<Connection> {
+    File::create_new(path).map_err(failed)?;
+    connect(path)
+}
+
+fn journal_mode(connection: &Connection, mode: &str) -> StoreResult<()> {
+    connection.pragma_update(None, "journal_mode", mode).map_err(sqlite)
+}

@@ -1,0 +1,107 @@
+//! SQLite files, their size limit, and the threads that wait for them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, ErrorCode, OpenFlags};
+use skep_runtime::{DiskReserve, SqlMemory, StoreError, StoreResult};
+use tokio::runtime::{Builder, Runtime};
+
+use super::failed;
+
+/// The threads of all stores. They start on demand and mostly wait for the disk.
+pub(super) const THREADS_MAX: usize = 64;
+
+/// One SQLite file of a store.
+pub(super) struct Database {
+    pub(super) path: PathBuf,
+    /// The size limit, which follows the services' declarations.
+    pub(super) size_bytes: Arc<AtomicU64>,
+    pub(super) reserve: DiskReserve,
+}
+
+impl Database {
+    /// Lets `connection` grow the file up to the size limit, but not into the disk's reserve.
+    /// Deleting data stays possible in either case.
+    pub(super) fn limit_growth(&self, connection: &Connection) -> StoreResult<()> {
+        let (used, page_bytes) = (used_bytes(connection)?, pragma(connection, "page_size")?);
+        let limit = self.size_bytes.load(Ordering::Relaxed);
+        let pages = limit.min(used + free_bytes(&self.path, self.reserve)?) / page_bytes;
+        connection.pragma_update(None, "max_page_count", pages.max(1)).map_err(sqlite)
+    }
+}
+
+/// Opens an existing file. A commit returns only after it is on the disk.
+pub(super) fn connect(path: &Path) -> StoreResult<Connection> {
+    if !SqlMemory::install() {
+        return Err(failed("SQLite was initialised before its memory limits were installed"));
+    }
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    // This VFS locks the file once for the whole process, so a read takes no lock in the kernel.
+    let connection = Connection::open_with_flags_and_vfs(path, flags, "unix-excl").map_err(
+        |error| match error {
+            // The message would show a guest the path.
+            rusqlite::Error::SqliteFailure(code, _) => failed(code),
+            error => sqlite(error),
+        },
+    )?;
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true).map_err(sqlite)?;
+    let settings = "PRAGMA cell_size_check = ON; PRAGMA synchronous = FULL; \
+                    PRAGMA temp_store = MEMORY; PRAGMA cache_size = -256; \
+                    PRAGMA journal_size_limit = 8388608";
+    connection.execute_batch(settings).map_err(sqlite)?;
+    Ok(connection)
+}
+
+/// The size of a database, free pages included.
+pub(super) fn used_bytes(connection: &Connection) -> StoreResult<u64> {
+    Ok(pragma(connection, "page_count")? * pragma(connection, "page_size")?)
+}
+
+/// The free space above the reserve on the disk of `path`.
+pub(super) fn free_bytes(path: &Path, reserve: DiskReserve) -> StoreResult<u64> {
+    let disk = rustix::fs::statvfs(path).map_err(failed)?;
+    Ok((disk.f_bavail * disk.f_frsize).saturating_sub(reserve.of(disk.f_blocks * disk.f_frsize)))
+}
+
+/// Starts `work` on a store thread. The node's own blocking threads are few, and Raft needs them.
+pub(super) fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> StoreResult<T> + Send + 'static,
+) -> impl Future<Output = StoreResult<T>> {
+    static THREADS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+        Builder::new_current_thread()
+            .max_blocking_threads(THREADS_MAX)
+            .thread_stack_size(SqlMemory::STACK_BYTES)
+            .thread_name("skep-store")
+            .build()
+    });
+    let started = THREADS.as_ref().map(|threads| threads.spawn_blocking(work)).map_err(failed);
+    async { started?.await.map_err(failed)? }
+}
+
+/// Drops `value` on a store thread: closing a connection can write to the disk.
+pub(super) fn close(value: impl Send + 'static) {
+    drop(blocking(move || {
+        drop(value);
+        Ok(())
+    }));
+}
+
+pub(super) fn sqlite(error: rusqlite::Error) -> StoreError {
+    match (error.sqlite_error_code(), error) {
+        (Some(ErrorCode::DiskFull), _) => StoreError::Full(
+            "the store has reached its size limit, or its home node's disk is full".to_owned(),
+        ),
+        (Some(ErrorCode::OutOfMemory), _) => failed("the statement exceeded its memory limit"),
+        // Without the statement, which can be long.
+        (_, rusqlite::Error::SqlInputError { msg, .. }) => failed(msg),
+        (_, error) => failed(error),
+    }
+}
+
+fn pragma(connection: &Connection, name: &str) -> StoreResult<u64> {
+    connection.pragma_query_value(None, name, |row| row.get(0)).map_err(sqlite)
+}

@@ -1,0 +1,109 @@
+//! The stores whose data is on this node.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use skep_api::{Id, StoreRecord, StoreTable};
+use skep_runtime::{DiskReserve, StoreError, StoreResult};
+use tokio::sync::{OnceCell, watch};
+
+use super::database::{Database, blocking, close};
+use super::key_value::KeyValue;
+use super::sql::{Session, Sql};
+use super::{Request, Response, failed, lock};
+
+pub(super) const KEY_VALUE_FILE: &str = "key-value.db";
+pub(super) const SQL_FILE: &str = "sqlite.db";
+
+/// The stores of this node, each in a directory named by its id.
+pub(crate) struct Home {
+    pub(super) root: PathBuf,
+    pub(super) reserve: DiskReserve,
+    pub(super) table: watch::Sender<StoreTable>,
+    /// Created, and emptied, by the first job that needs it.
+    pub(super) scratch: OnceCell<PathBuf>,
+    stores: Mutex<BTreeMap<Id<StoreRecord>, Arc<Store>>>,
+}
+
+/// The databases of a store, each opened on first use.
+#[derive(Default)]
+pub(super) struct Store {
+    size_bytes: Arc<AtomicU64>,
+    pub(super) key_value: OnceCell<Arc<KeyValue>>,
+    sql: OnceCell<Arc<Sql>>,
+}
+
+impl Home {
+    pub(super) fn new(root: PathBuf, reserve: DiskReserve) -> Arc<Self> {
+        let (table, scratch, stores) = Default::default();
+        Arc::new(Self { root, reserve, table, scratch, stores })
+    }
+
+    /// Applies new size limits, and closes the stores that no task can use any more.
+    pub(super) fn set_table(&self, table: StoreTable) {
+        let mut stores = lock(&self.stores);
+        let mut unused = std::mem::take(&mut *stores);
+        for (id, hosted) in table.hosted.iter().filter(|(_, hosted)| !hosted.clients.is_empty()) {
+            let store = unused.remove(id).unwrap_or_default();
+            store.size_bytes.store(hosted.size_bytes, Ordering::Relaxed);
+            stores.insert(*id, store);
+        }
+        drop(stores);
+        unused.into_values().for_each(close);
+        self.table.send_replace(table);
+    }
+
+    pub(super) fn store(&self, id: Id<StoreRecord>) -> Option<Arc<Store>> {
+        lock(&self.stores).get(&id).cloned()
+    }
+
+    pub(super) fn directory(&self, id: Id<StoreRecord>) -> PathBuf {
+        self.root.join(id.to_string())
+    }
+
+    /// Serves a request of an authorised caller.
+    pub(super) async fn call(
+        &self,
+        id: Id<StoreRecord>,
+        session: &mut Session,
+        request: Request,
+    ) -> StoreResult<Response> {
+        let store = self.store(id).ok_or(StoreError::AccessDenied)?;
+        match request {
+            Request::Sql(statement) => {
+                let open = || self.open(id, &store, SQL_FILE, Sql::open);
+                session.execute(store.sql.get_or_try_init(open).await?, statement).await
+            }
+            request => {
+                let open = || self.open(id, &store, KEY_VALUE_FILE, KeyValue::open);
+                store.key_value.get_or_try_init(open).await?.call(request).await
+            }
+        }
+    }
+
+    async fn open<T: Send + 'static>(
+        &self,
+        id: Id<StoreRecord>,
+        store: &Store,
+        file: &'static str,
+        open: fn(Database) -> StoreResult<T>,
+    ) -> StoreResult<T> {
+        let (directory, size_bytes) = (self.directory(id), store.size_bytes.clone());
+        let reserve = self.reserve;
+        blocking(move || open(Database { path: existing(&directory, file)?, size_bytes, reserve }))
+            .await
+    }
+}
+
+/// The path of a store's file. SQLite would take a file of length zero for a new database.
+pub(super) fn existing(directory: &Path, file: &str) -> StoreResult<PathBuf> {
+    let path = Some(directory.join(file));
+    path.filter(|path| path.metadata().is_ok_and(|file| file.len() > 0)).ok_or_else(|| {
+        failed(format!(
+            "the store's file {file} is missing on its home node; \
+             restore it with `skep store import --force`"
+        ))
+    })
+}

@@ -1,0 +1,194 @@
+//! What the leader asks of a home node: create, measure, export, import and delete a store.
+//!
+//! A new store is built in a scratch directory and renamed, so it is complete or absent.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use skep_api::{Bytes, StoreSpec};
+use skep_runtime::StoreResult;
+use skep_wire::pb;
+use skep_wire::pb::store_job::Kind;
+use skep_wire::pb::store_job_reply::Reply;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+use super::confine::CancelOnDrop;
+use super::database::{blocking, free_bytes};
+use super::home::SQL_FILE;
+use super::{Home, NodeStores, archive, failed};
+
+/// The size of a piece of an export: far below gRPC's 4 MiB.
+const CHUNK_BYTES: usize = 256 << 10;
+/// An archive holds two databases.
+const ARCHIVE_BYTES_MAX: u64 = 2 * StoreSpec::SIZE_MAX.0;
+/// The time to check and unpack an archive: enough for the largest on a slow disk.
+const UNPACK_TIME_MAX: Duration = Duration::from_secs(3600);
+/// Jobs that read a whole store at once; more wait. Each occupies a store thread.
+const SCANS_MAX: usize = 4;
+
+/// A directory that is deleted when it is dropped.
+struct Scratch(PathBuf);
+
+impl NodeStores {
+    /// Runs a job, if the leader still waits for it.
+    pub(crate) async fn run_job(self: Arc<Self>, job: pb::StoreJob) {
+        let (replies, queued) = mpsc::channel(1);
+        let sent = stream::iter([Reply::Job(job.id)]).chain(ReceiverStream::new(queued));
+        let sent = sent.map(|reply| pb::StoreJobReply { reply: Some(reply) });
+        let mut upload = match self.managers.clone().run_job(sent).await {
+            Ok(upload) => upload.into_inner(),
+            Err(status) => return tracing::debug!(%status, "a store job was withdrawn"),
+        };
+        let outcome = self.home.run_job(&job, &mut upload, &replies).await;
+        let last = outcome.map_or_else(|error| Reply::Error(error.to_string()), Reply::Done);
+        if replies.send(last).await.is_ok() {
+            drop(replies);
+            // Dropping the call earlier could discard the last reply.
+            while let Ok(Some(_)) = upload.message().await {}
+        }
+    }
+}
+
+impl Home {
+    async fn run_job(
+        &self,
+        job: &pb::StoreJob,
+        upload: &mut Streaming<pb::StoreChunk>,
+        replies: &mpsc::Sender<Reply>,
+    ) -> StoreResult<pb::StoreUsage> {
+        let directory = self.directory(job.store.parse().map_err(failed)?);
+        match job.kind() {
+            Kind::Measure => return scan(move || archive::measure(&directory)).await,
+            Kind::Create => {
+                let scratch = self.scratch(job).await?;
+                blocking(move || {
+                    archive::create(&scratch.0).and_then(|()| scratch.keep(&directory))
+                })
+                .await
+            }
+            Kind::Export => tokio::select! {
+                sent = self.export(directory, self.scratch(job).await?, replies) => sent,
+                _ = upload.message() => Err(failed("the export was cancelled")),
+            },
+            Kind::Import => self.import(directory, self.scratch(job).await?, upload).await,
+            Kind::Delete => blocking(move || remove(&directory)).await,
+            Kind::Unknown => Err(failed("the home node needs an upgrade")),
+        }?;
+        Ok(pb::StoreUsage::default())
+    }
+
+    async fn export(
+        &self,
+        directory: PathBuf,
+        scratch: Scratch,
+        replies: &mpsc::Sender<Reply>,
+    ) -> StoreResult<()> {
+        let reserve = self.reserve;
+        let file = scan(move || {
+            let (scratch, usage) = (scratch, archive::measure(&directory)?);
+            let bytes = usage.key_value_bytes + usage.sqlite_bytes;
+            check_space(bytes, free_bytes(&directory, reserve)?)?;
+            let path = scratch.0.join(SQL_FILE);
+            archive::export(&directory, &path)?;
+            File::open(path).map_err(failed)
+        });
+        let mut file = tokio::fs::File::from_std(file.await?);
+        loop {
+            let mut data = Vec::with_capacity(CHUNK_BYTES);
+            if file.read_buf(&mut data).await.map_err(failed)? == 0 {
+                return Ok(());
+            }
+            replies.send(Reply::Data(data)).await.map_err(failed)?;
+        }
+    }
+
+    async fn import(
+        &self,
+        directory: PathBuf,
+        scratch: Scratch,
+        upload: &mut Streaming<pb::StoreChunk>,
+    ) -> StoreResult<()> {
+        let mut file = tokio::fs::File::create(scratch.0.join(SQL_FILE)).await.map_err(failed)?;
+        let (mut bytes, mut is_complete) = (0, false);
+        while !is_complete {
+            let chunk = upload.message().await.map_err(failed)?;
+            let chunk = chunk.ok_or_else(|| failed("the upload is incomplete"))?;
+            (bytes, is_complete) = (bytes + chunk.data.len() as u64, chunk.end);
+            if bytes > ARCHIVE_BYTES_MAX {
+                return Err(failed(format!("the file exceeds {}", Bytes(ARCHIVE_BYTES_MAX))));
+            }
+            // Unpacking copies the key-value data once more.
+            check_space(bytes, free_bytes(&scratch.0, self.reserve)?)?;
+            file.write_all(&chunk.data).await.map_err(failed)?;
+        }
+        file.flush().await.and(file.sync_all().await).map_err(failed)?;
+        drop(file);
+        let cancelled = Arc::default();
+        let _cancel = CancelOnDrop(Some(Arc::clone(&cancelled)));
+        let unpack = scan(move || archive::import(&scratch.0, &cancelled).map(|()| scratch));
+        let scratch = tokio::select! {
+            unpacked = tokio::time::timeout(UNPACK_TIME_MAX, unpack) => unpacked.map_err(failed)??,
+            _ = upload.message() => return Err(failed("the import was cancelled")),
+        };
+        blocking(move || scratch.keep(&directory)).await
+    }
+
+    async fn scratch(&self, job: &pb::StoreJob) -> StoreResult<Scratch> {
+        let parent = self.root.join("scratch");
+        let empty = || blocking(move || remove(&parent).map(|()| parent));
+        let path = self.scratch.get_or_try_init(empty).await?.join(job.id.to_string());
+        blocking(move || {
+            DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(failed)?;
+            Ok(Scratch(path))
+        })
+        .await
+    }
+}
+
+impl Scratch {
+    /// Renames the directory durably. Blocks.
+    fn keep(self, to: &Path) -> StoreResult<()> {
+        fs::rename(&self.0, to).map_err(failed)?;
+        to.ancestors().take(3).try_for_each(|path| File::open(path)?.sync_all()).map_err(failed)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.0);
+        drop(blocking(move || remove(&path)));
+    }
+}
+
+async fn scan<T: Send + 'static>(
+    work: impl FnOnce() -> StoreResult<T> + Send + 'static,
+) -> StoreResult<T> {
+    static SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);
+    let permit = SCANS.acquire().await;
+    blocking(move || (work(), permit).0).await
+}
+
+fn check_space(needed: u64, free: u64) -> StoreResult<()> {
+    if needed > free {
+        let (needed, free) = (Bytes(needed), Bytes(free));
+        return Err(failed(format!(
+            "the home node needs {needed} above its disk reserve, and has {free}"
+        )));
+    }
+    Ok(())
+}
+
+fn remove(directory: &Path) -> StoreResult<()> {
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
+        _ => Ok(()),
+    }
+}

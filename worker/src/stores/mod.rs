@@ -1,0 +1,150 @@
+//! Key-value and SQLite stores.
+//!
+//! | module | job |
+//! |---|---|
+//! | `task` | what a sandbox calls: checks its grant and routes each request |
+//! | `remote` | requests over the mesh, on both sides |
+//! | `redis` | key-value requests to a Redis or Valkey server |
+//! | `home` | the stores whose data is on this node, and the nodes that may use them |
+//! | `key_value`, `sql` | the two databases of a store |
+//! | `confine` | what a guest's SQL may do |
+//! | `database` | SQLite files and the threads that wait for them |
+//! | `jobs`, `archive` | create, export, import and delete, at the leader's request |
+//!
+//! Only a job creates or deletes a store's files. A store whose files are missing is an error, and
+//! one that managers no longer list is closed but kept. A node whose tasks open no store has no
+//! file, thread or connection for them.
+
+mod archive;
+mod confine;
+mod database;
+mod home;
+mod jobs;
+mod key_value;
+mod redis;
+mod remote;
+mod sql;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use skep_api::{Bytes, Id, Node, StoreTable};
+use skep_runtime::{StoreError, StoreResult};
+use skep_wire::pb;
+use skep_wire::pb::store_broker_client::StoreBrokerClient;
+use skep_worker_core::WantedSet;
+use tonic::transport::Channel;
+
+pub(crate) use self::home::Home;
+use crate::WorkerConfig;
+use crate::mesh::Links;
+
+/// The length of a key: enough for a URL.
+const KEY_BYTES_MAX: usize = 4 << 10;
+/// The size of a value or a SQL row. Each is copied whole several times on its way.
+const VALUE_BYTES_MAX: usize = 8 << 20;
+/// The size of a request or its result: a compare-and-swap of the largest values fits.
+const MESSAGE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + (1 << 20);
+/// The keys in a batch, which holds the store's only writer.
+const BATCH_KEYS_MAX: usize = 10_000;
+/// The keys in a page, so that the longest ones fit in a message.
+const PAGE_KEYS_MAX: usize = 1000;
+/// The time for a call, waiting for locks included: less than HTTP clients commonly wait.
+const CALL_TIME_MAX: Duration = Duration::from_secs(10);
+
+const _: () = assert!(PAGE_KEYS_MAX * KEY_BYTES_MAX < MESSAGE_BYTES_MAX);
+
+type Request = pb::store_request::Request;
+type Response = pb::StoreResponse;
+
+/// A node's access to stores.
+pub(crate) struct NodeStores {
+    node: Id<Node>,
+    home: Arc<Home>,
+    links: Option<Links>,
+    managers: StoreBrokerClient<Channel>,
+    /// The JSON of the current table.
+    assigned: Mutex<Option<Arc<Vec<u8>>>>,
+}
+
+impl NodeStores {
+    pub(crate) fn new(
+        config: &WorkerConfig,
+        links: Option<&Links>,
+        managers: &Channel,
+    ) -> Arc<Self> {
+        let home = Home::new(config.root.join("stores"), config.disk_reserve);
+        if let Some(links) = links {
+            links.serve_stores(&home);
+        }
+        let (links, managers) = (links.cloned(), StoreBrokerClient::new(managers.clone()));
+        Arc::new(Self { node: config.node_id, home, links, managers, assigned: Mutex::default() })
+    }
+
+    /// Follows the node's assignments.
+    pub(crate) fn update(&self, wanted: &WantedSet) {
+        let (json, mut assigned) = (wanted.config(StoreTable::ID), lock(&self.assigned));
+        if json != assigned.as_ref() {
+            *assigned = json.cloned();
+            match json.map(|json| serde_json::from_slice(json)).transpose() {
+                Ok(table) => self.home.set_table(table.unwrap_or_default()),
+                Err(error) => tracing::error!(%error, "invalid store table"),
+            }
+        }
+    }
+}
+
+/// Refuses a request that exceeds a limit.
+fn check_limits(request: &Request) -> StoreResult<()> {
+    let key = |key: &String| check_size("key", key.len(), KEY_BYTES_MAX);
+    let value = |value: &Vec<u8>| check_size("value", value.len(), VALUE_BYTES_MAX);
+    let batch = |len: usize| match len {
+        ..=BATCH_KEYS_MAX => Ok(()),
+        _ => Err(failed(format!("a batch has at most {BATCH_KEYS_MAX} keys, got {len}"))),
+    };
+    match request {
+        Request::Get(get) => batch(get.keys.len()).and(get.keys.iter().try_for_each(key)),
+        Request::Put(pb::StoreEntries { entries }) => batch(entries.len())
+            .and(entries.iter().try_for_each(|entry| key(&entry.key)))
+            .and(entries.iter().flat_map(|entry| &entry.value).try_for_each(value)),
+        Request::Exists(name) => key(name),
+        Request::Increment(increment) => key(&increment.key),
+        Request::Swap(swap) => key(&swap.key).and(value(&swap.value)),
+        Request::Sql(sql) => check_size("statement", sql.text.len(), confine::SQL_BYTES_MAX),
+        Request::List(_) => Ok(()),
+    }?;
+    check_size("request", request.encoded_len(), MESSAGE_BYTES_MAX)
+}
+
+fn check_size(what: &str, len: usize, max: usize) -> StoreResult<()> {
+    match len <= max {
+        true => Ok(()),
+        false => Err(failed(format!("the {what} exceeds the limit of {}", Bytes(max as u64)))),
+    }
+}
+
+/// Cancels `call` after [`CALL_TIME_MAX`].
+async fn in_time<T>(call: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
+    let late = |_| failed(format!("the store call exceeded the time limit of {CALL_TIME_MAX:?}"));
+    tokio::time::timeout(CALL_TIME_MAX, call).await.map_err(late)?
+}
+
+fn number(number: impl Into<i64>) -> Response {
+    Response { number: number.into(), ..Response::default() }
+}
+
+fn blob(value: Option<Vec<u8>>) -> pb::SqlValue {
+    pb::SqlValue { value: value.map(pb::sql_value::Value::Blob) }
+}
+
+fn failed(why: impl Display) -> StoreError {
+    StoreError::Other(why.to_string())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

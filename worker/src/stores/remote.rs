@@ -1,0 +1,108 @@
+//! Store requests over the mesh.
+//!
+//! A key-value call has a stream of its own, and so has a SQL connection. A request is never sent
+//! twice. The home node trusts only the caller's certificate and its own table, for every request.
+
+use std::io;
+use std::time::Duration;
+
+use prost::Message;
+use skep_api::{Id, Node, StoreRecord, StoreTable};
+use skep_runtime::{StoreError, StoreResult};
+use skep_wire::pb;
+use skep_wire::pb::store_response::Error as WireError;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::sql::Session;
+use super::{CALL_TIME_MAX, Home, MESSAGE_BYTES_MAX, Request, Response, check_limits, failed};
+use crate::tasks::engine::Stream;
+
+/// How long a request waits for a table that lists its node. Managers may have told the caller
+/// first, and a node that restarts without managers reads its cached table after two seconds.
+const TABLE_WAIT: Duration = Duration::from_secs(3);
+/// A message and the overhead of its encoding.
+const FRAME_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
+
+impl Home {
+    /// Serves the requests of `node` until it closes the stream.
+    pub(crate) async fn serve(&self, node: Id<Node>, id: Id<StoreRecord>, mut stream: impl Stream) {
+        let is_granted = |table: &StoreTable| {
+            table.hosted.get(&id).is_some_and(|hosted| hosted.clients.contains(&node))
+        };
+        let mut table = self.table.subscribe();
+        if tokio::time::timeout(TABLE_WAIT, table.wait_for(is_granted)).await.is_err() {
+            // The caller may be gone.
+            let _ = write(&mut stream, to_wire(Err(StoreError::AccessDenied))).await;
+            let _ = stream.shutdown().await;
+            return;
+        }
+        tokio::select! {
+            biased;
+            _revoked = table.wait_for(|table| !is_granted(table)) => {}
+            _closed = self.respond(id, &mut stream) => {}
+        }
+    }
+
+    async fn respond(&self, id: Id<StoreRecord>, stream: &mut impl Stream) -> io::Result<()> {
+        let mut session = Session::default();
+        loop {
+            let pb::StoreRequest { request } = read(stream).await?;
+            let call = async {
+                let request = request.ok_or_else(|| failed("the home node needs an upgrade"))?;
+                check_limits(&request)?;
+                self.call(id, &mut session, request).await
+            };
+            let outcome = tokio::select! {
+                outcome = tokio::time::timeout(CALL_TIME_MAX, call) => outcome?,
+                // A caller that waits for its response sends nothing, so it has cancelled the call.
+                _ = stream.read_u8() => return Ok(()),
+            };
+            let in_transaction = session.in_transaction();
+            write(stream, Response { in_transaction, ..to_wire(outcome) }).await?;
+        }
+    }
+}
+
+/// Sends a request and reads its response.
+pub(super) async fn exchange(stream: &mut impl Stream, request: Request) -> io::Result<Response> {
+    // A home node that refuses does not read the request, but still responds.
+    let _ = write(stream, pb::StoreRequest { request: Some(request) }).await;
+    read(stream).await
+}
+
+pub(super) fn from_wire(mut response: Response) -> StoreResult<Response> {
+    match response.error.take() {
+        None => Ok(response),
+        Some(WireError::Denied(_)) => Err(StoreError::AccessDenied),
+        Some(WireError::Full(message)) => Err(StoreError::Full(message)),
+        Some(WireError::Other(message)) => Err(StoreError::Other(message)),
+    }
+}
+
+fn to_wire(outcome: StoreResult<Response>) -> Response {
+    let error = match outcome {
+        Ok(response) => return response,
+        Err(StoreError::AccessDenied) => WireError::Denied(true),
+        Err(StoreError::Full(message)) => WireError::Full(message),
+        Err(other) => WireError::Other(other.to_string()),
+    };
+    Response { error: Some(error), ..Response::default() }
+}
+
+async fn write(stream: &mut impl Stream, message: impl Message) -> io::Result<()> {
+    let mut frame = (message.encoded_len() as u32).to_be_bytes().to_vec();
+    message.encode(&mut frame)?;
+    drop(message);
+    stream.write_all(&frame).await?;
+    stream.flush().await
+}
+
+async fn read<M: Message + Default>(stream: &mut impl Stream) -> io::Result<M> {
+    let len = stream.read_u32().await? as usize;
+    if len > FRAME_BYTES_MAX {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut frame = vec![0; len];
+    stream.read_exact(&mut frame).await?;
+    Ok(M::decode(&frame[..])?)
+}

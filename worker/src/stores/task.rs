@@ -1,0 +1,343 @@
+//! The stores of one task, as its sandbox calls them.
+//!
+//! Every call looks its store up in the node's current table, so an open handle follows an import.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use skep_api::{Assignment, Id, Service, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task};
+use skep_runtime::{
+    KeyPage, KeyValueStore, Plan, PlanExtension, SqlConnection, SqlRows, SqlValue, StoreError,
+    StoreResult, Stores,
+};
+use skep_wire::pb::sql_value::Value;
+use skep_wire::{from_status, pb};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::redis::Redis;
+use super::remote::{exchange, from_wire};
+use super::sql::{MEMORY_BYTES_MAX, Session};
+use super::{
+    KEY_BYTES_MAX, NodeStores, Request, Response, check_limits, check_size, failed, in_time, lock,
+};
+use crate::tasks::engine::Stream;
+
+/// A task's key-value calls in flight; more wait. Each can hold a result of the largest size.
+const CALLS_MAX: usize = 32;
+/// A task's SQL connections in use; more wait. A quarter of what a database accepts.
+const CONNECTIONS_MAX: usize = 64;
+
+struct TaskStores(Arc<Client>);
+
+/// What the handles of one task share.
+struct Client {
+    node: Arc<NodeStores>,
+    task: Id<Task>,
+    service: Id<Service>,
+    memory_bytes: u64,
+    /// The declared labels, with the server that holds their key-value data.
+    declared: BTreeMap<String, Option<Redis>>,
+    creating: tokio::sync::Mutex<()>,
+    calls: Semaphore,
+    connections: Arc<Semaphore>,
+}
+
+/// A store that the task is granted.
+struct Handle {
+    client: Arc<Client>,
+    label: String,
+}
+
+/// A connection to a store's home.
+enum Route {
+    Local(Session),
+    Remote(Box<dyn Stream>),
+}
+
+struct SqlHandle {
+    store: Handle,
+    state: tokio::sync::Mutex<SqlState>,
+    /// The last row id and number of changes.
+    last: Mutex<(i64, u64)>,
+}
+
+#[derive(Default)]
+struct SqlState {
+    /// Taken during a call, so that a cancelled call closes the connection.
+    route: Option<(StoreRecord, Route, OwnedSemaphorePermit)>,
+    in_transaction: bool,
+}
+
+impl NodeStores {
+    /// Adds the stores of `task` to its plan.
+    pub(crate) fn grant(
+        self: &Arc<Self>,
+        task: &Assignment,
+        plan: &Plan,
+        mut extension: PlanExtension,
+    ) -> PlanExtension {
+        let declared = extension.grant.stores.iter().map(|(label, spec)| {
+            (label.clone(), spec.redis.clone().map(|server| Redis::new(server, plan)))
+        });
+        let limit = Some(task.grant.limits.memory.0).filter(|limit| *limit > 0);
+        let client = Client {
+            node: self.clone(),
+            task: task.task,
+            service: task.service,
+            memory_bytes: limit.unwrap_or(MEMORY_BYTES_MAX),
+            declared: declared.collect(),
+            creating: tokio::sync::Mutex::default(),
+            calls: Semaphore::new(CALLS_MAX),
+            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        };
+        extension.stores = Some(Arc::new(TaskStores(Arc::new(client))));
+        extension
+    }
+}
+
+impl TaskStores {
+    fn handle(&self, name: &str) -> StoreResult<Handle> {
+        let label = if name.is_empty() { StoreSpec::DEFAULT } else { name };
+        match label == StoreSpec::DEFAULT || self.0.declared.contains_key(label) {
+            true => Ok(Handle { client: self.0.clone(), label: label.to_owned() }),
+            false => Err(StoreError::NoSuchStore),
+        }
+    }
+}
+
+#[async_trait]
+impl Stores for TaskStores {
+    async fn open_key_value(&self, name: &str) -> StoreResult<Arc<dyn KeyValueStore>> {
+        Ok(Arc::new(self.handle(name)?))
+    }
+
+    async fn open_sql(&self, name: &str) -> StoreResult<Arc<dyn SqlConnection>> {
+        let (state, last) = Default::default();
+        Ok(Arc::new(SqlHandle { store: self.handle(name)?, state, last }))
+    }
+}
+
+impl Handle {
+    fn redis(&self) -> Option<&Redis> {
+        self.client.declared.get(&self.label)?.as_ref()
+    }
+
+    fn location<'a>(&self, table: &'a StoreTable) -> Option<&'a StoreLocation> {
+        table.locations.get(&self.client.service)?.get(&self.label)
+    }
+
+    fn record(&self) -> Option<StoreRecord> {
+        self.location(&self.client.node.home.table.borrow()).map(|location| location.record)
+    }
+
+    /// Finds the store, and asks the managers to create it if it does not exist.
+    async fn locate(&self) -> StoreResult<StoreRecord> {
+        let Client { node, task, creating, .. } = &*self.client;
+        loop {
+            if let Some(record) = self.record() {
+                return Ok(record);
+            }
+            let _turn = creating.lock().await;
+            if self.record().is_none() {
+                let (task, label) = (task.to_string(), self.label.clone());
+                let mut managers = node.managers.clone();
+                let created =
+                    Box::pin(managers.create_store(pb::CreateStoreRequest { task, label }));
+                created.await.map_err(|status| {
+                    let (label, why) = (&self.label, from_status(&status));
+                    failed(format!("the managers could not create store `{label}`: {why}"))
+                })?;
+                let mut table = node.home.table.subscribe();
+                table.wait_for(|table| self.location(table).is_some()).await.map_err(failed)?;
+            }
+        }
+    }
+
+    async fn connect(&self, record: StoreRecord) -> StoreResult<Route> {
+        let stream = match &self.client.node.links {
+            _ if record.home == self.client.node.node => {
+                return Ok(Route::Local(Session::default()));
+            }
+            Some(links) => Box::pin(links.open_store(record)).await,
+            None => None,
+        };
+        stream.map(Route::Remote).ok_or_else(|| self.unavailable("is unreachable"))
+    }
+
+    /// Returns the store's outcome and whether a transaction is open, or an error if `route` broke.
+    async fn send(
+        &self,
+        record: StoreRecord,
+        route: &mut Route,
+        request: Request,
+    ) -> StoreResult<(StoreResult<Response>, bool)> {
+        match route {
+            Route::Local(session) => {
+                let outcome = self.client.node.home.call(record.id, session, request).await;
+                Ok((outcome, session.in_transaction()))
+            }
+            Route::Remote(stream) => {
+                let response = exchange(stream, request).await.map_err(|_| {
+                    self.unavailable("stopped responding; the call may have taken effect")
+                })?;
+                let in_transaction = response.in_transaction;
+                Ok((from_wire(response), in_transaction))
+            }
+        }
+    }
+
+    fn unavailable(&self, why: &str) -> StoreError {
+        let table = self.client.node.home.table.borrow();
+        let home = self.location(&table).map_or("", |location| &location.home_name);
+        failed(format!("store `{}` is unavailable: its home node {home} {why}", self.label))
+    }
+
+    async fn call(&self, request: Request) -> StoreResult<Response> {
+        check_limits(&request)?;
+        // Boxed, to keep the future of a local read small.
+        Box::pin(in_time(async {
+            let _permit = self.client.calls.acquire().await;
+            if let Some(redis) = self.redis() {
+                return redis.call(request).await;
+            }
+            let record = self.locate().await?;
+            self.send(record, &mut self.connect(record).await?, request).await?.0
+        }))
+        .await
+    }
+
+    fn try_get_locally(&self, key: &str) -> Option<StoreResult<Option<Vec<u8>>>> {
+        let record = self.record().filter(|_| self.redis().is_none())?;
+        self.client.node.home.store(record.id)?.key_value.get()?.try_get(key)
+    }
+}
+
+#[async_trait]
+impl KeyValueStore for Handle {
+    async fn get(&self, key: String) -> StoreResult<Option<Vec<u8>>> {
+        check_size("key", key.len(), KEY_BYTES_MAX)?;
+        match self.try_get_locally(&key) {
+            Some(value) => value,
+            None => Ok(self.get_many(vec![key]).await?.pop().flatten()),
+        }
+    }
+
+    async fn exists(&self, key: String) -> StoreResult<bool> {
+        Ok(self.call(Request::Exists(key)).await?.number != 0)
+    }
+
+    async fn list_keys(&self, cursor: Option<u64>) -> StoreResult<KeyPage> {
+        let page = self.call(Request::List(cursor.unwrap_or(0))).await?;
+        let cursor = (page.number != 0).then_some(page.number.cast_unsigned());
+        Ok(KeyPage { keys: page.names, cursor })
+    }
+
+    async fn increment(&self, key: String, delta: i64) -> StoreResult<i64> {
+        Ok(self.call(Request::Increment(pb::StoreIncrement { key, delta })).await?.number)
+    }
+
+    async fn compare_and_swap(
+        &self,
+        key: String,
+        expected: Option<Vec<u8>>,
+        value: Vec<u8>,
+    ) -> StoreResult<bool> {
+        Ok(self.call(Request::Swap(pb::StoreSwap { key, expected, value })).await?.number != 0)
+    }
+
+    async fn get_many(&self, keys: Vec<String>) -> StoreResult<Vec<Option<Vec<u8>>>> {
+        let values = self.call(Request::Get(pb::StoreKeys { keys })).await?.values;
+        let bytes = |value: pb::SqlValue| match value.value {
+            Some(Value::Blob(bytes)) => Some(bytes),
+            _ => None,
+        };
+        Ok(values.into_iter().map(bytes).collect())
+    }
+
+    async fn set_many(&self, entries: Vec<(String, Vec<u8>)>) -> StoreResult<()> {
+        let entry = |(key, value)| pb::StoreEntry { key, value: Some(value) };
+        let entries = entries.into_iter().map(entry).collect();
+        self.call(Request::Put(pb::StoreEntries { entries })).await.map(drop)
+    }
+
+    async fn delete_many(&self, keys: Vec<String>) -> StoreResult<()> {
+        let entries = keys.into_iter().map(|key| pb::StoreEntry { key, value: None }).collect();
+        self.call(Request::Put(pb::StoreEntries { entries })).await.map(drop)
+    }
+}
+
+impl SqlHandle {
+    async fn call(&self, statement: pb::SqlStatement) -> StoreResult<Response> {
+        let command = statement.text.trim().trim_end_matches(';');
+        let is_rollback =
+            ["ROLLBACK", "ROLLBACK TRANSACTION"].iter().any(|it| it.eq_ignore_ascii_case(command));
+        let request = Request::Sql(statement);
+        check_limits(&request)?;
+        let mut state = self.state.lock().await;
+        let record = self.store.locate().await?;
+        let (mut route, permit) = match state.route.take().filter(|(to, ..)| *to == record) {
+            Some((_, route, permit)) => (route, permit),
+            None if state.in_transaction && is_rollback => {
+                state.in_transaction = false;
+                return Ok(Response::default());
+            }
+            // A new connection would commit the rest of the transaction statement by statement.
+            None if state.in_transaction => {
+                return Err(failed("the transaction was interrupted; run ROLLBACK to continue"));
+            }
+            None => {
+                let permit = self.store.client.connections.clone().acquire_owned().await;
+                (self.store.connect(record).await?, permit.map_err(failed)?)
+            }
+        };
+        let (outcome, in_transaction) = self.store.send(record, &mut route, request).await?;
+        *state = SqlState { route: Some((record, route, permit)), in_transaction };
+        outcome
+    }
+}
+
+#[async_trait]
+impl SqlConnection for SqlHandle {
+    async fn execute(&self, text: String, parameters: Vec<SqlValue>) -> StoreResult<SqlRows> {
+        let Client { task, memory_bytes, .. } = *self.store.client;
+        check_size("request", size_of_val(&parameters[..]), super::MESSAGE_BYTES_MAX)?;
+        let parameters = parameters.into_iter().map(encode).collect();
+        let statement = pb::SqlStatement { text, parameters, task: task.to_string(), memory_bytes };
+        let response = in_time(self.call(statement)).await?;
+        *lock(&self.last) = (response.number, response.changes);
+        let (columns, mut values) = (response.names, response.values.into_iter().map(decode));
+        let count = values.len().checked_div(columns.len()).unwrap_or(0);
+        let rows = (0..count).map(|_| values.by_ref().take(columns.len()).collect()).collect();
+        Ok(SqlRows { columns, rows })
+    }
+
+    fn last_insert_rowid(&self) -> i64 {
+        lock(&self.last).0
+    }
+
+    fn changes(&self) -> u64 {
+        lock(&self.last).1
+    }
+}
+
+fn encode(value: SqlValue) -> pb::SqlValue {
+    let value = match value {
+        SqlValue::Null => None,
+        SqlValue::Integer(number) => Some(Value::Integer(number)),
+        SqlValue::Real(number) => Some(Value::Real(number)),
+        SqlValue::Text(text) => Some(Value::Text(text)),
+        SqlValue::Blob(bytes) => Some(Value::Blob(bytes)),
+    };
+    pb::SqlValue { value }
+}
+
+fn decode(value: pb::SqlValue) -> SqlValue {
+    match value.value {
+        None => SqlValue::Null,
+        Some(Value::Integer(number)) => SqlValue::Integer(number),
+        Some(Value::Real(number)) => SqlValue::Real(number),
+        Some(Value::Text(text)) => SqlValue::Text(text),
+        Some(Value::Blob(bytes)) => SqlValue::Blob(bytes),
+    }
+}
