@@ -12,6 +12,7 @@ mod node;
 mod rollout;
 mod service;
 mod stack;
+mod store;
 mod swarm;
 mod system;
 
@@ -30,6 +31,7 @@ pub(crate) use service::{
     Waiting,
 };
 pub(crate) use stack::{ComposeFiles, Dialect, Stack, StackDeploy};
+pub(crate) use store::Store;
 pub(crate) use swarm::{Backup, Ca, Place, Settings, Swarm, SwarmInit, SwarmJoin, SwarmUpdate};
 pub(crate) use system::{Events, InspectAny, System, Task};
 
@@ -152,6 +154,9 @@ pub(crate) enum Verb {
     /// Manage volumes
     #[command(subcommand, arg_required_else_help = true)]
     Volume(Volume),
+    /// Manage key-value and SQLite stores
+    #[command(subcommand, arg_required_else_help = true)]
+    Store(Store),
     /// Manage images
     #[command(subcommand, arg_required_else_help = true)]
     Image(Image),

@@ -14,6 +14,7 @@ use skep_wire::pb::archives_client::ArchivesClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::stores_client::StoresClient;
 use tokio::net::{TcpStream, UnixStream};
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
@@ -147,6 +148,10 @@ impl Client {
 
     pub(crate) fn logs(&self) -> LogsClient<Way> {
         LogsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn stores(&self) -> StoresClient<Way> {
+        StoresClient::new(self.way())
     }
 
     fn way(&self) -> Way {

@@ -35,6 +35,7 @@ mod service;
 mod spec;
 mod ssh;
 mod stack;
+mod store;
 mod swarm;
 mod system;
 mod task;
@@ -148,6 +149,7 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Top => top::run(client).await,
         Verb::Events(args) => events::run(client, &args).await,
         Verb::Inspect(args) => inspect::any(client, &args).await,
+        Verb::Store(verb) => store::run(client, verb).await,
         Verb::Volume(verb) => volume::run(client, verb).await,
         Verb::Image(verb) => image::run(client, verb).await,
         Verb::Info(args) => info::info(client, &args).await,

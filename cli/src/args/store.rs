@@ -1,0 +1,48 @@
+//! The arguments of `skep store`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use super::{Inspect, ListArgs};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Store {
+    /// List the swarm's stores
+    #[command(visible_alias = "list")]
+    Ls(ListArgs),
+    /// Show the home node, size and services of stores
+    Inspect(Inspect),
+    /// Save a store as one SQLite file
+    Export {
+        /// Write to a new file instead of standard output
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+        /// The store, such as `shop/default`
+        name: String,
+    },
+    /// Create a store from an export or any SQLite database
+    Import {
+        /// Replace the data of an existing store
+        #[arg(short, long)]
+        force: bool,
+        /// The home node (default: the current home, or else the leader)
+        #[arg(long)]
+        node: Option<String>,
+        /// The store, such as `shop/default`
+        name: String,
+        /// The file, or `-` for standard input
+        #[arg(default_value = "-")]
+        file: PathBuf,
+    },
+    /// Remove stores and their data
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Remove a store even if services use it or its home node is down
+        #[arg(short, long)]
+        force: bool,
+        /// The stores
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
