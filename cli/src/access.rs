@@ -48,15 +48,17 @@ async fn make(client: &Client, args: AccessCreate) -> CliResult<()> {
         }
         let (name, role) = made?;
         out::note(&format!(
-            "This folder has the certificate of {name}, a {role}. For Docker's client put the CA of the \
-             daemon's own beside it, as ca.pem, and name the folder in DOCKER_CERT_PATH."
+            "Created a certificate for {name} with the role {role}. For Docker's client, add \
+             the daemon's CA certificate to this directory as ca.pem and set \
+             DOCKER_CERT_PATH to the directory."
         ));
         return out::line(&folder.display().to_string());
     }
     let token = token()?;
     let (name, role) = create(client, args, token.as_bytes()).await?;
     out::note(&format!(
-        "This is the token of {name}, a {role}. It is shown this once; clients take it from SKEP_TOKEN."
+        "Created a token for {name} with the role {role}. It is shown only once; clients \
+             read it from SKEP_TOKEN."
     ));
     out::line(&token)
 }
@@ -77,7 +79,7 @@ async fn create(client: &Client, args: AccessCreate, shown: &[u8]) -> CliResult<
 fn token() -> CliResult<String> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)
-        .map_err(|error| CliError::new(format!("no random numbers: {error}")))?;
+        .map_err(|error| CliError::new(format!("cannot generate random bytes: {error}")))?;
     Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random)))
 }
 
@@ -89,7 +91,7 @@ fn lifetime(text: &str) -> CliResult<u64> {
         None => parse_duration(text),
     };
     let lifetime = parsed.map_err(|error| {
-        CliError::flag("--expires", text, &error).hint("write days or hours: 30d, 12h")
+        CliError::flag("--expires", text, &error).hint("use days or hours, such as 30d or 12h")
     })?;
     Ok(u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX))
 }
@@ -97,7 +99,7 @@ fn lifetime(text: &str) -> CliResult<u64> {
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     if let Some(filter) = args.filters.first() {
         return Err(CliError::new(format!("invalid filter '{filter}'"))
-            .hint("accesses have no filters; pipe the list through grep"));
+            .hint("`access ls` does not support filters; pipe the list through grep"));
     }
     let answer = client.control().list_accesses(pb::ListAccessesRequest {}).await?.into_inner();
     let mut accesses = answer.accesses;

@@ -95,7 +95,7 @@ pub(crate) fn run_until<F: Future<Output = ()>>(
         Ending::Stopped => Ok(()),
         Ending::Returns => {
             let error = skep_node::start_anew();
-            Err(CliError::new(format!("the daemon can't be started anew: {error}")))
+            Err(CliError::new(format!("cannot restart the daemon: {error}")))
         }
     }
 }
@@ -111,18 +111,18 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
             Ok(info) => info.into_inner(),
             Err(_) if Instant::now() < limit => continue,
             Err(_) => {
-                let message = "the daemon was told to start anew, and is not back yet";
+                let message = "timed out waiting for the daemon to restart";
                 return Err(CliError::new(message).hint(
-                    "its tasks may take their time to end, or it can't start: look at its log",
+                    "check the daemon's log: tasks may still be stopping, or startup may have failed",
                 ));
             }
         };
         if now.start != before.start {
             return out::line(&match now.version == before.version {
-                true => format!("{} is back, version {}", now.node_name, now.version),
+                true => format!("{} restarted with version {}", now.node_name, now.version),
                 false => {
                     format!(
-                        "{} is back, version {} for {}",
+                        "{} restarted with version {} (previously {})",
                         now.node_name, now.version, before.version
                     )
                 }
@@ -166,7 +166,9 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
     let tls = match (ca, cert, key) {
         (None, None, None) => None,
         (Some(ca), Some(cert), Some(key)) => Some(TlsFiles { ca, cert, key }),
-        _ => return Err(CliError::new("--tlscacert, --tlscert and --tlskey go together")),
+        _ => {
+            return Err(CliError::new("--tlscacert, --tlscert and --tlskey must be used together"));
+        }
     };
     let disk_reserve = match args.disk_reserve.or(file.disk_reserve) {
         None => DiskReserve::DEFAULT,
@@ -207,11 +209,11 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
 fn size(flag: &str, text: Option<String>) -> CliResult<Option<Bytes>> {
     let Some(text) = text else { return Ok(None) };
     match text.parse() {
-        Ok(Bytes(0)) => Err(CliError::new(format!("{flag} must be more than 0"))
-            .hint("leave it out for the default")),
+        Ok(Bytes(0)) => Err(CliError::new(format!("{flag} must be greater than 0"))
+            .hint("omit the flag to use the default")),
         Ok(size) => Ok(Some(size)),
         Err(error) => {
-            Err(CliError::new(format!("{flag}: {error}")).hint("write sizes as 512k, 1m or 10m"))
+            Err(CliError::new(format!("{flag}: {error}")).hint("use a size such as 512k or 10m"))
         }
     }
 }
@@ -220,11 +222,12 @@ fn size(flag: &str, text: Option<String>) -> CliResult<Option<Bytes>> {
 fn disk_reserve(text: &str) -> CliResult<DiskReserve> {
     let bad = |reason: String| {
         CliError::new(format!("--disk-reserve: {reason}"))
-            .hint("write a size like 2g, or a share of the disk like 5%")
+            .hint("use a size such as 2g or a percentage such as 5%")
     };
     if let Some(percent) = text.strip_suffix('%') {
         let percent = percent.parse().ok().filter(|percent| *percent <= 100);
-        let percent = percent.ok_or_else(|| bad(format!("`{text}` is no share of a disk")))?;
+        let percent = percent
+            .ok_or_else(|| bad(format!("`{text}` is not a percentage between 0 and 100")))?;
         return Ok(DiskReserve::Percent(percent));
     }
     text.parse().map(DiskReserve::Bytes).map_err(|error| bad(format!("{error}")))
@@ -249,7 +252,7 @@ pub(crate) fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
             return Err(CliError::new(format!("--log-format must be text or json, got {other}")));
         }
     };
-    result.map_err(|error| CliError::new(format!("the log can't be set up: {error}")))
+    result.map_err(|error| CliError::new(format!("cannot initialize logging: {error}")))
 }
 
 #[cfg(test)]

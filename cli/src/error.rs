@@ -93,8 +93,8 @@ impl From<skep_api::Error> for CliError {
 
 impl From<skep_wire::WireError> for CliError {
     fn from(error: skep_wire::WireError) -> Self {
-        Self::new(format!("the daemon's answer can't be read: {error}"))
-            .hint("client and daemon may be of different versions: see `skep version`")
+        Self::new(format!("cannot read the daemon's response: {error}"))
+            .hint("the client and daemon versions may differ: see `skep version`")
     }
 }
 

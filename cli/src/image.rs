@@ -90,8 +90,8 @@ async fn load(client: &Client, tag: Option<&str>, file: &Path) -> CliResult<()> 
     let source = Box::new(std::io::Cursor::new(magic[..read].to_vec()).chain(source));
     match tag {
         Some(tag) => load_component(client, tag, source).await,
-        None if is_component => Err(CliError::new("a component in a file has no name")
-            .hint(format!("give it one: `skep image load -t NAME {}`", file.display()))),
+        None if is_component => Err(CliError::new("loading a component requires an image name")
+            .hint(format!("run `skep image load -t NAME {}`", file.display()))),
         None => load_archive(client, source).await,
     }
 }
@@ -170,7 +170,7 @@ async fn write(path: &Path, chunks: &mut tonic::Streaming<pb::Chunk>) -> CliResu
 }
 
 async fn prune(client: &Client, all: bool, force: bool) -> CliResult<()> {
-    let which = if all { "all images" } else { "all images without a name" };
+    let which = if all { "all images" } else { "all untagged images" };
     let warning = format!("WARNING! This will remove {which} that no service runs.");
     if !force && !system::confirmed(&warning)? {
         return Ok(());

@@ -89,7 +89,7 @@ pub(crate) async fn any(client: &Client, args: &InspectAny) -> CliResult<()> {
         let kind = args.kind.as_deref().unwrap_or_default();
         let names: Vec<_> = KINDS.iter().map(|(kind, ..)| *kind).collect();
         return Err(CliError::new(format!("unknown type: {kind:?}"))
-            .hint(format!("say one of {}", names.join(", "))));
+            .hint(format!("valid types are {}", names.join(", "))));
     }
     let (mut found, mut errors) = (Vec::new(), Errors::default());
     for name in &args.names {

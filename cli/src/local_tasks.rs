@@ -102,11 +102,11 @@ pub(crate) async fn read_logs(client: &Client, args: &args::Logs) -> CliResult<(
     let names: BTreeMap<String, String> =
         found.map(|task| (task.id.clone(), short_name(&task).to_owned())).collect();
     if names.is_empty() {
-        return Err(CliError::new(format!(
-            "no task or service called {} is on this node",
-            args.name
-        ))
-        .hint("`skep ps` lists what is here; `skep service logs` reads all nodes, on a manager"));
+        return Err(CliError::new(format!("no task or service named {} on this node", args.name))
+            .hint(
+                "`skep ps` lists this node's tasks; on a manager, `skep service logs` covers all \
+             nodes",
+            ));
     }
     let mut request = logs::request(args)?;
     request.tasks = names.keys().cloned().collect();

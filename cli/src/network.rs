@@ -44,11 +44,11 @@ pub(crate) async fn run(client: &Client, verb: args::Network) -> CliResult<()> {
 
 fn spec(args: NetworkCreate) -> CliResult<NetworkSpec> {
     if args.scope.as_ref().is_some_and(|scope| scope != "swarm") {
-        return Err(CliError::new("all networks are the swarm's").hint("leave --scope out"));
+        return Err(CliError::new("only swarm scope is supported").hint("leave --scope out"));
     }
     if !args.aux_addresses.is_empty() {
         return Err(CliError::new("--aux-address is not supported")
-            .hint("name an --ip-range that leaves these addresses out"));
+            .hint("use an --ip-range that excludes these addresses"));
     }
     if matches!(args.ipv6, Some(None | Some(true))) {
         out::note("note: --ipv6 has no effect: addresses within a swarm are IPv4");
@@ -74,8 +74,8 @@ fn ipam(args: &NetworkCreate) -> CliResult<Ipam> {
         [] => return Ok(Ipam::default()),
         [subnet] => subnet.clone(),
         _ => {
-            return Err(CliError::new("a network has one subnet")
-                .hint("name one block that is large enough, or make another network"));
+            return Err(CliError::new("a network can have only one subnet")
+                .hint("use one larger subnet, or create another network"));
         }
     };
     let block = Subnet::parse(&subnet);
@@ -141,7 +141,7 @@ async fn rm(client: &Client, force: bool, names: &[String]) -> CliResult<()> {
 }
 
 async fn prune(client: &Client, filters: &[String], force: bool) -> CliResult<()> {
-    let warning = "WARNING! This will remove all custom networks that no service is on.";
+    let warning = "WARNING! This will remove all custom networks not used by any service.";
     if !force && !system::confirmed(warning)? {
         return Ok(());
     }
@@ -160,7 +160,7 @@ async fn check(client: &Client) -> CliResult<()> {
     let tried = ways.len();
     ways.retain(|(.., way)| way.kind() != pb::WayKind::WayUdp);
     if ways.is_empty() {
-        return out::line(&format!("{tried} ways from node to node are open"));
+        return out::line(&format!("{tried} node-to-node paths are reachable"));
     }
     let closed = ways.iter().filter(|(.., way)| way.kind() == pb::WayKind::WayNone).count();
     let rows = ways.into_iter().map(|(from, to, way)| {
@@ -170,13 +170,13 @@ async fn check(client: &Client) -> CliResult<()> {
         };
         vec![from, to, way.addr, what.to_owned()]
     });
-    let header = ["FROM", "TO", "ADDRESS", "WAY"].map(str::to_owned).into();
+    let header = ["FROM", "TO", "ADDRESS", "STATUS"].map(str::to_owned).into();
     out::raw(out::table(header, rows.collect()).as_bytes())?;
     if closed == 0 {
         return Ok(());
     }
-    Err(CliError::new(format!("{closed} of {tried} ways from node to node are closed"))
-        .hint("let UDP through to these addresses, or at least TCP"))
+    Err(CliError::new(format!("{closed} of {tried} node-to-node paths are unreachable"))
+        .hint("allow UDP, or at least TCP, to these addresses"))
 }
 
 /// A path with filters as Docker's API takes them.
@@ -223,7 +223,7 @@ mod tests {
             (net, &[], &["foo"], "no matching subnet for gateway foo"),
             (net, &["1.2.3.0/24"], &[], "no matching subnet for range 1.2.3.0/24"),
             (net, &["foo"], &[], "invalid CIDR address: foo"),
-            (&["10.1.0.0/16", "10.2.0.0/16"], &[], &[], "a network has one subnet"),
+            (&["10.1.0.0/16", "10.2.0.0/16"], &[], &[], "a network can have only one subnet"),
         ] {
             assert_eq!(made(subnets, ranges, gateways), Err(message.to_owned()));
         }

@@ -22,7 +22,7 @@ fn config_file() -> CliResult<PathBuf> {
         return Ok(PathBuf::from(dir).join("config.json"));
     }
     let home = std::env::var_os("HOME")
-        .ok_or_else(|| CliError::new("HOME is not set").hint("set it, or DOCKER_CONFIG"))?;
+        .ok_or_else(|| CliError::new("HOME is not set").hint("set HOME or DOCKER_CONFIG"))?;
     Ok(PathBuf::from(home).join(".docker/config.json"))
 }
 
@@ -34,7 +34,7 @@ fn read() -> CliResult<Map<String, Value>> {
         Err(error) => return Err(CliError::new(format!("{}: {error}", path.display()))),
     };
     serde_json::from_slice(&text)
-        .map_err(|error| CliError::new(format!("{} can't be read: {error}", path.display())))
+        .map_err(|error| CliError::new(format!("cannot read {}: {error}", path.display())))
 }
 
 /// Writes beside the file and renames, readable by its owner alone.
@@ -63,7 +63,7 @@ pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
     std::io::stdin().take(PASSWORD_BYTES_MAX).read_to_string(&mut password)?;
     let password = password.trim_end_matches(['\n', '\r']);
     if password.is_empty() {
-        return Err(CliError::new("no password came on standard input")
+        return Err(CliError::new("no password on standard input")
             .hint("pipe it in: `skep login -u NAME --password-stdin REGISTRY < file`"));
     }
     let mut config = read()?;
@@ -71,7 +71,7 @@ pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
     let auth = STANDARD.encode(format!("{username}:{password}"));
     auths[registry] = json!({ "auth": auth });
     write(&config)?;
-    out::note(&format!("The password is stored in {}, not encrypted.", config_file()?.display()));
+    out::note(&format!("The password is stored unencrypted in {}.", config_file()?.display()));
     out::line(&format!("Credentials for {registry} stored"))
 }
 
@@ -99,8 +99,8 @@ pub(crate) fn for_image(image: &str) -> CliResult<Option<SecretBytes>> {
     let Some(auth) = config.get("auths").and_then(|auths| auths.get(host)) else { return Ok(None) };
     let encoded = auth.get("auth").and_then(Value::as_str).unwrap_or_default();
     let unusable = || {
-        CliError::new(format!("the credentials stored for {host} can't be used"))
-            .hint(format!("sign in again with `skep login -u NAME --password-stdin {host}`"))
+        CliError::new(format!("the stored credentials for {host} are invalid"))
+            .hint(format!("log in again with `skep login -u NAME --password-stdin {host}`"))
     };
     let pair = STANDARD.decode(encoded).map_err(|_| unusable())?;
     let pair = String::from_utf8(pair).map_err(|_| unusable())?;

@@ -61,12 +61,12 @@ async fn kill(client: &Client, service: &str) -> CliResult<()> {
 fn refuse_several(job: &args::ServiceCreate) -> CliResult<()> {
     let counts = &job.scalars.counts;
     if job.mode != "replicated" || counts.replicas.is_some() || counts.max_concurrent.is_some() {
-        return Err(CliError::new("`skep run` runs one task, once")
-            .hint("several are `skep service create --mode replicated-job --replicas N`"));
+        return Err(CliError::new("`skep run` runs one task only")
+            .hint("to run several, use `skep service create --mode replicated-job --replicas N`"));
     }
     if job.scalars.restart.restart_condition.is_some() {
-        return Err(CliError::new("`skep run` starts a task once, however it ends")
-            .hint("one that is started again is `skep service create --mode replicated-job`"));
+        return Err(CliError::new("`skep run` does not restart its task")
+            .hint("for restarts, use `skep service create --mode replicated-job`"));
     }
     Ok(())
 }
@@ -108,8 +108,8 @@ async fn attached(client: &Client, service: &str) -> CliResult<Task> {
         Ok(task)
     };
     tokio::time::timeout(LAST_LINES_MAX, rest).await.unwrap_or_else(|_| {
-        Err(CliError::new("the job has ended, and its last lines did not come")
-            .hint(format!("`skep service logs {service}` has what its node tells")))
+        Err(CliError::new("the job finished, but its last log lines were not received")
+            .hint(format!("read them with `skep service logs {service}`")))
     })
 }
 

@@ -205,7 +205,7 @@ async fn watch(client: &Client, args: &TaskListArgs, services: &[String]) -> Cli
             last = rows;
         }
         if moved.message().await?.is_none() {
-            return Err(CliError::new("the manager ended the connection"));
+            return Err(CliError::new("the manager closed the connection"));
         }
     }
 }

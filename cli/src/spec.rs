@@ -60,7 +60,7 @@ pub(crate) fn created(args: &ServiceCreate) -> CliResult<ServiceSpec> {
     let is_job = matches!(spec.mode, Mode::ReplicatedJob { .. } | Mode::GlobalJob);
     if is_job && (spec.update.is_some() || spec.rollback.is_some()) {
         return Err(CliError::new("update and rollback configuration is not supported for jobs")
-            .hint("every update of a job starts it anew: leave --update-* and --rollback-* out"));
+            .hint("updating a job reruns it: remove the --update-* and --rollback-* flags"));
     }
     Ok(spec)
 }
@@ -99,7 +99,8 @@ pub(crate) fn is_rollback(args: &ServiceUpdate) -> CliResult<bool> {
 
 fn duration(flag: &str, text: &str) -> CliResult<Duration> {
     parse_duration(text).map_err(|error| {
-        CliError::flag(flag, text, &error).hint("durations have a unit: 500ms, 5s, 1m30s, 2h")
+        CliError::flag(flag, text, &error)
+            .hint("durations need a unit, such as 500ms, 5s, 1m30s or 2h")
     })
 }
 

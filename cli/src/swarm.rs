@@ -52,7 +52,7 @@ async fn init(client: &Client, args: SwarmInit) -> CliResult<()> {
             )?;
         }
         Err(error) => {
-            out::note(&format!("the join token can't be read: {error}"));
+            out::note(&format!("cannot fetch the join token: {error}"));
             out::note("hint: `skep swarm join-token worker` shows it");
         }
     }
@@ -136,17 +136,18 @@ async fn leave(client: &Client, force: bool, nodes: &[String]) -> CliResult<()> 
 }
 
 /// What becomes of a node's data.
-const LEFT: &str = "Erased here: the swarm's log, its keys and certificates, and its secrets.\n\
-    Kept: volumes (`skep volume ls`) and images (`skep image ls`).\n\
-    Managers that are left list the node as down until `skep node rm`.";
+const LEFT: &str = "Erased from this node: the Raft log, keys, certificates and secrets.\nKept: \
+             volumes (`skep volume ls`) and images (`skep image ls`).\nThe remaining \
+             managers list the node as down until you run `skep node rm`.";
 
 fn not_from_here(name: &str) -> CliError {
     CliError::new(format!(
-        "\"skep swarm leave\" takes no node: it makes the node that it runs on leave, got {name:?}"
+        "\"skep swarm leave\" applies to the connected node and accepts no arguments, \
+             got {name:?}"
     ))
     .hint(format!(
-        "run `skep swarm leave` on {name}; if {name} is gone for good, `skep node rm --force {name}` \
-         on a manager"
+        "run `skep swarm leave` on {name}; if it is permanently lost, run `skep node rm \
+             --force {name}` on a manager"
     ))
 }
 

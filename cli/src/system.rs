@@ -153,14 +153,10 @@ struct Clearing {
 
 impl Clearing {
     fn warning(self) -> String {
-        let images = if self.all {
-            "all images that no service runs"
-        } else {
-            "all images without a name that no service runs"
-        };
-        let mut lines = vec!["all networks that no service is on", images];
+        let images = if self.all { "all unused images" } else { "all unused untagged images" };
+        let mut lines = vec!["all unused networks", images];
         if self.volumes {
-            lines.insert(1, "all anonymous volumes that no task uses");
+            lines.insert(1, "all unused anonymous volumes");
         }
         let lines: Vec<_> = lines.iter().map(|line| format!("  - {line}\n")).collect();
         format!("WARNING! This will remove:\n{}", lines.concat())

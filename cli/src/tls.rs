@@ -21,9 +21,10 @@ pub(crate) fn client_config(connect: &Connect) -> CliResult<Option<Arc<ClientCon
         (Some(ca), Some(cert), Some(key)) => (ca, Some((cert, key))),
         (Some(ca), None, None) if connect.access_token.is_some() => (ca, None),
         _ => {
-            return Err(CliError::new("--tlscacert, --tlscert and --tlskey go together").hint(
-                "name all three files, --tlscacert alone with a token, or none for a unix socket",
-            ));
+            return Err(CliError::new("--tlscacert, --tlscert and --tlskey must be used together")
+                .hint(
+                    "pass all three, --tlscacert alone with a token, or none for a Unix socket",
+                ));
         }
     };
     let mut roots = RootCertStore::empty();
@@ -51,14 +52,15 @@ fn certificates(path: &PathBuf) -> CliResult<Vec<CertificateDer<'static>>> {
     let all: Result<Vec<_>, _> =
         CertificateDer::pem_file_iter(path).map_err(|error| unusable(path, &error))?.collect();
     match all.map_err(|error| unusable(path, &error))? {
-        none if none.is_empty() => Err(unusable(path, &"there is no certificate in it")),
+        none if none.is_empty() => Err(unusable(path, &"the file contains no certificate")),
         some => Ok(some),
     }
 }
 
 fn unusable(path: &Path, why: &dyn std::fmt::Display) -> CliError {
-    CliError::new(format!("`{}` can't be used for TLS: {why}", path.display())).hint(
-        "the files must be PEM: a CA certificate, a certificate it signed, and that one's key",
+    CliError::new(format!("cannot use `{}` for TLS: {why}", path.display())).hint(
+        "use PEM files: a CA certificate, a certificate signed by it, and that \
+             certificate's key",
     )
 }
 

@@ -67,7 +67,7 @@ impl Watch {
             match self.follow(client).await {
                 // A manager that goes away is a reason to go on looking.
                 Err(error) if self.seen.has_listed() => {
-                    self.draw(&format!("{}; asking again", error.message))?;
+                    self.draw(&format!("{}; retrying", error.message))?;
                     if let Ok(key) = tokio::time::timeout(DRAW_EVERY, self.keys.recv()).await
                         && self.heed(key).is_none()
                     {
@@ -81,7 +81,7 @@ impl Watch {
 
     /// Shows what is told, for as long as somebody tells.
     async fn follow(&mut self, client: &Client) -> CliResult<()> {
-        let ended = || CliError::new("the manager ended the connection");
+        let ended = || CliError::new("the manager closed the connection");
         let mut usage = usage(client, true).await?;
         let mut moved = client.control().watch(pb::WatchRequest {}).await?.into_inner();
         let mut resized = signal(SignalKind::window_change())?;

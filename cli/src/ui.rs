@@ -19,7 +19,8 @@ pub(crate) async fn open(client: &Client) -> CliResult<()> {
         return Ok(());
     }
     out::note(&format!(
-        "good for one browser, within ten minutes; elsewhere open {url} and type {code}"
+        "This link works once and expires in ten minutes. You can also open {url} and \
+             enter {code}"
     ));
     let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     let has_desktop =

@@ -22,7 +22,7 @@ pub(super) struct Certificate {
 impl Certificate {
     /// Makes one. Files that are there are never replaced.
     pub(super) fn write(folder: &Path, name: Option<&str>) -> CliResult<Self> {
-        let failed = |error| CliError::new(format!("can't make a certificate: {error}"));
+        let failed = |error| CliError::new(format!("cannot create a certificate: {error}"));
         let key = KeyPair::generate().map_err(failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name.unwrap_or("skep"));
@@ -58,5 +58,5 @@ fn write_new(path: &Path, content: &str) -> io::Result<()> {
 
 fn unusable(path: &Path, error: &io::Error) -> CliError {
     CliError::new(format!("can't use {}: {error}", path.display()))
-        .hint("name a folder without a certificate for `--cert`, or one that is not there yet")
+        .hint("pass `--cert` a directory that does not already contain a certificate")
 }

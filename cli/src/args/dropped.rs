@@ -17,13 +17,11 @@ enum Takes {
 /// Long name, short name, form, and what to do instead.
 type Flag = (&'static str, Option<char>, Takes, &'static str);
 
-const NO_USERS: &str =
-    "components run without users: leave it out, a task sees only what its spec grants";
-const NO_KERNEL: &str = "components run in a sandbox without kernel settings: leave it out, and limit \
-    tasks with --limit-cpu and --limit-memory";
+const NO_USERS: &str = "remove the flag: components have no users or groups";
+const NO_KERNEL: &str = "remove the flag: components have no kernel settings; limit tasks with \
+             --limit-cpu and --limit-memory";
 const NO_SWAP: &str = "components have no swap: --limit-memory is all the memory a task gets";
-const GRANTS: &str = "a component can do what its spec grants and nothing else: name networks \
-    (--network), folders (--mount), secrets and configs";
+const GRANTS: &str = "grant access with --network, --mount, --secret and --config instead";
 const HOSTS: &str = "list fixed host names in a label: --label-add skep.extra_hosts=db=192.0.2.7";
 const NAMES: &str = "tasks resolve the names of the services they share a network with: attach both \
     services to one network (--network name=NETWORK,alias=NAME)";
@@ -34,7 +32,7 @@ const FLAGS: &[Flag] = &[
     ("group", None, Takes::Value, NO_USERS),
     ("group-add", None, Takes::Value, NO_USERS),
     ("group-rm", None, Takes::Value, NO_USERS),
-    ("tty", Some('t'), Takes::Bool, "components have no terminal: read what they write with `skep service logs`"),
+    ("tty", Some('t'), Takes::Bool, "components have no terminal: read their output with `skep service logs`"),
     ("memory-swap", None, Takes::Value, NO_SWAP),
     ("memory-swappiness", None, Takes::Value, NO_SWAP),
     ("cap-add", None, Takes::Value, GRANTS),
@@ -57,8 +55,8 @@ const FLAGS: &[Flag] = &[
     ("sysctl-add", None, Takes::Value, NO_KERNEL),
     ("sysctl-rm", None, Takes::Value, NO_KERNEL),
     ("oom-score-adj", None, Takes::Value, NO_KERNEL),
-    ("isolation", None, Takes::Value, "every component runs in its own sandbox: leave it out"),
-    ("credential-spec", None, Takes::Value, "there are no Windows accounts: give tasks credentials with --secret"),
+    ("isolation", None, Takes::Value, "remove the flag: every component runs in its own sandbox"),
+    ("credential-spec", None, Takes::Value, "Windows accounts are not supported: pass credentials with --secret"),
 ];
 
 /// `--init` asks for what is always so: it is taken and has no effect, since clients send it.

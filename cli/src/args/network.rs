@@ -29,7 +29,7 @@ pub(crate) enum Network {
         names: Names,
     },
     /// Test connectivity between all nodes
-    #[command(after_help = "Exits with 1 if tasks of some node can't reach those of another one.")]
+    #[command(after_help = "Exits with 1 if any node cannot reach another.")]
     Check,
     /// Remove networks
     #[command(visible_alias = "remove")]

@@ -20,7 +20,7 @@ pub(super) async fn run(client: &Client, waiting: Waiting, scales: &[String]) ->
                 return Ok(());
             }
             Err(CliError::new("scale can only be used with replicated or replicated-job mode")
-                .hint("a global service has a task on every node that its constraints let in"))
+                .hint("a global service runs one task on every node that matches its constraints"))
         };
         match change(client, name, "", set).await {
             Ok((id, _)) => {

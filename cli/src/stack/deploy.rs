@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
             "Invalid option {} for flag --resolve-image",
             args.resolve_image
         ))
-        .hint("it is always, changed or never"));
+        .hint("use always, changed or never"));
     }
     let mut found = files::load(&args.files, Interpolation::On)?;
     let stack = name(args, &found)?;

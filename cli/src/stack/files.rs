@@ -113,7 +113,7 @@ pub(super) fn paths(args: &ComposeFiles) -> CliResult<Vec<String>> {
     match found.is_empty() {
         false => Ok(found),
         true => Err(CliError::new("Specify a Compose file (with --compose-file)").hint(
-            "for example: skep stack deploy -c compose.yml NAME; without -c it is compose.yaml here",
+            "for example: skep stack deploy -c compose.yml NAME; the default is ./compose.yaml",
         )),
     }
 }
@@ -133,7 +133,9 @@ fn read_bounded(source: impl Read) -> std::io::Result<Vec<u8>> {
     let mut data = Vec::new();
     source.take(FILE_BYTES_MAX + 1).read_to_end(&mut data)?;
     if data.len() as u64 > FILE_BYTES_MAX {
-        return Err(std::io::Error::other(format!("it holds more than {FILE_BYTES_MAX} bytes")));
+        return Err(std::io::Error::other(format!(
+            "the file is larger than {FILE_BYTES_MAX} bytes"
+        )));
     }
     Ok(data)
 }

@@ -63,7 +63,7 @@ async fn tasks_ended(client: &Client, ids: Vec<String>) -> CliResult<()> {
         }
         if started.elapsed() >= WAIT_MAX {
             out::note(&format!(
-                "{left} tasks have not ended yet: `skep node ls` shows which nodes are down"
+                "{left} tasks have not stopped yet: `skep node ls` shows which nodes are down"
             ));
             return Ok(());
         }

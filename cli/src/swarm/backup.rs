@@ -28,8 +28,8 @@ pub(super) async fn write(client: &Client, args: &Backup) -> CliResult<()> {
     let opened = options.write(true).create_new(true).mode(0o600).open(path);
     let file = opened.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
-            CliError::new(format!("{} is there already", path.display()))
-                .hint("it was not touched: give the backup another name")
+            CliError::new(format!("{} already exists", path.display()))
+                .hint("choose another file name; backups are never overwritten")
         }
         _ => unusable(path, &error),
     })?;
@@ -65,17 +65,16 @@ fn tell(args: &Backup, first: &pb::BackupChunk, bytes: u64) -> CliResult<()> {
         out::line(&first.key)?;
     } else if !first.key.is_empty() {
         out::line(&format!(
-            "\nTo make the swarm of it again, run `skep swarm init --restore FILE` and provide the\n\
-             following key:\n\n    {}\n\n\
-             Remember to store this key in a password manager, since without it the backup\n\
-             opens nothing.",
+            "\nTo restore this backup, run `skep swarm init --restore FILE` and provide \
+             the\nfollowing key:\n\n    {}\n\nStore this key in a password manager. The \
+             backup cannot be decrypted without it.",
             first.key
         ))?;
     }
     if !first.images.is_empty() {
         out::note(&format!(
-            "note: these images are not in it, for no manager has them any more: {}\n\
-             hint: load them again, then make another backup",
+            "note: the backup omits these images because no manager has them: {}\nhint: load \
+             them again, then create another backup",
             first.images.join(", ")
         ));
     }
@@ -105,9 +104,9 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
     let pieces = futures_util::stream::iter(std::iter::once(first).chain(more));
     let done = client.node().restore_swarm(pieces).await?.into_inner();
     out::line(&format!(
-        "Swarm restored: current node ({}) is now its only manager.\n\n\
-         Nodes that were in the swarm come back by themselves. Managers that are lost are listed until\n\
-         `skep node rm --force`; new ones join: `skep swarm join-token manager`.",
+        "Swarm restored: current node ({}) is now its only manager.\n\nExisting nodes \
+             reconnect automatically. Remove lost managers with\n`skep node rm --force`, and \
+             add new ones with `skep swarm join-token manager`.",
         done.node_id
     ))
 }

@@ -73,7 +73,8 @@ pub(super) fn check(args: &Ca) -> CliResult<()> {
             "the --ca-cert flag requires that a --ca-key flag be provided as well",
         )
         .hint(
-            "the swarm signs its nodes' certificates with that key: leave both out for a new one",
+            "the swarm needs the key to sign node certificates; omit both flags to generate \
+             a new CA",
         ));
     }
     Ok(())
@@ -90,7 +91,7 @@ fn read(path: &Path) -> CliResult<Vec<u8>> {
         .read_to_end(&mut bytes)
         .map_err(|error| refused(&os_text(&error)))?;
     if bytes.len() as u64 > PEM_BYTES_MAX {
-        return Err(refused(&format!("a PEM file may have {PEM_BYTES_MAX} bytes at most")));
+        return Err(refused(&format!("a PEM file must not exceed {PEM_BYTES_MAX} bytes")));
     }
     Ok(bytes)
 }

@@ -68,8 +68,8 @@ async fn manager_addr(client: &Client, id: &str) -> CliResult<String> {
     let name = pb::ByName { name: id.to_owned() };
     let node = Node::try_from(client.control().get_node(name).await?.into_inner())?;
     let seat = node.seat.ok_or_else(|| {
-        CliError::new(format!("node {id} has no seat among the managers yet"))
-            .hint("`skep node ls` shows it as Reachable once it has one; then repeat the command")
+        CliError::new(format!("node {id} has not joined the Raft group yet"))
+            .hint("retry when `skep node ls` shows it as Reachable")
     })?;
     Ok(seat.addr)
 }

@@ -34,12 +34,12 @@ pub(super) fn change(
         spec.compat = known
             .into_iter()
             .find(|compat| compat.name() == whose)
-            .ok_or_else(|| CliError::flag("--compat", whose, &"it is skep or swarm"))?;
+            .ok_or_else(|| CliError::flag("--compat", whose, &"expected skep or swarm"))?;
     }
     if let Some(word) = &args.default_egress {
         spec.default_egress = word
             .parse()
-            .map_err(|_| CliError::flag("--default-egress", word, &"it is allow or deny"))?;
+            .map_err(|_| CliError::flag("--default-egress", word, &"expected allow or deny"))?;
     }
     if let Some(autolock) = autolock {
         spec.autolock = autolock;
@@ -62,7 +62,7 @@ pub(super) fn own(args: &SwarmUpdate) -> BTreeMap<String, String> {
 /// Reads a flag's duration.
 pub(super) fn duration(flag: &str, text: &str) -> CliResult<Duration> {
     parse_duration(text).map_err(|error| {
-        CliError::flag(flag, text, &error).hint("durations have a unit: 500ms, 5s, 2160h")
+        CliError::flag(flag, text, &error).hint("durations need a unit, such as 500ms, 5s or 2160h")
     })
 }
 
@@ -73,9 +73,7 @@ pub(super) fn refuse_external(given: Option<&str>) -> CliResult<()> {
         "external certificate authorities are not supported: a swarm signs its own \
         certificates",
     )
-    .hint(
-        "`skep swarm ca --rotate --ca-cert FILE --ca-key FILE` makes it sign with a root of yours",
-    )
+    .hint("to use your own root CA, run `skep swarm ca --rotate --ca-cert FILE --ca-key FILE`")
     .code(125))
 }
 
@@ -91,8 +89,8 @@ pub(super) fn pool(spec: &mut ClusterSpec, pools: &[String], bits: Option<u8>) -
         [] => {}
         [pool] => spec.default_addr_pool.clone_from(pool),
         [_, second, ..] => {
-            return Err(CliError::flag(FLAG, second, &"a swarm has one address pool")
-                .hint("name one block that is large enough, such as 10.0.0.0/8"));
+            return Err(CliError::flag(FLAG, second, &"a swarm can have only one address pool")
+                .hint("use one larger pool, such as 10.0.0.0/8"));
         }
     }
     if let Some(bits) = bits {

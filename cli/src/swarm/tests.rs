@@ -160,7 +160,7 @@ fn leaving_is_for_the_node_itself() {
     let error = not_from_here(&nodes[0]);
     assert_eq!(
         error.message,
-        "\"skep swarm leave\" takes no node: it makes the node that it runs on leave, got \"node7\""
+        "\"skep swarm leave\" applies to the connected node and accepts no arguments, got \"node7\""
     );
     let hint = error.hint.unwrap_or_default();
     assert!(hint.contains("skep node rm --force node7"), "{hint}");

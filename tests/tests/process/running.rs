@@ -214,7 +214,7 @@ fn a_daemon_starts_anew_with_the_program_that_is_there_then() -> Result<()> {
     std::fs::remove_file(&program)?;
     std::os::unix::fs::symlink(&real, &program)?;
     let pid = daemon.pid()?;
-    assert!(restart()?.ok()?.contains("is back"));
+    assert!(restart()?.ok()?.contains("restarted with version"));
     assert_eq!(daemon.pid()?, pid);
     Ok(())
 }

@@ -231,7 +231,7 @@ fn check_loss(swarm: &Swarm) -> Result<()> {
 /// A node that no UDP reaches: its tasks are reached all the same, over TCP.
 fn check_without_udp(swarm: &Swarm) -> Result<()> {
     let check = || swarm["m1"].skep(&["network", "check"]);
-    ensure!(check()?.ok()? == "20 ways from node to node are open\n");
+    ensure!(check()?.ok()? == "20 node-to-node paths are reachable\n");
     filter(swarm, "w2", "drop")?;
     let [a, b, ..] = &SERVICES;
     let tried = || {
@@ -258,7 +258,7 @@ fn check_partition(swarm: &Swarm) -> Result<()> {
     swarm.network().part(&["w1"], &["w2"])?;
     let parted = swarm["m1"].skep(&["network", "check"])?;
     ensure!(
-        parted.code == 1 && parted.stderr.contains("from node to node are closed"),
+        parted.code == 1 && parted.stderr.contains("node-to-node paths are unreachable"),
         "{parted:?}"
     );
     let [a, b, ..] = &SERVICES;

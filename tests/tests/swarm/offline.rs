@@ -128,7 +128,7 @@ fn a_node_that_is_started_anew_keeps_its_tasks() -> Result<()> {
     for name in ["w1", "m1"] {
         let pid = swarm[name].pid()?;
         let told = swarm[name].skep(&["daemon", "restart"])?.ok()?;
-        ensure!(told.contains(&format!("{name} is back")), "{told}");
+        ensure!(told.contains(&format!("{name} restarted")), "{told}");
         ensure!(swarm[name].pid()? == pid && swarm[name].log().contains("start anew"), "{name}");
         swarm.wait_settled("m1")?;
         let after = swarm.wait_tasks("m1", "s", 2, |_| true)?;

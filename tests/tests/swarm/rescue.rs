@@ -101,7 +101,7 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     let key = swarm[&follower].skep(&["swarm", "backup", "-q", &file])?.ok()?;
     ensure!(!fs::read(&path)?.windows(7).any(|window| window == b"hunter2"), "it is sealed");
     let again = swarm["m1"].skep(&["swarm", "backup", &file])?.refused()?;
-    ensure!(again.contains("is there already"), "{again}");
+    ensure!(again.contains("already exists"), "{again}");
     swarm["m1"].skep_input(&["config", "create", "late", "-"], b"x")?.ok()?;
 
     // While the swarm is there, nobody makes it a second time.
