@@ -1,5 +1,7 @@
 //! Who we are to a registry: credentials from a request, or from Docker's config file.
 
+mod helper;
+
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -8,8 +10,10 @@ use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::Deserialize;
+use serde_json::json;
 use skep_api::{Bytes, SecretBytes};
 
+pub use self::helper::CredentialHelper;
 use crate::ImageError;
 
 /// The largest config file and the largest header that are read. Docker's are some KiB.
@@ -17,6 +21,9 @@ const TEXT_MAX: Bytes = Bytes::mib(1);
 
 /// What Docker's client calls its own registry in its config file.
 const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
+
+/// The user name with which Docker marks a password as an identity token.
+const IDENTITY_TOKEN_USER: &str = "<token>";
 
 const FORGIVING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
@@ -29,7 +36,7 @@ pub enum Auth {
     /// Whom the docker config file of the store names for the registry, or else nobody.
     #[default]
     FromConfig,
-    /// A user with a password.
+    /// A user with a password. For the user `<token>`, the password is an identity token.
     Password {
         /// The user's name.
         user: String,
@@ -40,16 +47,57 @@ pub enum Auth {
     Token(SecretBytes),
 }
 
-/// What the config file has for a registry.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found {
-    Credentials(Auth),
-    /// They are in a helper program, which we do not run.
-    Helper(String),
-    Nothing,
+/// The credentials that a Docker config file or its helper has for a registry.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredCredentials {
+    /// [`Auth::FromConfig`] if there are none.
+    pub auth: Auth,
+    /// Why the credential helper gave none, if it failed.
+    pub helper_failure: Option<String>,
+}
+
+impl StoredCredentials {
+    /// Asks the registry's credential helper, then the file's own entries. Blocks.
+    pub fn find(file: &Path, registry: &str) -> Result<Self, ImageError> {
+        let config = read_config(file)?;
+        let helper_failure = match config.helper(registry).map(|helper| helper.get()) {
+            Some(Ok(Some(auth))) => return Ok(Self { auth, helper_failure: None }),
+            Some(Err(error)) => Some(error.to_string()),
+            Some(Ok(None)) | None => None,
+        };
+        let entry = config.auths.into_iter().find(|(key, _)| names(key, registry));
+        let auth = entry.map(|(_, entry)| entry.into_auth()).transpose();
+        match auth.map_err(|reason| unusable(file, reason))?.unwrap_or_default() {
+            Auth::FromConfig => Ok(Self { auth: Auth::FromConfig, helper_failure }),
+            auth => Ok(Self { auth, helper_failure: None }),
+        }
+    }
 }
 
 impl Auth {
+    /// The value of an `X-Registry-Auth` header with these credentials, if there are any.
+    pub fn to_header(&self, registry: &str) -> Option<SecretBytes> {
+        let text = |secret: &SecretBytes| String::from_utf8_lossy(secret.expose()).into_owned();
+        let mut value = match (self, self.identity_token()) {
+            (Self::FromConfig, _) => return None,
+            (_, Some(token)) => json!({"identitytoken": text(token)}),
+            (Self::Token(token), _) => json!({"registrytoken": text(token)}),
+            (Self::Password { user, password }, _) => {
+                json!({"username": user, "password": text(password)})
+            }
+        };
+        value["serveraddress"] = registry.into();
+        Some(SecretBytes::new(URL_SAFE.encode(value.to_string()).into_bytes()))
+    }
+
+    pub(crate) fn identity_token(&self) -> Option<&SecretBytes> {
+        match self {
+            Self::Password { user, password } if user == IDENTITY_TOKEN_USER => Some(password),
+            _ => None,
+        }
+    }
+
     /// Reads the value of an `X-Registry-Auth` header: JSON in base64, as Docker's clients send it.
     pub fn from_header(value: &str) -> Result<Self, ImageError> {
         let bad = |reason: String| {
@@ -64,21 +112,10 @@ impl Auth {
         if json.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::FromConfig);
         }
-        let header: Header = serde_json::from_slice(&json).map_err(|error| {
+        let header: Entry = serde_json::from_slice(&json).map_err(|error| {
             bad(format!("they are not JSON (column {} of {} bytes)", error.column(), json.len()))
         })?;
-        if !header.registrytoken.is_empty() {
-            return Ok(Self::Token(SecretBytes::new(header.registrytoken.into_bytes())));
-        }
-        if !header.identitytoken.is_empty() {
-            return Err(bad("identity tokens are not supported, give a password".to_owned()));
-        }
-        match (header.username, header.password) {
-            (user, password) if user.is_empty() && password.is_empty() => {
-                from_pair(&header.auth).map(|auth| auth.unwrap_or_default()).map_err(bad)
-            }
-            (user, password) => Ok(password_of(user, password)),
-        }
+        header.into_auth().map_err(bad)
     }
 }
 
@@ -90,49 +127,45 @@ pub fn default_docker_config() -> Option<PathBuf> {
     Some(dir.join("config.json"))
 }
 
-/// Looks a registry up in a docker config file. A file that is not there has nothing.
-pub(crate) fn look_up(file: &Path, registry: &str) -> Result<Found, ImageError> {
+/// Reads a Docker config file. A missing or empty file has no entries.
+fn read_config(file: &Path) -> Result<DockerConfig, ImageError> {
     let mut text = Vec::new();
     match std::fs::File::open(file)
         .and_then(|opened| opened.take(TEXT_MAX.0 + 1).read_to_end(&mut text))
     {
         Ok(_) => {}
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Found::Nothing),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => return Err(ImageError::io("read", file)(error)),
     }
-    let bad = |reason: String| {
-        ImageError::Credentials(format!("`{}` cannot be used: {reason}", file.display()))
-    };
+    let bad = |reason| unusable(file, reason);
     if text.len() as u64 > TEXT_MAX.0 {
         return Err(bad(format!("it is larger than {} bytes", TEXT_MAX.0)));
     }
-    let config: DockerConfig = serde_json::from_slice(&text).map_err(|error| {
+    let text = skep_api::decode_text(&text).map_err(|error| bad(error.to_string()))?;
+    if text.trim().is_empty() {
+        return Ok(DockerConfig::default());
+    }
+    serde_json::from_str(&text).map_err(|error| {
         bad(format!("it is not JSON (line {}, column {})", error.line(), error.column()))
-    })?;
-    find(config, registry).map_err(bad)
+    })
 }
 
-fn find(mut config: DockerConfig, registry: &str) -> Result<Found, String> {
-    let key = config.auths.keys().find(|key| names(key, registry)).cloned();
-    if let Some(entry) = key.and_then(|key| config.auths.remove(&key)) {
-        if !entry.username.is_empty() || !entry.password.is_empty() {
-            return Ok(Found::Credentials(password_of(entry.username, entry.password)));
-        }
-        if let Some(auth) = from_pair(&entry.auth)? {
-            return Ok(Found::Credentials(auth));
-        }
-    }
-    let helper = config.cred_helpers.remove(registry).or(config.creds_store);
-    Ok(helper.filter(|helper| !helper.is_empty()).map_or(Found::Nothing, Found::Helper))
+fn unusable(file: &Path, reason: String) -> ImageError {
+    ImageError::Credentials(format!("`{}` cannot be used: {reason}", file.display()))
 }
 
 /// Whether a key of `auths` names that registry: old clients wrote a whole address.
 fn names(key: &str, registry: &str) -> bool {
-    if registry == "docker.io" && key == DOCKER_HUB_KEY {
+    if server_address(registry) == key && key == DOCKER_HUB_KEY {
         return true;
     }
     let host = key.trim_start_matches("https://").trim_start_matches("http://");
     host.split('/').next() == Some(registry)
+}
+
+/// The name under which Docker's client stores a registry's credentials.
+fn server_address(registry: &str) -> &str {
+    if matches!(registry, "docker.io" | "index.docker.io") { DOCKER_HUB_KEY } else { registry }
 }
 
 /// `base64(user:password)`.
@@ -153,44 +186,52 @@ fn password_of(user: String, password: String) -> Auth {
     Auth::Password { user, password: SecretBytes::new(password.into_bytes()) }
 }
 
-fn decode(text: &str) -> Option<Vec<u8>> {
+/// Decodes base64 in either alphabet, padded or not.
+pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     let engine = if text.contains(['-', '_']) { &URL_SAFE } else { &STANDARD };
     engine.decode(text).ok()
 }
 
-#[derive(Deserialize)]
-struct Header {
-    #[serde(default)]
-    username: String,
-    #[serde(default)]
-    password: String,
-    #[serde(default)]
-    auth: String,
-    #[serde(default)]
-    identitytoken: String,
-    #[serde(default)]
-    registrytoken: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
 struct DockerConfig {
-    #[serde(default)]
     auths: BTreeMap<String, Entry>,
-    #[serde(default)]
     creds_store: Option<String>,
-    #[serde(default)]
     cred_helpers: BTreeMap<String, String>,
 }
 
-#[derive(Deserialize)]
+impl DockerConfig {
+    fn helper(&self, registry: &str) -> Option<CredentialHelper> {
+        let own = self.cred_helpers.iter().find(|(key, _)| names(key, registry));
+        let name = own.map(|(_, name)| name).or(self.creds_store.as_ref())?;
+        let server = server_address(registry).to_owned();
+        (!name.is_empty()).then(|| CredentialHelper { name: name.clone(), server })
+    }
+}
+
+/// Credentials in a config file or in a header.
+#[derive(Deserialize, Default)]
+#[serde(default)]
 struct Entry {
-    #[serde(default)]
-    auth: String,
-    #[serde(default)]
     username: String,
-    #[serde(default)]
     password: String,
+    auth: String,
+    identitytoken: String,
+    registrytoken: String,
+}
+
+impl Entry {
+    fn into_auth(self) -> Result<Auth, String> {
+        Ok(if !self.registrytoken.is_empty() {
+            Auth::Token(SecretBytes::new(self.registrytoken.into_bytes()))
+        } else if !self.identitytoken.is_empty() {
+            password_of(IDENTITY_TOKEN_USER.to_owned(), self.identitytoken)
+        } else if !self.username.is_empty() || !self.password.is_empty() {
+            password_of(self.username, self.password)
+        } else {
+            from_pair(&self.auth)?.unwrap_or_default()
+        })
+    }
 }
 
 #[cfg(test)]
@@ -223,7 +264,6 @@ mod tests {
             URL_SAFE.encode("hunter2"),
             URL_SAFE.encode(r#"{"username":1,"password":"hunter2"}"#),
             URL_SAFE.encode(r#"{"auth":"hunter2"}"#),
-            URL_SAFE.encode(r#"{"identitytoken":"hunter2"}"#),
         ];
         for value in bad {
             let error = Auth::from_header(&value).expect_err(&value);
@@ -236,7 +276,10 @@ mod tests {
     fn dockers_config_file_is_searched_by_registry() {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("config.json");
-        assert_eq!(look_up(&file, "a.example").expect("no file"), Found::Nothing);
+        assert_eq!(
+            StoredCredentials::find(&file, "a.example").expect("no file").auth,
+            Auth::FromConfig
+        );
         let text = r#"{
             "auths": {
                 "https://index.docker.io/v1/": {"auth": "YW5uOnMzOmNyZXQ="},
@@ -244,18 +287,18 @@ mod tests {
                 "https://old.example/v2/": {"username": "ann", "password": "s3:cret"},
                 "kept.example": {}
             },
-            "credHelpers": {"gcr.example": "gcloud"}, "credsStore": "desktop", "HttpHeaders": {}
+            "credHelpers": {"gcr.example": "gcloud"}, "credsStore": "absent", "HttpHeaders": {}
         }"#;
         std::fs::write(&file, text).expect("write");
         for registry in ["docker.io", "localhost:5000", "old.example"] {
-            let found = look_up(&file, registry).expect(registry);
-            assert_eq!(found, Found::Credentials(ann()), "{registry}");
+            let found = StoredCredentials::find(&file, registry).expect(registry);
+            assert_eq!(found.auth, ann(), "{registry}");
         }
         for (registry, helper) in
-            [("gcr.example", "gcloud"), ("kept.example", "desktop"), ("localhost", "desktop")]
+            [("gcr.example", "gcloud"), ("kept.example", "absent"), ("localhost", "absent")]
         {
-            let found = look_up(&file, registry).expect(registry);
-            assert_eq!(found, Found::Helper(helper.to_owned()), "{registry}");
+            let found = CredentialHelper::configured(&file, registry).expect(registry);
+            assert_eq!(found.expect("a helper").name, helper, "{registry}");
         }
     }
 
@@ -269,7 +312,7 @@ mod tests {
             (r#"{"auths":{"a":{"auth":"YW5u"}}}"#, "not `USER:PASSWORD`"),
         ] {
             std::fs::write(&file, text).expect("write");
-            let error = look_up(&file, "a").expect_err(text).to_string();
+            let error = StoredCredentials::find(&file, "a").expect_err(text).to_string();
             assert!(error.contains(reason) && error.contains("config.json"), "{error}");
         }
     }

@@ -5,14 +5,18 @@
 //! in `partial/`, which the next start removes, never a wrong one under a digest.
 
 use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use sha2::{Digest as _, Sha256};
 use skep_api::{Bytes, Digest};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 use crate::ImageError;
+
+/// How many bytes are read at once.
+pub(crate) const READ_SIZE: usize = 64 << 10;
 
 /// The blobs below one folder.
 pub(crate) struct Blobs {
@@ -64,10 +68,44 @@ impl Blobs {
         self.path(digest).is_file()
     }
 
-    /// Reads a small blob that was checked when it came in.
+    /// The size of a blob, if it is there and still matches its digest.
+    pub(crate) async fn verify(&self, digest: &Digest) -> Option<u64> {
+        let path = self.path(digest);
+        let (found, size) = blocking(move || hash_file(&path)).await.ok()?;
+        (found == *digest).then_some(size)
+    }
+
+    /// Reads a small blob and checks it.
     pub(crate) async fn read(&self, digest: &Digest) -> Result<Vec<u8>, ImageError> {
         let path = self.path(digest);
-        tokio::fs::read(&path).await.map_err(ImageError::io("read", path))
+        let bytes = tokio::fs::read(&path).await.map_err(ImageError::io("read", path))?;
+        if digest_of(&bytes) == *digest { Ok(bytes) } else { Err(self.damaged(digest)) }
+    }
+
+    pub(crate) fn damaged(&self, digest: &Digest) -> ImageError {
+        let reason = "its content does not match its digest".to_owned();
+        ImageError::Damaged { path: self.path(digest), reason }
+    }
+
+    /// Writes all of `source`, which is the `what` of the image `name`, up to `max` bytes.
+    pub(crate) async fn receive(
+        &self,
+        mut source: impl AsyncRead + Unpin + Send,
+        name: &str,
+        what: &'static str,
+        max: Bytes,
+    ) -> Result<Finished, ImageError> {
+        let mut partial = self.create(max).await?;
+        let mut buffer = vec![0; READ_SIZE];
+        loop {
+            let read = source.read(&mut buffer).await.map_err(ImageError::io("receive", name))?;
+            if read == 0 {
+                return partial.finish().await;
+            }
+            if partial.write(&buffer[..read]).await?.is_err() {
+                return Err(ImageError::TooLarge { name: name.to_owned(), what, max });
+            }
+        }
     }
 
     /// All blobs that are there.
@@ -121,7 +159,7 @@ impl Blobs {
     /// Writes a small blob that is in memory already. Returns its digest.
     pub(crate) async fn put(&self, bytes: &[u8]) -> Result<Digest, ImageError> {
         let digest = digest_of(bytes);
-        if self.has(&digest) {
+        if self.verify(&digest).await.is_some() {
             return Ok(digest);
         }
         let mut partial = self.create(Bytes(bytes.len() as u64)).await?;
@@ -167,6 +205,31 @@ impl Finished {
 /// The digest of bytes in memory.
 pub(crate) fn digest_of(bytes: &[u8]) -> Digest {
     Digest(Sha256::digest(bytes).into())
+}
+
+/// The digest and the size of a file. Blocks.
+pub(crate) fn hash_file(path: &Path) -> std::io::Result<(Digest, u64)> {
+    let (mut file, mut hasher) = (File::open(path)?, Sha256::new());
+    let mut buffer = vec![0; READ_SIZE];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok((Digest(hasher.finalize().into()), file.metadata()?.len())),
+            read => hasher.update(&buffer[..read]),
+        }
+    }
+}
+
+/// Checks the digest of the `what` of the image `name`.
+pub(crate) fn check_digest(
+    name: &str,
+    what: &'static str,
+    expected: Digest,
+    got: Digest,
+) -> Result<(), ImageError> {
+    if got != expected {
+        return Err(ImageError::DigestMismatch { name: name.to_owned(), what, expected, got });
+    }
+    Ok(())
 }
 
 /// Makes what happened to a folder's entries survive a power cut.

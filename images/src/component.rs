@@ -24,7 +24,7 @@ use crate::name::excerpt;
 const SECTION_MAX: usize = 8 << 20;
 
 /// The most imports, and the most exports. Worlds of today have some 50.
-const ITEMS_MAX: usize = 1000;
+pub(crate) const ITEMS_MAX: usize = 1000;
 
 /// The longest name of an import or export: they are shown, stored and compared.
 const ITEM_NAME_MAX: usize = 512;

@@ -171,8 +171,8 @@ pub enum NotRunnable {
     /// The layer is something else.
     #[error("has a layer of the type `{0}`, and a component's is `application/wasm`")]
     LayerType(String),
-    /// The config does not fit the layout.
-    #[error("has a config that is no component's: {0}")]
+    /// The config or the content does not fit the layout.
+    #[error("cannot be run: {0}")]
     Config(String),
     /// The bytes are not wasm.
     #[error("is not WebAssembly: {0}")]
@@ -207,13 +207,10 @@ impl NotRunnable {
                 "build it for WASI 0.2, or have nodes that run 0.3: `cargo build --release --features wasi-0-3`"
             }
             Self::Imports(_) => "build it against WASI 0.2 alone, or compose in what it imports",
-            Self::Artifact(_)
-            | Self::Manifest(_)
-            | Self::Layers(_)
-            | Self::LayerType(_)
-            | Self::Config(_) => {
+            Self::Artifact(_) | Self::Manifest(_) | Self::Layers(_) | Self::LayerType(_) => {
                 "push it in the CNCF wasm layout: `skep image load FILE.wasm -t NAME:TAG`, then `skep image push NAME:TAG`"
             }
+            Self::Config(_) => "docs/images.md lists the supported layouts and their limits",
             Self::NotWasm(_) | Self::Malformed(_) => "give the `.wasm` file of a component",
         }
     }
@@ -281,6 +278,9 @@ impl ImageError {
             ),
             Self::SeveralNames { .. } => "remove the names one by one, or use `--force`".to_owned(),
             Self::StoreFull(_) => "remove images with `skep image rm`".to_owned(),
+            Self::Damaged { reason, .. } if reason.ends_with("its digest") => {
+                "load or pull the image again".to_owned()
+            }
             Self::Damaged { .. } => {
                 "nothing was changed; move the folder away and load or pull the images again"
                     .to_owned()

@@ -3,7 +3,7 @@
 //! One small JSON file, rewritten whole: written elsewhere, synced, renamed, the folder synced.
 //! What a crash interrupts has not happened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::File;
 use std::io::Write;
@@ -45,6 +45,26 @@ pub(crate) struct Image {
     pub(crate) imports: Vec<String>,
     pub(crate) exports: Vec<String>,
     pub(crate) created_secs: u64,
+    /// All layers; empty in the basic layout, whose only layer is the component.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) layers: Vec<Key>,
+    /// The components of an app after the first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) more_components: Vec<Key>,
+    /// The size of its unpacked files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unpacked_size: Option<u64>,
+    /// The digest of the index that it was last pulled through.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) listed_by: Option<Key>,
+}
+
+impl Image {
+    /// All its blobs, given the digest of its manifest.
+    pub(crate) fn blobs(&self, manifest: Digest) -> impl Iterator<Item = Digest> {
+        let layers = self.layers.iter().filter(|layer| **layer != self.component);
+        [manifest, self.config.0, self.component.0].into_iter().chain(layers.map(|key| key.0))
+    }
 }
 
 /// Where a name points.
@@ -114,7 +134,9 @@ impl Index {
         image: Image,
         name: Option<(String, Origin)>,
     ) -> Result<(), ImageError> {
-        self.images.entry(Key(digest)).or_insert(image);
+        let listed_by = image.listed_by;
+        let known = self.images.entry(Key(digest)).or_insert(image);
+        known.listed_by = listed_by.or(known.listed_by);
         if let Some((name, origin)) = name {
             self.names.insert(name, Target { image: Key(digest), origin });
         }
@@ -164,10 +186,19 @@ impl Index {
 
     /// Whether an image needs that blob.
     pub(crate) fn needs(&self, blob: Digest) -> bool {
-        let key = Key(blob);
-        self.images
-            .iter()
-            .any(|(digest, image)| *digest == key || image.config == key || image.component == key)
+        self.images.iter().any(|(key, image)| image.blobs(key.0).any(|needed| needed == blob))
+    }
+
+    /// The blobs of all images.
+    pub(crate) fn blobs(&self) -> BTreeSet<Digest> {
+        self.images.iter().flat_map(|(key, image)| image.blobs(key.0)).collect()
+    }
+
+    /// The image with that digest, or the one that the index with that digest stands for.
+    pub(crate) fn by_digest(&self, digest: Digest) -> Option<Digest> {
+        let key = Key(digest);
+        let listed = || self.images.iter().find(|(_, image)| image.listed_by == Some(key));
+        self.images.get_key_value(&key).or_else(listed).map(|(key, _)| key.0)
     }
 }
 
@@ -232,6 +263,10 @@ mod tests {
             imports: vec!["wasi:http/types@0.2.0".to_owned()],
             exports: vec![],
             created_secs: 7,
+            layers: vec![],
+            more_components: vec![],
+            unpacked_size: None,
+            listed_by: None,
         }
     }
 

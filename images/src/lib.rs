@@ -1,14 +1,14 @@
 //! The images of a node: components in a content-addressed store on disk, and the way to and from
 //! registries.
 //!
-//! An image is an OCI artifact in the CNCF wasm layout: a manifest, a config
-//! `application/vnd.wasm.config.v0+json` and exactly one layer `application/wasm`. Its digest is
-//! the digest of its manifest, the same in every store and registry.
+//! An image is an OCI manifest in one of the layouts of the `layout` module. Its digest is the
+//! digest of that manifest, the same in every store and registry; an index stands for the
+//! WebAssembly manifest that it lists.
 //!
 //! Invariants:
 //! - A file under a digest's name has that digest: it is written elsewhere, checked, synced and
 //!   renamed, so that neither a crash nor a lying registry leaves anything else there.
-//! - A name in the index points to an image whose three blobs are all there.
+//! - A name in the index points to an image whose blobs are all there.
 //! - Nothing enters the store that the host could not run: it is a component, of a kind we know,
 //!   and imports only what the host offers.
 //! - Whatever a registry sends is read up to a named limit.
@@ -21,7 +21,9 @@ mod auth;
 mod blobs;
 mod component;
 mod error;
+mod files;
 mod index;
+mod layout;
 mod name;
 #[cfg(test)]
 mod parser_tests;
@@ -29,10 +31,13 @@ mod progress;
 mod registry;
 mod store;
 
-pub use auth::{Auth, default_docker_config};
+pub use auth::{Auth, CredentialHelper, StoredCredentials, default_docker_config};
 pub use error::{ImageError, NotRunnable};
+pub use files::{FilesSource, pack_files};
+pub use layout::ProcessDefaults;
 pub use progress::{Progress, ProgressStep, Silent, Transfer};
+pub use registry::RegistryOptions;
 pub use store::{
     BlobSource, Force, ImageStore, ImagesConfig, LocalComponent, Pieces, Prune, Pruned, Removed,
-    Resolved, Saved, Tidy,
+    Requirements, Resolved, RunnableImage, RunnablePart, Saved, Tidy,
 };

@@ -6,57 +6,62 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::redirect::{Attempt, Policy};
-use reqwest::{Certificate, Client, Url};
+use reqwest::{Client, Url};
+use rustls::pki_types::CertificateDer;
 use skep_api::Bytes;
 
-use crate::name::is_loopback;
-use crate::{ImageError, ImagesConfig};
+use super::mirror::Mirror;
+use super::retry::Holds;
+use super::tls::{Trust, read_certificates};
+use crate::name::{ImageName, is_loopback};
+use crate::{ImageError, ImagesConfig, RegistryOptions};
 
 /// How long a connection, with its encryption, may take.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// How long nothing may arrive while something is awaited.
-const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How many redirects are followed: a registry's storage is one or two away.
 const REDIRECTS_MAX: usize = 5;
 /// The largest answer that is neither a manifest nor a blob: tokens and errors are some KiB.
 pub(crate) const REPLY_MAX: Bytes = Bytes::kib(64);
-/// The largest file with certificate authorities. The whole system's are 250 KiB.
-const CA_FILE_MAX: Bytes = Bytes::mib(4);
 
 /// What is the same for all sessions.
 pub(crate) struct Settings {
     insecure: Arc<Vec<String>>,
-    authorities: Vec<Certificate>,
+    authorities: Vec<CertificateDer<'static>>,
+    certificate_dirs: Vec<PathBuf>,
+    mirrors: Vec<Mirror>,
+    pub(super) holds: Holds,
     pub(crate) docker_config: Option<PathBuf>,
 }
 
 impl Settings {
     /// Reads the certificate authorities, and gives TLS its one provider.
-    pub(crate) fn new(config: &ImagesConfig) -> Result<Self, ImageError> {
+    pub(crate) fn new(
+        config: &ImagesConfig,
+        options: &RegistryOptions,
+    ) -> Result<Self, ImageError> {
         // An error says that somebody did it before, with the same provider: there is only one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut authorities = Vec::new();
         for file in &config.ca_files {
-            let unusable = |reason: String| {
-                ImageError::Setting(format!("CA file `{}` {reason}", file.display()))
-            };
-            let size = std::fs::metadata(file).map_err(ImageError::io("read", file))?.len();
-            if size > CA_FILE_MAX.0 {
-                return Err(unusable(format!("is larger than {} bytes", CA_FILE_MAX.0)));
-            }
-            let pem = std::fs::read(file).map_err(ImageError::io("read", file))?;
-            let parsed = Certificate::from_pem_bundle(&pem)
-                .map_err(|error| unusable(format!("is not PEM: {}", innermost(&error))))?;
-            if parsed.is_empty() {
-                return Err(unusable("has no certificate in it".to_owned()));
-            }
-            authorities.extend(parsed);
+            authorities.extend(read_certificates(file)?);
         }
+        let mirrors = options.mirrors.iter().map(|text| Mirror::parse(text));
+        let mirrors: Vec<_> = mirrors.collect::<Result<_, _>>()?;
+        let mut insecure = config.insecure_registries.clone();
+        insecure.extend(mirrors.iter().filter_map(|mirror| mirror.plain_host.clone()));
         Ok(Self {
-            insecure: Arc::new(config.insecure_registries.clone()),
+            insecure: Arc::new(insecure),
             authorities,
+            certificate_dirs: options.certificate_dirs.clone(),
+            mirrors,
+            holds: Holds::default(),
             docker_config: config.docker_config.clone(),
         })
+    }
+
+    /// The names of an image at the mirrors of its registry.
+    pub(crate) fn mirrors_of(&self, name: &ImageName) -> Vec<ImageName> {
+        self.mirrors.iter().filter_map(|mirror| mirror.locate(name)).collect()
     }
 
     /// Whether that `host[:port]` may be spoken to without encryption.
@@ -72,7 +77,8 @@ impl Settings {
 
     /// A client for one session with that registry. Not kept: the system's certificates are some
     /// MB, and few machines pull all day.
-    pub(crate) fn client(&self, registry: &str) -> Result<Client, ImageError> {
+    pub(crate) async fn client(&self, registry: &str) -> Result<Client, ImageError> {
+        let tls = self.tls(registry).await?;
         let (insecure, name) = (self.insecure.clone(), registry.to_owned());
         let redirects = Policy::custom(move |attempt: Attempt<'_>| {
             if attempt.previous().len() > REDIRECTS_MAX {
@@ -86,18 +92,32 @@ impl Settings {
         let builder = Client::builder()
             .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_MAX)
-            .read_timeout(IDLE_MAX)
+            .tls_backend_preconfigured(tls)
             .redirect(redirects);
-        // This machine is reached directly, whatever proxy the environment names, and no public
-        // authority vouches for it.
-        let builder = if is_loopback(registry) {
-            builder.no_proxy().tls_certs_only(self.authorities.clone())
-        } else {
-            builder.tls_certs_merge(self.authorities.clone())
-        };
+        // This machine is reached directly, whatever proxy the environment names.
+        let builder = if is_loopback(registry) { builder.no_proxy() } else { builder };
         builder.build().map_err(|error| {
             ImageError::Setting(format!("no encryption to registries: {}", innermost(&error)))
         })
+    }
+
+    async fn tls(&self, registry: &str) -> Result<rustls::ClientConfig, ImageError> {
+        let insecure = self.insecure.iter().find(|named| *named == registry);
+        let url = insecure.and_then(|host| Url::parse(&format!("https://{host}")).ok());
+        let unchecked =
+            url.and_then(|url| url.host_str()?.trim_matches(['[', ']']).to_owned().try_into().ok());
+        let mut trust = Trust { system: Vec::new(), supplied: self.authorities.clone(), unchecked };
+        let directories: Vec<_> =
+            self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
+        // No public authority vouches for this machine.
+        let is_public = !is_loopback(registry);
+        crate::blobs::blocking(move || {
+            if is_public {
+                trust.system = rustls_native_certs::load_native_certs().certs;
+            }
+            trust.configure(&directories)
+        })
+        .await
     }
 }
 

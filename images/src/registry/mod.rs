@@ -1,13 +1,28 @@
-//! The way to and from a registry: the OCI distribution protocol over HTTP.
+//! The OCI distribution protocol over HTTP.
 //!
-//! The protocol's words (references, media types, error envelopes) come from `oci-client`. Its
-//! requests do not: it reads manifests, tokens and error bodies without a limit, and a registry is
-//! whoever a user names. Here every answer has one.
-//!
-//! - [`client`]: one HTTP client per session: which hosts may be plain, certificates, redirects.
-//! - [`session`]: finds out how to speak to a registry, and who we are to it.
-//! - [`transfer`]: manifests and blobs, both ways.
+//! `oci-client` supplies the protocol's types, and its client checks for blobs before a push. Every
+//! other call of that client, blob streams and uploads included, reads an error response without a
+//! limit, and a user can name any registry. Those requests are made here, with bounded reads.
 
+mod challenge;
 pub(crate) mod client;
+mod download;
+mod mirror;
+mod presence;
+mod retry;
 pub(crate) mod session;
-pub(crate) mod transfer;
+mod tls;
+mod upload;
+
+use std::path::PathBuf;
+
+/// Registry settings in addition to those of [`ImagesConfig`](crate::ImagesConfig).
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RegistryOptions {
+    /// Mirrors, tried in order before their registry: `[REGISTRY=]URL`. The default registry of a
+    /// mirror is `docker.io`.
+    pub mirrors: Vec<String>,
+    /// Directories like Docker's `certs.d`, with a subdirectory for each `host[:port]`.
+    pub certificate_dirs: Vec<PathBuf>,
+}

@@ -2,25 +2,28 @@
 //!
 //! The first request asks `/v2/` without credentials. Its answer says whether the registry speaks
 //! plain HTTP or TLS and how it wants to know us; credentials are sent only to who asked for them,
-//! never in clear to a host that must be encrypted.
+//! never in clear to a host that must be encrypted. Any later request may be challenged too: tokens
+//! expire, and some registries protect only certain repositories.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use oci_distribution::errors::OciEnvelope;
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
-use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
-use serde::Deserialize;
+use reqwest::header::AUTHORIZATION;
+use reqwest::{Client, Request, RequestBuilder, Response, StatusCode, Url};
 use skep_api::Bytes;
+use tokio::sync::OnceCell;
 
-use super::client::{REPLY_MAX, Settings, host_of, innermost};
-use crate::auth::{Auth, Found, look_up};
+use super::challenge::authorization;
+use super::client::{REPLY_MAX, Settings, innermost};
+use super::retry::{Attempts, retry_after};
 use crate::name::{ImageName, excerpt};
-use crate::{ImageError, blobs};
+use crate::{Auth, ImageError, blobs};
 
 /// How long the head of an answer may take: a registry may look into slow storage first.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// How long a body may stall before the connection counts as broken.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,42 +34,21 @@ pub(crate) enum Access {
 
 /// A session with one repository.
 pub(crate) struct Session<'a> {
-    settings: &'a Settings,
+    pub(super) settings: &'a Settings,
     pub(crate) client: Client,
     /// `http://localhost:5000/v2/`.
-    root: Url,
+    pub(super) root: Url,
     /// As names of images have it, `localhost:5000`.
     pub(crate) registry: String,
     pub(crate) repository: String,
-    authorization: Option<HeaderValue>,
-    identity: Identity,
-}
-
-/// What a registry wants to know before it says anything.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
-    Nothing,
-    Credentials,
-}
-
-/// Who we are, for messages.
-enum Identity {
-    Nobody,
-    HelperOnly(String),
-    User(String),
-    Token,
-}
-
-/// How a registry wants to know us.
-enum Challenge {
-    Basic,
-    Bearer { realm: String, service: Option<String> },
-}
-
-#[derive(Deserialize)]
-struct TokenReply {
-    token: Option<String>,
-    access_token: Option<String>,
+    pub(super) access: Access,
+    /// The user's credentials; `FromConfig` means that there are none.
+    pub(super) auth: Auth,
+    /// Why the credential helper gave none. Public images can be pulled all the same.
+    helper_failure: Option<String>,
+    /// The answer to the last challenge.
+    granted: Mutex<Auth>,
+    pub(super) oci: OnceCell<Option<oci_distribution::Client>>,
 }
 
 impl<'a> Session<'a> {
@@ -78,8 +60,7 @@ impl<'a> Session<'a> {
         access: Access,
     ) -> Result<Self, ImageError> {
         let registry = name.host.clone().ok_or_else(|| ImageError::NoRegistry(name.to_string()))?;
-        let (session, _) = Self::begin(settings, registry, &name.repository, auth, access).await?;
-        Ok(session)
+        Ok(Self::begin(settings, registry, &name.repository, auth, access).await?.0)
     }
 
     /// Asks a registry whether it knows somebody.
@@ -88,8 +69,9 @@ impl<'a> Session<'a> {
         registry: String,
         auth: &Auth,
     ) -> Result<(), ImageError> {
-        let (session, asked) = Self::begin(settings, registry, "", auth, Access::Pull).await?;
-        if asked == Asked::Nothing {
+        let (session, status) =
+            Box::pin(Self::begin(settings, registry, "", auth, Access::Pull)).await?;
+        if status != StatusCode::UNAUTHORIZED {
             return Ok(());
         }
         let answer = session.ask(session.client.get(session.root.clone())).await?;
@@ -99,25 +81,77 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Also returns the status of `/v2/` without credentials.
     async fn begin(
         settings: &'a Settings,
         registry: String,
         repository: &str,
         auth: &Auth,
         access: Access,
-    ) -> Result<(Self, Asked), ImageError> {
-        let client = settings.client(&registry)?;
-        let (root, answer) = find_root(settings, &client, &registry).await?;
-        let (auth, identity) = identify(settings, &registry, auth).await?;
-        let repository = repository.to_owned();
-        let authorization = None;
-        let mut session =
-            Self { settings, client, root, registry, repository, authorization, identity };
-        if answer.status() != StatusCode::UNAUTHORIZED {
-            return Ok((session, Asked::Nothing));
+    ) -> Result<(Self, StatusCode), ImageError> {
+        let host = if registry == "docker.io" { "registry-1.docker.io" } else { &registry };
+        let root = |scheme: &str| {
+            Url::parse(&format!("{scheme}://{host}/v2/")).map_err(|error| ImageError::Unreachable {
+                registry: registry.clone(),
+                reason: error.to_string(),
+            })
+        };
+        let (plain, root) = (root("http")?, root("https")?);
+        let (auth, helper_failure) = identify(settings, &registry, auth).await?;
+        let mut session = Self {
+            settings,
+            client: settings.client(&registry).await?,
+            root,
+            registry,
+            repository: repository.to_owned(),
+            access,
+            auth,
+            helper_failure,
+            granted: Mutex::default(),
+            oci: OnceCell::new(),
+        };
+        if let Some(left) = settings.holds.remaining(&session.hold_key()) {
+            let reason = format!(
+                "it asked not to be contacted for another {} s (`Retry-After`)",
+                left.as_secs()
+            );
+            return Err(session.failed("serve the request", reason));
         }
-        session.authorization = session.authorize(answer.headers(), &auth, access).await?;
-        Ok((session, Asked::Credentials))
+        let response = session.find_root(plain).await?;
+        match response.status() {
+            StatusCode::TOO_MANY_REQUESTS => {
+                Err(session.refusal("serve the request", response).await)
+            }
+            status if status.is_server_error() => {
+                let reason = format!("it answered {status}");
+                Err(ImageError::Unreachable { registry: session.registry, reason })
+            }
+            status => session.authorize(&response).await.map(|_| (session, status)),
+        }
+    }
+
+    /// Requests `/v2/`, plain first where that is allowed: TLS servers reject plain requests at
+    /// once, while plain servers may wait for the rest of a TLS greeting.
+    async fn find_root(&mut self, plain: Url) -> Result<Response, ImageError> {
+        let mut plain_error = None;
+        if self.settings.plain_allowed(&self.registry) {
+            match self.send_with_backoff(self.client.get(plain.clone())).await {
+                Ok(response) if response.status() == StatusCode::BAD_REQUEST => {}
+                // It redirects to TLS.
+                Ok(response) if *response.url() == self.root => return Ok(response),
+                Ok(response) => {
+                    self.root = plain;
+                    return Ok(response);
+                }
+                Err(error) => plain_error = Some(error),
+            }
+        }
+        match self.send_with_backoff(self.client.get(self.root.clone())).await {
+            Err(error) if !error.to_string().contains("certificate") => {
+                Err(plain_error.unwrap_or(error))
+            }
+            result => result,
+        }
     }
 
     /// An address below the repository, `manifests/latest`.
@@ -136,36 +170,122 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Sends a request, with our credentials if it goes to the registry itself.
-    pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response, ImageError> {
+    /// Builds a request, with credentials if it goes to the registry itself.
+    pub(super) fn authorized(&self, request: RequestBuilder) -> Result<Request, ImageError> {
         let mut request = request.build().map_err(|error| self.unreachable(&error))?;
-        let same = host_of(request.url()) == host_of(&self.root)
-            && request.url().scheme() == self.root.scheme();
-        if let Some(value) = self.authorization.as_ref().filter(|_| same) {
-            request.headers_mut().insert(AUTHORIZATION, value.clone());
+        if request.url().origin() == self.root.origin()
+            && let Some(value) = authorization(&self.granted())
+        {
+            request.headers_mut().insert(AUTHORIZATION, value);
         }
-        self.client.execute(request).await.map_err(|error| self.unreachable(&error))
+        Ok(request)
     }
 
-    /// The same, for requests whose answer comes soon.
-    pub(crate) async fn ask(&self, request: RequestBuilder) -> Result<Response, ImageError> {
-        tokio::time::timeout(ANSWER_MAX, self.send(request)).await.unwrap_or_else(|_| {
-            Err(ImageError::Unreachable {
-                registry: self.registry.clone(),
-                reason: format!("no answer within {} s", ANSWER_MAX.as_secs()),
-            })
-        })
+    pub(super) fn granted(&self) -> Auth {
+        self.granted.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sends a request whose body is in memory, and repeats it after a challenge or a pause.
+    pub(super) async fn ask(&self, request: RequestBuilder) -> Result<Response, ImageError> {
+        let mut attempts = Attempts::default();
+        loop {
+            let response = self.send(self.authorized(self.duplicate(&request)?)?).await?;
+            if !self.prepare_retry(&response, &mut attempts).await? {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Like [`Self::ask`], but adds no credentials and answers no challenge.
+    pub(super) async fn send_with_backoff(
+        &self,
+        request: RequestBuilder,
+    ) -> Result<Response, ImageError> {
+        let mut attempts = Attempts::default();
+        loop {
+            let built =
+                self.duplicate(&request)?.build().map_err(|error| self.unreachable(&error))?;
+            let response = self.send(built).await?;
+            if !self.back_off(&response, &mut attempts).await {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Renews the credentials or waits, if the response calls for it. Returns whether to try again.
+    pub(super) async fn prepare_retry(
+        &self,
+        response: &Response,
+        attempts: &mut Attempts,
+    ) -> Result<bool, ImageError> {
+        if !attempts.authorized && self.authorize(response).await? {
+            attempts.authorized = true;
+            return Ok(true);
+        }
+        Ok(self.back_off(response, attempts).await)
+    }
+
+    /// Answers a challenge, unless it comes from a host that the registry redirected to.
+    async fn authorize(&self, response: &Response) -> Result<bool, ImageError> {
+        if response.status() != StatusCode::UNAUTHORIZED
+            || response.url().origin() != self.root.origin()
+        {
+            return Ok(false);
+        }
+        let Some(granted) = Box::pin(self.answer(response.headers())).await? else {
+            return Ok(false);
+        };
+        *self.granted.lock().unwrap_or_else(PoisonError::into_inner) = granted;
+        Ok(true)
+    }
+
+    async fn back_off(&self, response: &Response, attempts: &mut Attempts) -> bool {
+        if !matches!(response.status().as_u16(), 429 | 502..=504) {
+            return false;
+        }
+        let requested = retry_after(response);
+        let pause = attempts.next_pause(requested);
+        match (pause, requested) {
+            (Some(pause), _) => tokio::time::sleep(pause).await,
+            (None, Some(delay)) => self.settings.holds.set(self.hold_key(), delay),
+            (None, None) => {}
+        }
+        pause.is_some()
+    }
+
+    /// Rate limits are per account, so signing in lifts the hold of an anonymous user.
+    fn hold_key(&self) -> String {
+        let account = authorization(&self.auth).map(|value| blobs::digest_of(value.as_bytes()));
+        format!("{}/{} {account:?}", self.registry, self.repository)
+    }
+
+    fn duplicate(&self, request: &RequestBuilder) -> Result<RequestBuilder, ImageError> {
+        request
+            .try_clone()
+            .ok_or_else(|| self.failed("be addressed", "the request is invalid".to_owned()))
+    }
+
+    async fn send(&self, request: Request) -> Result<Response, ImageError> {
+        let response = tokio::time::timeout(ANSWER_MAX, self.client.execute(request)).await;
+        response.map_err(|_| self.timed_out(ANSWER_MAX))?.map_err(|error| self.unreachable(&error))
+    }
+
+    pub(super) fn timed_out(&self, limit: Duration) -> ImageError {
+        let reason = format!("no answer within {} s", limit.as_secs());
+        ImageError::Unreachable { registry: self.registry.clone(), reason }
     }
 
     /// The error for an answer that is not what was asked for.
     pub(crate) async fn refusal(&self, act: &str, response: Response) -> ImageError {
         let status = response.status();
+        let wait =
+            retry_after(&response).map(|wait| format!(" (retry after {} s)", wait.as_secs()));
         let said = said_in(response).await;
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => self.unauthorised(said),
             status => {
                 let said = said.map(|text| format!(": {text}")).unwrap_or_default();
-                self.failed(act, format!("it answered {status}{said}"))
+                self.failed(act, format!("it answered {status}{said}{}", wait.unwrap_or_default()))
             }
         }
     }
@@ -180,19 +300,14 @@ impl<'a> Session<'a> {
 
     fn unauthorised(&self, said: Option<String>) -> ImageError {
         let login = format!("`skep login {}`, or give credentials with the request", self.registry);
-        let (reason, hint) = match &self.identity {
-            Identity::Nobody => ("it needs credentials, or is not there".to_owned(), login),
-            Identity::HelperOnly(helper) => (
-                "it needs credentials, or is not there".to_owned(),
-                format!(
-                    "its credentials are with the helper `{helper}`, and helper programs are not supported: {login}"
-                ),
-            ),
-            Identity::User(user) => {
-                (format!("wrong password for `{}`, or no right", excerpt(user)), login)
+        let reason = match &self.auth {
+            Auth::FromConfig => "it needs credentials, or is not there".to_owned(),
+            Auth::Password { user, .. } if self.auth.identity_token().is_none() => {
+                format!("wrong password for `{}`, or no right", excerpt(user))
             }
-            Identity::Token => ("it does not take the token".to_owned(), login),
+            _ => "it does not take the token".to_owned(),
         };
+        let hint = self.helper_failure.clone().unwrap_or(login);
         let reason = said.map_or(reason.clone(), |said| format!("{reason} ({said})"));
         ImageError::Unauthorised {
             registry: self.registry.clone(),
@@ -203,66 +318,6 @@ impl<'a> Session<'a> {
             reason,
             hint,
         }
-    }
-
-    /// Answers the registry's challenge; none if we have nothing to answer with.
-    async fn authorize(
-        &self,
-        headers: &HeaderMap,
-        auth: &Auth,
-        access: Access,
-    ) -> Result<Option<HeaderValue>, ImageError> {
-        let token = match (challenge_in(headers), auth) {
-            (_, Auth::Token(token)) => String::from_utf8_lossy(token.expose()).into_owned(),
-            (Some(Challenge::Bearer { realm, service }), auth) => {
-                self.fetch_token(&realm, service.as_deref(), auth, access).await?
-            }
-            (Some(Challenge::Basic), auth) => return Ok(basic(auth)),
-            (None, _) => return Ok(None),
-        };
-        let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-            .map_err(|_| self.failed("give a token", "it is no text".to_owned()))?;
-        value.set_sensitive(true);
-        Ok(Some(value))
-    }
-
-    async fn fetch_token(
-        &self,
-        realm: &str,
-        service: Option<&str>,
-        auth: &Auth,
-        access: Access,
-    ) -> Result<String, ImageError> {
-        let mut url = Url::parse(realm)
-            .ok()
-            .filter(|url| self.settings.may_follow(&self.registry, url))
-            .ok_or_else(|| {
-                let reason = format!("its token service is at `{}`", excerpt(realm));
-                self.failed("give a token", reason)
-            })?;
-        let actions = match access {
-            Access::Pull => "pull",
-            Access::Push => "pull,push",
-        };
-        url.query_pairs_mut().extend_pairs(service.map(|service| ("service", service)));
-        if !self.repository.is_empty() {
-            let scope = format!("repository:{}:{actions}", self.repository);
-            url.query_pairs_mut().append_pair("scope", &scope);
-        }
-        let mut request = self.client.get(url);
-        if let Some(value) = basic(auth) {
-            request = request.header(AUTHORIZATION, value);
-        }
-        let response = self.ask(request).await?;
-        if !response.status().is_success() {
-            return Err(self.refusal("give a token", response).await);
-        }
-        let reply = read_bounded(response, REPLY_MAX).await;
-        let reply = reply.map_err(|error| self.failed("give a token", error.to_string()))?;
-        serde_json::from_slice::<TokenReply>(&reply)
-            .ok()
-            .and_then(|reply| reply.token.or(reply.access_token))
-            .ok_or_else(|| self.failed("give a token", "its answer has none".to_owned()))
     }
 }
 
@@ -281,113 +336,34 @@ pub(crate) async fn read_bounded(mut response: Response, max: Bytes) -> Result<V
         return Err(ReadError::TooLarge(max));
     }
     let mut body = Vec::new();
-    loop {
-        match response.chunk().await {
-            Ok(Some(chunk)) if (body.len() + chunk.len()) as u64 > max.0 => {
-                return Err(ReadError::TooLarge(max));
-            }
-            Ok(Some(chunk)) => body.extend_from_slice(&chunk),
-            Ok(None) => return Ok(body),
-            Err(error) => return Err(ReadError::Broken(innermost(&error))),
+    while let Some(chunk) = next_chunk(&mut response).await? {
+        if (body.len() + chunk.len()) as u64 > max.0 {
+            return Err(ReadError::TooLarge(max));
         }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+pub(super) async fn next_chunk(response: &mut Response) -> Result<Option<bytes::Bytes>, ReadError> {
+    match tokio::time::timeout(IDLE_MAX, response.chunk()).await {
+        Ok(chunk) => chunk.map_err(|error| ReadError::Broken(innermost(&error))),
+        Err(_) => Err(ReadError::Broken(format!("no data for {} s", IDLE_MAX.as_secs()))),
     }
 }
 
-/// Asks `/v2/`, plain first where that is allowed: TLS servers answer plain requests with an error
-/// at once, while plain servers may wait for the rest of a TLS greeting.
-async fn find_root(
-    settings: &Settings,
-    client: &Client,
-    registry: &str,
-) -> Result<(Url, Response), ImageError> {
-    let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
-    let ask = async |scheme: &str| -> Result<(Url, Response), ImageError> {
-        let url = Url::parse(&format!("{scheme}://{host}/v2/")).map_err(|error| {
-            ImageError::Unreachable { registry: registry.to_owned(), reason: error.to_string() }
-        })?;
-        let answer = tokio::time::timeout(ANSWER_MAX, client.get(url.clone()).send()).await;
-        match answer {
-            Ok(Ok(response)) => Ok((url, response)),
-            Ok(Err(error)) => Err(unreachable(registry, &error)),
-            Err(_) => Err(ImageError::Unreachable {
-                registry: registry.to_owned(),
-                reason: format!("no answer within {} s", ANSWER_MAX.as_secs()),
-            }),
-        }
-    };
-    let found = if settings.plain_allowed(registry) {
-        match ask("http").await {
-            Ok((_, answer)) if answer.status() == StatusCode::BAD_REQUEST => ask("https").await?,
-            Ok(found) => found,
-            Err(plain) => ask("https").await.map_err(|_| plain)?,
-        }
-    } else {
-        ask("https").await?
-    };
-    let status = found.1.status();
-    if status.is_server_error() {
-        return Err(ImageError::Unreachable {
-            registry: registry.to_owned(),
-            reason: format!("it answered {status}"),
-        });
-    }
-    Ok(found)
-}
-
-/// Finds the credentials to use, and what to call them.
+/// The credentials to use, and the failure of the credential helper if there was one.
 async fn identify(
     settings: &Settings,
     registry: &str,
     auth: &Auth,
-) -> Result<(Auth, Identity), ImageError> {
-    let auth = match (auth, &settings.docker_config) {
-        (Auth::FromConfig, Some(file)) => {
-            let (file, registry) = (file.clone(), registry.to_owned());
-            match blobs::blocking(move || look_up(&file, &registry)).await? {
-                Found::Credentials(auth) => auth,
-                Found::Helper(helper) => {
-                    return Ok((Auth::FromConfig, Identity::HelperOnly(helper)));
-                }
-                Found::Nothing => Auth::FromConfig,
-            }
-        }
-        (auth, _) => auth.clone(),
+) -> Result<(Auth, Option<String>), ImageError> {
+    let (Auth::FromConfig, Some(file)) = (auth, settings.docker_config.clone()) else {
+        return Ok((auth.clone(), None));
     };
-    let identity = match &auth {
-        Auth::FromConfig => Identity::Nobody,
-        Auth::Password { user, .. } => Identity::User(user.clone()),
-        Auth::Token(_) => Identity::Token,
-    };
-    Ok((auth, identity))
-}
-
-fn basic(auth: &Auth) -> Option<HeaderValue> {
-    let Auth::Password { user, password } = auth else { return None };
-    let pair = [user.as_bytes(), b":", password.expose()].concat();
-    let mut value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(pair))).ok()?;
-    value.set_sensitive(true);
-    Some(value)
-}
-
-fn challenge_in(headers: &HeaderMap) -> Option<Challenge> {
-    let mut basic = None;
-    for header in headers.get_all(WWW_AUTHENTICATE) {
-        let text = header.to_str().unwrap_or_default();
-        for challenge in http_auth::parse_challenges(text).unwrap_or_default() {
-            let param = |name: &str| {
-                let found = challenge.params.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-                found.map(|(_, value)| value.to_unescaped())
-            };
-            if challenge.scheme.eq_ignore_ascii_case("Bearer") {
-                if let Some(realm) = param("realm") {
-                    return Some(Challenge::Bearer { realm, service: param("service") });
-                }
-            } else if challenge.scheme.eq_ignore_ascii_case("Basic") {
-                basic = Some(Challenge::Basic);
-            }
-        }
-    }
-    basic
+    let registry = registry.to_owned();
+    let stored = blobs::blocking(move || crate::StoredCredentials::find(&file, &registry)).await?;
+    Ok((stored.auth, stored.helper_failure))
 }
 
 /// What a registry said in an answer that is an error.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufReader, Read, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,28 +15,26 @@ use serde::{Deserialize, Serialize};
 use skep_api::{Bytes, Digest, ImageInfo};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt};
 use tokio::sync::mpsc;
+use tokio_util::io::ReaderStream;
 
-use super::local::{Entry, not_runnable};
-use super::{ImageStore, Inner, Pins, on_files};
-use crate::artifact::{
-    self, COMPONENT_MAX, CONFIG_MAX, Layout, MANIFEST_MAX, MANIFEST_TYPE, read_config,
-    read_manifest,
-};
-use crate::blobs::Finished;
-use crate::index::Origin;
+use super::ingest::check_size;
+use super::peers::Peer;
+use super::{BlobSource, ImageStore, Inner, Pieces, Pins, on_files};
+use crate::blobs::{Finished, READ_SIZE};
+use crate::files::for_each_entry;
+use crate::index::{Image, Origin};
+use crate::layout::MANIFEST_MAX;
 use crate::name::{ImageName, excerpt};
-use crate::{ImageError, NotRunnable};
+use crate::{ImageError, artifact};
 
-/// The largest archive: four components of the largest size, and what stands around them.
+/// The largest archive: an image of the largest size with its manifest and tar headers.
 const ARCHIVE_MAX: Bytes = Bytes::mib(1100);
-/// The most files in an archive: three for each of its images, and some.
+/// The most entries of an archive, and of its index: as many as the store has names.
 const FILES_MAX: usize = 4096;
 /// How much is handed on at once.
 const PIECE_SIZE: usize = 256 << 10;
 /// Pieces that wait for a slow reader; the archive's writer waits then.
 const PIECES_WAITING_MAX: usize = 4;
-/// How much is read at once.
-const READ_SIZE: usize = 64 << 10;
 
 const LAYOUT_FILE: &str = "oci-layout";
 const LAYOUT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
@@ -136,13 +134,14 @@ impl ImageStore {
         Ok(stream::unfold(receiver, next).boxed())
     }
 
-    /// Takes all images of an archive, under the names that it gives them.
+    /// Takes all images of an archive, under the names that it gives them. Each result has only
+    /// the tag from the archive, whatever other tags the image has here.
     pub async fn load_archive(
         &self,
         source: impl AsyncRead + Unpin + Send,
     ) -> Result<Vec<ImageInfo>, ImageError> {
         let mut pins = Pins::new(&self.inner);
-        let loaded = self.inner.load_archive(source, &mut pins).await;
+        let loaded = Box::pin(self.inner.load_archive(source, &mut pins)).await;
         self.inner.settle(pins, loaded).await
     }
 }
@@ -168,10 +167,8 @@ impl Inner {
         for text in names {
             let digest = self.find(&index, text)?;
             pins.add(digest);
-            let bytes = self.blobs.read(&digest).await?;
-            let layout = read_manifest(&bytes, MANIFEST_TYPE)
-                .map_err(|reason| not_runnable(&excerpt(text), reason))?;
-            for blob in [layout.config.digest, layout.component.digest, digest] {
+            let (bytes, layout) = self.manifest(digest).await?;
+            for blob in layout.blobs().map(|blob| blob.digest).chain([digest]) {
                 pins.add(blob);
                 parts.insert(blob_path(blob), Part::Blob(self.blobs.path(&blob)));
             }
@@ -180,7 +177,7 @@ impl Inner {
             let annotations =
                 name.into_iter().flat_map(|name| [(NAME, name.clone()), (WHOLE_NAME, name)]);
             manifests.push(Descriptor {
-                media_type: MANIFEST_TYPE.to_owned(),
+                media_type: layout.media_type,
                 digest: digest.to_string(),
                 size: bytes.len() as u64,
                 annotations: annotations.map(|(key, name)| (key.to_owned(), name)).collect(),
@@ -198,171 +195,95 @@ impl Inner {
         source: impl AsyncRead + Unpin + Send,
         pins: &mut Pins,
     ) -> Result<Vec<ImageInfo>, ImageError> {
-        let file = self.receive(source).await?;
-        let archive = on_files(self, move |_| Archive::read(file)).await?;
-        let bytes = archive.small(INDEX_FILE, MANIFEST_MAX).await?;
-        let index: LayoutIndex = serde_json::from_slice(&bytes)
-            .map_err(|error| unreadable(format!("{INDEX_FILE}: {error}")))?;
+        let file = self.blobs.receive(source, "the request", "archive", ARCHIVE_MAX).await?;
+        let archive = on_files(self, move |_| Archive::list(file)).await?;
         // All of them are read before the first is entered: an archive that is cut off gives none.
-        let mut read = Vec::new();
-        for descriptor in index.manifests {
-            read.push(self.take(&archive, &descriptor, pins).await?);
-        }
-        if read.is_empty() {
-            return Err(unreadable("there is no image in it".to_owned()));
+        let (mut images, mut names) = (BTreeMap::new(), Vec::new());
+        for descriptor in archive.index().await? {
+            let name = name_of(&descriptor)?;
+            if !images.contains_key(&descriptor.digest) {
+                let shown = name.clone().unwrap_or_else(|| excerpt(&descriptor.digest));
+                let source = Peer { source: &archive, name: &shown };
+                let taken =
+                    self.take(&source, &descriptor, pins).await.map_err(|error| match error {
+                        ImageError::Peer { reason, .. } => unreadable(reason),
+                        other => other,
+                    });
+                images.insert(descriptor.digest.clone(), taken?);
+            }
+            names.push((descriptor.digest, name));
         }
         let mut loaded = Vec::new();
-        for (entry, name) in read {
-            loaded.push(self.enter(entry, name, pins).await?);
+        for (listed, name) in names {
+            let (digest, image) = images[&listed].clone();
+            let tags = Vec::from_iter(name.clone());
+            let info = self.enter(digest, image, name.map(|name| (name, Origin::Loaded))).await?;
+            loaded.push(ImageInfo { tags, ..info });
         }
         Ok(loaded)
     }
 
-    /// Writes what comes to the disk.
-    async fn receive(
-        &self,
-        mut source: impl AsyncRead + Unpin + Send,
-    ) -> Result<Finished, ImageError> {
-        let mut partial = self.blobs.create(ARCHIVE_MAX).await?;
-        let mut buffer = vec![0; READ_SIZE];
-        loop {
-            let read = source.read(&mut buffer).await;
-            let read = read.map_err(ImageError::io("read", "the archive"))?;
-            if read == 0 {
-                return partial.finish().await;
-            }
-            if partial.write(&buffer[..read]).await?.is_err() {
-                let (name, max) = ("the request".to_owned(), ARCHIVE_MAX);
-                return Err(ImageError::TooLarge { name, what: "archive", max });
-            }
-        }
-    }
-
-    /// Reads one image of an archive, and keeps its component.
+    /// Stores the blobs of one image of an archive.
     async fn take(
         self: &Arc<Self>,
-        archive: &Archive,
+        source: &Peer<'_>,
         descriptor: &Descriptor,
         pins: &mut Pins,
-    ) -> Result<(Entry, Option<(String, Origin)>), ImageError> {
-        let name = name_of(descriptor)?;
-        let shown = name.clone().unwrap_or_else(|| excerpt(&descriptor.digest));
-        let refused = |reason: NotRunnable| not_runnable(&shown, reason);
-        let digest = descriptor.digest.parse::<Digest>();
-        let digest = digest.map_err(|error| unreadable(error.to_string()))?;
-        let manifest = archive.checked(&shown, "manifest", digest, MANIFEST_MAX).await?;
-        let Layout { config, component } =
-            read_manifest(&manifest, &descriptor.media_type).map_err(refused)?;
-        let config = archive.checked(&shown, "config", config.digest, CONFIG_MAX).await?;
-        read_config(&config, component.digest).map_err(refused)?;
-        pins.add(component.digest);
-        let finished = self.extract(archive, &shown, component.digest).await?;
-        let findings = self.take_component(&shown, finished).await?;
-        let entry = Entry { manifest, config, component, findings };
-        Ok((entry, name.map(|name| (name, Origin::Loaded))))
-    }
-
-    /// Copies a component out of an archive.
-    async fn extract(
-        &self,
-        archive: &Archive,
-        name: &str,
-        digest: Digest,
-    ) -> Result<Finished, ImageError> {
-        let place = archive.place(&blob_path(digest))?;
-        let failed = || ImageError::io("read", archive.file.path());
-        let mut source = tokio::fs::File::open(archive.file.path()).await.map_err(failed())?;
-        source.seek(SeekFrom::Start(place.at)).await.map_err(failed())?;
-        let mut source = source.take(place.size);
-        let mut partial = self.blobs.create(COMPONENT_MAX).await?;
-        let mut buffer = vec![0; READ_SIZE];
-        loop {
-            let read = source.read(&mut buffer).await.map_err(failed())?;
-            if read == 0 {
-                break;
-            }
-            if partial.write(&buffer[..read]).await?.is_err() {
-                let (name, max) = (name.to_owned(), COMPONENT_MAX);
-                return Err(ImageError::TooLarge { name, what: "component", max });
-            }
-        }
-        let finished = partial.finish().await?;
-        mismatch(name, "component", digest, finished.digest)?;
-        Ok(finished)
+    ) -> Result<(Digest, Image), ImageError> {
+        let digest = descriptor.digest.parse::<Digest>().map_err(unreadable)?;
+        let offer = self.describe(source, digest).await?;
+        Ok((offer.digest, self.fetch(source, &offer, pins).await?))
     }
 }
 
 impl Archive {
     /// Finds out what is in an archive. Blocks.
-    fn read(file: Finished) -> Result<Self, ImageError> {
-        let listed = || -> io::Result<BTreeMap<String, Place>> {
-            let mut archive = tar::Archive::new(File::open(file.path())?);
-            let mut files = BTreeMap::new();
-            for entry in archive.entries_with_seek()? {
-                let entry = entry?;
-                if !entry.header().entry_type().is_file() {
-                    continue;
-                }
-                if files.len() == FILES_MAX {
-                    return Err(io::Error::other(format!("it has more than {FILES_MAX} files")));
-                }
-                let path = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
+    fn list(file: Finished) -> Result<Self, ImageError> {
+        let opened = File::open(file.path()).map_err(ImageError::io("read", file.path()))?;
+        let (mut files, mut count) = (BTreeMap::new(), 0);
+        let listed = for_each_entry(BufReader::with_capacity(READ_SIZE, opened), |entry| {
+            count += 1;
+            if count > FILES_MAX {
+                return Err(io::Error::other(format!("it has more than {FILES_MAX} files")));
+            }
+            if entry.header().entry_type().is_file() {
+                // The paths that are looked up are short; others need not be kept whole.
+                let path = excerpt(entry.path()?.to_string_lossy().trim_start_matches("./"));
                 files.insert(path, Place { at: entry.raw_file_position(), size: entry.size() });
             }
-            Ok(files)
-        };
-        let files = listed().map_err(|error| unreadable(error.to_string()))?;
-        Ok(Self { file, files })
+            Ok(())
+        });
+        listed.map(|()| Self { file, files }).map_err(unreadable)
     }
 
-    fn place(&self, path: &str) -> Result<Place, ImageError> {
-        let place = self.files.get(path).copied();
-        place.ok_or_else(|| unreadable(format!("`{path}` is not in it")))
+    async fn open(&self, path: &str) -> io::Result<tokio::io::Take<tokio::fs::File>> {
+        let place = self.files.get(path);
+        let place = place.ok_or_else(|| io::Error::other(format!("`{path}` is not in it")))?;
+        let mut file = tokio::fs::File::open(self.file.path()).await?;
+        file.seek(SeekFrom::Start(place.at)).await?;
+        Ok(file.take(place.size))
     }
 
-    /// A small file.
-    async fn small(&self, path: &str, max: Bytes) -> Result<Vec<u8>, ImageError> {
-        let Place { at, size } = self.place(path)?;
-        if size > max.0 {
-            let (name, what) = (path.to_owned(), "file");
-            return Err(ImageError::TooLarge { name, what, max });
+    async fn index(&self) -> Result<Vec<Descriptor>, ImageError> {
+        let mut file = self.open(INDEX_FILE).await.map_err(unreadable)?;
+        check_size(INDEX_FILE, "file", file.limit(), MANIFEST_MAX)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).await.map_err(unreadable)?;
+        let index: LayoutIndex = serde_json::from_slice(&bytes)
+            .map_err(|error| unreadable(format!("{INDEX_FILE}: {error}")))?;
+        match index.manifests.len() {
+            0 => Err(unreadable("there is no image in it")),
+            1..=FILES_MAX => Ok(index.manifests),
+            _ => Err(unreadable(format!("it lists more than {FILES_MAX} images"))),
         }
-        let archive = self.file.path().to_owned();
-        let read = move || -> io::Result<Vec<u8>> {
-            let mut file = File::open(&archive)?;
-            file.seek(SeekFrom::Start(at))?;
-            let mut bytes = Vec::new();
-            file.take(size).read_to_end(&mut bytes)?;
-            Ok(bytes)
-        };
-        let read = crate::blobs::blocking(read).await;
-        read.map_err(ImageError::io("read", self.file.path()))
-    }
-
-    /// A small blob that is what its digest says.
-    async fn checked(
-        &self,
-        name: &str,
-        what: &'static str,
-        digest: Digest,
-        max: Bytes,
-    ) -> Result<Vec<u8>, ImageError> {
-        let bytes = self.small(&blob_path(digest), max).await?;
-        mismatch(name, what, digest, crate::blobs::digest_of(&bytes))?;
-        Ok(bytes)
     }
 }
 
-fn mismatch(
-    name: &str,
-    what: &'static str,
-    expected: Digest,
-    got: Digest,
-) -> Result<(), ImageError> {
-    if got == expected {
-        return Ok(());
+#[async_trait::async_trait]
+impl BlobSource for Archive {
+    async fn read(&self, digest: Digest) -> io::Result<Pieces> {
+        Ok(ReaderStream::with_capacity(self.open(&blob_path(digest)).await?, READ_SIZE).boxed())
     }
-    Err(ImageError::DigestMismatch { name: name.to_owned(), what, expected, got })
 }
 
 /// The name that an archive gives an image; none if it has only a digest.
@@ -405,8 +326,8 @@ fn append(
     archive.append_data(&mut header, Path::new(path), data)
 }
 
-fn unreadable(reason: String) -> ImageError {
-    ImageError::Archive(excerpt(&reason))
+fn unreadable(reason: impl ToString) -> ImageError {
+    ImageError::Archive(excerpt(&reason.to_string()))
 }
 
 #[cfg(test)]
@@ -418,7 +339,7 @@ mod tests {
         let named = |pairs: &[(&str, &str)]| {
             let annotations = pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
             name_of(&Descriptor {
-                media_type: MANIFEST_TYPE.to_owned(),
+                media_type: artifact::MANIFEST_TYPE.to_owned(),
                 digest: String::new(),
                 size: 0,
                 annotations: annotations.collect(),

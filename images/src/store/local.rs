@@ -1,22 +1,18 @@
-//! What happens in the store without a registry: loading, entering, removing.
+//! What happens in the store without a registry: loading, tagging, removing.
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use async_trait::async_trait;
 use skep_api::{Bytes, Digest, ImageInfo};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use super::ingest::{Source, check_size};
 use super::{Force, ImageStore, Inner, Pins, Prune, Pruned, Removed, no_such_image, on_files};
-use crate::artifact::{self, Blob, COMPONENT_MAX};
-use crate::blobs::Finished;
-use crate::component::{Findings, Unread, analyse, check_imports};
-use crate::index::{Image, Key, Origin};
+use crate::blobs::{Blobs, Finished, Partial, digest_of};
+use crate::index::{Key, Origin};
+use crate::layout::{Blob, COMPONENT_MAX, IMAGE_MAX};
 use crate::name::{ImageName, excerpt};
-use crate::{ImageError, NotRunnable};
-
-/// How many bytes of a file that is loaded are read at once.
-const READ_SIZE: usize = 64 << 10;
+use crate::{ImageError, NotRunnable, artifact};
 
 impl ImageStore {
     /// Takes a component from a wasm file under the name `tag`. The same file gives the same
@@ -26,13 +22,24 @@ impl ImageStore {
         tag: &str,
         source: impl AsyncRead + Unpin + Send,
     ) -> Result<ImageInfo, ImageError> {
+        self.load_with_files(tag, 0, source).await
+    }
+
+    /// Like [`Self::load`], but the first `files_size` bytes of `source` are a tar archive of the
+    /// image's read-only files.
+    pub async fn load_with_files(
+        &self,
+        tag: &str,
+        files_size: u64,
+        source: impl AsyncRead + Unpin + Send,
+    ) -> Result<ImageInfo, ImageError> {
         let name = ImageName::parse(tag)?;
         let Some(tagged) = name.tagged().filter(|_| name.digest.is_none()) else {
             let reason = "an image is loaded under a tag, its digest follows from it".to_owned();
             return Err(ImageError::Name { name: excerpt(tag), reason });
         };
         let mut pins = Pins::new(&self.inner);
-        let loaded = self.inner.load(tagged, source, &mut pins).await;
+        let loaded = Box::pin(self.inner.load(tagged, files_size, source, &mut pins)).await;
         self.inner.settle(pins, loaded).await
     }
 
@@ -105,93 +112,33 @@ impl Inner {
     async fn load(
         self: &Arc<Self>,
         tagged: String,
+        files_size: u64,
         mut source: impl AsyncRead + Unpin + Send,
         pins: &mut Pins,
     ) -> Result<ImageInfo, ImageError> {
-        let mut partial = self.blobs.create(COMPONENT_MAX).await?;
-        let mut buffer = vec![0; READ_SIZE];
-        loop {
-            let read = source.read(&mut buffer).await;
-            let read = read.map_err(ImageError::io("read the component for", &tagged))?;
-            if read == 0 {
-                break;
-            }
-            if partial.write(&buffer[..read]).await?.is_err() {
-                let (name, max) = (tagged, COMPONENT_MAX);
-                return Err(ImageError::TooLarge { name, what: "component", max });
-            }
+        check_size(&tagged, "content", files_size, IMAGE_MAX)?;
+        let mut files = None;
+        if files_size > 0 {
+            let archive = (&mut source).take(files_size);
+            let archive = self.blobs.receive(archive, &tagged, "content", IMAGE_MAX).await?;
+            files = Some(self.keep(archive, pins).await?);
         }
-        let finished = partial.finish().await?;
-        let component = Blob { digest: finished.digest, size: finished.size };
-        pins.add(component.digest);
-        let findings = self.take_component(&tagged, finished).await?;
-        let (manifest, config) = artifact::write(component, &findings);
-        let entry = Entry { manifest, config, component, findings };
-        self.enter(entry, Some((tagged, Origin::Loaded)), pins).await
+        let component = self.blobs.receive(source, &tagged, "component", COMPONENT_MAX).await?;
+        let component = self.keep(component, pins).await?;
+        let findings = self.examine(&tagged, component.digest).await?;
+        let (manifest, config) = artifact::write(component, files, &findings);
+        pins.add(digest_of(&config));
+        self.blobs.put(&config).await?;
+        let stored = Stored { blobs: &self.blobs, name: &tagged };
+        let offer = self.describe_manifest(&stored, manifest).await?;
+        let image = self.fetch(&stored, &offer, pins).await?;
+        self.enter(offer.digest, image, Some((tagged, Origin::Loaded))).await
     }
 
-    /// Makes a component that arrived visible, if it is one that can run here.
-    pub(super) async fn take_component(
-        self: &Arc<Self>,
-        name: &str,
-        finished: Finished,
-    ) -> Result<Findings, ImageError> {
-        let findings = self.examine(name, finished.path().to_owned()).await?;
-        self.blobs.keep(finished).await?;
-        Ok(findings)
-    }
-
-    /// Finds out what a component is, and refuses what cannot run here.
-    pub(super) async fn examine(
-        self: &Arc<Self>,
-        name: &str,
-        path: PathBuf,
-    ) -> Result<Findings, ImageError> {
-        let analysed = on_files(self, move |_| {
-            let mut file = std::fs::File::open(&path).map_err(ImageError::io("read", &path))?;
-            match analyse(&mut file) {
-                Ok(findings) => Ok(Ok(findings)),
-                Err(Unread::Refused(reason)) => Ok(Err(reason)),
-                Err(Unread::Io(error)) => Err(ImageError::io("read", path)(error)),
-            }
-        })
-        .await?;
-        let findings = analysed.map_err(|reason| not_runnable(name, reason))?;
-        check_imports(&findings.imports, self.host_offers)
-            .map_err(|reason| not_runnable(name, reason))?;
-        Ok(findings)
-    }
-
-    /// Enters an image whose component is there already; its other blobs come first, so that the
-    /// index never points to what is missing.
-    pub(super) async fn enter(
-        self: &Arc<Self>,
-        entry: Entry,
-        name: Option<(String, Origin)>,
-        pins: &mut Pins,
-    ) -> Result<ImageInfo, ImageError> {
-        for bytes in [&entry.config, &entry.manifest] {
-            pins.add(crate::blobs::digest_of(bytes));
-        }
-        let config = self.blobs.put(&entry.config).await?;
-        let digest = self.blobs.put(&entry.manifest).await?;
-        let image = Image {
-            config: Key(config),
-            component: Key(entry.component.digest),
-            size: entry.component.size,
-            kind: entry.findings.kind,
-            imports: entry.findings.imports,
-            exports: entry.findings.exports,
-            created_secs: now_secs(),
-        };
-        // Told from the index as it was written: another may remove the image right after.
-        on_files(self, move |inner| {
-            inner.change(|index| {
-                index.add(digest, image, name)?;
-                index.info(digest).ok_or_else(|| no_such_image(&digest.to_string()))
-            })
-        })
-        .await
+    async fn keep(&self, finished: Finished, pins: &mut Pins) -> Result<Blob, ImageError> {
+        let blob = Blob { digest: finished.digest, size: finished.size };
+        pins.add(blob.digest);
+        self.blobs.keep(finished).await.map(|()| blob)
     }
 
     pub(super) fn info(&self, digest: Digest) -> Result<ImageInfo, ImageError> {
@@ -248,18 +195,33 @@ impl Inner {
     }
 }
 
-/// An image that is about to be entered.
-pub(super) struct Entry {
-    pub(super) manifest: Vec<u8>,
-    pub(super) config: Vec<u8>,
-    pub(super) component: Blob,
-    pub(super) findings: Findings,
+/// The store's own blobs as the source of an image.
+pub(super) struct Stored<'a> {
+    pub(super) blobs: &'a Blobs,
+    pub(super) name: &'a str,
+}
+
+#[async_trait]
+impl Source for Stored<'_> {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    async fn document(
+        &self,
+        _: &'static str,
+        digest: Digest,
+        _: Bytes,
+    ) -> Result<Vec<u8>, ImageError> {
+        self.blobs.read(&digest).await
+    }
+
+    /// A blob is copied only if the store has no intact one.
+    async fn copy(&self, _: &'static str, blob: Blob, _: &mut Partial) -> Result<(), ImageError> {
+        Err(self.blobs.damaged(&blob.digest))
+    }
 }
 
 pub(super) fn not_runnable(name: &str, reason: NotRunnable) -> ImageError {
     ImageError::NotRunnable { name: name.to_owned(), reason }
-}
-
-fn now_secs() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

@@ -5,12 +5,16 @@
 //! what a pull has fetched but not yet entered is pinned, so that no sweep takes it away.
 
 mod archive;
+mod assemble;
+mod ingest;
 mod local;
 mod peers;
 mod remote;
+mod requirements;
+mod runnable;
 mod tidy;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
@@ -21,10 +25,12 @@ use crate::blobs::Blobs;
 use crate::index::{Index, Key, Origin};
 use crate::name::ImageName;
 use crate::registry::client::Settings;
-use crate::{ImageError, blobs};
+use crate::{ImageError, RegistryOptions, blobs};
 
 pub use self::archive::Saved;
 pub use self::peers::{BlobSource, Pieces};
+pub use self::requirements::Requirements;
+pub use self::runnable::{RunnableImage, RunnablePart};
 pub use self::tidy::Tidy;
 
 /// How many pulls go on at once, as in Docker: more only share the same line, and each may need
@@ -123,15 +129,39 @@ struct Inner {
     writing: Mutex<()>,
     /// Blobs that somebody is bringing in, and how many do.
     pins: Mutex<BTreeMap<Digest, usize>>,
-    /// One lock per component that is being fetched: ten tasks of one image fetch it once.
-    flights: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+    /// One lock per job in progress: twenty tasks of one image fetch and unpack it once.
+    flights: Mutex<BTreeMap<Job, Weak<Flight>>>,
     pulls: Semaphore,
+    unpacked: runnable::Unpacked,
+    /// What the configs of recently resolved images claim, oldest first.
+    claimed: Mutex<VecDeque<(Digest, Requirements)>>,
 }
+
+/// Work that is not done twice at the same time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Job {
+    Pull(String),
+    Adopt(Digest),
+    Blob(Digest),
+    Unpack(Digest),
+}
+
+/// The lock of a job. It holds the image that the job fetched, for the callers that waited.
+type Flight = tokio::sync::Mutex<Option<Digest>>;
 
 impl ImageStore {
     /// Opens the store under `root`, making it if it is not there. One process at a time: the
     /// caller holds the lock on the data folder.
     pub fn open(root: &Path, config: ImagesConfig) -> Result<Self, ImageError> {
+        Self::open_with(root, config, &RegistryOptions::default())
+    }
+
+    /// Like [`Self::open`], with mirrors and certificate directories.
+    pub fn open_with(
+        root: &Path,
+        config: ImagesConfig,
+        options: &RegistryOptions,
+    ) -> Result<Self, ImageError> {
         if let Some(prefix) = &config.default_registry {
             let example = ImageName::parse(&format!("{}/x", prefix.trim_end_matches('/')));
             if example.map_or(true, |name| name.host.is_none()) {
@@ -140,7 +170,7 @@ impl ImageStore {
                 )));
             }
         }
-        let settings = Settings::new(&config)?;
+        let settings = Settings::new(&config, options)?;
         // The index first: a damaged store is reported before anything in it is touched.
         let mut index = Index::read(root)?;
         let blobs = Blobs::open(root)?;
@@ -157,6 +187,8 @@ impl ImageStore {
                 pins: Mutex::new(BTreeMap::new()),
                 flights: Mutex::new(BTreeMap::new()),
                 pulls: Semaphore::new(PULLS_MAX),
+                unpacked: runnable::Unpacked::open(root)?,
+                claimed: Mutex::default(),
             }),
         };
         store.inner.sweep()?;
@@ -234,9 +266,11 @@ impl Inner {
     fn sweep(&self) -> Result<(), ImageError> {
         let _writing = lock(&self.writing);
         let index = self.index();
+        self.unpacked.retain(&index);
+        let needed = index.blobs();
         let pins = lock(&self.pins);
         for digest in self.blobs.all()? {
-            if !index.needs(digest) && !pins.contains_key(&digest) {
+            if !needed.contains(&digest) && !pins.contains_key(&digest) {
                 self.blobs.remove(&digest)?;
             }
         }
@@ -264,7 +298,7 @@ impl Inner {
     /// The image of a name, as it is or behind the default registry.
     fn find_name(&self, index: &Index, name: &ImageName) -> Option<Digest> {
         if let Some(digest) = name.digest {
-            return index.images.contains_key(&Key(digest)).then_some(digest);
+            return index.by_digest(digest);
         }
         let tagged = self.known_name(index, name)?;
         index.names.get(&tagged).map(|target| target.image.0)
@@ -288,15 +322,15 @@ impl Inner {
         }
     }
 
-    /// The lock under which that component is fetched.
-    fn flight(&self, component: Digest) -> Arc<tokio::sync::Mutex<()>> {
+    /// The lock under which a job is done.
+    fn flight(&self, job: Job) -> Arc<Flight> {
         let mut flights = lock(&self.flights);
         flights.retain(|_, flight| flight.strong_count() > 0);
-        if let Some(flight) = flights.get(&component).and_then(Weak::upgrade) {
+        if let Some(flight) = flights.get(&job).and_then(Weak::upgrade) {
             return flight;
         }
-        let flight = Arc::new(tokio::sync::Mutex::new(()));
-        flights.insert(component, Arc::downgrade(&flight));
+        let flight = Arc::new(Flight::default());
+        flights.insert(job, Arc::downgrade(&flight));
         flight
     }
 }
@@ -337,9 +371,7 @@ fn forget_incomplete(index: &mut Index, blobs: &Blobs) {
     let incomplete: Vec<Key> = index
         .images
         .iter()
-        .filter(|(digest, image)| {
-            ![digest.0, image.config.0, image.component.0].iter().all(|blob| blobs.has(blob))
-        })
+        .filter(|(digest, image)| !image.blobs(digest.0).all(|blob| blobs.has(&blob)))
         .map(|(digest, _)| *digest)
         .collect();
     for key in incomplete {

@@ -8,24 +8,19 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 use skep_api::{Bytes as Size, Digest, ImageInfo};
 use tokio::io::AsyncReadExt;
 use tokio_util::io::StreamReader;
 
-use super::local::{Entry, not_runnable};
-use super::{ImageStore, Inner, Pins};
+use super::ingest::{Source, check_size};
+use super::{ImageStore, Inner, Job, Pins};
 use crate::ImageError;
-use crate::artifact::{
-    Blob, COMPONENT_MAX, CONFIG_MAX, MANIFEST_MAX, MANIFEST_TYPE, read_config, read_manifest,
-};
-use crate::blobs::digest_of;
-use crate::component::check_imports;
+use crate::blobs::{Partial, check_digest};
 use crate::index::{Key, Origin};
+use crate::layout::{Blob, IMAGE_MAX};
 use crate::name::ImageName;
-
-/// How many bytes of a blob are read at once.
-const READ_SIZE: usize = 64 << 10;
 
 /// Where an image is taken from.
 #[async_trait]
@@ -56,6 +51,31 @@ impl ImageStore {
         Some([*image, found.config.0, found.component.0])
     }
 
+    /// All blobs of an image, with its files and further components; none if it is not here.
+    pub fn all_blobs_of(&self, image: &Digest) -> Vec<Digest> {
+        self.inner.blobs_of(*image)
+    }
+
+    /// Whether a blob is here and matches its digest.
+    pub async fn is_blob_intact(&self, blob: &Digest) -> bool {
+        self.inner.blobs.verify(blob).await.is_some()
+    }
+
+    /// Replaces a damaged blob with a peer's copy. It waits for no other transfer, which may itself
+    /// be waiting for this blob.
+    pub async fn restore_blob(
+        &self,
+        blob: Digest,
+        source: &dyn BlobSource,
+    ) -> Result<(), ImageError> {
+        let name = blob.to_string();
+        let pieces = source.read(blob).await.map_err(|error| not_given(&name, &error))?;
+        let blobs = &self.inner.blobs;
+        let finished = blobs.receive(StreamReader::new(pieces), &name, "blob", IMAGE_MAX).await?;
+        check_digest(&name, "blob", blob, finished.digest)?;
+        blobs.keep(finished).await
+    }
+
     /// Takes the image of that digest from a peer, under a name if there is one. One that is here
     /// already is only named.
     pub async fn adopt(
@@ -69,7 +89,7 @@ impl ImageStore {
             None => None,
         };
         let mut pins = Pins::new(&self.inner);
-        let adopted = self.inner.adopt(image, tagged, source, &mut pins).await;
+        let adopted = Box::pin(self.inner.adopt(image, tagged, source, &mut pins)).await;
         self.inner.settle(pins, adopted).await
     }
 }
@@ -83,85 +103,62 @@ impl Inner {
         pins: &mut Pins,
     ) -> Result<ImageInfo, ImageError> {
         let shown = name.as_ref().map_or_else(|| image.to_string(), |(name, _)| name.clone());
-        let manifest = small(source, &shown, "manifest", image, MANIFEST_MAX).await?;
-        let refused = |reason| not_runnable(&shown, reason);
-        let layout = read_manifest(&manifest, MANIFEST_TYPE).map_err(refused)?;
-        let Blob { digest, size } = layout.component;
-        if size > COMPONENT_MAX.0 {
-            let max = COMPONENT_MAX;
-            return Err(ImageError::TooLarge { name: shown, what: "component", max });
+        let flight = self.flight(Job::Adopt(image));
+        let mut adopted = flight.lock().await;
+        if let (None, Some(Ok(info))) = (&name, adopted.map(|digest| self.info(digest))) {
+            return Ok(info);
         }
-        let config = small(source, &shown, "config", layout.config.digest, CONFIG_MAX).await?;
-        let claims = read_config(&config, digest).map_err(refused)?;
-        check_imports(&claims.imports, self.host_offers).map_err(refused)?;
-        let flight = self.flight(digest);
-        let _alone = flight.lock().await;
-        pins.add(digest);
-        let findings = if self.blobs.has(&digest) {
-            self.examine(&shown, self.blobs.path(&digest)).await?
-        } else {
-            let finished = self.copy(source, &shown, layout.component).await?;
-            self.take_component(&shown, finished).await?
-        };
-        let entry = Entry { manifest, config, component: layout.component, findings };
-        self.enter(entry, name, pins).await
+        let peer = Peer { source, name: &shown };
+        let offer = self.describe(&peer, image).await?;
+        let fetched = self.fetch(&peer, &offer, pins).await?;
+        let info = self.enter(offer.digest, fetched, name).await?;
+        *adopted = Some(info.digest);
+        Ok(info)
+    }
+}
+
+/// A [`BlobSource`] as the source of one image.
+pub(super) struct Peer<'a> {
+    pub(super) source: &'a dyn BlobSource,
+    pub(super) name: &'a str,
+}
+
+#[async_trait]
+impl Source for Peer<'_> {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    async fn document(
+        &self,
+        what: &'static str,
+        digest: Digest,
+        max: Size,
+    ) -> Result<Vec<u8>, ImageError> {
+        let failed = |error| not_given(self.name, &error);
+        let pieces = self.source.read(digest).await.map_err(failed)?;
+        let mut bytes = Vec::new();
+        StreamReader::new(pieces).take(max.0 + 1).read_to_end(&mut bytes).await.map_err(failed)?;
+        check_size(self.name, what, bytes.len() as u64, max)?;
+        Ok(bytes)
     }
 
     async fn copy(
         &self,
-        source: &dyn BlobSource,
-        name: &str,
+        what: &'static str,
         blob: Blob,
-    ) -> Result<crate::blobs::Finished, ImageError> {
-        let what = "component";
-        let pieces = source.read(blob.digest).await.map_err(|e| not_given(name, &e))?;
-        let mut reader = StreamReader::new(pieces);
-        let mut partial = self.blobs.create(Size(blob.size)).await?;
-        let mut buffer = vec![0; READ_SIZE];
-        loop {
-            let read = reader.read(&mut buffer).await.map_err(|e| not_given(name, &e))?;
-            if read == 0 {
-                break;
-            }
-            if partial.write(&buffer[..read]).await?.is_err() {
-                let (name, max) = (name.to_owned(), Size(blob.size));
+        to: &mut Partial,
+    ) -> Result<(), ImageError> {
+        let failed = |error| not_given(self.name, &error);
+        let mut pieces = self.source.read(blob.digest).await.map_err(failed)?;
+        while let Some(piece) = pieces.try_next().await.map_err(failed)? {
+            if to.write(&piece).await?.is_err() {
+                let (name, max) = (self.name.to_owned(), Size(blob.size));
                 return Err(ImageError::TooLarge { name, what, max });
             }
         }
-        if partial.written() < blob.size {
-            let (name, got, expected) = (name.to_owned(), partial.written(), blob.size);
-            return Err(ImageError::Truncated { name, what, got, expected });
-        }
-        let finished = partial.finish().await?;
-        match finished.digest == blob.digest {
-            true => Ok(finished),
-            false => Err(mismatch(name, what, blob.digest, finished.digest)),
-        }
+        Ok(())
     }
-}
-
-async fn small(
-    source: &dyn BlobSource,
-    name: &str,
-    what: &'static str,
-    digest: Digest,
-    max: Size,
-) -> Result<Vec<u8>, ImageError> {
-    let pieces = source.read(digest).await.map_err(|error| not_given(name, &error))?;
-    let reader = StreamReader::new(pieces);
-    let mut bytes = Vec::new();
-    // One byte more than it may have: what is longer is too long.
-    let read = reader.take(max.0 + 1).read_to_end(&mut bytes).await;
-    read.map_err(|error| not_given(name, &error))?;
-    if bytes.len() as u64 > max.0 {
-        return Err(ImageError::TooLarge { name: name.to_owned(), what, max });
-    }
-    let got = digest_of(&bytes);
-    if got == digest { Ok(bytes) } else { Err(mismatch(name, what, digest, got)) }
-}
-
-fn mismatch(name: &str, what: &'static str, expected: Digest, got: Digest) -> ImageError {
-    ImageError::DigestMismatch { name: name.to_owned(), what, expected, got }
 }
 
 fn not_given(name: &str, error: &std::io::Error) -> ImageError {

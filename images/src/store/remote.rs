@@ -3,34 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use skep_api::{Bytes, Digest, ImageInfo, Workload};
 
-use super::local::{Entry, not_runnable};
-use super::{ImageStore, Inner, Pins, Resolved, no_such_image, on_files};
-use crate::artifact::{
-    self, Blob, COMPONENT_MAX, CONFIG_MAX, Layout, MANIFEST_TYPE, read_config, read_manifest,
-};
-use crate::component::{Findings, check_imports};
+use super::ingest::{Offer, Source};
+use super::{ImageStore, Inner, Job, Pins, Resolved, no_such_image, on_files};
+use crate::blobs::Partial;
 use crate::index::{Key, Origin};
+use crate::layout::Blob;
 use crate::name::{ImageName, excerpt};
 use crate::registry::session::{Access, Session};
-use crate::registry::transfer::FetchedManifest;
-use crate::{Auth, ImageError, Progress, ProgressStep, Transfer};
+use crate::{Auth, ImageError, Progress, ProgressStep, Silent, Transfer};
 
 /// How long one pull or push may take. The largest component needs 0.6 Mbit/s then; a registry
 /// that trickles bytes must not hold one of the few pulls for ever.
 const TRANSFER_MAX: Duration = Duration::from_secs(3600);
 
-/// What a manifest and its config at a registry say, checked.
-struct Offer {
-    manifest: FetchedManifest,
-    layout: Layout,
-    config: Vec<u8>,
-    workload: Option<Workload>,
+/// How much of an image is fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    /// Enough to tell what it is.
+    Description,
+    Whole,
 }
 
 impl ImageStore {
-    /// Finds what a name stands for, here or at its registry, without fetching the component.
+    /// Finds what a name stands for, here or at its registry. Layers are fetched only for layouts
+    /// whose config does not say what kind of workload the image is.
     ///
     /// A name that was loaded here stands for what was loaded. For a name that came from a
     /// registry the registry is asked again, as Docker does at each deploy, and the last answer
@@ -48,7 +47,7 @@ impl ImageStore {
         let remote = inner.remote_name(&name);
         match (local, remote) {
             (Some(digest), Some(remote)) if pulled => match inner.look(&remote, auth).await {
-                Ok(offer) => Ok(resolved(&remote, offer.manifest.digest, offer.workload)),
+                Ok(found) => Ok(found),
                 Err(error @ (ImageError::Unreachable { .. } | ImageError::Registry { .. })) => {
                     tracing::warn!(%error, image = %remote, "the image of the last pull is used");
                     Ok(resolved(&remote, digest, index.workload(digest)))
@@ -56,10 +55,7 @@ impl ImageStore {
                 Err(error) => Err(error),
             },
             (Some(digest), _) => Ok(resolved(&name, digest, index.workload(digest))),
-            (None, Some(remote)) => {
-                let offer = inner.look(&remote, auth).await?;
-                Ok(resolved(&remote, offer.manifest.digest, offer.workload))
-            }
+            (None, Some(remote)) => inner.look(&remote, auth).await,
             (None, None) => Err(no_such_image(&name.to_string())),
         }
     }
@@ -78,7 +74,7 @@ impl ImageStore {
     }
 
     /// Fetches an image from its registry. One that is here already, by its digest, is not
-    /// fetched again.
+    /// fetched again unless it is damaged.
     pub async fn pull(
         &self,
         name: &str,
@@ -90,18 +86,23 @@ impl ImageStore {
             let index = self.inner.index();
             let digest = self.inner.find_name(&index, &name);
             let digest = digest.ok_or_else(|| no_such_image(&name.to_string()))?;
+            if !self.inner.is_intact(digest).await {
+                return Err(no_such_image(&name.to_string()));
+            }
             return self.inner.info(digest);
         };
-        if let Some(digest) = name.digest
-            && self.inner.index().images.contains_key(&Key(digest))
-        {
-            return self.inner.name_pulled(&remote, digest).await;
+        let flight = self.inner.flight(Job::Pull(remote.to_string()));
+        let mut pulled = flight.lock().await;
+        if let Some(Ok(info)) = pulled.map(|digest| self.inner.info(digest)) {
+            return Ok(info);
         }
-        let _permit = self.inner.pulls.acquire().await;
-        let mut pins = Pins::new(&self.inner);
-        let pull = Box::pin(self.inner.pull(&remote, auth, progress, &mut pins));
-        let pulled = limited(&remote, pull).await;
-        self.inner.settle(pins, pulled).await
+        let digest = match name.digest.and_then(|digest| self.inner.index().by_digest(digest)) {
+            Some(digest) if self.inner.is_intact(digest).await => digest,
+            _ => self.inner.download(&remote, auth, Extent::Whole, progress).await?.digest,
+        };
+        let info = self.inner.name_pulled(&remote, digest).await?;
+        *pulled = Some(digest);
+        Ok(info)
     }
 
     /// Sends an image to the registry that its name names. Returns its digest.
@@ -122,85 +123,57 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Looks at an image at its registry: manifest and config, checked; not the component.
-    async fn look(&self, name: &ImageName, auth: &Auth) -> Result<Offer, ImageError> {
-        let session = Session::open(&self.settings, name, auth, Access::Pull).await?;
-        let (manifest, layout) = fetch_manifest(&session, name).await?;
-        self.complete(&session, name, manifest, layout).await
+    /// Looks an image up at its registry.
+    async fn look(self: &Arc<Self>, name: &ImageName, auth: &Auth) -> Result<Resolved, ImageError> {
+        let offer = self.download(name, auth, Extent::Description, &Silent).await?;
+        self.remember_claims(&offer);
+        let workload = self.index().workload(offer.digest).or_else(|| offer.claims.workload());
+        Ok(resolved(name, offer.digest, workload))
     }
 
-    /// Fetches the config of a manifest, and refuses what it already rules out.
-    async fn complete(
-        &self,
-        session: &Session<'_>,
-        name: &ImageName,
-        manifest: FetchedManifest,
-        layout: Layout,
-    ) -> Result<Offer, ImageError> {
-        let shown = name.to_string();
-        if layout.component.size > COMPONENT_MAX.0 {
-            return Err(ImageError::TooLarge {
-                name: shown,
-                what: "component",
-                max: COMPONENT_MAX,
-            });
-        }
-        let config = session.small_blob(&shown, "config", layout.config, CONFIG_MAX).await?;
-        let workload = read_config(&config, layout.component.digest)
-            .and_then(|claims| {
-                check_imports(&claims.imports, self.host_offers)?;
-                Ok(claims.workload())
-            })
-            .map_err(|reason| not_runnable(&shown, reason))?;
-        Ok(Offer { manifest, layout, config, workload })
-    }
-
-    async fn pull(
+    /// Tries the registry's mirrors, then the registry. A mirror never gets its credentials.
+    async fn download(
         self: &Arc<Self>,
         name: &ImageName,
         auth: &Auth,
+        extent: Extent,
         progress: &dyn Progress,
-        pins: &mut Pins,
-    ) -> Result<ImageInfo, ImageError> {
-        let session = Session::open(&self.settings, name, auth, Access::Pull).await?;
-        let (manifest, layout) = fetch_manifest(&session, name).await?;
-        if self.index().images.contains_key(&Key(manifest.digest)) {
-            report(progress, layout.component, Transfer::Exists, layout.component.size);
-            return self.name_pulled(name, manifest.digest).await;
+    ) -> Result<Arc<Offer>, ImageError> {
+        for mirror in self.settings.mirrors_of(name) {
+            let work = self.download_from(&mirror, name, &Auth::FromConfig, extent, progress);
+            match limited(&mirror, Box::pin(work)).await {
+                Ok(offer) => return Ok(offer),
+                Err(error) => tracing::info!(%error, %mirror, "a mirror did not supply the image"),
+            }
         }
-        let offer = self.complete(&session, name, manifest, layout).await?;
-        let flight = self.flight(layout.component.digest);
-        let _alone = flight.lock().await;
-        pins.add(layout.component.digest);
-        let findings = self.fetch_component(&session, name, layout.component, progress).await?;
-        let tagged = self.name_to_set(name);
-        let entry = Entry {
-            manifest: offer.manifest.bytes,
-            config: offer.config,
-            component: offer.layout.component,
-            findings,
-        };
-        self.enter(entry, tagged, pins).await
+        limited(name, Box::pin(self.download_from(name, name, auth, extent, progress))).await
     }
 
-    async fn fetch_component(
+    async fn download_from(
         self: &Arc<Self>,
-        session: &Session<'_>,
+        location: &ImageName,
         name: &ImageName,
-        component: Blob,
+        auth: &Auth,
+        extent: Extent,
         progress: &dyn Progress,
-    ) -> Result<Findings, ImageError> {
-        let shown = name.to_string();
-        if self.blobs.has(&component.digest) {
-            report(progress, component, Transfer::Exists, component.size);
-            return self.examine(&shown, self.blobs.path(&component.digest)).await;
+    ) -> Result<Arc<Offer>, ImageError> {
+        let session = Session::open(&self.settings, location, auth, Access::Pull).await?;
+        let source = Remote { session, name: name.to_string(), progress };
+        let manifest = source.session.manifest(&source.name, &reference(name)).await?;
+        let offer = self.describe_manifest(&source, manifest).await?;
+        let is_described = offer.layout.is_basic
+            || offer.claims.workload().is_some()
+            || self.index().by_digest(offer.digest).is_some();
+        if extent == Extent::Description && is_described {
+            return Ok(offer);
         }
-        let partial = self.blobs.create(Bytes(component.size)).await?;
-        let seen = |done| report(progress, component, Transfer::Downloading, done);
-        let finished = session.blob(&shown, "component", component, partial, &seen).await?;
-        let findings = self.take_component(&shown, finished).await?;
-        report(progress, component, Transfer::Downloaded, component.size);
-        Ok(findings)
+        let _permit = self.pulls.acquire().await;
+        let mut pins = Pins::new(self);
+        let entered = match self.fetch(&source, &offer, &mut pins).await {
+            Ok(image) => self.enter(offer.digest, image, self.name_to_set(name)).await,
+            Err(error) => Err(error),
+        };
+        self.settle(pins, entered).await.map(|_| offer)
     }
 
     async fn push(
@@ -210,22 +183,20 @@ impl Inner {
         auth: &Auth,
         progress: &dyn Progress,
     ) -> Result<(), ImageError> {
-        let bytes = self.blobs.read(&digest).await?;
-        let layout = artifact::read_manifest(&bytes, MANIFEST_TYPE)
-            .map_err(|reason| not_runnable(&name.to_string(), reason))?;
+        let (bytes, layout) = self.manifest(digest).await?;
         let session = Session::open(&self.settings, name, auth, Access::Push).await?;
-        for blob in [layout.config, layout.component] {
+        let blobs: Vec<_> = layout.blobs().collect();
+        for blob in blobs {
             if session.has_blob(blob.digest).await? {
                 report(progress, blob, Transfer::Exists, blob.size);
                 continue;
             }
             let path = self.blobs.path(&blob.digest);
-            let file = tokio::fs::File::open(&path).await.map_err(ImageError::io("read", path))?;
             let seen = |done| report(progress, blob, Transfer::Uploading, done);
-            session.upload(blob, file, &seen).await?;
+            session.upload(blob, &path, &seen).await?;
             report(progress, blob, Transfer::Uploaded, blob.size);
         }
-        session.put_manifest(&reference(name), MANIFEST_TYPE, bytes).await
+        session.put_manifest(&reference(name), &layout.media_type, bytes).await
     }
 
     /// Gives an image that is here the name it was just pulled by.
@@ -268,19 +239,45 @@ impl Inner {
     }
 }
 
-async fn fetch_manifest(
-    session: &Session<'_>,
-    name: &ImageName,
-) -> Result<(FetchedManifest, Layout), ImageError> {
-    let shown = name.to_string();
-    let fetched = session.manifest(&shown, &reference(name)).await?;
-    let manifest = fetched.ok_or_else(|| ImageError::NoSuchImage {
-        name: shown.clone(),
-        asked: Some(session.registry.clone()),
-    })?;
-    let layout = read_manifest(&manifest.bytes, &manifest.media_type)
-        .map_err(|reason| not_runnable(&shown, reason))?;
-    Ok((manifest, layout))
+/// A registry as the source of one image.
+struct Remote<'a> {
+    session: Session<'a>,
+    name: String,
+    progress: &'a dyn Progress,
+}
+
+#[async_trait]
+impl Source for Remote<'_> {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    async fn document(
+        &self,
+        what: &'static str,
+        digest: Digest,
+        max: Bytes,
+    ) -> Result<Vec<u8>, ImageError> {
+        self.session.small_blob(&self.name, what, digest, max).await
+    }
+
+    async fn manifest(&self, digest: Digest) -> Result<Vec<u8>, ImageError> {
+        self.session.manifest(&self.name, &digest.to_string()).await
+    }
+
+    async fn copy(
+        &self,
+        what: &'static str,
+        blob: Blob,
+        to: &mut Partial,
+    ) -> Result<(), ImageError> {
+        let seen = |done| report(self.progress, blob, Transfer::Downloading, done);
+        self.session.download(what, blob, to, &seen).await
+    }
+
+    fn completed(&self, blob: Blob, how: Transfer) {
+        report(self.progress, blob, how, blob.size);
+    }
 }
 
 /// What a registry is asked for: the digest, or else the tag.

@@ -67,7 +67,9 @@ impl ImageStore {
             let lying = index.images.iter().map(|(key, image)| {
                 let stays = is_used(key.0) || is_loaded(&index, *key);
                 let unused = if stays { inner.touch(key.0, now) } else { inner.unused(key.0, now) };
-                let bytes = image.size.saturating_add(code_bytes(image.component.0).0);
+                let components = image.more_components.iter().chain([&image.component]);
+                let code: u64 = components.map(|component| code_bytes(component.0).0).sum();
+                let bytes = image.size + image.unpacked_size.unwrap_or(0) + code;
                 Lying { image: key.0, bytes, unused }
             });
             let outdated = rule.outdated(lying.collect());

@@ -18,6 +18,8 @@ pub(crate) struct Request {
     /// With the query.
     pub(crate) path: String,
     pub(crate) authorization: Option<String>,
+    pub(crate) range: Option<String>,
+    pub(crate) body: Vec<u8>,
 }
 
 /// A registry on this machine.
@@ -42,11 +44,16 @@ impl Fake {
                     let mut head = Vec::new();
                     while !head.ends_with(b"\r\n\r\n") {
                         match socket.read_u8().await {
+                            // A TLS greeting.
+                            Ok(0x16) if head.is_empty() => return,
                             Ok(byte) => head.push(byte),
                             Err(_) => return,
                         }
                     }
-                    let request = parse(&String::from_utf8_lossy(&head));
+                    let mut request = parse(&String::from_utf8_lossy(&head));
+                    if socket.read_exact(&mut request.body).await.is_err() {
+                        return;
+                    }
                     let bytes = answer(&request);
                     log.lock().expect("no panic").push(request);
                     // The client may have heard enough before all is said.
@@ -169,9 +176,10 @@ fn parse(head: &str) -> Request {
     let mut words = lines.next().unwrap_or_default().split(' ');
     let mut word = || words.next().unwrap_or_default().to_owned();
     let (method, path) = (word(), word());
-    let authorization = lines.find_map(|line| {
-        let (key, value) = line.split_once(": ")?;
-        key.eq_ignore_ascii_case("authorization").then(|| value.to_owned())
-    });
-    Request { method, path, authorization }
+    let header = |name: &str| {
+        let mut headers = lines.clone().filter_map(|line| line.split_once(": "));
+        headers.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.to_owned())
+    };
+    let body = vec![0; header("content-length").map_or(0, |text| text.parse().expect("a number"))];
+    Request { method, path, authorization: header("authorization"), range: header("range"), body }
 }

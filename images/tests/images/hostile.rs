@@ -42,13 +42,16 @@ async fn refused_early(artifact: Artifact, reason: &str) {
 
 #[tokio::test]
 async fn a_linux_container_is_refused_by_its_name_and_with_a_way_out() {
-    let good = || Artifact::of(&command(""));
+    let linux = || {
+        Artifact::with_config(b"tar", br#"{"os": "linux", "config": {"Cmd": ["sh"]}}"#.to_vec())
+            .bend("/layers/0/mediaType", json!("application/vnd.oci.image.layer.v1.tar"))
+    };
     let container = "redis:6.0` is a Linux container, not a component; build the program for";
     for config in [
         "application/vnd.oci.image.config.v1+json",
         "application/vnd.docker.container.image.v1+json",
     ] {
-        refused_early(good().bend("/config/mediaType", json!(config)), container).await;
+        refused_early(linux().bend("/config/mediaType", json!(config)), container).await;
     }
     let entry = |os: &str| {
         json!({"mediaType": MANIFEST, "digest": digest(b""), "size": 1,
@@ -73,8 +76,15 @@ async fn other_artifacts_are_refused_by_what_they_are() {
         (good().bend("/layers", json!([layer, layer])), "has 2 layers"),
         (good().bend("/layers", json!([])), "has 0 layers"),
         (good().bend("/layers/0/mediaType", json!("application/tar")), "`application/tar`"),
-        (good().bend("/config/mediaType", json!("a/helm")), "an artifact of the type `a/helm`"),
-        (config("[]"), "has a config that is no component's"),
+        (
+            good()
+                .bend("/config/mediaType", json!("a/helm"))
+                .bend("/layers/0/mediaType", json!("a/chart")),
+            "an artifact of the type `a/helm`",
+        ),
+        (config("[]"), "its config is invalid"),
+        (good().bend("/layers/0/digest", json!("sha256:12")), "no readable manifest: `sha256:12`"),
+        (good().bend("/layers/0/size", json!(-1)), "a size is negative"),
         (config(r#"{"architecture":"wasm","os":"wasip1","layerDigests":[]}"#), "`layerDigests`"),
         (
             Artifact { manifest: b"<html>".to_vec(), config: vec![], component: vec![] },

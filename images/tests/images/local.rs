@@ -248,6 +248,7 @@ async fn an_archive_gives_back_what_was_saved() {
     let pieces: Vec<_> = from.save(names).expect("known").try_collect().await.expect("saved");
     assert!(from.save(vec!["nosuch:1".to_owned()]).is_err());
     let archive = pieces.concat();
+    to.load("another:1", command("a").as_slice()).await.expect("a second name");
     let loaded = to.load_archive(&*archive).await.expect("loaded");
     let digests: Vec<_> = loaded.iter().map(|image| (image.digest, image.tags.clone())).collect();
     assert_eq!(digests, [(web.digest, web.tags), (tool.digest, tool.tags)]);

@@ -3,8 +3,13 @@
 mod crash;
 mod fake;
 mod hostile;
+mod layouts;
+mod limits;
 mod local;
 mod peers;
+mod protocol;
+mod published;
 mod registry;
+mod repair;
 mod tokens;
 mod wasm;

@@ -121,6 +121,7 @@ async fn what_is_pushed_is_read_by_skopeo_and_pulled_by_tag_and_by_digest() {
     assert_eq!(manifest["config"]["mediaType"], "application/vnd.wasm.config.v0+json");
     let layer = json!({
         "mediaType": "application/wasm", "digest": digest(&wasm), "size": wasm.len(),
+        "annotations": {"org.opencontainers.image.title": "component.wasm"},
     });
     assert_eq!(manifest["layers"], json!([layer]));
 
@@ -206,11 +207,11 @@ async fn a_registry_with_passwords_takes_the_right_one_from_wherever_it_comes() 
     let auths = json!({"auths": {&registry.host: {"username": "ann", "password": "right"}}});
     std::fs::write(&file, auths.to_string()).expect("write");
     with_file().store.pull(&name, &Auth::FromConfig, &Silent).await.expect("the config file's");
-    let helper = json!({"auths": {&registry.host: {}}, "credsStore": "pass"});
+    let helper = json!({"auths": {&registry.host: {}}, "credsStore": "absent"});
     std::fs::write(&file, helper.to_string()).expect("write");
     let error = with_file().store.pull(&name, &Auth::FromConfig, &Silent).await;
     let error = shown(error.expect_err("a helper"));
-    assert!(error.contains("helper `pass`"), "{error}");
+    assert!(error.contains("helper `absent`"), "{error}");
 }
 
 #[tokio::test]
@@ -232,6 +233,17 @@ async fn a_registry_with_an_authority_of_its_own_is_trusted_when_told_so() {
     let error = shown(error.expect_err("an unknown authority"));
     assert!(error.contains("cannot be reached: invalid peer certificate"), "{error}");
     assert!(error.contains("certificate authority"), "{error}");
+
+    let mut options = skep_images::RegistryOptions::default();
+    options.certificate_dirs = vec![file("certs.d")];
+    let own = file("certs.d").join(&registry.host);
+    std::fs::create_dir_all(&own).expect("a directory");
+    std::fs::copy(file("cert.pem"), own.join("ca.crt")).expect("copy");
+    let mut insecure = plain();
+    insecure.insecure_registries = vec![registry.host.clone()];
+    for test in [TestStore::with(plain(), &options), TestStore::new(insecure)] {
+        test.store.check_login(&registry.host, &Auth::FromConfig).await.expect("trusted");
+    }
 
     let mut config = plain();
     config.ca_files = vec![file("cert.pem")];

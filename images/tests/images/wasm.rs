@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::sync::Mutex;
 
-use skep_images::{ImageError, ImageStore, ImagesConfig, Progress, ProgressStep, Transfer};
+use skep_images::{
+    ImageError, ImageStore, ImagesConfig, Progress, ProgressStep, RegistryOptions, Transfer,
+};
 
 /// A program that imports what every program does; `mark` makes it differ from others.
 pub(crate) fn command(mark: &str) -> Vec<u8> {
@@ -45,8 +47,12 @@ pub(crate) struct TestStore {
 
 impl TestStore {
     pub(crate) fn new(config: ImagesConfig) -> Self {
+        Self::with(config, &RegistryOptions::default())
+    }
+
+    pub(crate) fn with(config: ImagesConfig, options: &RegistryOptions) -> Self {
         let root = tempfile::tempdir().expect("a folder");
-        let store = ImageStore::open(root.path(), config).expect("open");
+        let store = ImageStore::open_with(root.path(), config, options).expect("open");
         Self { store, root }
     }
 

@@ -1,0 +1,258 @@
+//! Spin's locked application: the JSON document that `spin registry push` publishes.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use skep_api::{App, AppComponent, AppRoute, AppVariable, Digest, RouteHandler};
+
+use super::invalid;
+use crate::NotRunnable;
+use crate::blobs::digest_of;
+use crate::name::excerpt;
+
+/// The most components of an app. Each is compiled before a task starts.
+const COMPONENTS_MAX: usize = 100;
+/// The most triggers of an app. A request is matched against all routes.
+const TRIGGERS_MAX: usize = 1000;
+
+/// A parsed app.
+#[derive(Debug, Default)]
+pub(crate) struct SpinApp {
+    pub(crate) app: App,
+    /// The content of small files, which have no layer.
+    pub(crate) inline: BTreeMap<Digest, Vec<u8>>,
+}
+
+/// Parses an app, and refuses by name whatever it needs that is not supported.
+pub(crate) fn read_app(bytes: &[u8]) -> Result<SpinApp, NotRunnable> {
+    let locked: Locked =
+        serde_json::from_slice(bytes).map_err(|error| invalid("Spin application", &error))?;
+    check(&locked).and_then(|()| convert(locked)).map_err(NotRunnable::Config)
+}
+
+fn check(locked: &Locked) -> Result<(), String> {
+    if locked.spin_lock_version > 1 {
+        return Err(format!("Spin lock version {} is not supported", locked.spin_lock_version));
+    }
+    if locked.components.len() > COMPONENTS_MAX {
+        return Err(format!("it has more than {COMPONENTS_MAX} components"));
+    }
+    if locked.triggers.len() > TRIGGERS_MAX {
+        return Err(format!("it has more than {TRIGGERS_MAX} triggers"));
+    }
+    let types = || locked.triggers.iter().map(|trigger| trigger.trigger_type.as_str());
+    if let Some(other) = types().find(|name| !matches!(*name, "http" | "command")) {
+        let other = excerpt(other);
+        return Err(format!(
+            "it needs the `{other}` trigger; only `http` and `command` are supported"
+        ));
+    }
+    if locked.triggers.len() > 1 && types().any(|name| name == "command") {
+        return Err("a `command` trigger must be the app's only trigger".to_owned());
+    }
+    let of_components = locked.components.iter().flat_map(|component| &component.host_requirements);
+    let required = locked.host_requirements.iter().chain(of_components);
+    let required = required.filter(|(_, level)| *level != "optional").map(|(name, _)| name);
+    let required = required.filter(|name| *name != "local_service_chaining");
+    let unknown = locked.must_understand.iter().filter(|name| !name.ends_with("host_requirements"));
+    match required.chain(unknown).next() {
+        Some(name) => Err(format!("it needs the unsupported Spin feature `{}`", excerpt(name))),
+        None => Ok(()),
+    }
+}
+
+fn convert(locked: Locked) -> Result<SpinApp, String> {
+    let mut spin = SpinApp::default();
+    let is_http = locked.triggers.iter().all(|trigger| trigger.trigger_type == "http");
+    let mut unused: BTreeMap<_, _> =
+        locked.components.into_iter().map(|component| (component.id.clone(), component)).collect();
+    for Trigger { trigger_config: config, .. } in locked.triggers {
+        if let Some(Executor { r#type: name }) = &config.executor
+            && !matches!(name.as_str(), "http" | "spin")
+        {
+            return Err(format!("it needs the unsupported `{}` executor", excerpt(name)));
+        }
+        let handler = match (config.component, config.static_response) {
+            (Some(id), None) => {
+                if let Some(component) = unused.remove(&id) {
+                    let converted = convert_component(component, &mut spin.inline)
+                        .map_err(|reason| format!("component `{}` {reason}", excerpt(&id)))?;
+                    spin.app.components.push(converted);
+                }
+                let index = spin.app.components.iter().position(|component| component.id == id);
+                let unknown =
+                    || format!("a trigger names the unknown component `{}`", excerpt(&id));
+                RouteHandler::Component(index.ok_or_else(unknown)?)
+            }
+            (None, Some(response)) => RouteHandler::Static {
+                status: response.status_code.unwrap_or(200),
+                headers: response.headers.into_iter().collect(),
+                body: response.body.unwrap_or_default(),
+            },
+            _ => return Err("a trigger needs either a component or a static response".to_owned()),
+        };
+        if let Some(Route::Public(pattern)) = config.route.filter(|_| is_http) {
+            spin.app.routes.push(AppRoute { pattern, handler });
+        }
+    }
+    if spin.app.components.is_empty() || (is_http && spin.app.routes.is_empty()) {
+        return Err("it needs a component, and a public route or a command".to_owned());
+    }
+    let base = locked.metadata.triggers.http.base.or(locked.metadata.trigger.base);
+    spin.app.base_path = base.unwrap_or_default().trim_end_matches('/').to_owned();
+    for (name, Variable { default, secret }) in locked.variables {
+        spin.app.variables.insert(name, AppVariable { default, secret });
+    }
+    Ok(spin)
+}
+
+fn convert_component(
+    locked: Component,
+    inline: &mut BTreeMap<Digest, Vec<u8>>,
+) -> Result<AppComponent, String> {
+    if !locked.dependencies.is_empty() || !locked.trigger_dependencies.is_empty() {
+        return Err("has dependencies that are not composed; push it with `--compose`".to_owned());
+    }
+    let mut component = AppComponent::new(locked.id, locked.source.digest()?);
+    for file in locked.files {
+        let digest = match &file.inline {
+            None => file.digest()?,
+            Some(text) => {
+                let content = crate::auth::decode(text).ok_or("has a file that is not base64")?;
+                let digest = digest_of(&content);
+                inline.insert(digest, content);
+                digest
+            }
+        };
+        component.files.insert(file.path, digest);
+    }
+    let metadata = locked.metadata;
+    component.environment = locked.env;
+    component.variables = locked.config;
+    component.key_value_stores = metadata.key_value_stores.unwrap_or_default();
+    component.databases = metadata.databases.unwrap_or_default();
+    component.allowed_hosts = metadata.allowed_outbound_hosts.unwrap_or_default();
+    // Spin 1 listed hosts for HTTP only, and ignored their scheme.
+    for host in metadata.allowed_http_hosts.iter().flatten() {
+        let host = host.split_once("://").map_or(host.as_str(), |(_, rest)| rest);
+        let host = if host == "insecure:allow-all" { "*:*" } else { host.trim_end_matches('/') };
+        component.allowed_hosts.extend([format!("http://{host}"), format!("https://{host}")]);
+    }
+    Ok(component)
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Locked {
+    spin_lock_version: u32,
+    must_understand: Vec<String>,
+    host_requirements: BTreeMap<String, String>,
+    metadata: AppMetadata,
+    variables: BTreeMap<String, Variable>,
+    triggers: Vec<Trigger>,
+    components: Vec<Component>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct AppMetadata {
+    trigger: HttpSettings,
+    triggers: TriggerSettings,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct TriggerSettings {
+    http: HttpSettings,
+}
+
+#[derive(Deserialize, Default)]
+struct HttpSettings {
+    base: Option<String>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Variable {
+    default: Option<String>,
+    secret: bool,
+}
+
+#[derive(Deserialize)]
+struct Trigger {
+    trigger_type: String,
+    trigger_config: TriggerConfig,
+}
+
+#[derive(Deserialize)]
+struct TriggerConfig {
+    component: Option<String>,
+    route: Option<Route>,
+    executor: Option<Executor>,
+    static_response: Option<StaticResponse>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Route {
+    Public(String),
+    Private {},
+}
+
+#[derive(Deserialize)]
+struct Executor {
+    r#type: String,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct StaticResponse {
+    status_code: Option<u16>,
+    headers: BTreeMap<String, String>,
+    body: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Component {
+    id: String,
+    source: Content,
+    #[serde(default)]
+    metadata: ComponentMetadata,
+    #[serde(default)]
+    env: BTreeMap<String, String>,
+    #[serde(default)]
+    files: Vec<Content>,
+    #[serde(default)]
+    config: BTreeMap<String, String>,
+    #[serde(default)]
+    dependencies: BTreeMap<String, IgnoredAny>,
+    #[serde(default)]
+    trigger_dependencies: BTreeMap<String, IgnoredAny>,
+    #[serde(default)]
+    host_requirements: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize, Default)]
+struct ComponentMetadata {
+    allowed_outbound_hosts: Option<Vec<String>>,
+    allowed_http_hosts: Option<Vec<String>>,
+    key_value_stores: Option<Vec<String>>,
+    databases: Option<Vec<String>>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Content {
+    digest: String,
+    inline: Option<String>,
+    path: String,
+}
+
+impl Content {
+    fn digest(&self) -> Result<Digest, String> {
+        self.digest
+            .parse()
+            .map_err(|_| format!("has the invalid digest `{}`", excerpt(&self.digest)))
+    }
+}

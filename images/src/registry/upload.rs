@@ -1,0 +1,109 @@
+//! Uploading blobs and manifests.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use reqwest::{Body, Response, StatusCode, Url};
+use tokio::sync::watch;
+use tokio_util::io::ReaderStream;
+
+use super::retry::Attempts;
+use super::session::Session;
+use crate::ImageError;
+use crate::blobs::READ_SIZE;
+use crate::layout::Blob;
+
+/// How long an upload may show no progress. Socket buffers hide megabytes of it on a slow link, and
+/// the registry stores the blob before it responds.
+const STALL_MAX: Duration = Duration::from_secs(300);
+
+impl Session<'_> {
+    /// Uploads a blob from a file. `seen` is told how much has been sent.
+    pub(crate) async fn upload(
+        &self,
+        blob: Blob,
+        path: &Path,
+        seen: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), ImageError> {
+        let mut attempts = Attempts::default();
+        let mut url = self.begin_upload(blob).await?;
+        loop {
+            match self.put_blob(url.clone(), blob, path, seen).await {
+                Ok(response) if response.status() == StatusCode::CREATED => return Ok(()),
+                Ok(response) => {
+                    if !self.prepare_retry(&response, &mut attempts).await? {
+                        return Err(self.refusal("take the blob", response).await);
+                    }
+                }
+                // A registry that rejects a request may close the connection before it is sent.
+                Err(error) => tokio::time::sleep(attempts.next_pause(None).ok_or(error)?).await,
+            }
+            // Only a request that was not authorized is known to have left the upload empty.
+            if !attempts.authorized {
+                url = self.begin_upload(blob).await?;
+            }
+        }
+    }
+
+    /// Uploads a manifest under a tag or its digest.
+    pub(crate) async fn put_manifest(
+        &self,
+        reference: &str,
+        media_type: &str,
+        bytes: Vec<u8>,
+    ) -> Result<(), ImageError> {
+        let url = self.url(&format!("manifests/{reference}"))?;
+        let request = self.client.put(url).header(CONTENT_TYPE, media_type).body(bytes);
+        let response = self.ask(request).await?;
+        if response.status().is_success() {
+            return Ok(());
+        }
+        Err(self.refusal("take the manifest", response).await)
+    }
+
+    async fn begin_upload(&self, blob: Blob) -> Result<Url, ImageError> {
+        let start = self.url("blobs/uploads/")?;
+        let response = self.ask(self.client.post(start).header(CONTENT_LENGTH, 0)).await?;
+        if response.status() != StatusCode::ACCEPTED {
+            return Err(self.refusal("begin an upload", response).await);
+        }
+        let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
+        let location = location.ok_or_else(|| {
+            self.failed("begin an upload", "its answer has no `Location`".to_owned())
+        })?;
+        let mut url = self.resolve(response.url(), location)?;
+        url.query_pairs_mut().append_pair("digest", &blob.digest.to_string());
+        Ok(url)
+    }
+
+    async fn put_blob(
+        &self,
+        url: Url,
+        blob: Blob,
+        path: &Path,
+        seen: &(dyn Fn(u64) + Sync),
+    ) -> Result<Response, ImageError> {
+        let file = tokio::fs::File::open(path).await.map_err(ImageError::io("read", path))?;
+        let (sent, mut watched) = watch::channel(0_u64);
+        let stream = ReaderStream::with_capacity(file, READ_SIZE).inspect(move |part| {
+            let length = part.as_ref().map_or(0, |part| part.len() as u64);
+            sent.send_modify(|total| *total += length);
+        });
+        let request = self
+            .client
+            .put(url)
+            .header(CONTENT_TYPE, "application/octet-stream")
+            .header(CONTENT_LENGTH, blob.size)
+            .body(Body::wrap_stream(stream));
+        let mut response = std::pin::pin!(self.client.execute(self.authorized(request)?));
+        loop {
+            tokio::select! {
+                response = &mut response => return response.map_err(|error| self.unreachable(&error)),
+                Ok(()) = watched.changed() => seen(*watched.borrow_and_update()),
+                () = tokio::time::sleep(STALL_MAX) => return Err(self.timed_out(STALL_MAX)),
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! What an image needs of a node, for admission and scheduling.
+
+use super::ingest::Offer;
+use super::{ImageStore, Inner, lock};
+use crate::component::{PREVIEW1, PREVIEW1_START};
+use crate::index::Key;
+use crate::name::ImageName;
+
+/// How many resolved images are remembered. Their requirements are read in the same request.
+const CLAIMED_MAX: usize = 64;
+
+/// What an image needs of the node that runs it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Requirements {
+    /// The imports of all its components.
+    pub imports: Vec<String>,
+    /// Whether it has a layout, files or a library module that nodes below feature level 4 refuse.
+    pub needs_new_node: bool,
+}
+
+impl Requirements {
+    fn of(imports: &[String], exports: &[String]) -> Self {
+        let is_library = exports != [PREVIEW1_START] && imports.iter().any(|name| name == PREVIEW1);
+        Self { imports: imports.to_vec(), needs_new_node: is_library }
+    }
+}
+
+impl ImageStore {
+    /// The requirements of an image that is here, or of a pinned one that was just resolved.
+    pub fn requirements(&self, name: &str) -> Option<Requirements> {
+        let index = self.inner.index();
+        if let Ok(digest) = self.inner.find(&index, name) {
+            let image = index.images.get(&Key(digest))?;
+            let mut requirements = Requirements::of(&image.imports, &image.exports);
+            requirements.needs_new_node |= !image.layers.is_empty();
+            return Some(requirements);
+        }
+        let digest = ImageName::parse(name).ok()?.digest?;
+        let claimed = lock(&self.inner.claimed);
+        claimed.iter().find(|(image, _)| *image == digest).map(|(_, found)| found.clone())
+    }
+}
+
+impl Inner {
+    pub(super) fn remember_claims(&self, offer: &Offer) {
+        let mut requirements = Requirements::of(&offer.claims.imports, &offer.claims.exports);
+        requirements.imports.truncate(crate::component::ITEMS_MAX);
+        requirements.imports.shrink_to_fit();
+        requirements.needs_new_node |= !offer.layout.is_basic;
+        let mut claimed = lock(&self.claimed);
+        claimed.retain(|(image, _)| *image != offer.digest);
+        if claimed.len() == CLAIMED_MAX {
+            claimed.pop_front();
+        }
+        claimed.push_back((offer.digest, requirements));
+    }
+}

@@ -1,0 +1,160 @@
+//! Images as tasks use them.
+//!
+//! Files are unpacked from verified layers when a task first needs them, and again after a
+//! restart. So they need no syncing, and damage to them does not outlast the process.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use skep_api::{App, Digest};
+
+use super::local::Stored;
+use super::{ImageStore, Inner, Job, Pins, lock, no_such_image};
+use crate::index::{Index, Key};
+use crate::{ImageError, ProcessDefaults};
+
+/// An image that is ready to be compiled and started. Its files stay on disk while it lives, even
+/// if the image is removed.
+#[derive(Debug)]
+pub struct RunnableImage {
+    /// The digest of its manifest.
+    pub digest: Digest,
+    /// Its one component, or those of [`Self::app`] in the same order.
+    pub parts: Vec<RunnablePart>,
+    /// The app, if it is one.
+    pub app: Option<App>,
+    /// Its default arguments, environment and working directory.
+    pub defaults: ProcessDefaults,
+    pub(super) unpacked_size: u64,
+    pub(super) directory: Option<PathBuf>,
+}
+
+/// A component of an image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunnablePart {
+    /// The digest of its WebAssembly.
+    pub digest: Digest,
+    /// The WebAssembly file.
+    pub path: PathBuf,
+    /// The directory that it sees at `/`, if it has files.
+    pub files: Option<PathBuf>,
+}
+
+impl RunnableImage {
+    pub(super) fn new(digest: Digest) -> Self {
+        let defaults = ProcessDefaults::default();
+        Self { digest, parts: Vec::new(), app: None, defaults, unpacked_size: 0, directory: None }
+    }
+}
+
+impl Drop for RunnableImage {
+    fn drop(&mut self) {
+        if let Some(directory) = &self.directory {
+            // The next start removes what is left.
+            let _ = std::fs::remove_dir_all(directory);
+        }
+    }
+}
+
+/// The images that this process has unpacked.
+pub(super) struct Unpacked {
+    root: PathBuf,
+    next: AtomicU64,
+    images: Mutex<BTreeMap<Digest, Arc<RunnableImage>>>,
+}
+
+impl Unpacked {
+    pub(super) fn open(store: &Path) -> Result<Self, ImageError> {
+        let root = store.join("unpacked");
+        match std::fs::remove_dir_all(&root) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(ImageError::io("remove", root)(error))
+            }
+            _ => Ok(Self { root, next: AtomicU64::new(0), images: Mutex::default() }),
+        }
+    }
+
+    pub(super) fn fresh_path(&self) -> PathBuf {
+        self.root.join(self.next.fetch_add(1, Ordering::Relaxed).to_string())
+    }
+
+    /// Releases the images that were removed. Blocks.
+    pub(super) fn retain(&self, index: &Index) {
+        let mut images = lock(&self.images);
+        // Directories are deleted with this copy, outside the lock.
+        let _before = images.clone();
+        images.retain(|digest, _| index.images.contains_key(&Key(*digest)));
+        drop(images);
+    }
+
+    fn get(&self, digest: Digest) -> Option<Arc<RunnableImage>> {
+        let image = lock(&self.images).get(&digest).cloned()?;
+        let is_there = image.parts.iter().flat_map(|part| &part.files).all(|files| files.is_dir());
+        is_there.then_some(image)
+    }
+}
+
+impl ImageStore {
+    /// Prepares an image of the local store for running.
+    pub async fn runnable(&self, name: &str) -> Result<Arc<RunnableImage>, ImageError> {
+        let inner = &self.inner;
+        let index = inner.index();
+        let digest = inner.find(&index, name)?;
+        let image = index.images.get(&Key(digest)).ok_or_else(|| no_such_image(name))?;
+        if image.layers.is_empty() {
+            let mut runnable = RunnableImage::new(digest);
+            runnable.parts.push(inner.part(image.component.0, None));
+            return Ok(Arc::new(runnable));
+        }
+        let flight = inner.flight(Job::Unpack(digest));
+        let _alone = flight.lock().await;
+        if let Some(runnable) = inner.unpacked.get(digest) {
+            return Ok(runnable);
+        }
+        let mut pins = Pins::new(inner);
+        image.blobs(digest).for_each(|blob| pins.add(blob));
+        for Key(layer) in &image.layers {
+            inner.blobs.verify(layer).await.ok_or_else(|| inner.blobs.damaged(layer))?;
+        }
+        let offer = inner.describe(&Stored { blobs: &inner.blobs, name }, digest).await?;
+        let runnable = Arc::new(inner.assemble(&offer, &mut pins).await?);
+        lock(&inner.unpacked.images).insert(digest, runnable.clone());
+        Ok(runnable)
+    }
+
+    /// The components of an image that is here.
+    pub fn components(&self, image: &Digest) -> Vec<Digest> {
+        let index = self.inner.index();
+        let Some(image) = index.images.get(&Key(*image)) else { return Vec::new() };
+        [&image.component].into_iter().chain(&image.more_components).map(|key| key.0).collect()
+    }
+
+    /// Whether an image is here and all its blobs match their digests. Pulling, adopting or loading
+    /// a damaged image repairs it.
+    pub async fn is_intact(&self, name: &str) -> bool {
+        let Ok(digest) = self.inner.find(&self.inner.index(), name) else { return false };
+        self.inner.is_intact(digest).await
+    }
+}
+
+impl Inner {
+    pub(super) async fn is_intact(&self, image: Digest) -> bool {
+        let blobs = self.blobs_of(image);
+        for blob in &blobs {
+            if self.blobs.verify(blob).await.is_none() {
+                tracing::warn!(%image, %blob, "a blob is damaged");
+                return false;
+            }
+        }
+        !blobs.is_empty()
+    }
+
+    pub(super) fn blobs_of(&self, image: Digest) -> Vec<Digest> {
+        let index = self.index();
+        index.images.get(&Key(image)).map(|found| found.blobs(image).collect()).unwrap_or_default()
+    }
+}
