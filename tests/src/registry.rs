@@ -34,12 +34,21 @@ pub struct Registry {
 impl Registry {
     /// An empty registry on a free port.
     pub fn start(access: Access) -> Result<Self> {
+        Self::start_on("127.0.0.1", access)
+    }
+
+    /// An open registry that other hosts of a test network can reach. Call it inside a host.
+    pub fn start_in_namespace() -> Result<Self> {
+        Self::start_on("0.0.0.0", Access::Open)
+    }
+
+    fn start_on(address: &str, access: Access) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("skep-registry-").tempdir()?;
         let at = folder.path().display().to_string();
         let port = process::free_port()?;
         let mut config = format!(
             "version: 0.1\nlog: {{level: warn}}\nstorage: {{filesystem: {{rootdirectory: {at}/data}}, \
-             delete: {{enabled: true}}}}\nhttp: {{addr: '127.0.0.1:{port}'}}\n"
+             delete: {{enabled: true}}}}\nhttp: {{addr: '{address}:{port}'}}\n"
         );
         if access == Access::Password {
             fs::write(folder.path().join("users"), format!("{USER}:{PASSWORD_HASH}\n"))?;

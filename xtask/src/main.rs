@@ -31,6 +31,7 @@ cargo xtask TASK
   bench sandbox    what tasks cost, and what a service feels of its neighbours
   bench network    what the way to tasks costs, on the same node and on others; updates under load
   bench cluster    how long a lost worker's tasks and a lost leader's writes take (--runs N)
+  bench stores     what one key-value read adds to a request
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
@@ -56,6 +57,7 @@ fn main() -> ExitCode {
         ["bench"] => bench::run(bench::Idle::Minute),
         ["bench", "core"] => bench::core(),
         ["bench", "sandbox"] => bench::sandbox(),
+        ["bench", "stores"] => bench::stores::run(),
         ["bench", "page"] => bench::page(),
         ["bench", "network"] => bench::network(),
         ["bench", "cluster"] => bench::cluster(None),

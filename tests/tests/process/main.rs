@@ -29,6 +29,7 @@ mod sdk;
 mod secrets;
 mod sockets;
 mod stack;
+mod stores;
 mod templates;
 mod todo;
 mod transcripts;

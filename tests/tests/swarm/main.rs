@@ -19,6 +19,7 @@ mod offline;
 mod outside;
 mod rescue;
 mod secrets;
+mod stores;
 mod strangers;
 mod upgrade;
 mod workers;

@@ -1,0 +1,142 @@
+//! Key-value and SQLite stores on one node: grants, administration and Redis.
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context, Result};
+use skep_tests::{Daemon, Finished, Setup, free_port, http, wait_for};
+
+fn skep(daemon: &Daemon, line: &str) -> Result<Finished> {
+    daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')))
+}
+
+/// Deploys a stack of one service with these options, and returns its port.
+fn deploy(daemon: &Daemon, stack: &str, options: &str) -> Result<u16> {
+    let port = free_port()?;
+    let service = format!("image: 'app:1', ports: ['{port}:80'], secrets: [pw], x-skep: {options}");
+    let compose = format!("services:\n  web: {{{service}}}\nsecrets:\n  pw: {{file: pw}}\n");
+    fs::write(daemon.folder().join("pw"), "sesame\n")?;
+    fs::write(daemon.folder().join("compose.yml"), compose)?;
+    daemon.load("store-client", "app:1")?;
+    skep(daemon, &format!("stack deploy -c compose.yml {stack}"))?.ok()?;
+    wait_for("a response", || http::get(port, "/"), |response| response.status == 200)?;
+    Ok(port)
+}
+
+fn get(port: u16, path: &str) -> Result<String> {
+    Ok(http::get(port, path)?.body)
+}
+
+/// Every backend behaves like this. Leaves `n` at 42.
+fn check_key_value_calls(port: u16, label: &str) -> Result<()> {
+    for (call, expected) in [
+        ("get/a", "missing"),
+        ("race/a/first", "[true, false]"),
+        ("race/a/second", "[true, false]"),
+        ("get/a", "second"),
+        ("exists/a", "true"),
+        ("delete/a", ""),
+        ("exists/a", "false"),
+        ("increment/n", "1"),
+        ("set/n/41", ""),
+        ("increment/n", "42"),
+        ("keys", "n"),
+    ] {
+        assert_eq!(get(port, &format!("/{label}/{call}"))?, expected, "{call}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_store_belongs_to_its_stack_and_outlives_it() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let shop = deploy(&daemon, "shop", "{stores: {cache: {size: 1MB}}}")?;
+    let blog = deploy(&daemon, "blog", "{}")?;
+    assert!(!daemon.data().join("worker/stores").exists());
+    check_key_value_calls(shop, "default")?;
+    check_key_value_calls(blog, "default")?;
+    assert!(get(blog, "/cache/get/n")?.contains("NoSuchStore"));
+    assert!(get(shop, "/cache/sql/CREATE+TABLE+t+AS+SELECT+zeroblob(2e6)")?.contains("Full"));
+    assert_eq!(skep(&daemon, "store ls -q")?.ok()?, "blog/default\nshop/cache\nshop/default\n");
+    assert_eq!(skep(&daemon, "store inspect -f {{.Usage.Keys}} shop/default")?.ok()?, "1\n");
+    assert!(skep(&daemon, "store rm shop/cache")?.refused()?.contains("in use by shop_web"));
+
+    skep(&daemon, "stack rm shop")?.ok()?;
+    skep(&daemon, "store rm shop/cache")?.ok()?;
+    assert_eq!(get(deploy(&daemon, "shop", "{}")?, "/default/get/n")?, "42");
+    assert_eq!(skep(&daemon, "store ls -q -f stack=shop")?.ok()?, "shop/default\n");
+    Ok(())
+}
+
+#[test]
+fn an_import_replaces_a_store_only_with_force_a_valid_file_and_the_right() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let port = deploy(&daemon, "shop", "{}")?;
+    get(port, "/default/increment/n")?;
+    skep(&daemon, "store export shop/default -o one.db")?.ok()?;
+    get(port, "/default/increment/n")?;
+    let token = |rights: &str| skep(&daemon, &format!("access create {rights}"))?.ok();
+    let (own, viewer) = (token("--role operator --stack shop a")?, token("--role viewer b")?);
+    let other = token("--role operator --stack blog c")?;
+    let store = |token: &str, line: &str| {
+        let mut client = daemon.client();
+        client.env("SKEP_TOKEN", token.trim()).current_dir(daemon.folder());
+        daemon.run(client.arg("store").args(line.split(' ')))
+    };
+    for (token, line, error) in [
+        (&own, "import shop/default one.db", "already exists"),
+        (&own, "import -f shop/default compose.yml", "not a database"),
+        (&own, "export shop/default -o one.db", "exists"),
+        (&own, "import service:shop/default one.db", "Permission denied"),
+        (&viewer, "export shop/default", "Permission denied"),
+        (&other, "import -f shop/default one.db", "Permission denied"),
+        (&other, "export shop/default", "no such store"),
+        (&other, "rm -f shop/default", "no such store"),
+    ] {
+        let refusal = store(token, line)?.refused()?;
+        assert!(refusal.contains(error), "{line}: {refusal}");
+    }
+    assert_eq!(store(&other, "ls -q")?.ok()?, "");
+    assert_eq!(get(port, "/default/get/n")?, "2");
+    store(&own, "import -f shop/default one.db")?.ok()?;
+    wait_for("the imported value", || get(port, "/default/get/n"), |value| value == "1")?;
+    Ok(())
+}
+
+struct RedisServer(Child);
+
+impl Drop for RedisServer {
+    fn drop(&mut self) {
+        // It may have exited already.
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+fn a_store_in_redis_needs_its_password_and_obeys_egress_rules() -> Result<()> {
+    let port = free_port()?;
+    let args = vec![format!("--allow-host-port={port}")];
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    let mut server = Command::new("redis-server");
+    server.args(format!("--bind 127.0.0.1 --port {port} --requirepass sesame").split(' '));
+    let server = server.current_dir(daemon.folder()).stdout(Stdio::null()).spawn();
+    let server = RedisServer(server.context("cannot start redis-server")?);
+    wait_for("the server", || Ok(TcpStream::connect(("127.0.0.1", port))?), |_| true)?;
+
+    let url = format!("url: 'redis://host.docker.internal:{port}/2'");
+    let stores = format!("stores: {{default: {{{url}, password_secret: pw}}, anon: {{{url}}}}}");
+    let shop = deploy(&daemon, "shop", &format!("{{{stores}}}"))?;
+    check_key_value_calls(shop, "default")?;
+    assert_eq!(skep(&daemon, "store ls -q")?.ok()?, "");
+    assert!(get(shop, "/anon/get/n")?.contains("NOAUTH"));
+    let confined = deploy(&daemon, "confined", &format!("{{{stores}, egress: []}}"))?;
+    let denial = get(confined, "/default/get/n")?;
+    assert!(denial.contains("access denied"), "{denial}");
+    let typo = deploy(&daemon, "typo", &format!("{{{}}}", stores.replace("pw", "wp")));
+    assert!(typo.is_err_and(|error| error.to_string().contains("has no secret")));
+    drop(server);
+    assert!(get(shop, "/default/get/n")?.contains("Redis server host.docker.internal"));
+    Ok(())
+}

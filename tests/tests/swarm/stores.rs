@@ -1,0 +1,127 @@
+//! Stores that replicas on several nodes share.
+
+use std::collections::BTreeSet;
+use std::thread;
+
+use anyhow::{Result, ensure};
+use skep_tests::swarm::Swarm;
+use skep_tests::{Registry, Sample, Setup, guest, http, wait_for};
+
+const NODES: [&str; 3] = ["m1", "w1", "w2"];
+
+fn skep(swarm: &Swarm, line: &str) -> Result<String> {
+    let manager = &swarm["m1"];
+    manager.run(manager.client().current_dir(manager.folder()).args(line.split(' ')))?.ok()
+}
+
+fn get(swarm: &Swarm, node: &str, call: &str) -> Result<String> {
+    let response = swarm.get(node, 8080, &format!("/default/{call}"))?;
+    ensure!(response.status == 200, "{}: {}", response.status, response.body);
+    Ok(response.body)
+}
+
+/// Six replicas on three nodes, whose store is at home on `w1`.
+fn counter() -> Result<Swarm> {
+    let swarm = Swarm::form(1, 2)?;
+    swarm["m1"].load("store-client", "app:1")?;
+    skep(&swarm, "service create --name app --constraint node.hostname==w1 -p 8080:80 app:1")?;
+    wait_for("the store", || get(&swarm, "w1", "get/n"), |value| value == "missing")?;
+    skep(&swarm, "service update -d --constraint-rm node.hostname==w1 --replicas 6 app")?;
+    let tasks = swarm.wait_tasks("m1", "app", 6, |_| true)?;
+    assert_eq!(BTreeSet::from_iter(tasks.iter().map(|task| task.node.as_str())), NODES.into());
+    Ok(swarm)
+}
+
+#[test]
+fn a_counter_is_exact_across_nodes_and_survives_a_kill_of_its_home() -> Result<()> {
+    let mut swarm = counter()?;
+    let increments = |node| (0..40).map(|_| get(&swarm, node, "increment/n")).collect();
+    let sums: Vec<Vec<String>> = thread::scope(|scope| {
+        let start = |node| scope.spawn(move || -> Result<Vec<String>> { increments(node) });
+        let clients = Vec::from_iter(NODES.repeat(2).into_iter().map(start));
+        clients.into_iter().map(|client| client.join().expect("no panic")).collect::<Result<_>>()
+    })?;
+    swarm["w1"].kill()?;
+    assert_eq!(BTreeSet::from_iter(sums.concat()), (1..=240).map(|n| n.to_string()).collect());
+
+    swarm.wait_tasks("m1", "app", 6, |node| node != "w1")?;
+    let read = || swarm.get("w2", 8080, "/default/get/n");
+    wait_for("an error", read, |response| response.body.contains("home node w1 is unreachable"))?;
+    assert!(skep(&swarm, "store ls")?.contains("Unavailable"));
+
+    swarm["w1"].restart()?;
+    for node in NODES {
+        assert_eq!(wait_for("the store", || get(&swarm, node, "get/n"), |_| true)?, "240");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_store_moves_to_another_node_with_its_keys_and_tables() -> Result<()> {
+    let mut swarm = counter()?;
+    get(&swarm, "w2", "set/n/7")?;
+    get(&swarm, "w2", "sql/CREATE+TABLE+t(a)")?;
+    for node in NODES {
+        let insert = "sql/BEGIN/INSERT+INTO+t+VALUES(randomblob(2e6))";
+        assert_eq!(get(&swarm, node, insert)?, "");
+        assert_eq!(get(&swarm, node, &format!("{insert}/COMMIT"))?, "");
+    }
+    let id = skep(&swarm, "store ls --format {{.ID}}")?;
+    let old = swarm["w1"].data().join("worker/stores").join(id.trim());
+    skep(&swarm, "store export service:app/default -o app.db")?;
+    assert!(old.exists());
+    skep(&swarm, "store import --force --node w2 service:app/default app.db")?;
+    assert!(!old.exists());
+    swarm["w1"].stop()?;
+    let count = || get(&swarm, "m1", "sql/SELECT+count(*)+FROM+t");
+    wait_for("the committed rows", count, |count| count == "Value::Integer(3)")?;
+    wait_for("the key", || get(&swarm, "m1", "get/n"), |value| value == "7")?;
+    Ok(())
+}
+
+#[test]
+fn the_guestbook_is_pushed_to_a_registry_and_runs_on_three_nodes() -> Result<()> {
+    let mut swarm = Swarm::new()?;
+    let address = swarm.network().add("registry")?;
+    let registry = swarm.network().inside("registry", Registry::start_in_namespace)?;
+    let host = format!("{address}:{}", registry.port());
+    let setup = Setup { args: vec![format!("--insecure-registry={host}")], ..Setup::default() };
+    for node in NODES.into_iter().chain(["laptop"]) {
+        swarm.add_with(node, setup.clone())?;
+    }
+    skep(&swarm, &format!("swarm init --advertise-addr {}", swarm["m1"].address()))?;
+    for node in ["w1", "w2"] {
+        swarm.join(node, "worker", "m1")?.ok()?;
+    }
+    let (laptop, image) = (&swarm["laptop"], format!("{host}/guestbook:1.0"));
+    let mut sample = Sample::new(&swarm["m1"], "guestbook");
+    let files = format!("{}:/static", sample.file("static").display());
+    let load = ["image", "load", "--files", &files, "-t", &image];
+    laptop.run(laptop.client().args(load).arg(guest("guestbook")?))?.ok()?;
+    laptop.skep(&["image", "push", &image])?.ok()?;
+    let nodes = || skep(&swarm, "node ls");
+    wait_for("three nodes", nodes, |nodes| nodes.matches("Ready").count() == 3)?;
+    swarm["m1"].skep_input(&["secret", "create", "guestbook_token", "-"], b"sesame\n")?.ok()?;
+    sample.set("IMAGE", image);
+    sample.deploy_detached(&["compose.yml"])?.ok()?;
+    let tasks = swarm.wait_tasks("m1", "guestbook_web", 3, |_| true)?;
+    assert_eq!(BTreeSet::from_iter(tasks.iter().map(|task| task.node.as_str())), NODES.into());
+
+    let send = |node, method, path, token, body: &str| {
+        let send = || http::send(8086, method, path, &[("authorization", token)], body.as_bytes());
+        swarm.network().inside(node, send).map(|response| response.status)
+    };
+    for node in NODES {
+        swarm.wait_http(node, 8086)?;
+        assert_eq!(send(node, "POST", "/entries", "", &format!("message=%3C{node}'s"))?, 303);
+    }
+    assert_eq!(send("w1", "DELETE", "/entries/2", "Bearer wrong", "")?, 403);
+    assert_eq!(send("w1", "DELETE", "/entries/1", "Bearer sesame", "")?, 204);
+    for node in NODES {
+        let page = swarm.get(node, 8086, "/")?.body;
+        assert_eq!(NODES.map(|by| page.contains(&format!("&lt;{by}'s"))), [false, true, true]);
+        let style = std::fs::read_to_string(sample.file("static/style.css"))?;
+        assert_eq!(swarm.get(node, 8086, "/style.css")?.body, style);
+    }
+    Ok(())
+}
