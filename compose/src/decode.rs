@@ -6,20 +6,23 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::load::{Dialect, Options, ReadFile};
+use crate::budget::Budget;
+use crate::load::{Dialect, Options};
 use crate::model::{Project, Service};
 use crate::short::whole_numbers;
-use crate::{ComposeError, environment, path, ports, volume};
+use crate::{ComposeError, environment, host_ip, path, ports, volume};
 
 /// How many ports the services of one file may publish: all there are. A range takes five letters
 /// and stands for up to 65,536 of them.
 const PORTS_MAX: usize = 65_536;
+/// How many services a file may have: each takes kilobytes, even if it is empty.
+const SERVICES_MAX: usize = 10_000;
 
 /// Makes projects of trees.
 pub(crate) struct Decoder<'a> {
     pub(crate) options: &'a Options,
     pub(crate) dialect: Dialect,
-    pub(crate) read_file: &'a dyn ReadFile,
+    pub(crate) budget: &'a Budget<'a>,
     /// What is to be told.
     pub(crate) notices: Vec<String>,
 }
@@ -47,15 +50,23 @@ impl Decoder<'_> {
         &mut self,
         section: Map<String, Value>,
     ) -> Result<BTreeMap<String, Service>, ComposeError> {
+        if section.len() > SERVICES_MAX {
+            let message = format!(
+                "a project may have at most {SERVICES_MAX} services, got {}",
+                section.len()
+            );
+            return Err(ComposeError::new(message).hint("split it into several stacks"));
+        }
         let mut out = BTreeMap::new();
         // By name, so that what is said about them has an order.
         let sorted: BTreeMap<String, Value> = section.into_iter().collect();
         for (name, value) in sorted {
             let path = ["services".to_owned(), name.clone()];
-            self.notices.extend(port_notices(&value));
+            let addresses = host_ip::read(&value).map_err(|error| error.at(&path))?;
             let mut service: Service = decode(value, &path)?;
+            host_ip::store(&mut service, addresses);
             let options = self.options;
-            environment::resolve(&mut service, options, self.dialect, self.read_file)
+            environment::resolve(&mut service, options, self.dialect, self.budget)
                 .map_err(|error| error.at(&path))?;
             self.host_paths(&mut service).map_err(|error| error.at(&path))?;
             out.insert(name, service);
@@ -222,26 +233,13 @@ fn decode<T: DeserializeOwned>(value: Value, at: &[String]) -> Result<T, Compose
     })
 }
 
-fn short_ports(service: &Map<String, Value>) -> impl Iterator<Item = ports::ShortPorts> {
-    let list = service.get("ports").and_then(Value::as_array);
-    list.into_iter().flatten().filter_map(|entry| match entry {
-        Value::String(text) => ports::parse_short(text).ok(),
-        Value::Number(number) => ports::parse_short(&number.to_string()).ok(),
-        _ => None,
-    })
-}
-
-fn port_notices(service: &Value) -> Vec<String> {
-    let service = service.as_object().into_iter();
-    service.flat_map(short_ports).flat_map(|short| short.notices).collect()
-}
-
 fn count_ports(root: &Map<String, Value>) -> Result<(), ComposeError> {
     let mut count = 0;
     let services = root.get("services").and_then(Value::as_object).into_iter().flatten();
     for (name, service) in services {
-        for short in service.as_object().into_iter().flat_map(short_ports) {
-            count += short.ports.len();
+        for short in service["ports"].as_array().into_iter().flatten().filter_map(ports::short_form)
+        {
+            count += short.count();
             if count > PORTS_MAX {
                 return Err(ComposeError::new(format!(
                     "services.{name}.ports: the services of a file may publish at most \

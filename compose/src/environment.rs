@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::load::{Dialect, Options, ReadFile, read};
+use crate::budget::Budget;
+use crate::load::{Dialect, Options, ReadFile, read, text_of};
 use crate::model::{EnvFile, Service};
 use crate::spec::dotenv;
 use crate::{ComposeError, path};
@@ -18,12 +19,15 @@ pub(crate) fn resolve(
     service: &mut Service,
     options: &Options,
     dialect: Dialect,
-    files: &dyn ReadFile,
+    budget: &Budget<'_>,
 ) -> Result<(), ComposeError> {
     let deployer = &options.env;
     let mut all = Variables::new();
     for file in &service.env_file {
-        all.extend(read_env_file(file, options, dialect, files)?);
+        for (name, value) in read_env_file(file, options, dialect, budget)? {
+            budget.charge_texts(value.iter().chain([&name]))?;
+            all.insert(name, value);
+        }
     }
     all.append(&mut service.environment);
     for (name, value) in &mut all {
@@ -32,6 +36,7 @@ pub(crate) fn resolve(
             Dialect::Spec => value.is_none(),
         };
         if missing && let Some(own) = deployer.get(name) {
+            budget.charge_texts([own])?;
             *value = Some(own.clone());
         }
     }
@@ -39,7 +44,7 @@ pub(crate) fn resolve(
     Ok(())
 }
 
-fn read_env_file(
+pub(crate) fn read_env_file(
     file: &EnvFile,
     options: &Options,
     dialect: Dialect,
@@ -50,7 +55,8 @@ fn read_env_file(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && !file.required => {
             return Ok(Vec::new());
         }
-        _ => read(files, &path)?,
+        Ok(bytes) => bytes,
+        Err(_) => read(files, &path)?,
     };
     match (dialect, file.format.as_str()) {
         (Dialect::Swarm, _) | (Dialect::Spec, "raw") => parse_env_file(&bytes, &path, &options.env),
@@ -76,12 +82,9 @@ fn parse_env_file(
         let error = ComposeError::new(format!("invalid env file ({path}): {why}"));
         error.in_file(path).on_line(line + 1)
     };
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     let mut out = Vec::new();
-    for (index, line) in bytes.split(|b| *b == b'\n').enumerate() {
-        let line = std::str::from_utf8(line)
-            .map_err(|_| wrong(index, format!("line {} is not UTF-8", index + 1)))?;
-        let line = line.strip_suffix('\r').unwrap_or(line).trim_start();
+    let mut size = dotenv::Size::default();
+    for (index, line) in text_of(bytes, path)?.lines().map(str::trim_start).enumerate() {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -96,10 +99,9 @@ fn parse_env_file(
             return Err(wrong(index, format!("variable '{name}' contains whitespaces"))
                 .hint("write NAME=value, without blanks before the `=`"));
         }
-        match (value, deployer.get(name)) {
-            (Some(value), _) => out.push((name.to_owned(), Some(value.to_owned()))),
-            (None, Some(own)) => out.push((name.to_owned(), Some(own.clone()))),
-            (None, None) => {}
+        if let Some(value) = value.or(deployer.get(name).map(String::as_str)) {
+            size.add(value.len()).map_err(|why| wrong(index, why))?;
+            out.push((name.to_owned(), Some(value.to_owned())));
         }
     }
     Ok(out)

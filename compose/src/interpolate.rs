@@ -3,6 +3,7 @@
 //! Values only, never keys; nothing nests. Where a number or a boolean belongs, the text that a
 //! substitution left is read as one; text without a variable is not, so that `"3"` stays text.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use serde_json::{Number, Value};
@@ -11,12 +12,19 @@ use crate::load::Dialect;
 use crate::spec::TemplateError;
 use crate::{ComposeError, path, spec};
 
+/// How much text the values with variables may expand to in one file: four times the largest file.
+const SUBSTITUTED_BYTES_MAX: usize = 16 << 20;
+
 /// Replaces the variables in all values of a file.
 pub(crate) fn interpolate(
     root: Value,
     variables: &BTreeMap<String, String>,
 ) -> Result<Value, ComposeError> {
-    walk(root, &Variables { values: variables, dialect: Dialect::Swarm }, &mut Vec::new())
+    walk(
+        root,
+        &Variables { values: variables, dialect: Dialect::Swarm, bytes: Cell::new(0) },
+        &mut Vec::new(),
+    )
 }
 
 /// The same by the rules of the compose specification: variables nest, and what a text is read as is
@@ -25,12 +33,18 @@ pub(crate) fn interpolate_spec(
     root: Value,
     variables: &BTreeMap<String, String>,
 ) -> Result<Value, ComposeError> {
-    walk(root, &Variables { values: variables, dialect: Dialect::Spec }, &mut Vec::new())
+    walk(
+        root,
+        &Variables { values: variables, dialect: Dialect::Spec, bytes: Cell::new(0) },
+        &mut Vec::new(),
+    )
 }
 
 struct Variables<'a> {
     values: &'a BTreeMap<String, String>,
     dialect: Dialect,
+    /// The size of the substituted values so far.
+    bytes: Cell<usize>,
 }
 
 impl Variables<'_> {
@@ -38,7 +52,7 @@ impl Variables<'_> {
         match self.dialect {
             Dialect::Swarm => substitute(text, self.values),
             Dialect::Spec => {
-                let lookup = |name: &str| self.values.get(name).cloned();
+                let lookup = |name: &str| self.values.get(name);
                 spec::substitute(text, &lookup).map_err(|error| BadTemplate {
                     template: match &error {
                         TemplateError::Invalid(text) => text.clone(),
@@ -131,7 +145,9 @@ fn walk(
     path: &mut Vec<String>,
 ) -> Result<Value, ComposeError> {
     Ok(match value {
-        Value::String(text) if !path.is_empty() => leaf(text, variables, path)?,
+        Value::String(text) if !path.is_empty() && text.contains('$') => {
+            leaf(text, variables, path)?
+        }
         Value::Object(map) => {
             let mut out = serde_json::Map::new();
             for (key, value) in map {
@@ -170,6 +186,12 @@ fn leaf(text: String, variables: &Variables<'_>, path: &[String]) -> Result<Valu
             None => error.hint("write `$$` for a `$` that is not a variable"),
         }
     })?;
+    variables.bytes.set(variables.bytes.get() + new.len());
+    if variables.bytes.get() > SUBSTITUTED_BYTES_MAX {
+        let message =
+            format!("variables may expand a file to at most {SUBSTITUTED_BYTES_MAX} bytes");
+        return Err(ComposeError::new(message).at(&place));
+    }
     if new == text || variables.dialect == Dialect::Spec {
         return Ok(Value::String(new));
     }
@@ -254,6 +276,12 @@ fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Result<String
         let (expression, after) = expression(rest)
             .ok_or_else(|| BadTemplate { template: text.to_owned(), variable: None })?;
         out.push_str(&evaluate(expression, variables)?);
+        if out.len() > spec::RESULT_BYTES_MAX {
+            return Err(BadTemplate {
+                template: TemplateError::TooLong.to_string(),
+                variable: None,
+            });
+        }
         rest = after;
     }
     out.push_str(rest);

@@ -2,7 +2,8 @@
 //!
 //! Two dialects are understood (see [`Compat`]). The first is that of `docker stack deploy`, the "legacy
 //! v3 loader" (semantics part 12): what it accepts is accepted with the same result, what it refuses is
-//! refused with the same text, and [`print()`] writes what `docker stack config` writes, byte for byte.
+//! refused with the same text, and [`print()`] writes what `docker stack config` writes, byte for byte,
+//! except that a port keeps its host address.
 //! The second is today's compose specification, as its reference implementation reads it; where the two
 //! disagree on a file that the first accepts, the first one wins.
 //!
@@ -23,12 +24,16 @@
 //! It must not know what a cluster has: whether an external network, secret or config exists, and
 //! how big a secret may be, is for managers to say.
 
+mod budget;
 mod convert;
 mod decode;
+mod dialect;
 pub mod discover;
 mod duration;
 mod environment;
 mod error;
+mod host_ip;
+mod ignored;
 mod interpolate;
 mod load;
 mod merge;

@@ -5,12 +5,14 @@ use std::io;
 
 use serde_json::{Map, Value};
 
+use crate::budget::Budget;
 use crate::decode::Decoder;
 use crate::error::{Forbidden, Warning};
+use crate::ignored::Ignored;
 use crate::model::Project;
 use crate::parse::{self, Node};
 use crate::schema::{self, NEWEST};
-use crate::{ComposeError, interpolate, merge, spec};
+use crate::{ComposeError, dialect, interpolate, merge, spec};
 
 /// A compose file.
 #[derive(Debug, Clone, Copy)]
@@ -102,7 +104,12 @@ pub fn load(
         Compat::Both => {
             let options = &with_env_files(options, read_file)?;
             swarm(files, options, read_file).or_else(|first| {
-                spec::load(files, options, read_file).map_err(|second| telling(first, second))
+                let loaded = spec::load(files, options, read_file);
+                let mut loaded = loaded.map_err(|second| telling(first.clone(), second))?;
+                let changed =
+                    dialect::changed_environment(&loaded.project, &first, options, read_file);
+                loaded.warnings.extend(changed);
+                Ok(loaded)
             })
         }
     }
@@ -131,15 +138,13 @@ fn swarm(
     options: &Options,
     read_file: &dyn ReadFile,
 ) -> Result<Loaded, ComposeError> {
-    let parsed = files
-        .iter()
-        .map(|file| parse::parse(file.text).map_err(|error| error.in_file(file.name)))
-        .collect::<Result<Vec<Node>, _>>()?;
     let dialect = Dialect::Swarm;
-    let decoder = Decoder { options, dialect, read_file, notices: Vec::new() };
-    let mut loader = Loader { options, decoder, version: None };
+    let budget = &Budget::new(read_file);
+    let decoder = Decoder { options, dialect, budget, notices: Vec::new() };
+    let mut loader = Loader { options, decoder, version: None, ignored: Ignored::default() };
     let mut merged: Option<Project> = None;
-    for (file, root) in files.iter().zip(&parsed) {
+    for file in files {
+        let root = &parse::parse(file.text).map_err(|error| error.in_file(file.name))?;
         let project = loader.file(root.value()).map_err(|error| place(error, file.name, root))?;
         merged = Some(match merged {
             None => project,
@@ -149,7 +154,7 @@ fn swarm(
     let project = merged.ok_or_else(no_file)?;
     let notices = loader.decoder.notices.into_iter();
     let mut warnings: Vec<Warning> = notices.map(Warning::Notice).collect();
-    warnings.extend(ignored_keys(parsed.iter().map(Node::value)));
+    warnings.extend(loader.ignored.into_warnings(&project));
     Ok(Loaded { project, warnings, dialect })
 }
 
@@ -172,6 +177,14 @@ pub(crate) fn read(files: &dyn ReadFile, path: &str) -> Result<Vec<u8>, ComposeE
     })
 }
 
+/// Decodes a compose or env file.
+pub(crate) fn text_of(bytes: &[u8], path: &str) -> Result<String, ComposeError> {
+    skep_api::decode_text(bytes).map_err(|error| ComposeError {
+        hint: error.hint.map(Into::into),
+        ..ComposeError::new(format!("failed to read {path}: {}", error.message)).in_file(path)
+    })
+}
+
 /// Puts file, line and column to an error that does not have them yet.
 pub(crate) fn place(error: ComposeError, file: &str, root: &Node) -> ComposeError {
     if error.file.is_some() {
@@ -191,6 +204,7 @@ struct Loader<'a> {
     decoder: Decoder<'a>,
     /// The version of the files so far; all must have the same.
     version: Option<String>,
+    ignored: Ignored,
 }
 
 impl Loader<'_> {
@@ -209,7 +223,9 @@ impl Loader<'_> {
             Interpolation::Off => root,
         };
         let minor = minor(&version)?;
+        self.decoder.budget.charge_tree(&root)?;
         schema::validate(&root, minor)?;
+        self.ignored.collect(&root);
         let Value::Object(root) = root else {
             return Err(ComposeError::new("top-level object must be a mapping"));
         };
@@ -263,35 +279,6 @@ const FORBIDDEN: &[Forbidden] = &[
 ];
 const LIMITS_ELSEWHERE: &str = "Set resource limits using deploy.resources";
 
-/// Sorted, as they are shown.
-const UNSUPPORTED: &[&str] = &[
-    "build",
-    "cgroup_parent",
-    "cgroupns_mode",
-    "devices",
-    "domainname",
-    "external_links",
-    "ipc",
-    "links",
-    "mac_address",
-    "network_mode",
-    "pid",
-    "privileged",
-    "restart",
-    "security_opt",
-    "shm_size",
-    "userns_mode",
-];
-
-const DEPRECATED: &[(&str, &str)] = &[
-    ("container_name", "Setting the container name is not supported."),
-    (
-        "expose",
-        "Exposing ports is unnecessary - services on the same network can access each other's \
-         containers on any port.",
-    ),
-];
-
 fn services(root: &Value) -> impl Iterator<Item = (&String, &Map<String, Value>)> {
     let services = root.get("services").and_then(Value::as_object);
     services.into_iter().flatten().filter_map(|(name, service)| Some((name, service.as_object()?)))
@@ -313,22 +300,4 @@ fn refuse_forbidden(root: &Value) -> Result<(), ComposeError> {
         .hint(lines.join("; "));
     error.forbidden = found.into_iter().collect();
     Err(error)
-}
-
-/// Keys of services that have no effect in a stack.
-pub(crate) fn ignored_keys(roots: impl Iterator<Item = Value>) -> Vec<Warning> {
-    let mut used = BTreeSet::new();
-    for root in roots {
-        used.extend(services(&root).flat_map(|(_, service)| service.keys().cloned()));
-    }
-    let unsupported: Vec<String> =
-        UNSUPPORTED.iter().filter(|key| used.contains(**key)).map(|k| (*k).to_owned()).collect();
-    let deprecated: BTreeMap<String, String> = DEPRECATED
-        .iter()
-        .filter(|(key, _)| used.contains(*key))
-        .map(|(key, why)| ((*key).to_owned(), (*why).to_owned()))
-        .collect();
-    let unsupported = (!unsupported.is_empty()).then_some(Warning::Unsupported(unsupported));
-    let deprecated = (!deprecated.is_empty()).then_some(Warning::Deprecated(deprecated));
-    unsupported.into_iter().chain(deprecated).collect()
 }

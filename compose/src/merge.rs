@@ -10,12 +10,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::ComposeError;
 use crate::model::{Project, Service};
+use crate::{ComposeError, Dialect, host_ip};
 
 /// Puts `over` over `base`. The version is the same in both; `x-` keys of the top level are those
 /// of the first file.
@@ -54,13 +52,19 @@ fn merge_service(name: &str, base: &Service, over: &Service) -> Result<Service, 
     record(name, merge_trees(base, over, &mut Vec::new()))
 }
 
-fn tree<T: Serialize>(name: &str, record: &T) -> Result<Value, ComposeError> {
-    serde_json::to_value(record).map_err(|error| unmergeable(name, &error))
+fn tree(name: &str, service: &Service) -> Result<Value, ComposeError> {
+    let mut tree = serde_json::to_value(service).map_err(|error| unmergeable(name, &error))?;
+    host_ip::restore(service, &mut tree, Dialect::Spec);
+    Ok(tree)
 }
 
-fn record<T: DeserializeOwned>(name: &str, tree: Value) -> Result<T, ComposeError> {
+fn record(name: &str, tree: Value) -> Result<Service, ComposeError> {
+    let addresses = host_ip::read(&tree)?;
     // As files are read: another way of reading all that a service has is fifty kilobytes.
-    serde_path_to_error::deserialize(tree).map_err(|error| unmergeable(name, error.inner()))
+    let mut service =
+        serde_path_to_error::deserialize(tree).map_err(|error| unmergeable(name, error.inner()))?;
+    host_ip::store(&mut service, addresses);
+    Ok(service)
 }
 
 fn unmergeable(name: &str, error: &serde_json::Error) -> ComposeError {
@@ -82,6 +86,8 @@ enum Rule {
     Logging,
     /// Aliases are the later one's, even if it has none.
     Network,
+    /// As usual, but an empty list replaces the earlier one: `egress: []` must block all egress.
+    SkepOption,
 }
 
 /// The lists of a service whose entries replace each other by a key.
@@ -100,6 +106,7 @@ fn rule(path: &[&str]) -> Rule {
         ["volumes"] => Rule::Keyed(target_key),
         ["logging"] => Rule::Logging,
         ["networks", _] => Rule::Network,
+        ["x-skep", _] => Rule::SkepOption,
         _ => Rule::Usual,
     }
 }
@@ -108,6 +115,7 @@ fn merge_trees(base: Value, over: Value, path: &mut Vec<String>) -> Value {
     let here = rule(&path.iter().map(String::as_str).collect::<Vec<_>>());
     match (here, base, over) {
         (Rule::Replace, _, over) => over,
+        (Rule::SkepOption, _, Value::Array(over)) if over.is_empty() => Value::Array(over),
         (Rule::ReplaceIfSet, base, over) if is_zero(&over) => base,
         (Rule::ReplaceIfSet, _, over) => over,
         (Rule::Network, base @ Value::Object(_), Value::Null) => base,

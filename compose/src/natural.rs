@@ -44,8 +44,20 @@ pub(crate) fn tree(value: Value) -> Value {
 /// Sorts by insertion: the order is not transitive for some odd names (`1a`, `a`, `1`), and the
 /// standard library's sort may panic on such.
 fn in_order<K: AsRef<str>, V>(mut entries: Vec<(K, V)>) -> Vec<(K, V)> {
+    /// Insertion is quadratic, so longer lists are sorted in halves and merged.
+    const INSERTION_MAX: usize = 1024;
     entries.sort_by(|(a, _), (b, _)| a.as_ref().cmp(b.as_ref()));
     let mut out: Vec<(K, V)> = Vec::with_capacity(entries.len());
+    if entries.len() > INSERTION_MAX {
+        let mut right = in_order(entries.split_off(entries.len() / 2)).into_iter().peekable();
+        for entry in in_order(entries) {
+            let is_before = |(key, _): &(K, V)| compare(key.as_ref(), entry.0.as_ref()).is_lt();
+            out.extend(std::iter::from_fn(|| right.next_if(is_before)));
+            out.push(entry);
+        }
+        out.extend(right);
+        return out;
+    }
     for entry in entries {
         let at = out.partition_point(|(k, _)| compare(k.as_ref(), entry.0.as_ref()).is_lt());
         out.insert(at, entry);

@@ -3,11 +3,14 @@
 //! Only the first document of a text counts, as with Go's `Unmarshal`. Anchors are expanded and
 //! merge keys (`<<`) are merged here, so that nobody behind this module knows of either.
 
+mod spaces;
+
 use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
 use serde_json::{Map, Value};
 
+use self::spaces::UnusualSpaces;
 use crate::ComposeError;
 use crate::path;
 use crate::scalar::{self, Scalar};
@@ -20,6 +23,17 @@ const NODES_MAX: usize = 200_000;
 /// How deep nodes may be nested. The schema itself is eight deep; the rest is room for `x-` keys.
 /// It bounds the recursion of everything that walks a tree.
 const DEPTH_MAX: usize = 64;
+/// How much text a file may hold once its aliases are expanded: four times the largest file.
+const EXPANDED_BYTES_MAX: usize = 16 << 20;
+/// How many of YAML's punctuation characters a file may have. The scanner queues a token for each in
+/// a flow collection before it reports the first node, so [`NODES_MAX`] would come too late.
+const INDICATORS_MAX: usize = 500_000;
+/// How long the keys that lead to a value may be together: later stages copy the path per value.
+const PATH_BYTES_MAX: usize = 2048;
+/// How many `!reset` and `!override` tags a file may have: each merge visits all of them.
+const MARKS_MAX: usize = 2000;
+/// How many duplicate keys an error lists.
+const DUPLICATES_MAX: usize = 100;
 
 /// A node of a file, with where it starts.
 #[derive(Debug, Clone)]
@@ -30,7 +44,7 @@ pub(crate) struct Node {
 }
 
 /// A place in a text, both from 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Spot {
     pub(crate) line: usize,
     pub(crate) column: usize,
@@ -165,16 +179,24 @@ pub(crate) fn parse(text: &str) -> Result<Node, ComposeError> {
             "a compose file may have at most {max} bytes, got {size}"
         )));
     }
+    if text.bytes().filter(|byte| b",:[]{}?&*!'\"".contains(byte)).count() > INDICATORS_MAX {
+        let message =
+            format!("a compose file may have at most {INDICATORS_MAX} punctuation characters");
+        return Err(ComposeError::new(message).hint("move inline content into files"));
+    }
     // A byte order mark is not part of the text.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = Reader::new(text);
-    let root = reader.document()?;
+    let root = reader.document();
+    let error_line = root.as_ref().err().and_then(|error| error.line);
+    reader.spaces.check(error_line.unwrap_or(reader.line))?;
+    let root = root?;
     if !reader.duplicates.is_empty() {
         return Err(duplicate_keys(&reader.duplicates));
     }
     match root {
         Some(root) if matches!(root.content, Content::Mapping(_)) => {
-            check_keys(&root, &mut Vec::new())?;
+            check_keys(&root, &mut Vec::new(), &mut 0)?;
             Ok(root)
         }
         _ => Err(ComposeError::new("top-level object must be a mapping")
@@ -184,10 +206,20 @@ pub(crate) fn parse(text: &str) -> Result<Node, ComposeError> {
 
 struct Reader<'text> {
     parser: Parser<'text, StrInput<'text>>,
-    /// Finished nodes with an anchor, by its number, and how many nodes each consists of.
-    anchors: BTreeMap<usize, (Node, usize)>,
-    nodes: usize,
+    /// Finished nodes with an anchor, by its number, and their sizes.
+    anchors: BTreeMap<usize, (Node, Size)>,
+    size: Size,
     duplicates: Vec<Duplicate>,
+    spaces: UnusualSpaces,
+    /// The line on which the last event ended.
+    line: usize,
+}
+
+/// The size of a tree with its aliases expanded.
+#[derive(Clone, Copy, Default)]
+struct Size {
+    nodes: usize,
+    bytes: usize,
 }
 
 struct Duplicate {
@@ -201,7 +233,9 @@ impl<'text> Reader<'text> {
         Self {
             parser: Parser::new_from_str(text),
             anchors: BTreeMap::new(),
-            nodes: 0,
+            size: Size::default(),
+            spaces: UnusualSpaces::find(text),
+            line: 0,
             duplicates: Vec::new(),
         }
     }
@@ -219,7 +253,13 @@ impl<'text> Reader<'text> {
 
     fn next(&mut self) -> Result<(Event<'text>, Span), ComposeError> {
         match self.parser.next_event() {
-            Some(Ok(next)) => Ok(next),
+            Some(Ok((event, span))) => {
+                if matches!(event, Event::Scalar(_, style, ..) if style != ScalarStyle::Plain) {
+                    self.spaces.allow(Spot::of(&span.start), Spot::of(&span.end));
+                }
+                self.line = span.end.line();
+                Ok((event, span))
+            }
             Some(Err(error)) => Err(syntax_error(&error)),
             None => Ok((Event::StreamEnd, Span::default())),
         }
@@ -232,13 +272,14 @@ impl<'text> Reader<'text> {
         depth: usize,
     ) -> Result<Node, ComposeError> {
         let at = Spot::of(&span.start);
-        self.count(1, at)?;
+        let before = self.size;
+        let bytes = if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
+        self.count(Size { nodes: 1, bytes }, at)?;
         if depth > DEPTH_MAX {
             return Err(
                 ComposeError::new(format!("yaml: exceeded max depth of {DEPTH_MAX}")).on(at)
             );
         }
-        let before = self.nodes;
         let (anchor, mark, content) = match event {
             Event::Alias(id) => return self.alias(id, at, depth),
             Event::Scalar(text, style, anchor, tag) => {
@@ -256,7 +297,10 @@ impl<'text> Reader<'text> {
         let node = Node { at, mark, content };
         if anchor != 0 {
             // The copy counts as well: anchors inside anchors are copied once a level.
-            let size = self.nodes - before + 1;
+            let size = Size {
+                nodes: self.size.nodes - before.nodes,
+                bytes: self.size.bytes - before.bytes,
+            };
             self.count(size, at)?;
             self.anchors.insert(anchor, (node.clone(), size));
         }
@@ -278,9 +322,15 @@ impl<'text> Reader<'text> {
         Ok(node)
     }
 
-    fn count(&mut self, nodes: usize, at: Spot) -> Result<(), ComposeError> {
-        self.nodes += nodes;
-        if self.nodes > NODES_MAX {
+    fn count(&mut self, size: Size, at: Spot) -> Result<(), ComposeError> {
+        self.size.nodes += size.nodes;
+        self.size.bytes += size.bytes;
+        if self.size.bytes > EXPANDED_BYTES_MAX {
+            let message =
+                format!("yaml: aliases may expand a file to at most {EXPANDED_BYTES_MAX} bytes");
+            return Err(ComposeError::new(message).hint("put long text into a config").on(at));
+        }
+        if self.size.nodes > NODES_MAX {
             return Err(ComposeError::new("yaml: document contains excessive aliasing")
                 .hint(format!("a compose file may have at most {NODES_MAX} values"))
                 .on(at));
@@ -419,13 +469,23 @@ fn scalar_value(
 }
 
 /// Refuses keys that are not text, as Docker does, with where they stand.
-fn check_keys(node: &Node, path: &mut Vec<String>) -> Result<(), ComposeError> {
+/// Also enforces [`PATH_BYTES_MAX`] and [`MARKS_MAX`].
+fn check_keys(node: &Node, path: &mut Vec<String>, marks: &mut usize) -> Result<(), ComposeError> {
+    if path.iter().map(String::len).sum::<usize>() > PATH_BYTES_MAX {
+        let message = format!("a key and its parent keys may have at most {PATH_BYTES_MAX} bytes");
+        return Err(ComposeError::new(message).on(node.at));
+    }
+    *marks += usize::from(node.mark.is_some());
+    if *marks > MARKS_MAX {
+        let message = format!("a file may have at most {MARKS_MAX} `!reset` and `!override` tags");
+        return Err(ComposeError::new(message).on(node.at));
+    }
     match &node.content {
         Content::Scalar(_) => {}
         Content::List(items) => {
             for (index, item) in items.iter().enumerate() {
                 path.push(index.to_string());
-                check_keys(item, path)?;
+                check_keys(item, path, marks)?;
                 path.pop();
             }
         }
@@ -433,7 +493,7 @@ fn check_keys(node: &Node, path: &mut Vec<String>) -> Result<(), ComposeError> {
             for (key, node) in entries {
                 let KeyName::Text(name) = &key.name else { return Err(other_key(key, path)) };
                 path.push(name.clone());
-                check_keys(node, path)?;
+                check_keys(node, path, marks)?;
                 path.pop();
             }
         }
@@ -454,7 +514,7 @@ fn other_key(key: &Key, path: &[String]) -> ComposeError {
 
 fn duplicate_keys(duplicates: &[Duplicate]) -> ComposeError {
     let mut text = "yaml: unmarshal errors:".to_owned();
-    for Duplicate { key, at, first_line } in duplicates {
+    for Duplicate { key, at, first_line } in duplicates.iter().take(DUPLICATES_MAX) {
         let line = at.line;
         text.push_str(&format!(
             "\n  line {line}: mapping key {key:?} already defined at line {first_line}"
@@ -482,93 +542,4 @@ fn syntax_error(error: &ScanError) -> ComposeError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn value(text: &str) -> Value {
-        parse(text).expect("good YAML").value()
-    }
-
-    fn message(text: &str) -> String {
-        parse(text).expect_err("bad YAML").message
-    }
-
-    #[test]
-    fn anchors_and_merge_keys_are_expanded() {
-        let text = "a: &a {x: 1, y: 2}\nb: &b {x: 3, z: 4}\nc: {<<: [*a, *b], y: 5}\nd: *a";
-        assert_eq!(
-            value(text),
-            json!({"a": {"x": 1, "y": 2}, "b": {"x": 3, "z": 4},
-                   "c": {"y": 5, "x": 1, "z": 4}, "d": {"x": 1, "y": 2}})
-        );
-        assert_eq!(value("a: {\"<<\": 1}"), json!({"a": {"<<": 1}}));
-        assert!(message("a: {<<: 1}").contains("map merge requires map"));
-    }
-
-    #[test]
-    fn quotes_and_tags_make_text() {
-        let text = "a: [0444, '0444', !!str 5, !!int \"5\", ~, \"~\", !x 5]\nb: |\n  5\n";
-        let expected = json!({"a": [292, "0444", "5", 5, null, "~", "5"], "b": "5\n"});
-        assert_eq!(value(text), expected);
-        assert_eq!(message("a: !!int x"), "yaml: cannot decode !!str `x` as a !!int");
-    }
-
-    #[test]
-    fn a_key_that_is_there_twice_is_refused_with_both_lines() {
-        assert_eq!(
-            message("s:\n  a: 1\n  a: 2\n  b: 3\n  a: 4"),
-            "yaml: unmarshal errors:\n  line 3: mapping key \"a\" already defined at line 2\n  \
-             line 5: mapping key \"a\" already defined at line 2"
-        );
-    }
-
-    #[test]
-    fn only_mappings_with_text_keys_are_compose_files() {
-        for text in ["", "1", "- a", "# nothing", "~"] {
-            assert_eq!(message(text), "top-level object must be a mapping", "{text}");
-        }
-        assert_eq!(message("5: 6"), "non-string key at top level: 5");
-        assert_eq!(message("a: {b: {5: 6}}"), "non-string key in a.b: 5");
-        assert_eq!(message("a: {~: 6}"), "non-string key in a: interface {}(nil)");
-        assert_eq!(value("a: 1\n---\n- second document"), json!({"a": 1}));
-    }
-
-    #[test]
-    fn bombs_are_refused() {
-        let mut text = "a0: &a0 [1,1,1,1,1,1,1,1,1,1]\n".to_owned();
-        for level in 1..9 {
-            let below = format!("*a{},", level - 1).repeat(10);
-            text.push_str(&format!("a{level}: &a{level} [{below}]\n"));
-        }
-        assert_eq!(message(&text), "yaml: document contains excessive aliasing");
-        let deep = format!("a: {}{}", "[".repeat(200), "]".repeat(200));
-        assert_eq!(message(&deep), "yaml: exceeded max depth of 64");
-        let mut text = "a0: &a0 {x: 1}\n".to_owned();
-        for level in 1..100 {
-            text.push_str(&format!("a{level}: &a{level} {{x: *a{}}}\n", level - 1));
-        }
-        assert_eq!(message(&text), "yaml: exceeded max depth of 64");
-        assert!(message("a: &a [*a]").contains("contains itself"));
-        assert!(message(&"a".repeat(FILE_BYTES_MAX + 1)).contains("at most 4194304 bytes"));
-    }
-
-    #[test]
-    fn places_are_found_again() {
-        let root = parse("services:\n  web:\n    ports:\n      - 80\n      - 81\n").expect("good");
-        let path = |text: &str| text.split('.').map(str::to_owned).collect::<Vec<_>>();
-        let at = |line, column| Spot { line, column };
-        assert_eq!(root.find(&path("services.web.ports.1")), (at(5, 9), 4));
-        assert_eq!(root.find(&path("services.web.image")), (at(2, 3), 2));
-    }
-
-    #[test]
-    fn marks_are_kept_beside_the_values() {
-        let root = parse("a: {b: !reset null, c: !override [1]}\nd: [!reset x]").expect("good");
-        assert_eq!(root.value(), json!({"a": {"b": "null", "c": [1]}, "d": ["x"]}));
-        let path = |text: &str| text.split('.').map(str::to_owned).collect::<Vec<_>>();
-        let expected =
-            [(path("a.b"), Mark::Reset), (path("a.c"), Mark::Override), (path("d.0"), Mark::Reset)];
-        assert_eq!(root.marks(), expected.into());
-    }
-}
+mod tests;

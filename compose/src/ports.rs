@@ -2,25 +2,25 @@
 
 use std::net::IpAddr;
 
+use serde_json::Value;
+
 use crate::model::Port;
 
 /// A short form, understood.
 #[derive(Debug, PartialEq)]
 pub(crate) struct ShortPorts {
-    /// The ports it stands for; 1 to 65,536.
-    pub(crate) ports: Vec<Port>,
-    /// What is said about an address, which has no effect in a swarm.
-    pub(crate) notices: Vec<String>,
+    /// The only address to listen on, if there is one.
+    pub(crate) host_ip: Option<IpAddr>,
+    hosts: Option<(u16, u16)>,
+    targets: (u16, u16),
+    protocol: String,
 }
 
 /// Reads the short form.
 pub(crate) fn parse_short(text: &str) -> Result<ShortPorts, String> {
     let (ip, published, rest) = split(text);
     let (protocol, target) = split_protocol(rest);
-    let ip = ip.trim_start_matches('[').trim_end_matches(']');
-    if !ip.is_empty() && ip.parse::<IpAddr>().is_err() {
-        return Err(format!("Invalid ip address: {ip}"));
-    }
+    let host_ip = address(ip)?;
     if target.is_empty() {
         return Err(format!("No port specified: {text}<empty>"));
     }
@@ -39,41 +39,56 @@ pub(crate) fn parse_short(text: &str) -> Result<ShortPorts, String> {
     if !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
         return Err(format!("Invalid proto: {protocol}"));
     }
-    Ok(expand(ip, hosts, targets, &protocol))
+    Ok(ShortPorts { host_ip, hosts, targets, protocol })
 }
 
-fn expand(ip: &str, hosts: Option<(u16, u16)>, targets: (u16, u16), protocol: &str) -> ShortPorts {
-    let mut out = ShortPorts { ports: Vec::new(), notices: Vec::new() };
-    let mut order: Vec<u16> = (targets.0..=targets.1).collect();
-    // Docker sorts the target ports of one entry as texts.
-    order.sort_by_key(u16::to_string);
-    for target in order {
-        let published = match hosts {
-            None => (0, 0),
-            Some(hosts) if targets.0 == targets.1 => hosts,
-            Some((first, _)) => (first + (target - targets.0), first + (target - targets.0)),
-        };
-        if !ip.is_empty() && ip != "0.0.0.0" {
-            let host = match published {
-                (0, 0) if hosts.is_none() => String::new(),
-                (first, last) if first == last => first.to_string(),
-                (first, last) => format!("{first}-{last}"),
+/// An entry of `ports`, if it is a valid short form.
+pub(crate) fn short_form(entry: &Value) -> Option<ShortPorts> {
+    match entry {
+        Value::String(text) => parse_short(text).ok(),
+        Value::Number(number) => parse_short(&number.to_string()).ok(),
+        _ => None,
+    }
+}
+
+/// Parses a host address. An empty or unspecified address is `None`.
+pub(crate) fn address(text: &str) -> Result<Option<IpAddr>, String> {
+    match text.trim_start_matches('[').trim_end_matches(']') {
+        "" => Ok(None),
+        text => match text.parse::<IpAddr>() {
+            Ok(ip) => Ok(Some(ip).filter(|ip| !ip.is_unspecified())),
+            Err(_) => Err(format!("Invalid ip address: {text}")),
+        },
+    }
+}
+
+impl ShortPorts {
+    /// How many ports it stands for: 1 to 65,536.
+    pub(crate) fn count(&self) -> usize {
+        let (first, last) = self.hosts.unwrap_or(self.targets);
+        usize::from(last - first) + 1
+    }
+
+    pub(crate) fn expand(&self) -> Vec<Port> {
+        let Self { hosts, targets, .. } = *self;
+        let mut order: Vec<u16> = (targets.0..=targets.1).collect();
+        // Docker sorts the target ports of one entry as texts.
+        order.sort_by_cached_key(u16::to_string);
+        let ports = order.into_iter().flat_map(|target| {
+            let (first, last) = match hosts {
+                None => (0, 0),
+                Some(hosts) if targets.0 == targets.1 => hosts,
+                Some((first, _)) => (first + (target - targets.0), first + (target - targets.0)),
             };
-            out.notices.push(format!(
-                "ignoring IP-address ({ip}:{host}:{target}/{protocol}) service will listen on \
-                 '0.0.0.0'"
-            ));
-        }
-        for published in published.0..=published.1 {
-            out.ports.push(Port {
+            (first..=last).map(move |published| Port {
                 mode: "ingress".to_owned(),
                 target: target.into(),
                 published: published.into(),
-                protocol: protocol.to_owned(),
-            });
-        }
+                protocol: self.protocol.clone(),
+            })
+        });
+        ports.collect()
     }
-    out
 }
 
 /// The address, the published port and the rest; what stands before the last two colons is the
@@ -114,7 +129,8 @@ mod tests {
 
     fn pairs(text: &str) -> Vec<(u64, u64)> {
         let short = parse_short(text).expect("a good port");
-        short.ports.iter().map(|port| (port.published, port.target)).collect()
+        assert_eq!(short.count(), short.expand().len());
+        short.expand().iter().map(|port| (port.published, port.target)).collect()
     }
 
     #[test]
@@ -126,17 +142,6 @@ mod tests {
         assert_eq!(pairs("8000-8002:80"), [(8000, 80), (8001, 80), (8002, 80)]);
         assert_eq!(pairs("[::1]:8000:80/UDP"), [(8000, 80)]);
         assert_eq!(pairs("0-65535").len(), 65_536);
-    }
-
-    #[test]
-    fn an_address_is_dropped_with_a_notice() {
-        assert_eq!(parse_short("0.0.0.0:1:2").map(|short| short.notices), Ok(vec![]));
-        assert_eq!(
-            parse_short("127.0.0.1::2").map(|short| short.notices),
-            Ok(vec![
-                "ignoring IP-address (127.0.0.1::2/tcp) service will listen on '0.0.0.0'".into()
-            ])
-        );
     }
 
     #[test]

@@ -7,15 +7,15 @@
 use serde_json::{Map, Value};
 
 use crate::model::Project;
-use crate::number;
 use crate::scalar::{self, Scalar};
+use crate::{Dialect, host_ip, number};
 
 /// The project as YAML, ending with a line break.
 #[must_use]
 pub fn print(project: &Project) -> String {
     let mut out = String::new();
     // A project has text keys and finite numbers only: it can't fail.
-    if let Ok(Value::Object(root)) = serde_json::to_value(project) {
+    if let Ok(Value::Object(root)) = tree(project, Dialect::Swarm) {
         mapping(&root, 0, &mut out);
     }
     out
@@ -26,10 +26,18 @@ pub fn print(project: &Project) -> String {
 #[must_use]
 pub fn print_spec(project: &Project) -> String {
     let mut out = String::new();
-    if let Ok(Value::Object(root)) = serde_json::to_value(project).map(escaped) {
+    if let Ok(Value::Object(root)) = tree(project, Dialect::Spec).map(escaped) {
         mapping(&root, 0, &mut out);
     }
     out
+}
+
+fn tree(project: &Project, dialect: Dialect) -> serde_json::Result<Value> {
+    let mut tree = serde_json::to_value(project)?;
+    for (name, service) in &project.services {
+        host_ip::restore(service, &mut tree["services"][name], dialect);
+    }
+    Ok(tree)
 }
 
 fn escaped(value: Value) -> Value {

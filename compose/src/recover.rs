@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use serde_json::json;
 use skep_api::{
-    Dependency, DependencyCondition, EndpointMode, FileTarget, Mode, Mount, MountKind, Preference,
-    Protocol, PublishMode, Resources, RestartCondition, STACK_IMAGE_LABEL, STACK_LABEL,
-    ServiceSpec, UpdateFailureAction, UpdateOrder,
+    DOCKER_FIELDS_LABEL, Dependency, DependencyCondition, EndpointMode, FileTarget, Mode, Mount,
+    MountKind, PortConfig, Preference, Protocol, PublishMode, Resources, RestartCondition,
+    STACK_IMAGE_LABEL, STACK_LABEL, ServiceSpec, TEMPLATE_DRIVER_LABEL, UpdateFailureAction,
+    UpdateOrder,
 };
 
 use crate::convert::StackSpec;
 use crate::duration::GoDuration;
+use crate::host_ip;
 use crate::model::{
     self, Condition, Config, Dependencies, Deploy, DiscreteResource, Extensions, FileReference,
     GenericResource, Limits, Logging, Network, Port, Project, Reservations, Secret, Service,
@@ -71,7 +73,8 @@ pub fn recover(stack: &str, spec: &StackSpec, networks: &BTreeMap<String, String
     }
     for service in &spec.services {
         let key = recovery.key(&service.name);
-        let recovered = recovery.service(&key, service, &keys, &mut project);
+        let mut recovered = recovery.service(&key, service, &keys, &mut project);
+        host_ip::store(&mut recovered, service.endpoint.ports.iter().map(PortConfig::host_ip));
         project.services.insert(key, recovered);
     }
     for network in &spec.networks {
@@ -83,10 +86,17 @@ pub fn recover(stack: &str, spec: &StackSpec, networks: &BTreeMap<String, String
             internal: network.internal,
             attachable: network.attachable,
             labels: user_labels(&network.labels),
+            ipam: ipam(&network.ipam),
             ..Network::default()
         };
     }
     project
+}
+
+fn ipam(ipam: &skep_api::Ipam) -> model::Ipam {
+    let skep_api::Ipam { subnet, ip_range, gateway } = ipam.clone();
+    let pool = (!subnet.is_empty()).then_some(model::IpamPool { subnet, ip_range, gateway });
+    model::Ipam { config: pool.into_iter().collect(), ..model::Ipam::default() }
 }
 
 /// Whether a name has later versions, of which one must be what runs.
@@ -99,8 +109,16 @@ fn has_newer(spec: &StackSpec, name: &str) -> bool {
 
 /// Labels without those that say what is part of a stack.
 fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let ours =
-        |key: &str| key == STACK_LABEL || key == STACK_IMAGE_LABEL || key == VERSION_OF_LABEL;
+    let ours = |key: &str| {
+        [
+            STACK_LABEL,
+            STACK_IMAGE_LABEL,
+            VERSION_OF_LABEL,
+            TEMPLATE_DRIVER_LABEL,
+            DOCKER_FIELDS_LABEL,
+        ]
+        .contains(&key)
+    };
     labels.iter().filter(|(key, _)| !ours(key)).map(|(k, v)| (k.clone(), v.clone())).collect()
 }
 
@@ -126,6 +144,7 @@ impl Recovery<'_> {
             Ok(text) => Config {
                 name: self.given(base),
                 content: Some(text.to_owned()),
+                template_driver: labels.get(TEMPLATE_DRIVER_LABEL).cloned().unwrap_or_default(),
                 labels: user_labels(labels),
                 ..Config::default()
             },
@@ -293,7 +312,7 @@ fn file_reference(source: String, target: &FileTarget) -> FileReference {
     }
 }
 
-fn port(port: &skep_api::PortConfig) -> Port {
+fn port(port: &PortConfig) -> Port {
     Port {
         mode: if port.mode == PublishMode::Host { "host".to_owned() } else { String::new() },
         target: u64::from(port.target),

@@ -166,7 +166,7 @@ pub(crate) fn ports<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Port>, D::Err
         match item {
             long @ Value::Object(_) => out.push(from_value(long)?),
             short => {
-                out.extend(ports::parse_short(&text(&short)).map_err(D::Error::custom)?.ports);
+                out.extend(ports::parse_short(&text(&short)).map_err(D::Error::custom)?.expand());
             }
         }
     }

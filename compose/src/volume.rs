@@ -1,7 +1,7 @@
 //! The short form of a service's volumes: `[source:]target[:options]`.
 
-use crate::model::{VolumeBind, VolumeMount, VolumeOptions};
-use crate::path;
+use crate::model::{VolumeBind, VolumeMount, VolumeOptions, VolumeTmpfs};
+use crate::{ComposeError, path};
 
 /// Reads the short form, without any knowledge of the machine it will run on: a single letter
 /// before a colon may be a drive of a Windows machine, which makes `v:/a` a target.
@@ -26,6 +26,34 @@ pub(crate) fn parse_short(text: &str) -> Result<VolumeMount, String> {
     Ok(volume)
 }
 
+/// The first option of a short form that asks for something which Skep does not do.
+pub(crate) fn ignored_option(text: &str) -> Option<String> {
+    const HONOURED: [&str; 6] = ["ro", "rw", "nocopy", "cached", "delegated", "consistent"];
+    let sections = sections(text);
+    sections.get(2)?.split(',').find(|option| !HONOURED.contains(option)).map(str::to_owned)
+}
+
+/// Reads an entry of a service's `tmpfs`: `/run:size=64m,ro`.
+pub(crate) fn parse_tmpfs(text: &str) -> Result<VolumeMount, ComposeError> {
+    let (target, options) = text.split_once(':').unwrap_or((text, ""));
+    let limit = options.split(',').find_map(|option| option.strip_prefix("size="));
+    Ok(VolumeMount {
+        kind: "tmpfs".to_owned(),
+        target: target.to_owned(),
+        read_only: options.split(',').any(|option| option == "ro"),
+        tmpfs: limit.map(size).transpose()?.map(|size| VolumeTmpfs { size }),
+        ..VolumeMount::default()
+    })
+}
+
+/// Reads a size such as `64m`.
+pub(crate) fn size(text: &str) -> Result<u64, ComposeError> {
+    match text.parse::<skep_api::Bytes>() {
+        Ok(size) => Ok(size.0),
+        Err(error) => Err(ComposeError::new(error.to_string()).hint("write a size such as 64m")),
+    }
+}
+
 /// Splits at colons, but not behind a single letter.
 fn sections(text: &str) -> Vec<String> {
     let mut out = Vec::new();
@@ -35,6 +63,10 @@ fn sections(text: &str) -> Vec<String> {
         let drive = matches!((so_far.next(), so_far.next()), (Some(c), None) if c.is_alphabetic());
         if c == ':' && !drive {
             out.push(std::mem::take(&mut section));
+            // A fourth section is an error, however many follow.
+            if out.len() > 3 {
+                break;
+            }
         } else {
             section.push(c);
         }

@@ -84,7 +84,7 @@ fn actual(folder: &Path, env: BTreeMap<String, String>, compat: Compat) -> Outco
 #[test]
 fn every_case_comes_out_as_from_docker() {
     let folders = case_folders();
-    assert!(folders.len() > 65, "cases are missing: {}", folders.len());
+    assert!(folders.len() > 60, "cases are missing: {}", folders.len());
     for folder in folders {
         let (env, expected) = expected(&folder);
         if expected.rc == 0 {

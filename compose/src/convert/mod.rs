@@ -1,9 +1,7 @@
 //! From a project to the specs a stack consists of (semantics parts 12.5 and 12.6).
 //!
-//! What a component has no use for (name servers, a terminal, capabilities of the kernel, limits of
-//! processes, a stop signal, a user) is dropped, as it changes nothing a component could notice.
-//! What would be a promise that nobody keeps (drivers for secrets, templates in configs, cluster
-//! volumes, named pipes) is refused.
+//! Keys that are unsafe to ignore are refused here. `ignored` warns about the other keys without
+//! effect.
 
 mod image;
 mod networks;
@@ -17,8 +15,9 @@ use std::collections::BTreeMap;
 use skep_api::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
 
 use crate::ComposeError;
+use crate::budget::Budget;
 use crate::load::{Compat, ReadFile};
-use crate::model::Project;
+use crate::model::{Project, Service};
 
 /// What a stack consists of.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -58,11 +57,13 @@ pub fn convert(
             .hint("a stack's name is put before the names of all it consists of"));
     }
     image::check(project)?;
+    let budget = &Budget::new(read_file);
     let stack = Stack { name: stack };
     let services = project
         .services
         .iter()
         .map(|(key, service)| {
+            charge_references(service, project, budget)?;
             service::convert(stack, key, service, project, conversion.compat)
                 .map_err(|error| within(key, error))
         })
@@ -71,10 +72,29 @@ pub fn convert(
     Ok(StackSpec {
         networks,
         external_networks,
-        secrets: objects::secrets(stack, project, &conversion.env, read_file)?,
-        configs: objects::configs(stack, project, &conversion.env, read_file)?,
+        secrets: objects::secrets(stack, project, &conversion.env, budget)?,
+        configs: objects::configs(stack, project, &conversion.env, budget)?,
         services,
     })
+}
+
+/// Each reference copies the name of its object, and a mount copies the volume's labels too.
+fn charge_references(
+    service: &Service,
+    project: &Project,
+    budget: &Budget<'_>,
+) -> Result<(), ComposeError> {
+    for volume in service.volumes.iter().filter_map(|mount| project.volumes.get(&mount.source)) {
+        budget.charge_texts(
+            volume.labels.keys().chain(volume.labels.values()).chain([&volume.name]),
+        )?;
+    }
+    let secrets = service.secrets.iter().filter_map(|file| project.secrets.get(&file.source));
+    budget.charge_texts(secrets.map(|secret| &secret.name))?;
+    let configs = service.configs.iter().filter_map(|file| project.configs.get(&file.source));
+    budget.charge_texts(configs.map(|config| &config.name))?;
+    let networks = networks::keys(service).into_iter().filter_map(|key| project.networks.get(key));
+    budget.charge_texts(networks.map(|network| &network.name))
 }
 
 fn within(service: &str, mut error: ComposeError) -> ComposeError {

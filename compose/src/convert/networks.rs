@@ -56,7 +56,7 @@ fn ipam(key: &str, network: &Network) -> Result<Ipam, ComposeError> {
 }
 
 /// The keys of the networks a service is on.
-fn keys(service: &Service) -> Vec<&str> {
+pub(super) fn keys(service: &Service) -> Vec<&str> {
     match service.networks.is_empty() {
         true => vec![DEFAULT],
         false => service.networks.keys().map(String::as_str).collect(),

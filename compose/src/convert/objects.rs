@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_api::{ConfigRef, ConfigSpec, FileTarget, Id, SecretBytes, SecretRef, SecretSpec};
+use skep_api::{
+    ConfigRef, ConfigSpec, FileTarget, Id, SecretBytes, SecretRef, SecretSpec,
+    TEMPLATE_DRIVER_LABEL,
+};
 
 use super::Stack;
 use crate::ComposeError;
+use crate::budget::Budget;
 use crate::load::{ReadFile, read};
 use crate::model::{FileReference, Project};
 
@@ -21,23 +25,25 @@ pub(crate) fn secrets(
     stack: Stack<'_>,
     project: &Project,
     env: &BTreeMap<String, String>,
-    files: &dyn ReadFile,
+    budget: &Budget<'_>,
 ) -> Result<Vec<SecretSpec>, ComposeError> {
     let own = project.secrets.iter().filter(|(_, secret)| !secret.external);
     own.map(|(key, secret)| {
         if !secret.driver.is_empty() {
             return Err(unsupported("secret", key, "driver"));
         }
-        if !secret.template_driver.is_empty() {
-            return Err(unsupported("secret", key, "template_driver"));
-        }
         let data = match secret.environment.as_str() {
-            "" => content("secret", key, &secret.file, files)?,
-            variable => from_variable("secret", key, variable, env)?,
+            "" => content("secret", key, &secret.file, budget)?,
+            variable => from_variable("secret", key, variable, env, budget)?,
         };
         Ok(SecretSpec {
             name: stack.scoped(key, &secret.name),
-            labels: stack.labels(&secret.labels),
+            labels: with_template_driver(
+                "secret",
+                key,
+                &secret.template_driver,
+                stack.labels(&secret.labels),
+            )?,
             data: SecretBytes::new(data),
         })
     })
@@ -49,25 +55,44 @@ pub(crate) fn configs(
     stack: Stack<'_>,
     project: &Project,
     env: &BTreeMap<String, String>,
-    files: &dyn ReadFile,
+    budget: &Budget<'_>,
 ) -> Result<Vec<ConfigSpec>, ComposeError> {
     let own = project.configs.iter().filter(|(_, config)| !config.external);
     own.map(|(key, config)| {
-        if !config.template_driver.is_empty() {
-            return Err(unsupported("config", key, "template_driver"));
-        }
         let data = match (&config.content, config.environment.as_str()) {
             (Some(text), _) => text.clone().into_bytes(),
-            (None, "") => content("config", key, &config.file, files)?,
-            (None, variable) => from_variable("config", key, variable, env)?,
+            (None, "") => content("config", key, &config.file, budget)?,
+            (None, variable) => from_variable("config", key, variable, env, budget)?,
         };
         Ok(ConfigSpec {
             name: stack.scoped(key, &config.name),
-            labels: stack.labels(&config.labels),
+            labels: with_template_driver(
+                "config",
+                key,
+                &config.template_driver,
+                stack.labels(&config.labels),
+            )?,
             data: Arc::new(data),
         })
     })
     .collect()
+}
+
+fn with_template_driver(
+    kind: &str,
+    key: &str,
+    driver: &str,
+    mut labels: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, ComposeError> {
+    match driver {
+        "" => {}
+        "golang" => drop(labels.insert(TEMPLATE_DRIVER_LABEL.to_owned(), driver.to_owned())),
+        _ => {
+            let message = format!("{kind} {key}: template driver `{driver}` is not supported");
+            return Err(ComposeError::new(message).hint("use `template_driver: golang`"));
+        }
+    }
+    Ok(labels)
 }
 
 fn unsupported(kind: &str, key: &str, option: &str) -> ComposeError {
@@ -80,6 +105,7 @@ fn from_variable(
     key: &str,
     variable: &str,
     env: &BTreeMap<String, String>,
+    budget: &Budget<'_>,
 ) -> Result<Vec<u8>, ComposeError> {
     let value = env.get(variable).ok_or_else(|| {
         ComposeError::new(format!(
@@ -88,6 +114,7 @@ fn from_variable(
         .at(&[format!("{kind}s"), key.to_owned()])
         .hint(format!("set it: export {variable}=..."))
     })?;
+    budget.charge_texts([value])?;
     Ok(value.clone().into_bytes())
 }
 
@@ -111,11 +138,10 @@ pub(crate) fn secret_refs(
     references: &[FileReference],
     project: &Project,
 ) -> Result<Vec<SecretRef>, ComposeError> {
-    let names = project.secrets.iter().map(|(key, secret)| (key.as_str(), secret.name.as_str()));
-    let names: BTreeMap<&str, &str> = names.collect();
     let mut out = Vec::new();
     for reference in references {
-        let (name, target) = resolve("secret", stack, reference, &names)?;
+        let given = project.secrets.get(&reference.source).map(|secret| secret.name.as_str());
+        let (name, target) = resolve("secret", stack, reference, given)?;
         out.push(SecretRef { id: Id::from_u128(ID_UNKNOWN), name, target });
     }
     out.sort_by(|a, b| a.name.cmp(&b.name));
@@ -128,11 +154,10 @@ pub(crate) fn config_refs(
     references: &[FileReference],
     project: &Project,
 ) -> Result<Vec<ConfigRef>, ComposeError> {
-    let names = project.configs.iter().map(|(key, config)| (key.as_str(), config.name.as_str()));
-    let names: BTreeMap<&str, &str> = names.collect();
     let mut out = Vec::new();
     for reference in references {
-        let (name, target) = resolve("config", stack, reference, &names)?;
+        let given = project.configs.get(&reference.source).map(|config| config.name.as_str());
+        let (name, target) = resolve("config", stack, reference, given)?;
         out.push(ConfigRef { id: Id::from_u128(ID_UNKNOWN), name, target });
     }
     out.sort_by(|a, b| a.name.cmp(&b.name));
@@ -144,10 +169,10 @@ fn resolve(
     kind: &str,
     stack: Stack<'_>,
     reference: &FileReference,
-    names: &BTreeMap<&str, &str>,
+    given: Option<&str>,
 ) -> Result<(String, FileTarget), ComposeError> {
     let key = &reference.source;
-    let given = names.get(key.as_str()).ok_or_else(|| {
+    let given = given.ok_or_else(|| {
         let error = ComposeError::new(format!("undefined {kind} {key:?}"));
         if key.contains('=') {
             let flag =

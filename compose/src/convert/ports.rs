@@ -2,8 +2,8 @@
 
 use skep_api::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
 
-use crate::ComposeError;
 use crate::model::{Port, Service};
+use crate::{ComposeError, host_ip};
 
 /// The endpoint, with its ports sorted by what nodes listen on.
 pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> {
@@ -17,6 +17,11 @@ pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> 
         }
     };
     let mut ports = service.ports.iter().map(port).collect::<Result<Vec<PortConfig>, _>>()?;
+    for (port, address) in ports.iter_mut().zip(host_ip::of(service)) {
+        if let Some(address) = address {
+            port.set_host_ip(address);
+        }
+    }
     ports.sort_by_key(|port| port.published);
     Ok(EndpointSpec { mode, ports })
 }

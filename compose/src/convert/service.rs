@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use skep_api::{
-    Bytes, ComponentSpec, Healthcheck, LogDriver, Mode, Placement, Preference, Resources,
-    RestartCondition, RestartPolicy, STACK_IMAGE_LABEL, ServiceOption, ServiceOptions, ServiceSpec,
-    TaskSpec, UpdateConfig, UpdateFailureAction, UpdateOrder,
+    Bytes, ComponentSpec, EXTRA_HOSTS_LABEL, Healthcheck, LogDriver, Mode, Placement, Preference,
+    Resources, RestartCondition, RestartPolicy, STACK_IMAGE_LABEL, ServiceOption, ServiceOptions,
+    ServiceSpec, TaskSpec, UpdateConfig, UpdateFailureAction, UpdateOrder,
 };
 
 use super::{Stack, networks, objects, ports, volumes};
@@ -40,7 +40,15 @@ pub(crate) fn convert(
             dependencies(stack, &service.depends_on),
         );
     }
+    if service.stdin_open {
+        labels.entry("skep.open_stdin".to_owned()).or_insert_with(|| "true".to_owned());
+    }
     labels.extend(own_labels(service)?);
+    if !service.extra_hosts.is_empty() {
+        let hosts = service.extra_hosts.iter().map(|entry| entry.replacen(':', "=", 1));
+        let hosts: Vec<_> = labels.remove(EXTRA_HOSTS_LABEL).into_iter().chain(hosts).collect();
+        labels.insert(EXTRA_HOSTS_LABEL.to_owned(), hosts.join(","));
+    }
     let component = ComponentSpec {
         image: service.image.clone(),
         command: service.entrypoint.clone(),
@@ -49,7 +57,7 @@ pub(crate) fn convert(
         dir: service.working_dir.clone(),
         hostname: service.hostname.clone(),
         labels: stack.labels(&service.labels),
-        mounts: volumes::mounts(stack, &service.volumes, &project.volumes)?,
+        mounts: volumes::mounts(stack, service, &project.volumes)?,
         secrets,
         configs,
         read_only: service.read_only,
@@ -89,6 +97,11 @@ fn refuse_promises(service: &Service) -> Result<(), ComposeError> {
         Some(_) => true,
     };
     let refused = [
+        (
+            "network_mode: none",
+            service.network_mode == "none",
+            "isolate the service on a network of its own with `internal: true`",
+        ),
         ("volumes_from", stated(&service.volumes_from), "declare a volume and mount it in both"),
         ("provider", stated(&service.provider), "a service is a component: give it an `image`"),
         ("models", stated(&service.models), "give the model's address with `environment`"),

@@ -1,21 +1,30 @@
 //! A service's folders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Bytes, Mount, MountKind};
 
 use super::Stack;
 use crate::ComposeError;
-use crate::model::{Volume, VolumeMount};
+use crate::model::{Service, Volume, VolumeMount};
+use crate::volume::parse_tmpfs;
 
 /// The mounts of a service, in the file's order.
 pub(crate) fn mounts(
     stack: Stack<'_>,
-    mounts: &[VolumeMount],
+    service: &Service,
     volumes: &BTreeMap<String, Volume>,
 ) -> Result<Vec<Mount>, ComposeError> {
-    mounts
+    let mut tmpfs =
+        service.tmpfs.iter().map(|entry| parse_tmpfs(entry)).collect::<Result<Vec<_>, _>>()?;
+    // Docker's client drops `tmpfs`, so files written for it often repeat it under `volumes`.
+    let mut targets: BTreeSet<_> =
+        service.volumes.iter().map(|mount| mount.target.clone()).collect();
+    tmpfs.retain(|mount| targets.insert(mount.target.clone()));
+    service
+        .volumes
         .iter()
+        .chain(&tmpfs)
         .map(|mount| {
             refuse_flag_form(&mount.target)?;
             Ok(Mount {
@@ -73,7 +82,7 @@ fn kind(
             let size = mount.tmpfs.as_ref().map(|tmpfs| tmpfs.size).filter(|size| *size > 0);
             Ok(MountKind::Tmpfs { size: size.map(Bytes) })
         }
-        kind @ ("npipe" | "cluster") => {
+        kind @ ("npipe" | "cluster" | "image") => {
             Err(ComposeError::new(format!("volume type {kind} is not supported"))
                 .hint("use `volume`, `bind` or `tmpfs`"))
         }
@@ -108,10 +117,32 @@ fn volume(
         return Err(ComposeError::new(format!("undefined volume {key:?}"))
             .hint(format!("declare it: volumes: {{{key}: {{}}}}")));
     };
+    refuse_driver(key, volume)?;
     // Who made an external volume, labelled it.
     let labels = match volume.external {
         true => BTreeMap::new(),
         false => stack.labels(&volume.labels),
     };
     Ok(MountKind::Volume { source: Some(stack.scoped(key, &volume.name)), labels })
+}
+
+/// Data meant for shared or remote storage must not end up in a directory on one node.
+fn refuse_driver(key: &str, volume: &Volume) -> Result<(), ComposeError> {
+    let kind = volume.driver_opts.get("type").map(String::as_str);
+    let setting = match (volume.driver.as_str(), kind) {
+        ("" | "local", _) if volume.driver_opts.is_empty() => return Ok(()),
+        ("" | "local", Some(kind)) => format!("`driver_opts` with type `{kind}`"),
+        ("" | "local", None) => "`driver_opts`".to_owned(),
+        (driver, _) => format!("driver `{driver}`"),
+    };
+    let hint = match kind {
+        Some("tmpfs") => "use a mount with `type: tmpfs`",
+        _ => {
+            "mount the storage on the nodes, allow it with `skep daemon --allow-bind DIR` and use a \
+             bind mount; or remove `driver` and `driver_opts` to keep the data on one node"
+        }
+    };
+    let message =
+        format!("volume {key}: {setting} is not supported: a volume is a directory on one node");
+    Err(ComposeError::new(message).hint(hint))
 }

@@ -5,6 +5,8 @@
 //! minor version on. `validate` reports as the validator Docker uses does, so that the error a user
 //! reads is the same one, out of the several that one mistake may cause.
 
+#[cfg(test)]
+mod every_key;
 mod objects;
 #[cfg(test)]
 mod reference;

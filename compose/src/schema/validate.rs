@@ -14,6 +14,9 @@ use super::{Items, NEWEST, Object, Other, ROOT, Rule, SPEC_ROOT, Schema, Type};
 use crate::duration::GoDuration;
 use crate::{ComposeError, path, ports};
 
+/// How many breaches are collected. Only one is shown, and each costs a search for a hint.
+const BREACHES_MAX: usize = 1000;
+
 /// Checks a whole file against format 3.`minor`.
 pub(crate) fn validate(root: &Value, minor: u8) -> Result<(), ComposeError> {
     check(&Schema::Object(&ROOT), root, minor)
@@ -66,7 +69,13 @@ impl Findings {
 
     fn add(&mut self, breach: Breach) {
         self.score -= 2;
-        self.breaches.push(breach);
+        if !self.is_full() {
+            self.breaches.push(breach);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.breaches.len() >= BREACHES_MAX
     }
 
     fn merge(&mut self, other: Self) {
@@ -114,6 +123,7 @@ impl Walk {
 
     fn node(&mut self, schema: &Schema, value: &Value, found: &mut Findings) {
         match schema {
+            _ if found.is_full() => {}
             Schema::Scalar(types, rule) => self.scalar(types, *rule, value, found),
             Schema::List { item, items } => self.list(item, *items, value, found),
             Schema::Object(object) => self.object(object, value, found),
@@ -224,6 +234,7 @@ impl Walk {
                 Other::Each(schema) => (Some(schema), !key.is_empty()),
             };
             match (allowed, holds) {
+                _ if found.is_full() => return,
                 (false, _) => {
                     let text = format!("Additional property {key} is not allowed");
                     let mut breach = self.breach(BreachKind::Other, text);

@@ -4,11 +4,36 @@
 use std::collections::BTreeMap;
 
 use crate::ComposeError;
+use crate::load::text_of;
 use crate::spec::template::substitute;
 
 /// How much the values of a file may hold together. Lines may double what earlier ones hold, so that
 /// thirty of them could fill any memory; a real file has a few KB.
 const VALUES_BYTES_MAX: usize = 4 << 20;
+/// How many variables a file may set. Real files have up to a few hundred.
+const VARIABLES_MAX: usize = 50_000;
+
+/// The size of an env file so far.
+#[derive(Default)]
+pub(crate) struct Size {
+    variables: usize,
+    bytes: usize,
+}
+
+impl Size {
+    /// Counts a variable whose value has `bytes` bytes.
+    pub(crate) fn add(&mut self, bytes: usize) -> Result<(), String> {
+        self.variables += 1;
+        self.bytes += bytes;
+        if self.variables > VARIABLES_MAX || self.bytes > VALUES_BYTES_MAX {
+            return Err(format!(
+                "an env file may have at most {VARIABLES_MAX} variables, with values of at most \
+                 {VALUES_BYTES_MAX} bytes in total"
+            ));
+        }
+        Ok(())
+    }
+}
 
 /// The variables of a file. What is set in `outer` is known to values and is what a bare name takes;
 /// it does not replace what the file says.
@@ -22,18 +47,13 @@ pub(crate) fn parse(
         outer,
         out: BTreeMap::new(),
     };
-    let mut bytes = 0;
+    let mut size = Size::default();
     while reader.skip_to_statement() {
         let start = reader.at;
-        bytes += reader.statement().map_err(|why| {
+        reader.statement().and_then(|bytes| size.add(bytes)).map_err(|why| {
             let line = reader.text[..start].matches('\n').count() + 1;
             ComposeError::new(format!("line {line}: {why}")).on_line(line)
         })?;
-        if bytes > VALUES_BYTES_MAX {
-            return Err(ComposeError::new(format!(
-                "the values of a file with variables may have at most {VALUES_BYTES_MAX} bytes"
-            )));
-        }
     }
     Ok(reader.out)
 }
@@ -44,10 +64,7 @@ pub(crate) fn read(
     path: &str,
     outer: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, ComposeError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| {
-        ComposeError::new(format!("failed to read {path}: it is not a text file in UTF-8"))
-    })?;
-    parse(text, outer).map_err(|error| {
+    parse(&text_of(bytes, path)?, outer).map_err(|error| {
         let message = format!("failed to read {path}: {}", error.message);
         ComposeError { message, ..error }.in_file(path)
     })
@@ -143,7 +160,7 @@ impl<'a> Reader<'a> {
     }
 
     fn expand(&self, text: &str) -> Result<String, String> {
-        let lookup = |name: &str| self.outer.get(name).or_else(|| self.out.get(name)).cloned();
+        let lookup = |name: &str| self.outer.get(name).or_else(|| self.out.get(name));
         substitute(text, &lookup).map_err(|error| error.to_string())
     }
 }

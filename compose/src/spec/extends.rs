@@ -38,6 +38,9 @@ impl Loader<'_> {
         chain: &mut Vec<(String, String)>,
     ) -> Result<Value, ComposeError> {
         let at = ["services".to_owned(), name.to_owned()];
+        self.budget
+            .charge_tree(&file.root["services"][name])
+            .map_err(|error| self.in_file(error.at(&at), file))?;
         let mut service = file.root["services"][name].clone();
         let extends = service.as_object_mut().and_then(|service| service.remove("extends"));
         let (base_name, base_file) = match &extends {
@@ -89,7 +92,7 @@ impl Loader<'_> {
         if let Some(file) = self.base_files.get(&key) {
             return Ok(Rc::clone(file));
         }
-        let text = text_of(&load::read(self.read_file, &path)?, &path)?;
+        let text = load::text_of(&load::read(self.budget, &path)?, &path)?;
         let folder = path[..path.len() - file_name(&path).len()].trim_end_matches('/').to_owned();
         let folder = if folder.is_empty() { "/".to_owned() } else { folder };
         let source = Source { name: path.clone(), path, text };
@@ -104,12 +107,6 @@ impl Loader<'_> {
             None => error.in_file(&file.name),
         }
     }
-}
-
-/// A file's text.
-pub(super) fn text_of(bytes: &[u8], path: &str) -> Result<String, ComposeError> {
-    String::from_utf8(bytes.to_vec())
-        .map_err(|_| ComposeError::new(format!("{path} is not a text file in UTF-8")).in_file(path))
 }
 
 fn circle(chain: &[(String, String)]) -> ComposeError {

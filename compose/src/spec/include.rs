@@ -4,10 +4,11 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
-use super::extends::text_of;
 use super::{File, Loader, Scope, Source, file_name, with_env_files};
 use crate::{ComposeError, load, path};
 
+/// The longest directory of an included project: it is prefixed to every relative path.
+const DIRECTORY_BYTES_MAX: usize = 1024;
 const SECTIONS: [&str; 6] = ["services", "models", "networks", "volumes", "secrets", "configs"];
 
 impl Loader<'_> {
@@ -65,16 +66,22 @@ impl Loader<'_> {
                 first[..first.len() - file_name(first).len()].trim_end_matches('/'),
             ),
         };
+        if folder.len() > DIRECTORY_BYTES_MAX {
+            return Err(ComposeError::new(format!(
+                "a project directory may have at most {DIRECTORY_BYTES_MAX} bytes in its path"
+            )));
+        }
         let env_files: Vec<String> = texts(entry.get("env_file"))
             .iter()
             .map(|file| path::absolute(&scope.folder, file))
             .collect();
         let env = (*scope.env).clone();
-        let env = Rc::new(with_env_files(env, &folder, &env_files, self.read_file)?);
+        let env = Rc::new(with_env_files(env, &folder, &env_files, self.budget)?);
+        self.budget.charge_texts(env.keys().chain(env.values()))?;
         let sources = paths
             .iter()
             .map(|path| {
-                let text = text_of(&load::read(self.read_file, path)?, path)?;
+                let text = load::text_of(&load::read(self.budget, path)?, path)?;
                 Ok(Source { name: path.clone(), path: path.clone(), text })
             })
             .collect::<Result<_, ComposeError>>()?;

@@ -1,77 +1,13 @@
 //! From what the compose specification says to what the model knows: texts become the numbers and
-//! booleans that belong there, older keys become `deploy`, and what has no effect is taken out and told.
-
-use std::collections::BTreeSet;
+//! booleans that belong there, and older keys become `deploy`.
 
 use serde_json::{Map, Value, json};
-use skep_api::Bytes;
 
 use crate::interpolate::{self, Cast};
-use crate::{ComposeError, path};
+use crate::{ComposeError, path, volume};
 
-/// Keys of services that have no effect and that the model does not know, besides those that
-/// `docker stack deploy` ignores too.
-pub(crate) const IGNORED: &[&str] = &[
-    "annotations",
-    "attach",
-    "blkio_config",
-    "cgroup",
-    "cpu_count",
-    "cpu_percent",
-    "cpu_period",
-    "cpu_quota",
-    "cpu_rt_period",
-    "cpu_rt_runtime",
-    "cpu_shares",
-    "cpuset",
-    "develop",
-    "device_cgroup_rules",
-    "devices",
-    "dns_opt",
-    "gpus",
-    "group_add",
-    "label_file",
-    "mem_swappiness",
-    "memswap_limit",
-    "oom_kill_disable",
-    "platform",
-    "pull_policy",
-    "pull_refresh_after",
-    "runtime",
-    "storage_opt",
-    "uts",
-];
-
-/// Keys further inside that have no effect: where they stand, and what they are called.
-const IGNORED_INSIDE: &[(&str, &[&str])] = &[
-    (
-        "services.*.networks.*",
-        &["gw_priority", "interface_name", "link_local_ips", "mac_address", "priority"],
-    ),
-    ("services.*.ports.[]", &["app_protocol", "host_ip", "name"]),
-    ("services.*.volumes.[].bind", &["create_host_path", "recursive", "selinux"]),
-    ("services.*.volumes.[].volume", &["labels"]),
-    ("services.*.volumes.[].tmpfs", &["mode"]),
-    ("services.*.deploy.resources.reservations", &["devices"]),
-    ("networks.*", &["enable_ipv4", "enable_ipv6"]),
-    ("networks.*.ipam", &["options"]),
-    ("networks.*.ipam.config.[]", &["aux_addresses"]),
-];
-
-/// What `docker compose config` writes though nobody asked for it: not worth a warning.
-const SAID_BY_ITSELF: &[(&str, &str)] =
-    &[("bind", "create_host_path"), ("networks.*", "enable_ipv6"), ("ports.[]", "host_ip")];
-
-/// Keys that are taken out whole: a promise that would be broken in silence is refused instead, when
-/// the project is converted (`volumes_from` and others, which stay).
-type Ignored = BTreeSet<String>;
-
-/// The tree as the model reads it, and the keys in it that have no effect.
-pub(crate) fn lower(
-    mut root: Map<String, Value>,
-) -> Result<(Map<String, Value>, Ignored), ComposeError> {
-    let mut ignored = Ignored::new();
-    root.remove("models");
+/// The tree as the model reads it.
+pub(crate) fn lower(mut root: Map<String, Value>) -> Result<Map<String, Value>, ComposeError> {
     for section in ["services", "networks", "volumes", "secrets", "configs"] {
         if let Some(Value::Object(entries)) = root.get_mut(section) {
             for (name, entry) in
@@ -84,15 +20,14 @@ pub(crate) fn lower(
                 cast(entry, &mut path)?;
                 if let Some(entry) = entry.as_object_mut() {
                     match section {
-                        "services" => service(entry, &path, &mut ignored)?,
+                        "services" => service(entry, &path)?,
                         _ => object(entry, section, &path)?,
                     }
                 }
-                drop_ignored(entry, &mut vec![section.to_owned(), "*".to_owned()], &mut ignored);
             }
         }
     }
-    Ok((root, ignored))
+    Ok(root)
 }
 
 /// Reads texts as the numbers and booleans that belong there.
@@ -115,7 +50,9 @@ fn cast(value: &mut Value, path: &mut Vec<String>) -> Result<(), ComposeError> {
         Value::String(text) => {
             let shown = interpolate::shown(path);
             // A text is what `chmod` takes; a number was read by YAML's rules, `0440` as octal too.
-            if shown.last().is_some_and(|key| key == "mode")
+            if ["services.*.secrets.[].mode", "services.*.configs.[].mode"]
+                .iter()
+                .any(|pattern| interpolate::fits(pattern, &shown))
                 && let Ok(mode) = u32::from_str_radix(text, 8)
             {
                 *value = json!(mode);
@@ -138,51 +75,7 @@ fn cast(value: &mut Value, path: &mut Vec<String>) -> Result<(), ComposeError> {
     Ok(())
 }
 
-fn drop_ignored(value: &mut Value, path: &mut Vec<String>, ignored: &mut Ignored) {
-    let here = path.join(".");
-    if let Value::Object(map) = value {
-        let known = IGNORED_INSIDE.iter().filter(|(place, _)| interpolate::fits(place, path));
-        for key in known.flat_map(|(_, keys)| keys.iter()) {
-            let by_itself =
-                SAID_BY_ITSELF.iter().any(|(end, name)| here.ends_with(end) && name == key);
-            if map.remove(*key).is_some() && !by_itself {
-                let inner = path.iter().skip(2).filter(|part| !part.starts_with('['));
-                let named = [path.first().filter(|_| path[0] != "services")].into_iter().flatten();
-                let parts: Vec<&str> =
-                    named.chain(inner).map(String::as_str).filter(|part| *part != "*").collect();
-                ignored.insert(
-                    [parts.join("."), (*key).to_owned()]
-                        .join(".")
-                        .trim_start_matches('.')
-                        .to_owned(),
-                );
-            }
-        }
-        let networks = path.len() == 3 && path[2] == "networks";
-        for (key, value) in map {
-            path.push(if networks { "*".to_owned() } else { key.clone() });
-            drop_ignored(value, path, ignored);
-            path.pop();
-        }
-    } else if let Value::Array(items) = value {
-        for item in items {
-            path.push("[]".to_owned());
-            drop_ignored(item, path, ignored);
-            path.pop();
-        }
-    }
-}
-
-fn service(
-    service: &mut Map<String, Value>,
-    at: &[String],
-    ignored: &mut Ignored,
-) -> Result<(), ComposeError> {
-    for key in IGNORED {
-        if service.remove(*key).is_some() {
-            ignored.insert((*key).to_owned());
-        }
-    }
+fn service(service: &mut Map<String, Value>, at: &[String]) -> Result<(), ComposeError> {
     service.remove("profiles");
     for key in ["command", "entrypoint"] {
         if service.get(key).is_some_and(Value::is_null) {
@@ -275,18 +168,8 @@ fn tmpfs(service: &mut Map<String, Value>, at: &[String]) -> Result<(), ComposeE
     };
     let mut mounts = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
-        let text = entry.as_str().unwrap_or_default();
-        let (target, options) = text.split_once(':').unwrap_or((text, ""));
-        let mut mount = json!({"type": "tmpfs", "target": target});
-        let size = options.split(',').find_map(|option| option.strip_prefix("size="));
-        if let Some(size) = size {
-            let size = bytes(&json!(size)).map_err(|e| e.at(&inside(at, "tmpfs", index)))?;
-            mount["tmpfs"] = json!({ "size": size });
-        }
-        if options.split(',').any(|option| option == "ro") {
-            mount["read_only"] = json!(true);
-        }
-        mounts.push(mount);
+        let mount = volume::parse_tmpfs(entry.as_str().unwrap_or_default());
+        mounts.push(json!(mount.map_err(|error| error.at(&inside(at, "tmpfs", index)))?));
     }
     let volumes = service.entry("volumes").or_insert_with(|| json!([]));
     if let Some(volumes) = volumes.as_array_mut() {
@@ -298,10 +181,7 @@ fn tmpfs(service: &mut Map<String, Value>, at: &[String]) -> Result<(), ComposeE
 /// A size as a number of bytes.
 fn bytes(value: &Value) -> Result<Value, ComposeError> {
     let Some(text) = value.as_str() else { return Ok(value.clone()) };
-    let size: Bytes = text.parse().map_err(|error: skep_api::ParseUnitError| {
-        ComposeError::new(error.to_string()).hint("write a size such as 64m")
-    })?;
-    Ok(json!(size.0))
+    Ok(json!(volume::size(text)?))
 }
 
 /// A name with several addresses is several entries.

@@ -9,6 +9,9 @@ use serde_json::{Map, Value};
 use crate::parse::Mark;
 use crate::{ComposeError, path, volume};
 
+/// How many address pools are merged: each is compared with all others, and a network uses one.
+const POOLS_MAX: usize = 100;
+
 /// Where the marks of the later tree are, from its root.
 pub(crate) type Marks = BTreeMap<Vec<String>, Mark>;
 
@@ -95,7 +98,9 @@ fn rule(path: &[&str]) -> Rule {
 
 fn service_rule(path: &[&str]) -> Rule {
     match path {
-        ["command" | "entrypoint"] | ["healthcheck", "test"] | ["ulimits", _] => Rule::Replace,
+        ["command" | "entrypoint"] | ["healthcheck", "test"] | ["ulimits" | "x-skep", _] => {
+            Rule::Replace
+        }
         ["annotations" | "environment" | "env_file" | "label_file" | "labels" | "sysctls"]
         | ["dns" | "dns_opt" | "dns_search" | "tmpfs"]
         | ["build", "args" | "additional_contexts" | "labels"]
@@ -177,7 +182,7 @@ impl Merge<'_> {
         for (key, value) in over {
             // In its place, so that the order of a file stays.
             match base.get_mut(&key).map(Value::take) {
-                Some(earlier) if !key.starts_with("x-") => {
+                Some(earlier) if !key.starts_with("x-") || key == "x-skep" => {
                     self.path.push(key.clone());
                     let merged = self.node(earlier, value)?;
                     self.path.pop();
@@ -192,6 +197,10 @@ impl Merge<'_> {
     }
 
     fn pools(&mut self, base: Vec<Value>, over: Vec<Value>) -> Result<Value, ComposeError> {
+        if base.len() + over.len() > POOLS_MAX {
+            let message = format!("a network may list at most {POOLS_MAX} subnets");
+            return Err(ComposeError::new(message).at(&self.path));
+        }
         let mut out = base;
         for pool in over {
             let same = pool.get("subnet").and_then(|subnet| {

@@ -10,30 +10,33 @@
 //! one file is checked before the next one is put over it, so that an error has a place in a file;
 //! nothing is loaded from elsewhere (`remote` resources).
 
+#[cfg(test)]
+mod corpus;
 pub(crate) mod dotenv;
 mod extends;
 mod include;
+mod label_file;
 mod lower;
 mod merge;
 mod order;
 mod paths;
 mod template;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
+use crate::budget::Budget;
 use crate::decode::Decoder;
 use crate::error::Warning;
+use crate::ignored::Ignored;
 use crate::load::{self, Dialect, Interpolation, Options, ReadFile, SourceFile};
 use crate::parse::{self, Node};
 use crate::schema::{self, NEWEST};
 use crate::{ComposeError, interpolate, path};
 use merge::Marks;
-pub(crate) use template::{TemplateError, substitute};
+pub(crate) use template::{RESULT_BYTES_MAX, TemplateError, substitute};
 
 /// How many files a project may consist of. Big ones include a few dozen; each is at most 4 MB.
 const FILES_MAX: usize = 100;
@@ -47,8 +50,8 @@ pub(crate) fn load(
     if files.is_empty() {
         return Err(load::no_file());
     }
-    let mut loader =
-        Loader { options, read_file, sources: Vec::new(), base_files: BTreeMap::new() };
+    let budget = &Budget::new(read_file);
+    let mut loader = Loader { options, budget, sources: Vec::new(), base_files: BTreeMap::new() };
     let scope = Scope {
         folder: options.working_dir.clone(),
         env: Rc::new(options.env.clone()),
@@ -77,20 +80,30 @@ pub(crate) fn with_env_files(
     files: &[String],
     read_file: &dyn ReadFile,
 ) -> Result<BTreeMap<String, String>, ComposeError> {
-    let mut found = BTreeMap::new();
+    let budget = Budget::new(read_file);
+    let mut found = env.clone();
+    let mut add = |bytes: &[u8], path: &str| {
+        let mut variables = dotenv::read(bytes, path, &found)?;
+        budget.charge_texts(variables.keys().chain(variables.values()))?;
+        variables.retain(|name, _| !env.contains_key(name));
+        found.extend(variables);
+        Ok::<(), ComposeError>(())
+    };
     if files.is_empty() {
         let path = path::absolute(folder, ".env");
-        if let Ok(bytes) = read_file.read(&path) {
-            found = dotenv::read(&bytes, &path, &env)?;
+        match read_file.read(&path) {
+            Ok(bytes) => add(&bytes, &path)?,
+            // Such an error is a limit. A `.env` that is missing, a directory or private is skipped.
+            Err(error) if error.kind() == std::io::ErrorKind::Other => {
+                return Err(ComposeError::new(format!("open {path}: {error}")));
+            }
+            Err(_) => {}
         }
     }
     for file in files {
         let path = path::absolute(folder, file);
-        let mut outer = found.clone();
-        outer.extend(env.clone());
-        found.extend(dotenv::read(&load::read(read_file, &path)?, &path, &outer)?);
+        add(&load::read(read_file, &path)?, &path)?;
     }
-    found.extend(env);
     found.remove("");
     Ok(found)
 }
@@ -125,7 +138,7 @@ struct File {
 
 struct Loader<'a> {
     options: &'a Options,
-    read_file: &'a dyn ReadFile,
+    budget: &'a Budget<'a>,
     /// All files that were read, to find the places of errors that are seen after merging.
     sources: Vec<(String, Node)>,
     /// The files that services extend, by path and folder.
@@ -166,7 +179,12 @@ impl Loader<'_> {
     }
 
     fn checked(&self, node: &Node, marks: &Marks, scope: &Scope) -> Result<Value, ComposeError> {
-        let mut root = merge::without_resets(node.value(), marks);
+        let root = node.value();
+        // Every file stays in memory unchanged, for error positions. The first has its own limits.
+        if !self.sources.is_empty() {
+            self.budget.charge_tree(&root)?;
+        }
+        let mut root = merge::without_resets(root, marks);
         if let Value::Object(map) = &mut root {
             map.remove("version");
         }
@@ -175,7 +193,9 @@ impl Loader<'_> {
             Interpolation::Off => root,
         };
         schema::validate_spec(&root)?;
-        Ok(paths::resolve(root, &scope.folder))
+        let root = paths::resolve(root, &scope.folder);
+        self.budget.charge_tree(&root)?;
+        Ok(root)
     }
 
     /// From the tree of all files to the project.
@@ -184,28 +204,24 @@ impl Loader<'_> {
             return Err(ComposeError::new("top-level object must be a mapping"));
         };
         let root = order::choose(root, &self.profiles())?;
-        let (root, mut ignored) = lower::lower(root)?;
-        let dialect = Dialect::Spec;
-        let mut decoder = Decoder {
-            options: self.options,
-            dialect,
-            read_file: self.read_file,
-            notices: Vec::new(),
-        };
-        let whole = Value::Object(root.clone());
+        let mut root = Value::Object(lower::lower(root)?);
+        let mut ignored = Ignored::default();
+        ignored.collect(&root);
+        let services = root.get_mut("services").and_then(Value::as_object_mut);
+        for service in services.into_iter().flat_map(Map::values_mut) {
+            label_file::resolve(service, &self.options.env, self.budget)?;
+            // The model cannot hold the long form of this ignored key.
+            if let Some(devices) = service.get_mut("devices") {
+                *devices = Value::Array(Vec::new());
+            }
+        }
+        let root = root.as_object_mut().map(std::mem::take).unwrap_or_default();
+        let (options, budget, dialect) = (self.options, self.budget, Dialect::Spec);
+        let mut decoder = Decoder { options, dialect, budget, notices: Vec::new() };
         let project = decoder.project(root, NEWEST)?;
         order::check_cycles(&project)?;
         let notices = decoder.notices.into_iter().map(Warning::Notice);
-        let mut warnings: Vec<Warning> = notices.collect();
-        for warning in load::ignored_keys([whole].into_iter()) {
-            match warning {
-                Warning::Unsupported(keys) => ignored.extend(keys),
-                other => warnings.push(other),
-            }
-        }
-        if !ignored.is_empty() {
-            warnings.push(Warning::Unsupported(ignored.into_iter().collect()));
-        }
+        let warnings = notices.chain(ignored.into_warnings(&project)).collect();
         Ok(load::Loaded { project, warnings, dialect })
     }
 

@@ -5,7 +5,9 @@
 const NESTED_MAX: usize = 32;
 /// How long a text may become. A config's content is at most 1 MB; a few lines that use a long
 /// variable many times must not fill the memory.
-const RESULT_BYTES_MAX: usize = 4 << 20;
+pub(crate) const RESULT_BYTES_MAX: usize = 4 << 20;
+/// How many defaults in one text may have an unmatched `{`: each costs a scan to the end.
+const UNMATCHED_MAX: usize = 8;
 
 /// Why a text can't be filled in.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,27 +21,33 @@ pub(crate) enum TemplateError {
     /// It would become longer than [`RESULT_BYTES_MAX`].
     #[error("the text would be longer than {RESULT_BYTES_MAX} bytes with its variables filled in")]
     TooLong,
+    /// It exceeds [`NESTED_MAX`] or [`UNMATCHED_MAX`].
+    #[error(
+        "defaults may nest at most {NESTED_MAX} deep, and at most {UNMATCHED_MAX} may have an unmatched brace"
+    )]
+    TooComplex,
 }
 
 /// Fills in the variables of a text; one that is not set is empty.
-pub(crate) fn substitute(
+pub(crate) fn substitute<S: AsRef<str>>(
     text: &str,
-    lookup: &dyn Fn(&str) -> Option<String>,
+    lookup: &dyn Fn(&str) -> Option<S>,
 ) -> Result<String, TemplateError> {
     fill(text, lookup, 0)
 }
 
-fn fill(
+fn fill<S: AsRef<str>>(
     text: &str,
-    lookup: &dyn Fn(&str) -> Option<String>,
+    lookup: &dyn Fn(&str) -> Option<S>,
     depth: usize,
 ) -> Result<String, TemplateError> {
     let invalid = || TemplateError::Invalid(text.to_owned());
     if depth > NESTED_MAX {
-        return Err(invalid());
+        return Err(TemplateError::TooComplex);
     }
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
+    let mut unmatched = 0;
     while let Some(at) = rest.find('$') {
         out.push_str(&rest[..at]);
         rest = &rest[at + 1..];
@@ -47,7 +55,10 @@ fn fill(
             out.push('$');
             rest = after;
         } else if let Some(body) = rest.strip_prefix('{') {
-            let end = closing_brace(body).ok_or_else(invalid)?;
+            let end = closing_brace(body, &mut unmatched).ok_or_else(invalid)?;
+            if unmatched > UNMATCHED_MAX {
+                return Err(TemplateError::TooComplex);
+            }
             let (name, operation) = body[..end].split_at(name_length(&body[..end]));
             if name.is_empty() {
                 return Err(invalid());
@@ -59,7 +70,7 @@ fn fill(
             let (name, after) = rest.split_at(name_length(rest));
             match name {
                 "" => out.push('$'),
-                name => out.push_str(&lookup(name).unwrap_or_default()),
+                name => out.push_str(&Operation::Value.apply(name, lookup, depth)?),
             }
             rest = after;
         }
@@ -83,7 +94,7 @@ fn name_length(text: &str) -> usize {
 
 /// Where the brace is that closes an expression. Braces inside count, so that JSON can be a default;
 /// where they don't match, only those of variables do.
-fn closing_brace(body: &str) -> Option<usize> {
+fn closing_brace(body: &str, unmatched: &mut usize) -> Option<usize> {
     let find = |opens: &dyn Fn(usize) -> bool| {
         let mut open = 1;
         for (at, b) in body.bytes().enumerate() {
@@ -98,7 +109,10 @@ fn closing_brace(body: &str) -> Option<usize> {
         }
         None
     };
-    find(&|_| true).or_else(|| find(&|at| at > 0 && body.as_bytes()[at - 1] == b'$'))
+    find(&|_| true).or_else(|| {
+        *unmatched += 1;
+        find(&|at| at > 0 && body.as_bytes()[at - 1] == b'$')
+    })
 }
 
 /// What is done with a variable's value; the text is what stands behind the sign.
@@ -140,18 +154,21 @@ impl<'a> Operation<'a> {
         })
     }
 
-    fn apply(
+    fn apply<S: AsRef<str>>(
         self,
         name: &str,
-        lookup: &dyn Fn(&str) -> Option<String>,
+        lookup: &dyn Fn(&str) -> Option<S>,
         depth: usize,
     ) -> Result<String, TemplateError> {
-        let value =
-            |missing| lookup(name).filter(|v| matches!(missing, Missing::Unset) || !v.is_empty());
+        let value = |missing| {
+            lookup(name).filter(|v| matches!(missing, Missing::Unset) || !v.as_ref().is_empty())
+        };
         match self {
-            Self::Value => Ok(lookup(name).unwrap_or_default()),
+            Self::Value => {
+                Ok(lookup(name).map(|value| value.as_ref().to_owned()).unwrap_or_default())
+            }
             Self::Default(missing, text) => match value(missing) {
-                Some(value) => Ok(value),
+                Some(value) => Ok(value.as_ref().to_owned()),
                 None => fill(text, lookup, depth + 1),
             },
             Self::Instead(missing, text) => match value(missing) {
@@ -159,7 +176,7 @@ impl<'a> Operation<'a> {
                 None => Ok(String::new()),
             },
             Self::Required(missing, text) => match value(missing) {
-                Some(value) => Ok(value),
+                Some(value) => Ok(value.as_ref().to_owned()),
                 None => {
                     let message = fill(text, lookup, depth + 1)?;
                     Err(TemplateError::Required { name: name.to_owned(), message })
@@ -199,7 +216,7 @@ mod tests {
     #[test]
     fn what_has_no_end_is_refused() {
         let deep = format!("{}{}", "${B:-".repeat(100), "}".repeat(100));
-        assert!(matches!(substitute(&deep, &lookup), Err(TemplateError::Invalid(_))));
+        assert!(matches!(substitute(&deep, &lookup), Err(TemplateError::TooComplex)));
         assert_eq!(substitute(&"$LONG".repeat(9), &lookup), Err(TemplateError::TooLong));
         for text in ["${A", "${A:}", "${A:-${B}", "${:-x}", "${A!}"] {
             let wrong = TemplateError::Invalid(text.to_owned());
