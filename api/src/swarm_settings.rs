@@ -15,6 +15,8 @@ pub struct SwarmSettings {
     pub strict_imports: bool,
     /// Which credentials may deploy WASI 0.3 components.
     pub wasi_0_3: Wasi03Policy,
+    /// Numbers of Docker's swarm spec that have no effect but are read back, by setting name.
+    pub docker_fields: BTreeMap<String, u64>,
 }
 
 /// Which credentials may deploy WASI 0.3 components.
@@ -48,6 +50,8 @@ impl Wasi03Policy {
 impl SwarmSettings {
     /// The key of the swarm's one settings record.
     pub const KEY: &'static str = "swarm";
+    /// The prefix of the names in [`Self::docker_fields`].
+    pub const DOCKER_PREFIX: &'static str = "docker.";
 
     /// Changes one setting, named as its flag is.
     pub fn set(&mut self, name: &str, value: &str) -> Result<()> {
@@ -61,6 +65,10 @@ impl SwarmSettings {
                 let policy = all.into_iter().find(|policy| policy.name() == value);
                 self.wasi_0_3 = policy.ok_or_else(|| invalid("`off`, `admins` or `everyone`"))?;
             }
+            _ if name.starts_with(Self::DOCKER_PREFIX) => {
+                let number = value.parse().map_err(|_| invalid("a number"))?;
+                self.docker_fields.insert(name.to_owned(), number);
+            }
             _ => {
                 let known: Vec<_> = self.values().into_keys().collect();
                 return Err(Error::invalid(format!("`{name}` is not a swarm setting"))
@@ -72,10 +80,12 @@ impl SwarmSettings {
 
     /// Every setting, in the form that [`Self::set`] accepts.
     pub fn values(&self) -> BTreeMap<String, String> {
-        BTreeMap::from([
+        let mut values = BTreeMap::from([
             ("strict-imports".to_owned(), self.strict_imports.to_string()),
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
-        ])
+        ]);
+        values.extend(self.docker_fields.iter().map(|(name, n)| (name.clone(), n.to_string())));
+        values
     }
 }
 

@@ -41,8 +41,24 @@ impl Api {
         self.logs.clone()
     }
 
+    /// The swarm as it is stored.
+    pub(crate) async fn cluster(&self) -> Result<pb::Cluster, Failure> {
+        let answer = self.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
+        Ok(answer
+            .cluster
+            .ok_or(skep_wire::WireError::Missing { field: "GetClusterResponse.cluster" })?)
+    }
+
     /// What this node says of itself.
     pub(crate) async fn info(&self) -> Result<pb::InfoResponse, Failure> {
         Ok(self.node().info(pb::InfoRequest {}).await?.into_inner())
     }
+}
+
+/// A message that must be there.
+pub(crate) fn required<P, D>(field: &'static str, message: Option<P>) -> Result<D, Failure>
+where
+    D: TryFrom<P, Error = skep_wire::WireError>,
+{
+    Ok(message.ok_or(skep_wire::WireError::Missing { field })?.try_into()?)
 }

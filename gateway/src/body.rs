@@ -23,6 +23,8 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(60);
 const AUTH_BYTES_MAX: usize = 64 * 1024;
 /// A spec nests a dozen deep; this bounds what is walked through.
 const NESTING_MAX: usize = 64;
+/// A value of two bytes takes hundreds once it is decoded. A spec of the largest size has fewer.
+const VALUES_MAX: usize = 200_000;
 
 /// The JSON that a request brings. `null` stands for nothing, as Go's decoder has it, and fields
 /// that nobody knows are passed over.
@@ -74,13 +76,36 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     if bytes.is_empty() {
         return Err(Failure::invalid("invalid JSON: got EOF while reading request body"));
     }
+    if count_values(bytes) > VALUES_MAX {
+        return Err(Failure::invalid(format!("invalid JSON: more than {VALUES_MAX} values")));
+    }
     let mut value: Value = serde_json::from_slice(bytes)
         .map_err(|error| Failure::invalid(format!("invalid JSON: {error}")))?;
     drop_nulls(&mut value, NESTING_MAX)?;
     if !value.is_object() {
         return Err(Failure::invalid("invalid JSON: the body of a request must be an object"));
     }
+    typed(value)
+}
+
+/// Reads a decoded body as `T`, matching field names in any case.
+pub(crate) fn typed<T: DeserializeOwned>(value: Value) -> Result<T, Failure> {
     field_case::read(value).map_err(|error| Failure::invalid(format!("invalid JSON: {error}")))
+}
+
+/// An upper bound on the entries of all arrays and objects, found without allocating.
+fn count_values(json: &[u8]) -> usize {
+    let (mut count, mut in_string) = (0, false);
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => _ = bytes.next(),
+            b',' | b'[' | b'{' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 fn drop_nulls(value: &mut Value, depth: usize) -> Result<(), Failure> {

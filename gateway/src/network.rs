@@ -10,7 +10,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use serde::{Deserialize, Serialize};
-use skep_api::{Id, Ipam};
+use skep_api::{DOCKER_FIELDS_LABEL, Id, Ipam};
 use skep_wire::pb;
 
 use crate::api::Api;
@@ -73,9 +73,19 @@ pub(crate) async fn inspect(
 /// `POST /networks/create`
 pub(crate) async fn create(
     State(api): State<Api>,
-    Input(given): Input<Given>,
+    Input(mut given): Input<Given>,
 ) -> Result<impl IntoResponse, Failure> {
     let warning = given.check()?;
+    let preserved = Preserved {
+        disable_ipv4: given.enable_ipv4 == Some(false),
+        enable_ipv6: given.enable_ipv6,
+        ipam_options: given.ipam.options,
+    };
+    if !is_zero(&preserved) {
+        given
+            .labels
+            .insert(DOCKER_FIELDS_LABEL.to_owned(), serde_json::json!(preserved).to_string());
+    }
     let spec = skep_api::NetworkSpec {
         name: given.name,
         labels: given.labels,
@@ -122,6 +132,24 @@ pub(crate) async fn prune(
     Ok(Json(Pruned { networks_deleted: (!deleted.is_empty()).then_some(deleted) }))
 }
 
+/// Fields without effect that are read back. They are stored in a hidden label.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Preserved {
+    disable_ipv4: bool,
+    enable_ipv6: bool,
+    ipam_options: Map,
+}
+
+impl Preserved {
+    /// The fields, and the labels without the hidden one.
+    fn split(labels: &Map) -> (Self, Map) {
+        let mut labels = labels.clone();
+        let stored = labels.remove(DOCKER_FIELDS_LABEL).unwrap_or_default();
+        (serde_json::from_str(&stored).unwrap_or_default(), labels)
+    }
+}
+
 /// A spec as it comes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -135,6 +163,9 @@ pub(crate) struct Given {
     attachable: bool,
     ingress: bool,
     config_only: bool,
+    config_from: Map,
+    #[serde(rename = "EnableIPv4")]
+    enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
     enable_ipv6: bool,
     options: Map,
@@ -145,6 +176,7 @@ pub(crate) struct Given {
 #[serde(rename_all = "PascalCase", default)]
 struct GivenIpam {
     driver: String,
+    options: Map,
     config: Vec<GivenPool>,
 }
 
@@ -193,8 +225,17 @@ impl Given {
         if self.config_only {
             return refuse("ConfigOnly", "name the network that services are to be on");
         }
-        let no_ipv6 = "EnableIPv6 has no effect: addresses within a swarm are IPv4";
-        Ok(if self.enable_ipv6 { no_ipv6.to_owned() } else { String::new() })
+        if self.config_from.values().any(|network| !network.is_empty()) {
+            return refuse("ConfigFrom", "give the settings directly");
+        }
+        let ignored = [
+            (self.enable_ipv6, "EnableIPv6 has no effect: addresses within a swarm are IPv4"),
+            (self.enable_ipv4 == Some(false), "EnableIPv4=false has no effect"),
+            (!self.ipam.options.is_empty(), "IPAM.Options has no effect"),
+            (self.options.keys().any(|key| key != "encrypted"), "Options has no effect"),
+        ];
+        let warnings = ignored.iter().filter_map(|&(is_set, warning)| is_set.then_some(warning));
+        Ok(warnings.collect::<Vec<_>>().join("; "))
     }
 }
 
@@ -304,17 +345,18 @@ struct ConfigFrom {
 impl From<&skep_api::Network> for Network {
     fn from(network: &skep_api::Network) -> Self {
         let spec = &network.spec;
+        let (preserved, labels) = Preserved::split(&spec.labels);
         Self {
             name: spec.name.clone(),
             id: network.id.to_string(),
             created: moment(network.meta.created_at),
             scope: SWARM,
             driver: driver(network).to_owned(),
-            enable_ipv4: true,
-            enable_ipv6: false,
+            enable_ipv4: !preserved.disable_ipv4,
+            enable_ipv6: preserved.enable_ipv6,
             ipam: ShownIpam {
                 driver: "default",
-                options: None,
+                options: or_null(&preserved.ipam_options),
                 config: subnet(network).map(|subnet| vec![subnet]),
             },
             internal: spec.internal,
@@ -324,7 +366,7 @@ impl From<&skep_api::Network> for Network {
             config_only: false,
             containers: None,
             options: or_null(&spec.options),
-            labels: or_null(&spec.labels),
+            labels: or_null(&labels),
             services: None,
         }
     }
@@ -405,7 +447,7 @@ impl Attachment {
             meta: (&network.meta).into(),
             spec: AttachedSpec {
                 name: spec.name.clone(),
-                labels: spec.labels.clone(),
+                labels: Preserved::split(&spec.labels).1,
                 driver_configuration: Driver { name: spec.driver.clone(), options: Map::new() },
                 internal: spec.internal,
                 attachable: spec.attachable,

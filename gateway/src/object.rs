@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use skep_api::SecretBytes;
+use skep_api::{SecretBytes, TEMPLATE_DRIVER_LABEL, excerpt};
 use skep_wire::pb;
 
 use crate::api::Api;
@@ -134,14 +134,14 @@ pub(crate) struct Given {
     templating: Option<Templating>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Templating {
     name: String,
 }
 
 impl Given {
-    fn read(self, kind: Kind) -> Result<Read, Failure> {
+    fn read(mut self, kind: Kind) -> Result<Read, Failure> {
         let kind = kind.name();
         let refuse = |field: &str, instead: &str| {
             Err(Failure::invalid(format!("{field} of a {kind} is not supported: {instead}")))
@@ -149,9 +149,12 @@ impl Given {
         if self.driver.is_some() {
             return refuse("Driver", "create it with its content");
         }
-        // Its content would be taken as it is, braces and all.
-        if self.templating.is_some_and(|templating| !templating.name.is_empty()) {
-            return refuse("Templating", "fill the content in before you create it");
+        match self.templating.unwrap_or_default().name.as_str() {
+            "" => {}
+            name @ "golang" => {
+                drop(self.labels.insert(TEMPLATE_DRIVER_LABEL.to_owned(), name.to_owned()))
+            }
+            name => return refuse(&format!("Templating `{}`", excerpt(name)), "use `golang`"),
         }
         let data = STANDARD.decode(self.data.as_bytes()).map_err(|error| {
             Failure::invalid(format!("invalid JSON: Data of a {kind} is not base64: {error}"))
@@ -201,6 +204,15 @@ struct Spec {
     labels: Map,
     #[serde(skip_serializing_if = "String::is_empty")]
     data: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    templating: Option<Templating>,
+}
+
+impl Spec {
+    fn new(name: String, mut labels: Map, data: String) -> Self {
+        let templating = labels.remove(TEMPLATE_DRIVER_LABEL).map(|name| Templating { name });
+        Self { name, labels, data, templating }
+    }
 }
 
 impl TryFrom<pb::Secret> for Object {
@@ -209,7 +221,7 @@ impl TryFrom<pb::Secret> for Object {
     fn try_from(secret: pb::Secret) -> Result<Self, Failure> {
         let secret = skep_api::Secret::try_from(secret)?;
         let (name, labels, data) = (secret.spec.name, secret.spec.labels, String::new());
-        let spec = Spec { name, labels, data };
+        let spec = Spec::new(name, labels, data);
         Ok(Self { id: secret.id.to_string(), meta: (&secret.meta).into(), spec })
     }
 }
@@ -220,7 +232,7 @@ impl TryFrom<pb::Config> for Object {
     fn try_from(config: pb::Config) -> Result<Self, Failure> {
         let config = skep_api::Config::try_from(config)?;
         let data = STANDARD.encode(config.spec.data.as_ref());
-        let spec = Spec { name: config.spec.name, labels: config.spec.labels, data };
+        let spec = Spec::new(config.spec.name, config.spec.labels, data);
         Ok(Self { id: config.id.to_string(), meta: (&config.meta).into(), spec })
     }
 }

@@ -6,14 +6,14 @@ use serde::Serialize;
 use skep_api::{Mode, PublishMode, TaskState};
 use skep_wire::pb;
 
-use crate::api::Api;
+use crate::api::{Api, required};
 use crate::container::container_id;
 use crate::failure::Failure;
 use crate::filters::{Filters, Params, passes};
 use crate::generic::{self, GenericResource};
 use crate::json::{Json, Map, Meta, Version, is_zero, moment};
 use crate::network::{self, Attachment, Networks};
-use crate::service::{Defaults, Port, TaskSpec, required};
+use crate::service::{Defaults, Port, TaskSpec};
 
 /// `GET /tasks`
 pub(crate) async fn list(

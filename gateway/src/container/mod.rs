@@ -21,12 +21,11 @@ use skep_api::{Task, TaskState};
 use skep_wire::pb;
 
 use self::shown::{Container, Summary};
-use crate::api::Api;
+use crate::api::{Api, required};
 use crate::failure::Failure;
 use crate::filters::{Filters, Params, flag, passes};
 use crate::json::Json;
 use crate::network;
-use crate::service::required;
 use crate::system::now;
 
 /// A task and the spec that it was made from.

@@ -6,9 +6,8 @@ use serde::Serialize;
 use skep_api::{Id, Node, Service, Task, TaskAddress, TaskState, VirtualIp};
 use skep_wire::pb;
 
-use crate::api::Api;
+use crate::api::{Api, required};
 use crate::failure::Failure;
-use crate::service::required;
 
 /// The services on a network, by their names.
 pub(super) type Services = BTreeMap<String, OnNetwork>;

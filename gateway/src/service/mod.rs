@@ -1,7 +1,10 @@
 //! Services in Docker's JSON.
 
 mod component;
+mod dropped;
+mod hosts;
 mod input;
+mod preserved;
 mod spec;
 mod write;
 
@@ -14,12 +17,11 @@ use serde::Serialize;
 use skep_wire::pb;
 
 use self::spec::{EndpointSpec, ServiceSpec};
-use crate::api::Api;
+use crate::api::{Api, required};
 use crate::failure::Failure;
 use crate::filters::{Filters, Params, flag, passes};
 use crate::json::{Json, Meta, Version, moment};
 use crate::network::{self, Networks};
-use crate::swarm;
 
 /// `GET /services`
 pub(crate) async fn list(
@@ -63,7 +65,7 @@ pub(crate) async fn inspect(
     let service = api.control().get_service(pb::ByName { name }).await?.into_inner();
     let service = skep_api::Service::try_from(service)?;
     let defaults = match flag(&params, "insertDefaults") {
-        true => Defaults::Insert(swarm::stored(&api).await?.spec.compat),
+        true => Defaults::Insert(skep_api::Cluster::try_from(api.cluster().await?)?.spec.compat),
         false => Defaults::AsStored,
     };
     let networks = match has_address(&service) {
@@ -75,14 +77,6 @@ pub(crate) async fn inspect(
 
 fn has_address(service: &skep_api::Service) -> bool {
     !service.endpoint.virtual_ips.is_empty()
-}
-
-/// A message that must be there.
-pub(crate) fn required<P, D>(field: &'static str, message: Option<P>) -> Result<D, Failure>
-where
-    D: TryFrom<P, Error = skep_wire::WireError>,
-{
-    Ok(message.ok_or(skep_wire::WireError::Missing { field })?.try_into()?)
 }
 
 #[derive(Serialize)]

@@ -8,6 +8,7 @@ use skep_api::{
 };
 
 use super::component::ContainerSpec;
+use super::preserved;
 use crate::generic::{self, GenericResource};
 use crate::json::{Map, is_zero, nanos, ratio};
 
@@ -26,7 +27,7 @@ pub(crate) enum Defaults {
 pub(super) struct ServiceSpec {
     name: String,
     labels: Map,
-    task_template: TaskSpec,
+    task_template: serde_json::Value,
     mode: Mode,
     #[serde(skip_serializing_if = "Option::is_none")]
     update_config: Option<UpdateConfig>,
@@ -55,9 +56,12 @@ impl ServiceSpec {
     pub(super) fn new(spec: &skep_api::ServiceSpec, defaults: Defaults) -> Self {
         let mut task_template = TaskSpec::new(&spec.task, defaults);
         task_template.runtime = Some("container");
+        let (mut labels, mut task_template) =
+            (spec.labels.clone(), serde_json::json!(task_template));
+        preserved::restore(&mut labels, &mut task_template);
         Self {
             name: spec.name.clone(),
-            labels: spec.labels.clone(),
+            labels,
             task_template,
             mode: spec.mode.into(),
             update_config: spec.update.clone().map(UpdateConfig::from),

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use skep_api::{ClusterSpec, Compat, DefaultEgress};
 
+use super::preserved::{self, Preserved};
 use super::{COMPAT_LABEL, EGRESS_LABEL};
 use crate::json::{Map, Meta, is_zero, nanos};
 use crate::tls::{Root, TlsInfo};
@@ -67,6 +68,8 @@ struct Dispatcher {
 struct CaConfig {
     #[serde(skip_serializing_if = "is_zero")]
     node_cert_expiry: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    force_rotate: u64,
 }
 
 #[derive(Serialize)]
@@ -78,7 +81,32 @@ struct EncryptionConfig {
     auto_lock_managers: bool,
 }
 
+impl Raft {
+    fn new(snapshot_interval: u64, stored: &Preserved) -> Self {
+        Self {
+            snapshot_interval,
+            keep_old_snapshots: stored.get(preserved::KEEP_OLD_SNAPSHOTS),
+            log_entries_for_slow_followers: stored.get(preserved::LOG_ENTRIES),
+            election_tick: stored.get(preserved::ELECTION_TICK),
+            heartbeat_tick: stored.get(preserved::HEARTBEAT_TICK),
+        }
+    }
+}
+
 impl Cluster {
+    pub(super) fn with_preserved(mut self, stored: &Preserved) -> Self {
+        self.spec.raft = Raft::new(self.spec.raft.snapshot_interval, stored);
+        self.spec.ca_config.force_rotate = stored.get(preserved::FORCE_ROTATE);
+        self
+    }
+
+    /// Also shows the address pool if it is the default one.
+    pub(super) fn with_default_pool(mut self) -> Self {
+        self.default_addr_pool
+            .get_or_insert_with(|| vec![ClusterSpec::default().default_addr_pool]);
+        self
+    }
+
     /// The swarm with its root, if that can be told.
     pub(super) fn new(cluster: &skep_api::Cluster, root: Option<&Root>) -> Self {
         let (spec, default) = (&cluster.spec, ClusterSpec::default());
@@ -89,7 +117,7 @@ impl Cluster {
             spec: Spec::from(spec),
             tls_info: root.map(|root| root.info.clone()).unwrap_or_default(),
             root_rotation_in_progress: root.is_some_and(|root| root.is_rotating),
-            // Docker shows a pool only if one was asked for.
+            // `docker info` shows a pool only if one was asked for.
             default_addr_pool: (*pool != default.default_addr_pool).then(|| vec![pool.clone()]),
             subnet_size: spec.subnet_size,
             data_path_port: DATA_PATH_PORT,
@@ -103,16 +131,9 @@ impl From<&ClusterSpec> for Spec {
             name: "default",
             labels: own_labels(spec),
             orchestration: Orchestration { task_history_retention_limit: spec.task_history_limit },
-            // Swarm's own numbers where Skep has no such setting: clients expect to see them.
-            raft: Raft {
-                snapshot_interval: spec.snapshot_interval,
-                keep_old_snapshots: 0,
-                log_entries_for_slow_followers: 500,
-                election_tick: 10,
-                heartbeat_tick: 1,
-            },
+            raft: Raft::new(spec.snapshot_interval, &Preserved::default()),
             dispatcher: Dispatcher { heartbeat_period: nanos(spec.heartbeat_period) },
-            ca_config: CaConfig { node_cert_expiry: nanos(spec.node_cert_expiry) },
+            ca_config: CaConfig { node_cert_expiry: nanos(spec.node_cert_expiry), force_rotate: 0 },
             task_defaults: TaskDefaults {},
             encryption_config: EncryptionConfig { auto_lock_managers: spec.autolock },
         }

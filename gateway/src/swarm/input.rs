@@ -1,8 +1,7 @@
 //! What clients ask of the swarm itself, read from Docker's JSON.
 //!
 //! What Skep has no such thing for is refused where a swarm would behave otherwise than was asked.
-//! Raft's ticks, old snapshots and the addresses of the data path are passed over: clients send them
-//! back as they read them, and Skep sets them itself.
+//! Raft's tuning numbers are only read back, see `preserved`. The data path's address is ignored.
 
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use serde::Deserialize;
 use skep_api::{ClusterSpec, Compat, DefaultEgress};
 use skep_wire::pb;
 
+use super::preserved::{self, Field};
 use super::{COMPAT_LABEL, EGRESS_LABEL};
 use crate::failure::Failure;
 use crate::json::Map;
@@ -21,7 +21,7 @@ pub(crate) struct Init {
     listen_addr: String,
     advertise_addr: String,
     force_new_cluster: bool,
-    spec: Spec,
+    pub(super) spec: Spec,
     auto_lock_managers: bool,
     availability: String,
     default_addr_pool: Vec<String>,
@@ -112,7 +112,7 @@ pub(crate) struct Unlock {
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Spec {
     name: String,
-    labels: Map,
+    pub(super) labels: Map,
     orchestration: Orchestration,
     raft: Raft,
     dispatcher: Dispatcher,
@@ -132,6 +132,10 @@ struct Orchestration {
 #[serde(rename_all = "PascalCase", default)]
 struct Raft {
     snapshot_interval: u64,
+    keep_old_snapshots: u64,
+    log_entries_for_slow_followers: u64,
+    election_tick: u64,
+    heartbeat_tick: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -150,12 +154,11 @@ pub(crate) struct CaConfig {
     signing_ca_cert: String,
     #[serde(rename = "SigningCAKey")]
     signing_ca_key: String,
-    force_rotate: u64,
+    pub(super) force_rotate: u64,
 }
 
 impl CaConfig {
-    /// The new root that is asked for. Docker counts rotations up in `ForceRotate`; here it is shown
-    /// as zero, so that any other number asks for one.
+    /// The new root that is asked for. The caller clears a `ForceRotate` that has not changed.
     pub(super) fn rotation(&self) -> Option<pb::RotateRootCaRequest> {
         let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let cert = given(&self.signing_ca_cert);
@@ -178,6 +181,16 @@ struct EncryptionConfig {
 }
 
 impl Spec {
+    pub(super) fn preserved(&self) -> [(Field, u64); 5] {
+        [
+            (preserved::KEEP_OLD_SNAPSHOTS, self.raft.keep_old_snapshots),
+            (preserved::LOG_ENTRIES, self.raft.log_entries_for_slow_followers),
+            (preserved::ELECTION_TICK, self.raft.election_tick),
+            (preserved::HEARTBEAT_TICK, self.raft.heartbeat_tick),
+            (preserved::FORCE_ROTATE, self.ca_config.force_rotate),
+        ]
+    }
+
     /// Settings that replace the old ones as a whole: what is not given has its default. The address
     /// pool is none of them.
     pub(super) fn read(self) -> Result<ClusterSpec, Failure> {

@@ -3,6 +3,7 @@
 mod cluster;
 mod info;
 mod input;
+mod preserved;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -15,12 +16,12 @@ use tonic::Status;
 pub(crate) use self::info::{SwarmInfo, info};
 
 use self::cluster::Cluster;
+use self::preserved::{FORCE_ROTATE, Preserved};
 use crate::api::Api;
 use crate::body::{Input, version};
 use crate::failure::Failure;
 use crate::filters::{Params, flag};
 use crate::json::Json;
-use crate::service::required;
 use crate::tls::Root;
 
 /// The label of a swarm that behaves like Docker's to the letter.
@@ -30,20 +31,16 @@ const EGRESS_LABEL: &str = "skep.default_egress";
 
 /// `GET /swarm`
 pub(crate) async fn inspect(State(api): State<Api>) -> Result<impl IntoResponse, Failure> {
-    let cluster = cluster(&api).await?;
+    let cluster = cluster(&api).await?.with_default_pool();
     let tokens = api.control().get_join_tokens(pb::GetJoinTokensRequest {}).await?.into_inner();
     let join_tokens = JoinTokens { worker: tokens.worker, manager: tokens.manager };
     Ok(Json(Swarm { cluster, join_tokens }))
 }
 
 async fn cluster(api: &Api) -> Result<Cluster, Failure> {
-    Ok(Cluster::new(&stored(api).await?, Root::ask(api).await.as_ref()))
-}
-
-/// The swarm as it is stored.
-pub(crate) async fn stored(api: &Api) -> Result<skep_api::Cluster, Failure> {
-    let answer = api.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
-    required("GetClusterResponse.cluster", answer.cluster)
+    let stored = api.cluster().await?;
+    let preserved = Preserved::of(&stored);
+    Ok(Cluster::new(&stored.try_into()?, Root::ask(api).await.as_ref()).with_preserved(&preserved))
 }
 
 #[derive(Serialize)]
@@ -66,7 +63,14 @@ pub(crate) async fn init(
     State(api): State<Api>,
     Input(given): Input<input::Init>,
 ) -> Result<impl IntoResponse, Failure> {
+    let settings = Preserved::default().changes(&given.spec.preserved());
     let done = api.node().init_swarm(given.read()?).await?.into_inner();
+    if !settings.is_empty() {
+        let pb::Cluster { meta, spec, .. } = api.cluster().await?;
+        let version = meta.unwrap_or_default().version;
+        let spec = spec.map(|spec| pb::ClusterSpec { settings, ..spec });
+        api.control().update_cluster(pb::UpdateClusterRequest { version, spec }).await?;
+    }
     Ok(Json(done.node_id))
 }
 
@@ -97,12 +101,24 @@ pub(crate) async fn leave(State(api): State<Api>, params: Params) -> Result<(), 
 pub(crate) async fn update(
     State(api): State<Api>,
     params: Params,
-    Input(given): Input<input::Spec>,
+    Input(mut given): Input<input::Spec>,
 ) -> Result<(), Failure> {
     let version = version(&params, "swarm")?;
     let rotates = Rotates::read(&params)?;
+    let stored = api.cluster().await?;
+    let preserved = Preserved::of(&stored);
+    let settings = preserved.changes(&given.preserved());
+    if given.ca_config.force_rotate == preserved.get(FORCE_ROTATE) {
+        given.ca_config.force_rotate = 0;
+    }
     let root = given.ca_config.rotation();
-    let mut spec = pb::ClusterSpec::from(&given.read()?);
+    let names_egress = given.labels.contains_key(EGRESS_LABEL);
+    let mut spec = given.read()?;
+    // A client that sends only the settings it knows must not lift the restriction.
+    if !names_egress {
+        spec.default_egress = skep_api::Cluster::try_from(stored)?.spec.default_egress;
+    }
+    let mut spec = pb::ClusterSpec { settings, ..(&spec).into() };
     // They are chosen when a swarm is made: left out, they stay.
     spec.default_addr_pool.clear();
     spec.subnet_size = 0;

@@ -2,8 +2,8 @@
 //! nearly fit, or don't fit at all. The gateway answers every one of them, in JSON if it is an
 //! error, and never with 500 but where the fake node itself fails.
 //!
-//! `SKEP_FUZZ_SECS` says how long (2 s by default), `SKEP_FUZZ_SEED` where to begin; a failing
-//! request is printed with its seed.
+//! `SKEP_FUZZ_SECS` says how long (2 s by default), `SKEP_FUZZ_CASES` how many requests at least,
+//! and `SKEP_FUZZ_SEED` where to begin; a failing request is printed with its seed.
 
 use std::time::{Duration, Instant};
 
@@ -435,10 +435,11 @@ fn setting(name: &str) -> Option<u64> {
 async fn nothing_that_is_asked_is_too_much() {
     let limit = Duration::from_secs(setting("SKEP_FUZZ_SECS").unwrap_or(2));
     let mut seed = setting("SKEP_FUZZ_SEED").unwrap_or(1).max(1);
+    let cases = setting("SKEP_FUZZ_CASES").unwrap_or(200);
     let started = Instant::now();
     let router = skep_gateway::router(active().serve());
     let mut answered: u64 = 0;
-    while started.elapsed() < limit || answered == 0 {
+    while started.elapsed() < limit || answered < cases {
         // Far apart, so that two neighbours have nothing in common.
         let mut chance = Chance(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let request = chance.request();
@@ -463,5 +464,4 @@ async fn nothing_that_is_asked_is_too_much() {
         answered += 1;
         seed += 1;
     }
-    assert!(answered > 10, "{answered} requests in {limit:?}");
 }

@@ -92,7 +92,7 @@ async fn what_would_break_a_promise_is_refused_and_what_has_no_effect_is_told() 
         ("User", json!("root")),
         ("Groups", json!(["wheel"])),
         ("Privileges", json!({ "CredentialSpec": { "File": "x" } })),
-        ("Hosts", json!(["10.0.0.1 db"])),
+        ("Hosts", json!(["db"])),
         ("DNSConfig", json!({ "Nameservers": ["1.1.1.1"] })),
         ("Isolation", json!("hyperv")),
         ("CapabilityAdd", json!(["CAP_SYS_ADMIN"])),
@@ -138,6 +138,7 @@ async fn bodies_are_json_of_bounded_size() {
         ("text/plain", b"{}".to_vec(), 400, "unsupported Content-Type header (text/plain)"),
         ("application/json", b"".to_vec(), 400, "got EOF while reading request body"),
         ("application/json; charset=utf-8", b"{".to_vec(), 400, "invalid JSON"),
+        ("application/json", b"[0,".repeat(150_000), 400, "more than 200000 values"),
         ("application/json", vec![b' '; 3 << 20], 413, "2097152 bytes at most"),
         ("application/json", br#"{"Mode":{"Replicated":{"Replicas":-1}}}"#.to_vec(), 400, "Mode"),
     ] {

@@ -1,7 +1,5 @@
 //! The spec of a container, of which a component takes what it has use for.
 
-use std::collections::BTreeMap;
-
 use serde::Deserialize;
 use serde_json::Value;
 use skep_api::{Bytes, ComponentSpec, FileTarget, Id, MountKind};
@@ -31,23 +29,15 @@ pub(super) struct ContainerSpec {
     healthcheck: Option<Healthcheck>,
     secrets: Vec<SecretReference>,
     configs: Vec<ConfigReference>,
-    // What a component has no use for. `Init`, `CapabilityDrop` and most `Privileges` say what holds
-    // for every component, so that nothing is to be read of them.
+    pub(super) hosts: Vec<String>,
+    // Read only to be refused. `preserved` has the fields that are accepted without effect.
     user: String,
     groups: Vec<String>,
     privileges: Privileges,
-    stop_signal: String,
-    #[serde(rename = "TTY")]
-    tty: bool,
-    open_stdin: bool,
-    hosts: Vec<String>,
     #[serde(rename = "DNSConfig")]
     dns_config: DnsConfig,
     isolation: String,
-    sysctls: BTreeMap<String, Value>,
     capability_add: Vec<String>,
-    ulimits: Vec<Value>,
-    oom_score_adj: i64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -65,9 +55,8 @@ struct DnsConfig {
 }
 
 impl ContainerSpec {
-    pub(super) fn read(self, warnings: &mut Vec<String>) -> Result<ComponentSpec, Failure> {
+    pub(super) fn read(self) -> Result<ComponentSpec, Failure> {
         self.check()?;
-        self.warn(warnings);
         let grace = self
             .stop_grace_period
             .map(|n| duration(n, "ContainerSpec: stop grace period cannot be negative"));
@@ -108,7 +97,6 @@ impl ContainerSpec {
                 "Privileges.CredentialSpec",
                 "there are no Windows accounts: give tasks credentials with a secret",
             ),
-            (!self.hosts.is_empty(), "Hosts", NAMES),
             (dns, "DNSConfig", NAMES),
             (!isolated, "Isolation", "every component runs in a sandbox of its own, leave it out"),
         ];
@@ -131,22 +119,6 @@ impl ContainerSpec {
                 )))
             }
         }
-    }
-
-    /// Says what has no effect.
-    fn warn(&self, warnings: &mut Vec<String>) {
-        const LIMITS: &str =
-            "components have no kernel limits; memory and CPU have limits of their own";
-        let ignored = [
-            (self.tty, "TTY", "components have no terminal"),
-            (self.open_stdin, "OpenStdin", "the input of a component is empty"),
-            (!self.stop_signal.is_empty(), "StopSignal", "components get no signals"),
-            (!self.sysctls.is_empty(), "Sysctls", LIMITS),
-            (!self.ulimits.is_empty(), "Ulimits", LIMITS),
-            (self.oom_score_adj != 0, "OomScoreAdj", LIMITS),
-        ];
-        let given = ignored.iter().filter(|(given, ..)| *given);
-        warnings.extend(given.map(|(_, field, why)| format!("{field} has no effect: {why}")));
     }
 }
 
@@ -197,8 +169,8 @@ impl Mount {
                 {
                     let driver: String = driver_config.name.chars().take(64).collect();
                     return refuse(format!(
-                        "volume driver `{driver}` with options is not there: volumes are folders of the node, \
-                         leave the driver out"
+                        "volume driver `{driver}` or its options are not supported: a volume is a \
+                         directory on one node; use a bind mount for shared storage"
                     ));
                 }
                 if !subpath.is_empty() {

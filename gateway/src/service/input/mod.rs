@@ -3,8 +3,8 @@
 //! | a field that | is |
 //! |---|---|
 //! | means the same for components | taken |
-//! | holds for every component anyway (`Init`, `CapabilityDrop`) | passed over |
-//! | has no effect on one, and breaks no promise by that (`TTY`, `Ulimits`) | passed over with a warning |
+//! | holds for every component anyway (`Init`, `CapabilityDrop`) | read back, see `preserved` |
+//! | has no effect on one, and breaks no promise by that (`TTY`, `Ulimits`) | read back, with a warning |
 //! | would break a promise if it were passed over (`User`, `CapabilityAdd`) | refused |
 //!
 //! `docs/docker-compatibility.md` has all of them, by the flags of Docker's client.
@@ -15,12 +15,14 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use skep_api::{
-    Bytes, EndpointMode, LogDriver, Mode, NanoCpus, NetworkAttachment, Placement, PortConfig,
-    Preference, Protocol, PublishMode, Resources, RestartCondition, RestartPolicy,
-    UpdateFailureAction, UpdateOrder,
+    Bytes, EXTRA_HOSTS_LABEL, EndpointMode, LogDriver, Mode, NanoCpus, NetworkAttachment,
+    Placement, PortConfig, Preference, Protocol, PublishMode, Resources, RestartCondition,
+    RestartPolicy, STACK_LABEL, UpdateFailureAction, UpdateOrder,
 };
 
 use self::component::ContainerSpec;
+use super::dropped::Source;
+use super::hosts;
 use crate::failure::Failure;
 use crate::generic;
 use crate::json::Map;
@@ -48,8 +50,21 @@ pub(crate) struct Read {
 }
 
 impl ServiceSpec {
+    /// A spec that a client read and edited has a runtime. One built from a compose file has none.
+    pub(super) fn source(&self) -> Source {
+        match self.labels.contains_key(STACK_LABEL) && self.task_template.runtime.is_empty() {
+            true => Source::StackDeploy,
+            false => Source::Other,
+        }
+    }
+
     /// The spec in Skep's words.
-    pub(crate) fn read(self) -> Result<Read, Failure> {
+    pub(crate) fn read(mut self) -> Result<Read, Failure> {
+        let hosts = hosts::label(&self.task_template.container_spec.hosts)?;
+        if !hosts.is_empty() {
+            let label = self.labels.entry(EXTRA_HOSTS_LABEL.to_owned());
+            label.and_modify(|own| *own = format!("{own},{hosts}")).or_insert(hosts);
+        }
         let mut warnings = Vec::new();
         let mut task = self.task_template.read(&mut warnings)?;
         if task.networks.is_empty() {
@@ -141,7 +156,7 @@ impl TaskSpec {
         let restart = self.restart_policy.map(Restart::read).transpose()?;
         let log_driver = |driver: Driver| LogDriver { name: driver.name, options: driver.options };
         Ok(skep_api::TaskSpec {
-            component: self.container_spec.read(warnings)?,
+            component: self.container_spec.read()?,
             limits: self.resources.limits.read(warnings)?,
             reservations: self.resources.reservations.read(warnings)?,
             restart: restart.unwrap_or_default(),
