@@ -13,6 +13,7 @@ use skep_api::{
 
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::user_file::{decode, read_bounded};
 
 /// The ports a single flag may stand for: the longest range there is.
 const RANGE_MAX: u16 = u16::MAX;
@@ -150,12 +151,19 @@ pub(crate) fn mount(text: &str) -> CliResult<Mount> {
                 let (key, value) = value.split_once('=').unwrap_or((value, ""));
                 labels.insert(key.to_owned(), value.to_owned());
             }
-            ("volume-nocopy" | "tmpfs-mode" | "bind-propagation" | "consistency", Some(_)) => {}
+            // Both hold for every mount.
+            ("volume-nocopy" | "consistency", Some(_)) => {}
+            ("tmpfs-mode" | "bind-propagation", Some(_)) => {
+                out::note(&format!("--mount: {key} has no effect on a component"));
+            }
             (_, Some(_)) => return Err(bad(format!("unexpected key '{key}' in '{field}'"))),
         }
     }
     if target.is_empty() {
         return Err(bad("target is required".to_owned()));
+    }
+    if (size.is_some() && kind != "tmpfs") || (!labels.is_empty() && kind != "volume") {
+        out::note(&format!("--mount: options of other mount types have no effect on type={kind}"));
     }
     let kind = match (kind, source) {
         ("volume", source) => {
@@ -326,8 +334,8 @@ pub(crate) fn variable(text: &str) -> CliResult<String> {
 pub(crate) fn variables_file(path: &Path) -> CliResult<Vec<String>> {
     let unreadable =
         |why: &dyn std::fmt::Display| CliError::new(format!("open {}: {why}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| unreadable(&os_text(&error)))?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    let bytes = std::fs::File::open(path).and_then(read_bounded);
+    let text = decode(&path.display(), &bytes.map_err(|error| unreadable(&os_text(&error)))?)?;
     let mut variables = Vec::new();
     for line in text.lines().map(str::trim_start) {
         if line.is_empty() || line.starts_with('#') {

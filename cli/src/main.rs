@@ -44,6 +44,7 @@ mod tls;
 mod toolchain;
 mod top;
 mod ui;
+mod user_file;
 mod volume;
 mod waits;
 

@@ -73,9 +73,20 @@ async function submit(event) {
   changed();
 }
 
+/**
+ * Reads a file as UTF-8, or as UTF-16 if it has a byte order mark.
+ * @param {File} file
+ * @returns {Promise<string>}
+ */
+async function decode(file) {
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  const encoding = { 0xfffe: "utf-16le", 0xfeff: "utf-16be" }[(bytes[0] << 8) | bytes[1]];
+  return new TextDecoder(encoding).decode(bytes);
+}
+
 /** Takes files: the first that is YAML is the compose file, the others are what it may name. */
 async function take(list) {
-  const texts = await Promise.all([...list].map(async (file) => [file.name, await file.text()]));
+  const texts = await Promise.all([...list].map(async (file) => [file.name, await decode(file)]));
   const compose = texts.find(([name]) => /\.ya?ml$/i.test(name));
   if (compose) form.compose = compose[1];
   for (const [name, text] of texts) if (name !== compose?.[0]) form.files[name] = text;

@@ -1,7 +1,6 @@
 //! Compose files: found, read, and understood.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 use skep_api::SecretBytes;
@@ -13,9 +12,7 @@ use skep_wire::pb;
 use crate::args::{ComposeFiles, Dialect};
 use crate::error::{CliError, CliResult};
 use crate::flags;
-
-/// A compose file, or a file that it refers to, is at most so large; configs are the largest.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+use crate::user_file::{decode, read_bounded};
 
 /// Reads the files that compose files name.
 pub(super) struct Files;
@@ -129,17 +126,6 @@ fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
     read_bounded(std::fs::File::open(path)?)
 }
 
-fn read_bounded(source: impl Read) -> std::io::Result<Vec<u8>> {
-    let mut data = Vec::new();
-    source.take(FILE_BYTES_MAX + 1).read_to_end(&mut data)?;
-    if data.len() as u64 > FILE_BYTES_MAX {
-        return Err(std::io::Error::other(format!(
-            "the file is larger than {FILE_BYTES_MAX} bytes"
-        )));
-    }
-    Ok(data)
-}
-
 fn source_text(file: &str) -> CliResult<String> {
     let read = match file {
         "-" => read_bounded(std::io::stdin()),
@@ -147,6 +133,5 @@ fn source_text(file: &str) -> CliResult<String> {
     };
     let bytes =
         read.map_err(|error| CliError::new(format!("open {file}: {}", flags::os_text(&error))))?;
-    String::from_utf8(bytes)
-        .map_err(|_| CliError::new(format!("{file} is not a text file in UTF-8")))
+    decode(&file, &bytes)
 }
