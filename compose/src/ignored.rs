@@ -33,6 +33,10 @@ const TOP_LEVEL_UNSUPPORTED_IF_SET: &str = "
     models networks.*.enable_ipv6 networks.*.ipam.driver networks.*.ipam.options
     networks.*.ipam.config.*.aux_addresses secrets.*.driver_opts volumes.*.x-cluster-spec";
 
+/// The keys of `build` that reach the model. The commands that build use them or warn about them.
+const BUILD_KEYS: &[&str] =
+    &["context", "dockerfile", "args", "labels", "cache_from", "extra_hosts", "network", "target"];
+
 const DEPRECATED: &[(&str, &str)] = &[
     ("container_name", "Setting the container name is not supported."),
     (
@@ -57,6 +61,7 @@ impl Ignored {
             self.add(service, UNSUPPORTED_IF_SET, is_set);
             let deprecated = DEPRECATED.iter().filter(|(key, _)| service.get(key).is_some());
             self.deprecated.extend(deprecated.map(|&(key, why)| (key.to_owned(), why.to_owned())));
+            self.add_other_keys(service, "build", BUILD_KEYS);
             // Docker's schema allows any key in these.
             for list in ["secrets.*", "configs.*"] {
                 self.add_other_keys(service, list, &["source", "target", "uid", "gid", "mode"]);

@@ -288,7 +288,7 @@ mod tests {
         for text in [
             r#"{"Data":"%"}"#,
             r#"{"Data":"","Driver":{"Name":"vault"}}"#,
-            r#"{"Data":"","Templating":{"Name":"golang"}}"#,
+            r#"{"Data":"","Templating":{"Name":"jinja"}}"#,
         ] {
             assert!(read(text).is_err(), "{text}");
         }

@@ -371,3 +371,14 @@ fn files_call_extra_functions_and_refuse_missing_fields() {
         assert!(render(text).ends_with(end), "{end}");
     }
 }
+
+#[test]
+fn fuzz_templates() {
+    let samples = [
+        r#"{{range $i, $x := split "a,é" ","}}{{if eq $i 0x0}}{{title $x}}{{else}}-{{end}}{{end}}"#,
+        r#"{{- /* c */ -}} {{printf "%-5.2s %+05d %q" `é` -1e1 '\n' | json}}{{slice "\u00e9a" 1}}"#,
+        r#"{{with .A}}{{index . 0 | print}}{{end}}{{truncate (pad "é" 1 2) 2}}"#,
+    ];
+    let data = serde_json::json!({"A": [1.5]});
+    skep_fuzz::text(&samples, |text| Template::parse(text).and_then(|t| t.render(&data)).is_ok());
+}

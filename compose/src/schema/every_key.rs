@@ -43,7 +43,7 @@ configs: {obj: {file: a}, other: {file: b}}";
 const VALUES: &str = "{
   version: '3.13', include: sub.yml, include.path: sub.yml, extends.file: sub.yml,
   deploy.mode: global, ports.mode: host, endpoint_mode: dnsrr, protocol: udp, host_ip: 127.0.0.1,
-  failure_action: continue, restart_policy.condition: none, '*.restart': true, restart: on-failure,
+  failure_action: continue, restart_policy.condition: none, depends_on.*.restart: true, restart: on-failure,
   cpus: '2', memory: 64m, required_bytes: 64m, limit_bytes: 64m, required: false, enable_ipv4: false,
   format: raw, template_driver: golang, extra_hosts: 'db=192.0.2.7', volumes.type: bind,
   secrets.*.environment: VARIABLE, configs.*.environment: VARIABLE}";
@@ -183,12 +183,12 @@ fn outcome(key: &str, mut place: Place, value: Value, compat: Compat) -> String 
         list => *list = json!([]),
     }
     let without = deploy(&place.document, compat).ok().map(|(result, _)| result);
+    // `pids_limit` is reported as the key that it stands for.
+    let named = key.split('.').next().unwrap().replace("pids_limit", "limits.pids");
     match with {
         Err(error) if error.message.contains("is not supported") => "refused".to_owned(),
         Err(error) => format!("invalid sample: {error}"),
-        Ok((_, warnings)) if warnings.contains(key.split('.').next().unwrap()) => {
-            "warning".to_owned()
-        }
+        Ok((_, warnings)) if warnings.contains(&named) => "warning".to_owned(),
         Ok((result, _)) if Some(&result) != without.as_ref() => "supported".to_owned(),
         Ok(_) => "accepted".to_owned(),
     }

@@ -1,98 +1,13 @@
 //! Seeded mutations of valid input, for the parsers of this crate and of `skep-api`.
-//! `SKEP_FUZZ_SEED` and `SKEP_FUZZ_CASES` select other or longer runs.
-
-use std::panic::catch_unwind;
 
 use skep_api::{
     Bytes, Destination, Digest, Healthcheck, Id, NanoCpus, Reference, ServiceOption, Subnet, Task,
     decode_text, format_duration, parse_duration,
 };
 use skep_compose::{print, print_spec, split_command};
+use skep_fuzz::text as fuzz;
 
 use crate::{deploy, load};
-
-const FRAGMENTS: &[&str] = &[
-    "-",
-    "+",
-    ":",
-    ": ",
-    ",",
-    "=",
-    ".",
-    "/",
-    "@",
-    "#",
-    "*",
-    "$",
-    "${",
-    "{",
-    "}",
-    "[",
-    "]",
-    "'",
-    "\"",
-    "\\",
-    " ",
-    "\n",
-    "\r",
-    "\t",
-    "\0",
-    "\u{a0}",
-    "é",
-    "🐝",
-    "0",
-    "0x",
-    "1e999",
-    "18446744073709551615",
-    "null",
-    "&a ",
-    "*a",
-    "!reset ",
-    "<<: ",
-    "|\n",
-    "? ",
-];
-
-#[expect(clippy::disallowed_methods, reason = "tests may read the environment")]
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
-
-fn mutate(samples: &[&str], seed: u64) -> String {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut below = |end: usize| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 16) as usize % end
-    };
-    let mut text = samples[below(samples.len())].to_owned();
-    for _ in 0..=below(3) {
-        let start = text.floor_char_boundary(below(text.len() + 1));
-        let end = text.floor_char_boundary(start + below(4));
-        let replacement = match below(4) {
-            0 => String::new(),
-            1 => text[start..end].repeat(2),
-            _ => FRAGMENTS[below(FRAGMENTS.len())].to_owned(),
-        };
-        // Long runs expose recursion.
-        text.replace_range(
-            start..end,
-            &replacement.repeat(if below(100) == 0 { 10_000 } else { 1 }),
-        );
-    }
-    text
-}
-
-/// Runs `parse`, which returns whether it accepted the input, on the samples and their mutations.
-fn fuzz(samples: &[&str], parse: fn(&str) -> bool) {
-    assert_eq!(samples.iter().find(|sample| !parse(sample)), None, "samples must be valid");
-    let first = setting("SKEP_FUZZ_SEED", 1);
-    for seed in (0..setting("SKEP_FUZZ_CASES", 1000)).map(|case| first.wrapping_add(case)) {
-        let input = mutate(samples, seed);
-        assert!(catch_unwind(|| parse(&input)).is_ok(), "SKEP_FUZZ_SEED={seed}: {input:?}");
-    }
-}
 
 #[test]
 fn fuzz_compose_files() {

@@ -18,6 +18,7 @@ mod ingress;
 mod limits;
 mod lists;
 mod metrics;
+mod options;
 mod otlp;
 mod page;
 mod pages;
