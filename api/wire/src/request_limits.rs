@@ -55,7 +55,9 @@ fn count(schema: usize, mut bytes: &[u8], depth: usize, fields: &mut usize) -> R
                 let inner = inner.ok_or_else(|| malformed("it is truncated"))?;
                 count(*nested, inner, depth + 1, fields)?;
             }
-            _ => skip_field(wire_type, number, &mut bytes, DecodeContext::default())
+            // prost would read a map entry whatever its wire type, and so see other fields.
+            Some(_) => return Err(malformed("a field has the wrong wire type")),
+            None => skip_field(wire_type, number, &mut bytes, DecodeContext::default())
                 .map_err(malformed)?,
         }
     }
@@ -90,6 +92,12 @@ mod tests {
         let configs = vec![pb::ConfigSpec { data: services(FIELDS_MAX), ..Default::default() }];
         let request = pb::DeployStackRequest { configs, ..Default::default() };
         assert_eq!(check(&request.encode_to_vec()), Ok(()));
+    }
+
+    #[test]
+    fn a_map_entry_with_another_wire_type_is_rejected() {
+        assert_eq!(check(&[0x2a, 2, 0x12, 0]), Ok(()));
+        assert!(check(&[0x2a, 2, 0x10, 0]).is_err());
     }
 
     #[test]

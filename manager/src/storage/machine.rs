@@ -147,6 +147,7 @@ impl Machine {
             let bad = |e: DecodeError| DbError::Snapshot(e.to_string());
             let meta = snapshot_meta_from_pb(meta).map_err(bad)?;
             machine.restore(&meta, &bytes).map_err(bad)?;
+            machine.show(|dirty| *dirty = Dirty::everything());
         }
         Ok(machine)
     }
@@ -158,7 +159,6 @@ impl Machine {
             .map_err(|e| DecodeError::Value(e.to_string(), "snapshot of a store"))?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.show(|dirty| *dirty = Dirty::everything());
         Ok(())
     }
 
@@ -237,6 +237,8 @@ impl RaftStateMachine<Types> for Machine {
         };
         self.restore(meta, &bytes).map_err(|e| bad(&e))?;
         save(self.db.clone(), meta.clone(), bytes, Db::install_snapshot).await?;
+        // Readers and metrics see the state only once it would survive a crash.
+        self.show(|dirty| *dirty = Dirty::everything());
         Ok(())
     }
 

@@ -6,5 +6,6 @@ use crate::{command, release};
 
 /// `SKEP_SOAK_MINUTES` sets another duration.
 pub(crate) fn run() -> Result<()> {
+    command::run(&mut release::ignored_tests("process", "lists::")?)?;
     command::run(&mut release::ignored_tests("process", "churn::")?)
 }

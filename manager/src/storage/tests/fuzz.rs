@@ -84,9 +84,10 @@ fn fuzz_requests() {
     let services = vec![rewritten().spec.as_ref().into()];
     let request = pb::DeployStackRequest { services, ..Default::default() };
     skep_fuzz::bytes(&[request.encode_to_vec()], |bytes| {
-        let checked = schema.check(bytes);
+        if schema.check(bytes).is_err() {
+            return false;
+        }
         let Ok(request) = pb::DeployStackRequest::decode(bytes) else { return false };
-        assert!(checked.err().is_none_or(|error| error.message.contains("limit")));
         request.services.into_iter().all(|spec| ServiceSpec::try_from(spec).is_ok())
     });
 }

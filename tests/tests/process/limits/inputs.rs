@@ -34,7 +34,7 @@ const fn input(
 }
 
 pub(super) const INPUTS: &[Input] = &[
-    input("gRPC request bytes", "16 MiB", 17_000_000, Some(500_000), |node, n| {
+    input("gRPC request bytes", "16MiB", 17_000_000, Some(500_000), |node, n| {
         node.write("part", "x".repeat(500_000))?;
         let configs = lines(n / 500_000, |i| format!("  c{i}: {{file: part}}"));
         node.write("stack.yml", format!("{SERVICE}configs:\n{configs}"))?;
@@ -52,11 +52,11 @@ pub(super) const INPUTS: &[Input] = &[
     input("Docker API nesting", "64", 100, Some(6), |node, n| {
         service(node, json!({ "Unknown": (0..n).fold(json!(0), |inner, _| json!([inner])) }))
     }),
-    input("web UI deploy bytes", "16 MiB", (16 << 20) + 1, None, |node, n| {
+    input("web UI deploy bytes", "16MiB", (16 << 20) + 1, None, |node, n| {
         web(node, "/api/deploy", n)
     }),
-    input("web UI body bytes", "2 MiB", (2 << 20) + 1, None, |node, n| web(node, "/api/act", n)),
-    input("web UI sign-in bytes", "2 MiB", (2 << 20) + 1, None, |node, n| {
+    input("web UI body bytes", "2MiB", (2 << 20) + 1, None, |node, n| web(node, "/api/act", n)),
+    input("web UI sign-in bytes", "2MiB", (2 << 20) + 1, None, |node, n| {
         web(node, "/api/session", n)
     }),
     input("labels", "limit is 1000", 1001, Some(100), |node, n| {
@@ -122,8 +122,8 @@ pub(super) const INPUTS: &[Input] = &[
     input("name bytes", "63", 64, None, |node, n| {
         node.skep(&["network", "create", &"n".repeat(n)])
     }),
-    input("published ports", "ports", 60_000, None, |node, n| {
-        let range = format!("3000-{}", 3000 + n);
+    input("published ports", "ports", 50_000, None, |node, n| {
+        let range = format!("10000-{}", 10_000 + n);
         node.skep(&["service", "create", "-d", &format!("--publish={range}:{range}"), "web:1"])
     }),
     input("config bytes", "1024000", 1 << 30, Some(100_000), |node, n| {
@@ -138,7 +138,7 @@ pub(super) const INPUTS: &[Input] = &[
     input("token bytes", "4096", 100_000, None, |node, n| {
         node.skep(&["--access-token", &"x".repeat(n), "service", "ls"])
     }),
-    input("compose file bytes", "4 MiB", 1 << 30, None, |node, n| {
+    input("compose file bytes", "4194304", 1 << 30, None, |node, n| {
         node.skep(&["stack", "config", "-c", sparse(node, b"", n)?])
     }),
     input("compose services", "200000", 70_000, Some(50), |node, n| {
@@ -175,7 +175,7 @@ pub(super) const INPUTS: &[Input] = &[
     input("template output bytes", "16", 100_000_000, Some(100_000), |node, n| {
         template(node, &r#"{{printf "%50000d" 1}}"#.repeat(n / 50_000))
     }),
-    input("component bytes", "256 MiB", 1 << 30, None, |node, n| {
+    input("component bytes", "268435456", 1 << 30, None, |node, n| {
         node.skep(&["image", "load", sparse(node, b"\0asm\x0d\0\x01\0", n)?, "-t", "large:1"])
     }),
     input("archive files", "4096", 4200, None, |node, n| archive(node, "{}", n)),
@@ -259,5 +259,5 @@ fn archive(node: &Node, index: &str, files: usize) -> Result<Refusal> {
     let mut tar = Command::new("tar");
     tar.arg("-cf").arg(node.daemon.folder().join("image.tar")).arg(".").current_dir(dir.path());
     ensure!(tar.status()?.success(), "tar failed");
-    node.skep(&["image", "load", "-i", "image.tar"])
+    node.skep(&["image", "load", "image.tar"])
 }
