@@ -17,7 +17,7 @@ use crate::host::link_with_traps;
 #[cfg(feature = "wasi-0-3")]
 use crate::interfaces::Line;
 use crate::interfaces::{entry, is_wasi_0_3};
-use crate::target::OWN;
+use crate::target::Target;
 use crate::{command, http};
 
 /// A component that is ready to run. Cheap to clone; its code stays loaded while a clone lives.
@@ -163,12 +163,13 @@ impl From<PrepareError> for skep_api::Error {
 pub(crate) fn load_cached(
     engines: &Engines,
     cache: &CodeCache,
+    target: &Target,
     digest: Digest,
     others: Option<&dyn CompileElsewhere>,
 ) -> Result<Option<Component>, PrepareError> {
     let Some((path, kept)) = cache.find(&digest) else { return Ok(None) };
     let host = engines.on_demand().map_err(PrepareError::Engine)?;
-    let made = Compiled { component: digest, engine: OWN.engine(), code: kept.code };
+    let made = Compiled { component: digest, engine: target.engine(), code: kept.code };
     let vouched = others.map_or(Ok(()), |others| others.check(&made, &kept.proof));
     let code = vouched.map_err(|error| error.to_string());
     match code.and_then(|()| load_file(host, &path).map_err(|error| format!("{error:#}"))) {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
-use skep_api::{Bytes, Digest, DurationCounts};
+use skep_api::{Bytes, Digest, DurationCounts, ErrorKind};
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
 use crate::cache::{CodeCache, Draft};
@@ -275,19 +275,43 @@ impl Runtime {
         digest: Digest,
         by: Maker,
     ) -> Result<Component, PrepareError> {
-        let (inner, maker) = (self.0.clone(), by.clone());
-        let find = move || load_cached(&inner.engines, inner.cache(), digest, maker.others());
-        if let Some(component) = blocking(find).await? {
-            return Ok(component);
+        // A worker without a compiler can be newer than its managers, or restart after an upgrade while
+        // they are unreachable. It then runs code of the previous generation.
+        let fallback = OWN.predecessor().filter(|_| by.others().is_some());
+        for target in std::iter::once(*OWN).chain(fallback) {
+            let (inner, by) = (self.0.clone(), by.clone());
+            let find = move || {
+                load_cached(&inner.engines, &inner.cache_of(&target), &target, digest, by.others())
+            };
+            if let Some(component) = blocking(find).await? {
+                return Ok(component);
+            }
         }
         // Only compiling has to wait its turn.
         let _turn = self.0.turn().await;
-        let began = Instant::now();
-        let draft = self.compile(self.0.cache(), &OWN, digest, &by).await?;
+        match (self.compile_and_load(&OWN, digest, &by).await, fallback) {
+            (Err(PrepareError::Elsewhere(error)), Some(target))
+                if error.kind == ErrorKind::Unavailable =>
+            {
+                let loaded = self.compile_and_load(&target, digest, &by).await;
+                loaded.map_err(|_| PrepareError::Elsewhere(error))
+            }
+            (result, _) => result,
+        }
+    }
+
+    async fn compile_and_load(
+        &self,
+        target: &Target,
+        digest: Digest,
+        by: &Maker,
+    ) -> Result<Component, PrepareError> {
+        let (cache, began) = (self.0.cache_of(target), Instant::now());
+        let draft = self.compile(&cache, target, digest, by).await?;
         self.0.engines.compiles.add(began.elapsed());
         let inner = self.0.clone();
         blocking(move || {
-            let entry = inner.cache().keep(draft).map_err(not_kept)?;
+            let entry = cache.keep(draft).map_err(not_kept)?;
             load_compiled(&inner.engines, &entry, digest)
         })
         .await
@@ -365,7 +389,7 @@ impl Runtime {
             own: OWN.engine(),
         })?;
         let _turn = self.0.turn().await;
-        let cache = Arc::new(CodeCache::open(&self.0.config.cache_dir, &target));
+        let cache = Arc::new(self.0.cache_of(&target));
         let find = || {
             let cache = cache.clone();
             blocking(move || Ok(cache.find(&component)))
@@ -386,7 +410,11 @@ impl Runtime {
 
 impl Inner {
     fn cache(&self) -> &CodeCache {
-        self.cache.get_or_init(|| CodeCache::open(&self.config.cache_dir, &OWN))
+        self.cache.get_or_init(|| self.cache_of(&OWN))
+    }
+
+    fn cache_of(&self, target: &Target) -> CodeCache {
+        CodeCache::open(&self.config.cache_dir, target)
     }
 
     /// The right to compile.

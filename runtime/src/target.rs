@@ -137,7 +137,6 @@ impl Target {
     }
 
     /// The first-generation target whose code also runs in this target's engine.
-    #[allow(dead_code, reason = "its caller follows")]
     pub(crate) fn predecessor(&self) -> Option<Self> {
         (!self.is_compact).then_some(Self { generation: Generation::First, cpu_level: 0, ..*self })
     }
