@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use rustix::process::{Resource, getrlimit};
-use skep_api::Bytes;
+use skep_api::{Bytes, DescriptorShares};
 
 use crate::engine::{POOL_INSTANCES_MAX, POOL_MEMORIES_MAX, STACK_SIZE};
 use crate::memory::INSTANCE_COST;
@@ -24,6 +24,12 @@ pub(crate) static MEMORY_SLOTS: LazyLock<Arc<SlotPool>> = LazyLock::new(|| {
     let mappings = std::fs::read_to_string("/proc/sys/vm/max_map_count").ok();
     let mappings = mappings.and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX);
     SlotPool::new(usize::try_from(memories_max(mappings)).unwrap_or(usize::MAX), 4)
+});
+
+/// One slot for each file descriptor that guests hold in volumes and images. Eight let a task open a
+/// database and its journals.
+pub(crate) static FILE_SLOTS: LazyLock<Arc<SlotPool>> = LazyLock::new(|| {
+    SlotPool::new(DescriptorShares::of(getrlimit(Resource::Nofile).current).files, 8)
 });
 
 /// What the machine lets one process have.

@@ -11,7 +11,7 @@ use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
 use crate::OutputStream;
 use crate::files::{Files, FilesView, HasFiles};
-use crate::http::Client;
+use crate::http::{Client, EarlyBody};
 use crate::lifecycle::{self, OpenStdin, Stops};
 use crate::memory::{MemoryMeter, handle_bytes};
 use crate::sockets::{HasSockets, SocketsView};
@@ -26,6 +26,7 @@ pub(crate) struct State {
     wasi: WasiCtx,
     http: WasiHttpCtx,
     pub(crate) client: Client,
+    pub(crate) early_body: EarlyBody,
     table: ResourceTable,
     task: Arc<Task>,
     files: Files,
@@ -54,6 +55,7 @@ impl State {
             wasi,
             http: WasiHttpCtx::new(),
             client: Client::new(task.clone()),
+            early_body: EarlyBody::default(),
             table,
             task: task.clone(),
             files: Files::new(task.tree.clone()),
@@ -113,6 +115,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     lifecycle::add_to_linker(&mut linker)?;
     crate::host::add_to_linker(&mut linker)?;
     linker.allow_shadowing(true);
+    EarlyBody::add_to_linker(&mut linker)?;
     // What reaches outside is ours.
     filesystem::types::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;
     filesystem::preopens::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;

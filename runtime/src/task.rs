@@ -63,13 +63,15 @@ impl Task {
         if let Some(files) = &extension.image_files {
             tree = tree.with_image_files(files);
         }
+        tree.charge_to(&memory);
+        let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
         Ok(with_components(Self {
             args: grant.args,
             env: grant.env,
             tree: Arc::new(tree),
             cwd,
             memory,
-            sockets: SocketQuota::new(grant.limits.sockets),
+            sockets,
             limits: grant.limits,
             account,
             network: plan.network,

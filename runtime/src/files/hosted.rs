@@ -54,17 +54,19 @@ impl FilesView<'_> {
         fd: &Fd,
         names: Vec<(String, DescriptorType)>,
     ) -> FsResult<Listing> {
+        let permit = self.files.tree.open_files().listing().ok_or(ErrorCode::InsufficientMemory)?;
         match self.wasi.table.get(fd)? {
-            HostEntry::Dir(dir) => Listing::over_host(names, &*dir.dir),
+            HostEntry::Dir(dir) => Listing::over_host(names, &*dir.dir, permit),
             HostEntry::File(_) => Err(ErrorCode::NotDirectory.into()),
         }
     }
 
     pub(super) fn read_host(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
         let _opened = self.opened(&fd)?;
+        let _permit = self.files.tree.open_files().stream().ok_or(ErrorCode::InsufficientMemory)?;
         let stream = self.wasi.read_via_stream(fd, offset)?;
         let inner = self.wasi.table.delete(stream)?;
-        let stream: DynInputStream = Box::new(HostReadStream { inner, _opened });
+        let stream: DynInputStream = Box::new(HostReadStream { inner, _opened, _permit });
         Ok(self.wasi.table.push(stream)?)
     }
 
@@ -75,12 +77,13 @@ impl FilesView<'_> {
         offset: Option<u64>,
     ) -> FsResult<Resource<DynOutputStream>> {
         let opened = self.opened(&fd)?;
+        let permit = self.files.tree.open_files().stream().ok_or(ErrorCode::InsufficientMemory)?;
         let stream = match offset {
             Some(offset) => self.wasi.write_via_stream(fd, offset)?,
             None => self.wasi.append_via_stream(fd)?,
         };
         let inner = self.wasi.table.delete(stream)?;
-        let stream: DynOutputStream = Box::new(HostWriteStream::new(inner, opened));
+        let stream: DynOutputStream = Box::new(HostWriteStream::new(inner, opened, permit));
         Ok(self.wasi.table.push(stream)?)
     }
 

@@ -12,6 +12,7 @@ use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, DirectoryEntry, ErrorCode};
 
 use super::memory::Open;
+use super::opened::ListingPermit;
 
 /// How many names of a folder are read at once.
 const BATCH: usize = 256;
@@ -27,7 +28,7 @@ pub(super) struct Listing {
 
 /// The rest of a folder.
 enum More {
-    Host(Dir),
+    Host(Dir, ListingPermit),
     /// A folder in memory, behind this name.
     Memory(Arc<Open>, Vec<String>, Option<String>),
 }
@@ -53,6 +54,7 @@ impl Listing {
     pub(super) fn over_host(
         names: Vec<(String, DescriptorType)>,
         folder: impl AsFd,
+        permit: ListingPermit,
     ) -> FsResult<Self> {
         let upper = names.iter().map(|(name, _)| name.clone()).collect();
         // A descriptor of its own: listings of one folder do not share their place in it.
@@ -60,7 +62,7 @@ impl Listing {
         let folder = rustix::fs::openat(folder, ".", flags, Mode::empty())
             .and_then(Dir::new)
             .map_err(std::io::Error::from)?;
-        Ok(Self { more: Some(More::Host(folder)), upper, ..Self::of(names) })
+        Ok(Self { more: Some(More::Host(folder, permit)), upper, ..Self::of(names) })
     }
 
     pub(super) async fn next(&mut self) -> FsResult<Option<DirectoryEntry>> {
@@ -70,12 +72,12 @@ impl Listing {
             }
             let entries = match self.more.take() {
                 None => return Ok(None),
-                Some(More::Host(folder)) => {
+                Some(More::Host(folder, permit)) => {
                     let batch = tokio::task::spawn_blocking(move || read(folder)).await;
                     let (folder, entries) = batch.map_err(|_| ErrorCode::Io)?;
                     let entries = entries.map_err(std::io::Error::from)?;
                     if !entries.is_empty() {
-                        self.more = Some(More::Host(folder));
+                        self.more = Some(More::Host(folder, permit));
                     }
                     entries
                 }

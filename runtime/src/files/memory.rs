@@ -17,6 +17,8 @@ use std::time::SystemTime;
 use skep_api::Bytes;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, ErrorCode, OpenFlags};
 
+use crate::memory::{Charge, MemoryBudget};
+
 /// What a file or folder takes of its file system besides its blocks: about what the host spends.
 pub const MEMORY_ENTRY_COST: u64 = 512;
 /// The longest name, as on Linux.
@@ -50,6 +52,8 @@ type Result<T> = std::result::Result<T, ErrorCode>;
 struct State {
     limit: u64,
     used: u64,
+    /// Follows `used` once the task has started.
+    node_charge: Option<Charge>,
     next: u64,
     inodes: BTreeMap<u64, Inode>,
 }
@@ -73,7 +77,18 @@ impl MemoryFs {
     pub(crate) fn new(size: Bytes) -> Arc<Self> {
         let root = Inode::new(Content::Folder { parent: ROOT, entries: BTreeMap::new() });
         let inodes = BTreeMap::from([(ROOT, root)]);
-        Arc::new(Self(Mutex::new(State { limit: size.0, used: 0, next: ROOT + 1, inodes })))
+        Arc::new(Self(Mutex::new(State {
+            limit: size.0,
+            used: 0,
+            node_charge: None,
+            next: ROOT + 1,
+            inodes,
+        })))
+    }
+
+    /// Counts its content against the node's memory from now on.
+    pub(super) fn charge_to(&self, memory: &Arc<MemoryBudget>) {
+        self.lock().node_charge = memory.charge_node(0).ok();
     }
 
     /// The root, open.
@@ -371,7 +386,7 @@ impl State {
 
     fn unlink(&mut self, parent: u64, name: &str) -> Result<()> {
         let inode = self.entries_mut(parent)?.remove(name).ok_or(ErrorCode::NoEntry)?;
-        self.used -= MEMORY_ENTRY_COST;
+        self.release(MEMORY_ENTRY_COST);
         self.inode_mut(inode).links -= 1;
         self.collect(inode);
         Ok(())
@@ -388,23 +403,35 @@ impl State {
             Content::Symlink(target) => target.len(),
             Content::Folder { .. } => 0,
         };
-        self.used -= freed as u64;
+        self.release(freed as u64);
         self.inodes.remove(&inode);
     }
 
     fn charge(&mut self, size: u64) -> Result<()> {
-        if self.used + size > self.limit {
+        if self.used + size > self.limit || !self.charge_node(self.used + size) {
             return Err(ErrorCode::InsufficientSpace);
         }
         self.used += size;
         Ok(())
     }
 
+    fn release(&mut self, size: u64) {
+        self.used -= size;
+        self.charge_node(self.used);
+    }
+
+    /// Whether the node has the memory for `total` bytes of content.
+    fn charge_node(&mut self, total: u64) -> bool {
+        self.node_charge.as_mut().is_none_or(|charge| charge.resize(total).is_ok())
+    }
+
     fn write(&mut self, inode: u64, offset: u64, bytes: &[u8]) -> Result<usize> {
         if offset.checked_add(bytes.len() as u64).is_none_or(|end| end > FILE_MAX) {
             return Err(ErrorCode::FileTooLarge);
         }
-        let mut free = self.limit.saturating_sub(self.used) / BLOCK as u64;
+        let spanned = (locate(offset).1 + bytes.len()).div_ceil(BLOCK) as u64;
+        let room = spanned.min(self.limit.saturating_sub(self.used) / BLOCK as u64);
+        let mut free = if self.charge_node(self.used + room * BLOCK as u64) { room } else { 0 };
         let inode = self.inode_mut(inode);
         let Content::File { size, blocks } = &mut inode.content else {
             return Err(ErrorCode::IsDirectory);
@@ -424,6 +451,7 @@ impl State {
         *size = (*size).max(offset + done as u64);
         inode.touch();
         self.used += taken;
+        self.charge_node(self.used);
         if done == 0 && !bytes.is_empty() { Err(ErrorCode::InsufficientSpace) } else { Ok(done) }
     }
 
@@ -446,7 +474,7 @@ impl State {
         }
         *size = new;
         inode.touch();
-        self.used -= (cut.len() * BLOCK) as u64;
+        self.release((cut.len() * BLOCK) as u64);
         Ok(())
     }
 }

@@ -1,31 +1,66 @@
 //! The host's files and folders that a task has open: how many, and what may be written there.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use rustix::io::Errno;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime_wasi::p2::{
     DynInputStream, DynOutputStream, InputStream, OutputStream, Pollable, StreamError, StreamResult,
 };
 
 use super::space::{BLOCK_COST, Space};
+use crate::memory::{Charge, MemoryBudget};
+use crate::process::FILE_SLOTS;
+use crate::slots::{Slot, SlotShare};
 
 /// How many files and folders of the host one task has open at once, with their streams: each is a
 /// descriptor of the node's process. Linux gives a process as many by default.
 pub const OPEN_FILES_MAX: u32 = 1024;
 
+/// How many streams and directory listings one task has open on the host's files: two for each file.
+/// Each can hold a buffer and one place in the queue of the file threads.
+const OPEN_STREAMS_MAX: usize = 2 * OPEN_FILES_MAX as usize;
+
 /// Counts what a task has open.
-#[derive(Debug, Default)]
-pub(crate) struct FileQuota(AtomicU32);
+pub(crate) struct FileQuota {
+    files: Arc<Semaphore>,
+    streams: Arc<Semaphore>,
+    descriptors: Arc<SlotShare>,
+    memory: OnceLock<Arc<MemoryBudget>>,
+}
 
-/// The right to hold one descriptor.
-#[derive(Debug)]
-struct FilePermit(Arc<FileQuota>);
+/// The right to one open file.
+type FilePermit = (OwnedSemaphorePermit, Slot);
+/// The right to one stream and its buffer.
+pub(super) type StreamPermit = (OwnedSemaphorePermit, Option<Charge>);
+/// The right to one listing, which is a stream with a descriptor of its own.
+pub(super) type ListingPermit = (StreamPermit, Slot);
 
-impl Drop for FilePermit {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+impl Default for FileQuota {
+    fn default() -> Self {
+        Self {
+            files: Arc::new(Semaphore::new(OPEN_FILES_MAX as usize)),
+            streams: Arc::new(Semaphore::new(OPEN_STREAMS_MAX)),
+            descriptors: FILE_SLOTS.share(),
+            memory: OnceLock::new(),
+        }
+    }
+}
+
+impl FileQuota {
+    pub(super) fn charge_to(&self, memory: &Arc<MemoryBudget>) {
+        self.memory.get_or_init(|| memory.clone());
+    }
+
+    pub(super) fn stream(&self) -> Option<StreamPermit> {
+        let permit = self.streams.clone().try_acquire_owned().ok()?;
+        let buffer = self.memory.get().map(|memory| memory.charge_node(WRITE_MAX as u64));
+        Some((permit, buffer.transpose().ok()?))
+    }
+
+    pub(super) fn listing(&self) -> Option<ListingPermit> {
+        Some((self.stream()?, self.descriptors.try_acquire()?))
     }
 }
 
@@ -45,9 +80,9 @@ impl Opened {
 
     /// One more; none if the task has as many as it may.
     pub(super) fn new(space: Arc<Space>, quota: &Arc<FileQuota>) -> Option<Arc<Self>> {
-        let before = quota.0.fetch_add(1, Ordering::Relaxed);
-        let permit = FilePermit(quota.clone());
-        (before < OPEN_FILES_MAX).then(|| Arc::new(Self { space, _permit: Some(permit) }))
+        let permit =
+            (quota.files.clone().try_acquire_owned().ok()?, quota.descriptors.try_acquire()?);
+        Some(Arc::new(Self { space, _permit: Some(permit) }))
     }
 }
 
@@ -55,6 +90,7 @@ impl Opened {
 pub(super) struct HostReadStream {
     pub(super) inner: DynInputStream,
     pub(super) _opened: Arc<Opened>,
+    pub(super) _permit: StreamPermit,
 }
 
 #[async_trait::async_trait]
@@ -85,11 +121,12 @@ pub(super) struct HostWriteStream {
     opened: Arc<Opened>,
     /// Whether it was written to before: what follows fills blocks that were paid for.
     begun: bool,
+    _permit: StreamPermit,
 }
 
 impl HostWriteStream {
-    pub(super) fn new(inner: DynOutputStream, opened: Arc<Opened>) -> Self {
-        Self { inner, opened, begun: false }
+    pub(super) fn new(inner: DynOutputStream, opened: Arc<Opened>, _permit: StreamPermit) -> Self {
+        Self { inner, opened, begun: false, _permit }
     }
 
     fn cost(&self, bytes: usize) -> u64 {
@@ -114,6 +151,9 @@ impl Pollable for HostWriteStream {
 #[async_trait::async_trait]
 impl OutputStream for HostWriteStream {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
+        if bytes.len() > WRITE_MAX {
+            return Err(StreamError::trap("more was written than check-write had allowed"));
+        }
         self.opened.space.take_now(self.cost(bytes.len())).map_err(no_space)?;
         self.begun = true;
         self.inner.write(bytes)

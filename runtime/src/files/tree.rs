@@ -12,6 +12,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use super::memory::MemoryFs;
 use super::opened::FileQuota;
 use super::space::Space;
+use crate::memory::MemoryBudget;
 use crate::{FileData, ImageFiles, PlanDir, PlanDirSource, PlanFile, StartError};
 
 /// A task's tree. It never changes: what does lies in the mounts.
@@ -143,6 +144,16 @@ impl Tree {
             }
             for name in folder.entries.keys() {
                 pending.push([path.as_slice(), std::slice::from_ref(name)].concat());
+            }
+        }
+    }
+
+    /// Counts tmpfs content and stream buffers against the node's memory.
+    pub(crate) fn charge_to(&self, memory: &Arc<MemoryBudget>) {
+        self.open_files.charge_to(memory);
+        for mount in &self.mounts {
+            if let MountSource::Memory(tmpfs) = &mount.source {
+                tmpfs.charge_to(memory);
             }
         }
     }

@@ -363,7 +363,16 @@ impl Handler {
         };
         // Moved behind the instance, so that it goes before it.
         let flag = flag;
-        match instance.serve(request, sender).await {
+        let early_body = instance.early_body();
+        let served = tokio::select! {
+            biased;
+            served = instance.serve(request, sender) => served,
+            refusal = early_body.buffer(&self.task.memory) => {
+                let outcome = Outcome::from(refusal);
+                return self.fail(&format!("{outcome}: set the response before writing its body"));
+            }
+        };
+        match served {
             Ok(()) => {
                 flag.disarm();
                 self.instances.recycle(index, target, instance);

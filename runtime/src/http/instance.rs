@@ -12,6 +12,7 @@ use wasmtime_wasi_http::p2::types::{
 };
 use wasmtime_wasi_http::{WasiBody, WasiHttpView};
 
+use super::EarlyBody;
 use super::handler::Answered;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
@@ -82,6 +83,10 @@ impl Instance {
         }
     }
 
+    pub(super) fn early_body(&self) -> EarlyBody {
+        self.store.data().early_body.clone()
+    }
+
     /// Has the guest answer a request; it may go on after that.
     pub(super) async fn serve(
         &mut self,
@@ -104,9 +109,11 @@ impl Instance {
         state.client.answers(request.headers());
         match &self.guest {
             Guest::V2(proxy) => {
+                let early_body = state.early_body.clone();
                 let view = &mut state.http();
                 let request = view.new_incoming_request(Scheme::Http, request)?;
                 let out = view.new_response_outparam_from_callback(move |answered| {
+                    early_body.stop_buffering();
                     // Nobody waits for it if the client went away.
                     let _ = answer.send(answered.map_err(|code| format!("{code:?}")));
                 })?;

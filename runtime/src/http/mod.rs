@@ -3,6 +3,7 @@
 mod body;
 mod client;
 mod delivery;
+mod early_body;
 mod handler;
 mod headers;
 mod holders;
@@ -18,6 +19,7 @@ mod upload;
 mod warm;
 
 pub(crate) use client::Client;
+pub(crate) use early_body::EarlyBody;
 pub(crate) use handler::Handler;
 pub use handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError};
 pub(crate) use instance::Linked;

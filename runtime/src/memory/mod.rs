@@ -109,17 +109,16 @@ impl NodeMemory {
 
 impl MemoryBudget {
     /// Charges memory against the task's limit and the node's.
-    #[allow(dead_code, reason = "its caller follows")]
     pub(crate) fn charge(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
         let mut charge = self.empty_charge(Scope::Task);
         charge.resize(size).map(|()| charge)
     }
 
-    /// An empty charge for memory with a per-task bound of its own, such as a tmpfs. It counts against
+    /// Charges memory that has a per-task bound of its own, such as a tmpfs. It counts against
     /// the node's limit and the task's reservation, but not against the task's limit.
-    #[allow(dead_code, reason = "its caller follows")]
-    pub(crate) fn node_charge(self: &Arc<Self>) -> Charge {
-        self.empty_charge(Scope::Node)
+    pub(crate) fn charge_node(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
+        let mut charge = self.empty_charge(Scope::Node);
+        charge.resize(size).map(|()| charge)
     }
 
     fn empty_charge(self: &Arc<Self>, scope: Scope) -> Charge {

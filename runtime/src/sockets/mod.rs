@@ -25,8 +25,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use wasmtime::component::{HasData, ResourceTable};
 use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 
-use crate::NetworkError;
+use crate::memory::{Charge, MemoryBudget};
 use crate::task::Task;
+use crate::{NetworkError, PIPE_BUFFER_MAX};
 
 /// Everything a call on sockets works on.
 pub(crate) struct SocketsView<'a> {
@@ -41,23 +42,30 @@ impl HasData for HasSockets {
     type Data<'a> = SocketsView<'a>;
 }
 
-/// Counts the sockets of a task.
-#[derive(Debug)]
+/// How soon an accept that waits for a socket tries again: nothing reports freed memory.
+#[cfg(feature = "wasi-0-3")]
+const RETRY_PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// Counts the sockets of a task, and charges one buffer for each against the node's memory.
 pub(crate) struct SocketQuota {
     max: u32,
+    memory: Arc<MemoryBudget>,
     held: AtomicU32,
     #[cfg(feature = "wasi-0-3")]
     freed: tokio::sync::Notify,
 }
 
 /// The right to hold one socket.
-#[derive(Debug)]
-pub(crate) struct SocketPermit(Arc<SocketQuota>);
+pub(crate) struct SocketPermit {
+    quota: Arc<SocketQuota>,
+    _buffer: Charge,
+}
 
 impl SocketQuota {
-    pub(crate) fn new(max: u32) -> Arc<Self> {
+    pub(crate) fn new(max: u32, memory: Arc<MemoryBudget>) -> Arc<Self> {
         Arc::new(Self {
             max,
+            memory,
             held: AtomicU32::new(0),
             #[cfg(feature = "wasi-0-3")]
             freed: tokio::sync::Notify::new(),
@@ -66,8 +74,10 @@ impl SocketQuota {
 
     /// One more socket, if the task may have it.
     pub(crate) fn acquire(self: &Arc<Self>) -> Result<SocketPermit, NetworkError> {
+        let buffer = self.memory.charge_node(PIPE_BUFFER_MAX as u64);
+        let _buffer = buffer.map_err(|_| NetworkError::LimitReached)?;
         let held_before = self.held.fetch_add(1, Ordering::Relaxed);
-        let permit = SocketPermit(self.clone());
+        let permit = SocketPermit { quota: self.clone(), _buffer };
         if held_before < self.max { Ok(permit) } else { Err(NetworkError::LimitReached) }
     }
 
@@ -81,18 +91,18 @@ impl SocketQuota {
             if let Ok(permit) = self.acquire() {
                 return permit;
             }
-            freed.await;
+            let _ = tokio::time::timeout(RETRY_PERIOD, freed).await;
         }
     }
 }
 
 impl Drop for SocketPermit {
     fn drop(&mut self) {
-        let _held = self.0.held.fetch_sub(1, Ordering::Relaxed);
+        let _held = self.quota.held.fetch_sub(1, Ordering::Relaxed);
         // One too many is let go of by who was refused it, and frees nothing.
         #[cfg(feature = "wasi-0-3")]
-        if _held <= self.0.max {
-            self.0.freed.notify_one();
+        if _held <= self.quota.max {
+            self.quota.freed.notify_one();
         }
     }
 }
@@ -120,10 +130,10 @@ mod tests {
 
     #[test]
     fn a_task_holds_no_more_sockets_than_it_may() {
-        let quota = SocketQuota::new(2);
+        let quota = SocketQuota::new(2, MemoryBudget::standalone(skep_api::Bytes(0)));
         let first = quota.acquire().unwrap();
         let _second = quota.acquire().unwrap();
-        assert_eq!(quota.acquire().unwrap_err(), NetworkError::LimitReached);
+        assert_eq!(quota.acquire().err(), Some(NetworkError::LimitReached));
         drop(first);
         assert!(quota.acquire().is_ok());
     }

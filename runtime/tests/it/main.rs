@@ -13,10 +13,12 @@ mod files;
 mod hostile;
 mod http;
 mod imports;
+mod isolation;
 mod lifetime;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod preview1;
+mod proposals;
 mod reuse;
 mod sockets;
 mod third_party;

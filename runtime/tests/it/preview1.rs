@@ -57,3 +57,32 @@ async fn a_module_runs_as_a_command_with_the_same_files() {
     assert_eq!(output.text(), "from a config\n");
     assert_eq!(outcome, Outcome::Exited(3));
 }
+
+#[tokio::test]
+async fn a_library_module_becomes_the_component_that_its_world_describes() {
+    let world = wat::parse_str(
+        r#"(component
+            (@custom "wit-component-encoding" "\04\00")
+            (type $world (component (export "test:library/app" (component
+                (export "wasi:cli/run@0.2.0" (instance (export "run" (func (result (result))))))))))
+            (export "app" (type $world)))"#,
+    );
+    let world: Vec<_> = world.unwrap().iter().map(|byte| format!("\\{byte:02x}")).collect();
+    let library = format!(
+        r#"(module (@custom "component-type:app" "{}")
+            (import "wasi_snapshot_preview1" "args_sizes_get" (func $args (param i32 i32) (result i32)))
+            (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
+            (memory (export "memory") 1)
+            (global $base (mut i32) (i32.const 0))
+            (func (export "_initialize") (global.set $base (i32.const 200)))
+            (func (export "wasi:cli/run@0.2.0#run") (result i32)
+                (drop (call $args (i32.const 0) (i32.const 4)))
+                (call $exit (i32.add (global.get $base) (i32.load (i32.const 0))))
+                unreachable))"#,
+        world.concat()
+    );
+    let bench = Bench::new();
+    let component = crate::components::prepare(&bench, &library).await.unwrap();
+    let sandbox = bench.runtime.start(&component, Stage::default().plan("x", &["a"])).unwrap();
+    assert_eq!(sandbox.wait().await, Outcome::Exited(202));
+}
