@@ -141,7 +141,7 @@ pub(super) const INPUTS: &[Input] = &[
     input("compose file bytes", "4194304", 1 << 30, None, |node, n| {
         node.skep(&["stack", "config", "-c", sparse(node, b"", n)?])
     }),
-    input("compose services", "200000", 70_000, Some(50), |node, n| {
+    input("compose services", "10000 services", 10_001, Some(50), |node, n| {
         let services = lines(n, |i| format!("  s{i}: {{image: 'web:1', deploy: {{replicas: 0}}}}"));
         node.write("stack.yml", format!("services:\n{services}"))?;
         node.skep(&["stack", "deploy", "--dry-run", "-c", "stack.yml", "many"])
@@ -149,7 +149,7 @@ pub(super) const INPUTS: &[Input] = &[
     input("compose nesting", "64", 200, Some(6), |node, n| {
         compose(node, &format!("x-a: {}{}", "[".repeat(n), "]".repeat(n)))
     }),
-    input("compose aliases of 10 kB", "MiB", 100_000, Some(30), |node, n| {
+    input("compose aliases of 10 kB", "16777216", 100_000, Some(30), |node, n| {
         compose(node, &format!("x-a: &a {}\nx-b: [{}]", "x".repeat(10_000), "*a,".repeat(n)))
     }),
     input("compose variable nesting", "32", 10_000, Some(3), |node, n| {
@@ -167,6 +167,43 @@ pub(super) const INPUTS: &[Input] = &[
             node.write(&format!("{i}.yml"), format!("services: {{s{i}: {{image: web}}}}"))?;
         }
         compose(node, &format!("include:\n{}", lines(n, |i| format!("  - {i}.yml"))))
+    }),
+    input("compose values", "200000", 200_001, Some(2000), |node, n| {
+        compose(node, &format!("x-a: [{}]", "1,".repeat(n)))
+    }),
+    input("compose punctuation", "500000", 2_000_000, None, |node, n| {
+        compose(node, &format!("x-a: [[{}]]", "1,".repeat(n)))
+    }),
+    input("compose key bytes", "2048", 100_000, Some(100), |node, n| {
+        compose(node, &format!("? x-{}\n: 1", "a".repeat(n)))
+    }),
+    input("compose tags", "2000", 2001, Some(20), |node, n| {
+        compose(node, &lines(n, |i| format!("x-{i}: !reset 1")))
+    }),
+    input("compose port ranges", "65536", 5000, None, |node, n| {
+        compose(node, &format!("    ports:\n{}", lines(n, |i| format!("      - {}-65535", i + 1))))
+    }),
+    input("interpolations of 100 kB in a value", "4194304", 10_000, Some(1), |node, n| {
+        with_variable(node, &format!("x-a: {}", "$A".repeat(n)))
+    }),
+    input("interpolations of 100 kB in a file", "16777216", 10_000, Some(1), |node, n| {
+        with_variable(node, &lines(n, |i| format!("x-{i}: $A")))
+    }),
+    input("services that share 100 kB", "50331648", 9000, Some(3), |node, n| {
+        with_variable(node, &lines(n, |i| format!("  s{i}: {{image: web, env_file: .env}}")))
+    }),
+    input("env file variables", "50000", 50_001, Some(500), |node, n| {
+        node.write("many.env", lines(n, |i| format!("V{i}=x")))?;
+        compose(node, "    env_file: many.env")
+    }),
+    input("option bytes", "65536", 100_000, None, |node, n| {
+        service(node, json!({ "Labels": { "skep.start_deadline": "-".repeat(n) } }))
+    }),
+    input("Docker API values", "200000", 1_000_000, Some(1000), |node, n| {
+        service(node, json!({ "Unknown": vec![0; n] }))
+    }),
+    input("template variables", "256", 257, Some(10), |node, n| {
+        template(node, &lines(n, |i| format!("{{{{$v{i} := 1}}}}")))
     }),
     input("template bytes", "65536", 100_000, Some(1000), |node, n| template(node, &"x".repeat(n))),
     input("template nesting", "64", 10_000, Some(3), |node, n| {
@@ -239,6 +276,12 @@ fn lines(count: usize, line: impl Fn(usize) -> String) -> String {
 fn compose(node: &Node, rest: &str) -> Result<Refusal> {
     node.write("stack.yml", format!("{SERVICE}{rest}\n"))?;
     node.skep(&["stack", "config", "-c", "stack.yml"])
+}
+
+/// Loads a compose file with a variable `A` of 100 kB.
+fn with_variable(node: &Node, rest: &str) -> Result<Refusal> {
+    node.write(".env", format!("A={}", "a".repeat(100_000)))?;
+    compose(node, rest)
 }
 
 fn template(node: &Node, text: &str) -> Result<Refusal> {
