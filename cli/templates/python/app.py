@@ -2,6 +2,7 @@
 
 import os
 import socket
+import traceback
 from http.server import BaseHTTPRequestHandler
 from socketserver import BaseServer
 
@@ -39,4 +40,4 @@ class Run:
                 try:
                     server.finish_request(connection, client)
                 except Exception:
-                    server.handle_error(connection, client)
+                    traceback.print_exc()
