@@ -58,7 +58,7 @@ impl Address {
                 return Ok(Self::Tcp(address.trim_end_matches('/').to_owned()));
             }
         }
-        Err(CliError::new(format!("`{text}` is not an address of a daemon"))
+        Err(CliError::new(format!("`{text}` is not a valid daemon address"))
             .hint("use unix:///path/to/skep.sock, tcp://host:port or ssh://user@host"))
     }
 
@@ -103,8 +103,8 @@ impl Token {
         };
         let value = token.map(|token| {
             header(token).ok_or_else(|| {
-                CliError::new("the token has characters that no token has")
-                    .hint("copy it again, as `skep access create` showed it")
+                CliError::new("the access token contains invalid characters")
+                    .hint("copy the token exactly as `skep access create` printed it")
             })
         });
         value.transpose().map(Self)
@@ -189,10 +189,12 @@ impl Client {
                 "run as the user who runs the daemon, or start it with `--group`".to_owned()
             }
             std::io::ErrorKind::InvalidData => {
-                "give the client's certificate with --tlscert and --tlskey, the CA with --tlscacert"
+                "pass the client certificate with --tlscert and --tlskey, and the CA with \
+             --tlscacert"
                     .to_owned()
             }
-            _ => "is it running? start one with `skep daemon`, or name its socket with -H or SKEP_HOST"
+            _ => "start the daemon with `skep daemon`, or select another with -H, SKEP_HOST or \
+             `skep context use`"
                 .to_owned(),
         })
     }
@@ -221,7 +223,7 @@ impl Client {
     async fn ask(&self, method: http::Method, path: &str) -> CliResult<(http::StatusCode, Value)> {
         let stream = self.connect().await?;
         let broken = |what: &dyn std::fmt::Display| {
-            CliError::new(format!("the daemon's answer to {path} can't be read: {what}"))
+            CliError::new(format!("cannot read the daemon's response to {path}: {what}"))
         };
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await

@@ -41,7 +41,7 @@ fn short_ports(text: &str) -> CliResult<Vec<PortConfig>> {
         return Err(CliError::new(format!(
             "invalid ranges specified for container and host Ports: {text}"
         ))
-        .hint("both ranges must have as many ports"));
+        .hint("both ranges must have the same number of ports"));
     }
     Ok((0..=target.1 - target.0)
         .map(|at| PortConfig {
@@ -220,7 +220,7 @@ fn file(text: &str, prefix: &str) -> CliResult<(String, FileTarget)> {
                             CliError::new(format!(
                                 "invalid mode specified: {value:?} is not an octal number"
                             ))
-                            .hint("write modes as 0444")
+                            .hint("use an octal mode such as 0444")
                         },
                     )?;
                 }
@@ -311,7 +311,7 @@ pub(crate) fn generic(all: &[String]) -> CliResult<BTreeMap<String, u64>> {
                 "invalid generic-resource request `{text}`, Named Generic Resources is not \
                  supported for service create or update"
             ))
-            .hint("ask for a number of them: --generic-resource gpu=1"));
+            .hint("request a count, such as --generic-resource gpu=1"));
         };
         resources.insert(kind.to_owned(), amount);
     }

@@ -58,7 +58,7 @@ use client::Client;
 use error::{CliError, CliResult};
 
 #[cfg(not(any(feature = "compiler", feature = "worker")))]
-compile_error!("without a compiler this is a worker's program: add `--features worker`");
+compile_error!("a build without the compiler needs `--features worker`");
 
 fn main() -> ExitCode {
     #[cfg(feature = "compiler")]

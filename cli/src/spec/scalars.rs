@@ -52,8 +52,8 @@ fn component(spec: &mut ServiceSpec, args: &ServiceScalars) -> CliResult<()> {
     }
     if args.stop_signal.is_some() {
         out::note(
-            "--stop-signal has no effect: a component is told to stop by the end of its listeners \
-             and requests, and ended after --stop-grace-period",
+            "--stop-signal has no effect: Skep stops a task by closing its listeners, then \
+             kills it after --stop-grace-period",
         );
     }
     if let Some(dir) = &args.workdir {
@@ -133,7 +133,7 @@ fn options(spec: &mut ServiceSpec, flags: &Options) -> CliResult<()> {
     }
     if let Some(scale) = &flags.scale_to_zero {
         if ScaleToZero::parse(scale).is_none() {
-            let rule = "it is idle=60s, of a second or more, and max=4 if it is to grow";
+            let rule = "expected idle=DURATION of at least 1s and optionally max=N, such as idle=60s,max=4";
             return Err(CliError::flag("--scale-to-zero", scale, &rule));
         }
         set("scale_to_zero", scale.clone());
@@ -144,7 +144,7 @@ fn options(spec: &mut ServiceSpec, flags: &Options) -> CliResult<()> {
     }
     if let Some(strategy) = &flags.strategy {
         if !["spread", "binpack"].contains(&strategy.as_str()) {
-            return Err(CliError::flag("--strategy", strategy, &"it is spread or binpack"));
+            return Err(CliError::flag("--strategy", strategy, &"expected spread or binpack"));
         }
         set("strategy", strategy.clone());
     }
