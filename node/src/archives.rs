@@ -17,8 +17,9 @@ use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
 use crate::tasks::task_id;
 
-/// Concurrent transfers. Each holds a thread and a list of paths; further ones wait.
-const TRANSFERS_MAX: usize = 4;
+/// Concurrent transfers. Each holds a thread and a list of paths; further ones are refused.
+/// Queueing could deadlock exports that are piped into imports.
+const TRANSFERS_MAX: usize = 8;
 /// Chunks buffered for a slow client before an export pauses.
 const CHUNKS_QUEUED_MAX: usize = 4;
 const CHUNK_BYTES: usize = 256 << 10;
@@ -83,7 +84,7 @@ impl Archives for Service {
         let (service, location) = (self.clone(), location.unwrap_or_default());
         // Spawned so that cleanup also runs when the client disconnects.
         let import = tokio::spawn(async move {
-            match location.volume.is_empty() {
+            match location.volume.is_empty() && !location.task.is_empty() {
                 true => service.extract(&location, upload).await,
                 false => service.import_volume(&location, upload).await,
             }
@@ -133,7 +134,10 @@ impl Service {
 
     /// Runs `work` on its own thread: a slow client must not occupy the small blocking pool.
     async fn transfer(&self, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
-        let _permit = self.transfers.acquire().await.map_err(internal)?;
+        let _permit = self.transfers.try_acquire().map_err(|_| {
+            let message = format!("this node already runs {TRANSFERS_MAX} directory transfers");
+            Error::new(ErrorKind::Unavailable, message).hint("retry when one has finished")
+        })?;
         let (sender, result) = oneshot::channel();
         let thread = std::thread::Builder::new().name("archive".to_owned());
         thread.spawn(move || drop(sender.send(work()))).map_err(internal)?;

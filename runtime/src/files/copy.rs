@@ -48,15 +48,15 @@ impl Tree {
         let Place { mount, path: names } = match self.find(&names) {
             Found::Place(place) => place,
             Found::File(_) => return Err(refused("is a config or a secret")),
-            Found::Folder(..) => return Err(refused("is a folder")),
+            Found::Folder(..) => return Err(refused("is a directory")),
             Found::Missing | Found::NotFolder => {
-                return Err(refused("is in none of the task's folders")
+                return Err(refused("is not in any of the task's mounts")
                     .hint("mount a volume there: `skep service update --mount-add`"));
             }
         };
         let mount = &self.mounts()[mount];
         if mount.read_only && access == Access::Write {
-            return Err(refused("can't be written: its folder is mounted for reading only"));
+            return Err(refused("is in a read-only mount"));
         }
         let place = match &mount.source {
             MountSource::Host(_, space) => open_host(names, space.clone(), access).await,
@@ -168,15 +168,15 @@ pub(super) fn in_memory(code: ErrorCode) -> io::Error {
 fn failed(path: &str, error: &io::Error) -> Error {
     use io::ErrorKind as Kind;
     let why = match error.kind() {
-        Kind::NotFound => "is not there, or its folder is not",
-        Kind::IsADirectory => "is no file",
-        Kind::NotADirectory => "leads through a file",
+        Kind::NotFound => "or its parent directory does not exist",
+        Kind::IsADirectory => "is not a regular file",
+        Kind::NotADirectory => "has a parent that is not a directory",
         Kind::StorageFull | Kind::QuotaExceeded => {
             return Error::new(
                 skep_api::ErrorKind::FailedPrecondition,
-                format!("`{path}` does not fit: its folder, or the disk, is full"),
+                format!("`{path}` does not fit: the mount or the disk is full"),
             )
-            .hint("`skep system df` tells what takes the space");
+            .hint("`skep system df` shows disk usage");
         }
         _ => return Error::invalid(format!("`{path}`: {error}")),
     };
@@ -247,12 +247,12 @@ mod tests {
         let tree = tree(folder.path());
         for (path, words) in [
             ("/data/app.conf", "is a config or a secret"),
-            ("/fixed/a", "mounted for reading only"),
-            ("/etc/passwd", "in none of the task's folders"),
-            ("/data", "is a folder"),
-            ("/data/inner", "is no file"),
-            ("/data/no/file", "its folder is not"),
-            ("/tmp/no/file", "its folder is not"),
+            ("/fixed/a", "read-only mount"),
+            ("/etc/passwd", "not in any of the task's mounts"),
+            ("/data", "is a directory"),
+            ("/data/inner", "is not a regular file"),
+            ("/data/no/file", "does not exist"),
+            ("/tmp/no/file", "does not exist"),
             ("/data/out/passwd", "/data/out/passwd"),
             ("/data/../etc/passwd", "is not an absolute path"),
             ("data/a", "is not an absolute path"),

@@ -54,7 +54,7 @@ fn files_go_into_a_tasks_folders_and_out_of_them() -> Result<()> {
     for (from, to, words) in [
         ("f.1:/run/secrets/key", "-", "is a config or a secret"),
         ("large", "f.1:/run/secrets/key", "is a config or a secret"),
-        ("large", "f.1:/etc/passwd", "in none of the task's folders"),
+        ("large", "f.1:/etc/passwd", "not in any of the task's mounts"),
         ("large", "f.2:/data/x", "not found"),
         ("large", "again", "neither path is in a task"),
     ] {

@@ -232,8 +232,11 @@ fn parent_and_name(path: &str) -> (&str, &str) {
 }
 
 fn unreadable(error: io::Error) -> Error {
-    // The tar crate quotes raw header bytes in its errors.
-    Error::invalid(format!("invalid tar archive: {}", error.to_string().escape_debug()))
+    let text = error.to_string();
+    // The tar crate quotes raw header bytes when the input is not a tar archive at all.
+    let is_readable = text.chars().all(|c| matches!(c, ' '..='~'));
+    let reason = if is_readable { &text } else { "a header is corrupt or in another format" };
+    Error::invalid(format!("invalid tar archive: {reason}"))
         .hint("nothing was changed; check the archive with `tar -tf`")
 }
 
