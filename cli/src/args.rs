@@ -242,12 +242,15 @@ pub(crate) struct Daemon {
     /// Registry for unqualified image names that are not in the local store
     #[arg(long, value_name = "HOST")]
     pub(crate) default_registry: Option<String>,
-    /// Allow plain HTTP for this registry
+    /// Allow plain HTTP or an unverified certificate for this registry
     #[arg(long = "insecure-registry", value_name = "HOST")]
     pub(crate) insecure_registries: Vec<String>,
     /// Additional CA certificates for registries
     #[arg(long = "registry-ca", value_name = "FILE")]
     pub(crate) registry_cas: Vec<PathBuf>,
+    /// Mirror to try before a registry (default registry: docker.io)
+    #[arg(long = "registry-mirror", value_name = "[REGISTRY=]URL")]
+    pub(crate) registry_mirrors: Vec<String>,
     /// Advertise a generic resource: KIND=NUMBER or KIND=ID (repeatable)
     #[arg(long = "node-generic-resource", value_name = "RESOURCE")]
     pub(crate) node_generic_resources: Vec<String>,
@@ -441,6 +444,9 @@ pub(crate) enum Image {
         /// Image name for a component, such as `web:1.0` (archives carry their own names)
         #[arg(short, long, value_name = "NAME")]
         tag: Option<String>,
+        /// Add a local directory or file to the image, read-only at this path
+        #[arg(long, value_name = "DIR:/PATH", requires = "tag")]
+        files: Vec<skep_images::FilesSource>,
         /// File to read, or `-` for standard input
         file: PathBuf,
     },

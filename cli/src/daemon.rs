@@ -45,6 +45,8 @@ struct Settings {
     #[serde(default)]
     registry_ca: Vec<PathBuf>,
     #[serde(default)]
+    registry_mirror: Vec<String>,
+    #[serde(default)]
     node_generic_resource: Vec<String>,
     #[serde(default)]
     allow_bind: Vec<PathBuf>,
@@ -133,6 +135,7 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
 
 fn node_options(args: &Daemon, file: &Settings) -> NodeOptions {
     let mut options = NodeOptions::default();
+    options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
     options
 }

@@ -1,10 +1,11 @@
 //! `skep image`: the store of the node that is asked.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Seek};
 use std::path::Path;
 
 use futures_util::{Stream, StreamExt};
 use skep_api::{Bytes, SecretBytes, Time};
+use skep_images::{FilesSource, pack_files};
 use skep_wire::pb;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -31,7 +32,7 @@ const COLUMNS: &[Column] = &[
 
 pub(crate) async fn run(client: &Client, verb: args::Image) -> CliResult<()> {
     match verb {
-        args::Image::Load { tag, file } => load(client, tag.as_deref(), &file).await,
+        args::Image::Load { tag, files, file } => load(client, tag.as_deref(), &file, files).await,
         args::Image::Save { output, images } => save(client, output.as_deref(), images).await,
         args::Image::Tag { source, target } => {
             client.node().tag_image(pb::TagImageRequest { source, target }).await?;
@@ -68,7 +69,12 @@ fn auth(image: &str) -> CliResult<Option<Vec<u8>>> {
     Ok(registry_auth::for_image(image)?.map(|auth: SecretBytes| auth.expose().to_vec()))
 }
 
-async fn load(client: &Client, tag: Option<&str>, file: &Path) -> CliResult<()> {
+async fn load(
+    client: &Client,
+    tag: Option<&str>,
+    file: &Path,
+    files: Vec<FilesSource>,
+) -> CliResult<()> {
     let mut source: Source = if file.as_os_str() == "-" {
         Box::new(tokio::io::stdin())
     } else {
@@ -89,21 +95,39 @@ async fn load(client: &Client, tag: Option<&str>, file: &Path) -> CliResult<()> 
     let is_component = magic[..read] == WASM_MAGIC;
     let source = Box::new(std::io::Cursor::new(magic[..read].to_vec()).chain(source));
     match tag {
-        Some(tag) => load_component(client, tag, source).await,
+        Some(tag) => {
+            let digest = upload_with_files(client, tag, source, files).await?;
+            out::line(&format!("Loaded image: {tag}\n{digest}"))
+        }
         None if is_component => Err(CliError::new("loading a component requires an image name")
             .hint(format!("run `skep image load -t NAME {}`", file.display()))),
         None => load_archive(client, source).await,
     }
 }
 
-async fn load_component(client: &Client, tag: &str, source: Source) -> CliResult<()> {
-    let digest = upload(client, tag, source).await?;
-    out::line(&format!("Loaded image: {tag}\n{digest}"))
-}
-
 /// Puts a component into the node's store; answers its image's digest.
 pub(crate) async fn upload(client: &Client, tag: &str, source: Source) -> CliResult<String> {
-    let first = pb::LoadImageRequest { tag: tag.to_owned(), ..Default::default() };
+    upload_with_files(client, tag, source, Vec::new()).await
+}
+
+/// Like [`upload`], with local files that become part of the image.
+pub(crate) async fn upload_with_files(
+    client: &Client,
+    tag: &str,
+    mut source: Source,
+    files: Vec<FilesSource>,
+) -> CliResult<String> {
+    let mut files_size = 0;
+    if !files.is_empty() {
+        // Packed completely first, so that an unreadable file cannot leave a partial image.
+        let mut archive = tempfile::tempfile()?;
+        pack_files(&files, &mut archive)
+            .map_err(|error| CliError::new(skep_api::Error::from(error).message))?;
+        files_size = archive.stream_position()?;
+        archive.rewind()?;
+        source = Box::new(tokio::fs::File::from_std(archive).chain(source));
+    }
+    let first = pb::LoadImageRequest { tag: tag.to_owned(), files_size, ..Default::default() };
     let chunks = chunks(source).map(|data| pb::LoadImageRequest { data, ..Default::default() });
     let stream = futures_util::stream::iter([first]).chain(chunks);
     let loaded = client.node().load_image(stream).await?.into_inner();

@@ -7,9 +7,10 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use skep_api::SecretBytes;
+use skep_images::{CredentialHelper, ImageError, StoredCredentials};
 
 use crate::error::{CliError, CliResult};
 use crate::out;
@@ -33,7 +34,9 @@ fn read() -> CliResult<Map<String, Value>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Map::new()),
         Err(error) => return Err(CliError::new(format!("{}: {error}", path.display()))),
     };
-    serde_json::from_slice(&text)
+    let text = skep_api::decode_text(&text)
+        .map_err(|error| CliError::new(format!("{}: {error}", path.display())))?;
+    serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text })
         .map_err(|error| CliError::new(format!("cannot read {}: {error}", path.display())))
 }
 
@@ -66,6 +69,11 @@ pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
         return Err(CliError::new("no password on standard input")
             .hint("pipe it in: `skep login -u NAME --password-stdin REGISTRY < file`"));
     }
+    match helper(registry)?.map(|helper| helper.store(username, password)) {
+        Some(Ok(())) => return out::line(&format!("Credentials for {registry} stored")),
+        Some(Err(error)) => out::note(&error.to_string()),
+        None => {}
+    }
     let mut config = read()?;
     let auths = config.entry("auths").or_insert_with(|| json!({}));
     let auth = STANDARD.encode(format!("{username}:{password}"));
@@ -77,15 +85,28 @@ pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
 
 /// Forgets them.
 pub(crate) fn logout(registry: &str) -> CliResult<()> {
+    let erased = helper(registry)?.map_or(Ok(false), |helper| helper.erase());
     let mut config = read()?;
     let known = config.get_mut("auths").and_then(Value::as_object_mut);
-    match known.and_then(|auths| auths.remove(registry)) {
-        None => out::line(&format!("Not logged in to {registry}")),
-        Some(_) => {
-            write(&config)?;
-            out::line(&format!("Removing login credentials for {registry}"))
-        }
+    let in_file = known.and_then(|auths| auths.remove(registry)).is_some();
+    if in_file {
+        write(&config)?;
     }
+    match erased {
+        Ok(false) if !in_file => return out::line(&format!("Not logged in to {registry}")),
+        Err(error) if !in_file => return Err(failed(error)),
+        Err(error) => out::note(&error.to_string()),
+        Ok(_) => {}
+    }
+    out::line(&format!("Removing login credentials for {registry}"))
+}
+
+fn helper(registry: &str) -> CliResult<Option<CredentialHelper>> {
+    CredentialHelper::configured(&config_file()?, registry).map_err(failed)
+}
+
+fn failed(error: ImageError) -> CliError {
+    CliError::new(skep_api::Error::from(error).message)
 }
 
 /// The credentials for an image's registry, as Docker's `X-Registry-Auth` has them; none if the
@@ -95,16 +116,12 @@ pub(crate) fn for_image(image: &str) -> CliResult<Option<SecretBytes>> {
     if !host.contains(['.', ':']) && host != "localhost" {
         return Ok(None);
     }
-    let config = read()?;
-    let Some(auth) = config.get("auths").and_then(|auths| auths.get(host)) else { return Ok(None) };
-    let encoded = auth.get("auth").and_then(Value::as_str).unwrap_or_default();
-    let unusable = || {
-        CliError::new(format!("the stored credentials for {host} are invalid"))
-            .hint(format!("log in again with `skep login -u NAME --password-stdin {host}`"))
-    };
-    let pair = STANDARD.decode(encoded).map_err(|_| unusable())?;
-    let pair = String::from_utf8(pair).map_err(|_| unusable())?;
-    let (username, password) = pair.split_once(':').ok_or_else(unusable)?;
-    let value = json!({"username": username, "password": password, "serveraddress": host});
-    Ok(Some(SecretBytes::new(URL_SAFE.encode(value.to_string()).into_bytes())))
+    let stored = StoredCredentials::find(&config_file()?, host).map_err(|error| {
+        failed(error)
+            .hint(format!("sign in again with `skep login -u NAME --password-stdin {host}`"))
+    })?;
+    if let Some(failure) = &stored.helper_failure {
+        out::note(&format!("{failure}; continuing without credentials"));
+    }
+    Ok(stored.auth.to_header(host))
 }

@@ -85,6 +85,8 @@ impl NodeConfig {
 pub struct NodeOptions {
     /// The TCP ports of this machine that tasks may connect to.
     pub allow_host_ports: Vec<u16>,
+    /// Mirrors that are tried before their registry, each `[REGISTRY=]URL`.
+    pub registry_mirrors: Vec<String>,
 }
 
 /// Where clients reach a node.

@@ -172,7 +172,9 @@ impl NodeControl for Service {
         let mut stream = request.into_inner();
         let first = stream.message().await?.unwrap_or_default();
         let source = sent(first.data, stream.map_ok(|message| message.data));
-        let image = self.swarm.images().load(&first.tag, source).await.map_err(status)?;
+        let loaded =
+            self.swarm.images().load_with_files(&first.tag, first.files_size, source).await;
+        let image = loaded.map_err(status)?;
         self.swarm.publish_image(&first.tag, &image, by).await.map_err(status)?;
         Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }))
     }

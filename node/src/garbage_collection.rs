@@ -58,7 +58,8 @@ async fn once(swarm: &Swarm) -> Result<Pruned> {
     let is_used = move |image| used.contains(&image);
     let code_bytes = move |component| sizes.get(&component).copied().unwrap_or_default();
     let pruned = store.tidy(rule, is_used, code_bytes).await?;
-    let components: BTreeSet<Digest> = store.list().iter().map(|image| image.component).collect();
+    let components: BTreeSet<Digest> =
+        store.list().iter().flat_map(|image| store.components(&image.digest)).collect();
     let retain = move || runtime.retain_code(|component| components.contains(component));
     if let Err(panic) = tokio::task::spawn_blocking(retain).await {
         tracing::error!(%panic, "compiled code that nothing needs is still there");

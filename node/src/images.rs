@@ -122,19 +122,23 @@ impl ResolveImage for Resolver {
     }
 
     #[cfg(feature = "compiler")]
-    async fn compile(
+    async fn compile_part(
         &self,
         image: &str,
+        component: Option<Digest>,
         auth: Option<&SecretBytes>,
         engine: &str,
     ) -> Result<skep_manager::CompiledImage> {
-        if self.images.component(image).is_none() {
+        if !self.images.is_intact(image).await {
             let auth = self::auth(auth.map(|auth| auth.expose().to_vec()))?;
             self.images.pull(image, &auth, &skep_images::Silent).await?;
         }
         let missing = || Error::not_found(format!("No such image: {image}"));
         let local = self.images.component(image).ok_or_else(missing)?;
-        let (made, file) = self.runtime.compile_for(engine, local.digest, &local.path).await?;
+        let component = component.unwrap_or(local.digest);
+        let is_part = self.images.components(&local.info.digest).contains(&component);
+        let path = self.images.blob(&component).filter(|_| is_part).ok_or_else(missing)?;
+        let (made, file) = self.runtime.compile_for(engine, component, &path).await?;
         let unknown = || Error::internal("this manager has no certificate yet");
         let proof = self.dialer.identity().ok_or_else(unknown)?.current().sign(&made.signed())?;
         Ok(skep_manager::CompiledImage { proof, file })

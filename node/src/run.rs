@@ -4,7 +4,7 @@ use std::future::Future;
 
 use futures_util::FutureExt;
 use skep_api::{Error, Result};
-use skep_images::{ImageStore, ImagesConfig, default_docker_config};
+use skep_images::{ImageStore, ImagesConfig, RegistryOptions, default_docker_config};
 use skep_runtime::{Runtime, RuntimeConfig};
 use skep_worker::{Binds, Exporter, Parting};
 use tokio::signal::unix::{SignalKind, signal};
@@ -50,7 +50,7 @@ pub async fn run_with(
     }
     let folder = Folder::open(&config.data_root)?;
     let binds = Binds::new(&config.allow_binds, &config.data_root)?;
-    let images = open_images(&config, &folder)?;
+    let images = open_images(&config, &options, &folder)?;
     let runtime = runtime(&config, &folder);
     let routes = Routes::new();
     let serving = CancellationToken::new();
@@ -112,7 +112,7 @@ pub async fn run_with(
     Ok(ending)
 }
 
-fn open_images(config: &NodeConfig, folder: &Folder) -> Result<ImageStore> {
+fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> Result<ImageStore> {
     let images = ImagesConfig {
         host_offers: skep_runtime::host_offers,
         default_registry: config.default_registry.clone(),
@@ -120,7 +120,12 @@ fn open_images(config: &NodeConfig, folder: &Folder) -> Result<ImageStore> {
         ca_files: config.registry_cas.clone(),
         docker_config: default_docker_config(),
     };
-    ImageStore::open(&folder.images(), images).map_err(Error::from)
+    let mut registries = RegistryOptions::default();
+    registries.mirrors.clone_from(&options.registry_mirrors);
+    registries.certificate_dirs = vec!["/etc/skep/certs.d".into(), "/etc/docker/certs.d".into()];
+    let of_user = default_docker_config().map(|file| file.with_file_name("certs.d"));
+    registries.certificate_dirs.extend(of_user);
+    ImageStore::open_with(&folder.images(), images, &registries).map_err(Error::from)
 }
 
 fn runtime(config: &NodeConfig, folder: &Folder) -> Runtime {

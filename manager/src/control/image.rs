@@ -40,6 +40,17 @@ pub trait ResolveImage: Send + Sync + 'static {
         let message = format!("no code for `{engine}` is compiled here");
         Err(Error::new(ErrorKind::Unavailable, message))
     }
+
+    /// Like [`Self::compile`], for one component of an image that may have several.
+    async fn compile_part(
+        &self,
+        image: &str,
+        _component: Option<skep_api::Digest>,
+        auth: Option<&SecretBytes>,
+        engine: &str,
+    ) -> Result<CompiledImage> {
+        self.compile(image, auth, engine).await
+    }
 }
 
 /// Code that was compiled for another node.

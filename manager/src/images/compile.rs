@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use skep_api::{Caller, Digest, Error, ErrorKind, Id, Node, NodeRole, Result};
+use skep_api::{Caller, Error, ErrorKind, Id, Node, NodeRole, Result};
 use skep_manager_core::View;
 use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{from_status, pb};
@@ -26,7 +26,13 @@ impl Blobs {
         let component =
             component.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
         let auth = component.registry_auth.as_ref();
-        let made = self.images.compile(&component.image, auth, &request.engine).await;
+        for blob in self.store.all_blobs_of(&image) {
+            // If this fails, the image may still be at its registry.
+            self.repair(image, blob).await;
+        }
+        // Older nodes name no component: their images have only one.
+        let part = (!request.blob.is_empty()).then(|| digest(&request.blob)).transpose()?;
+        let made = self.images.compile_part(&component.image, part, auth, &request.engine).await;
         match made {
             Ok(CompiledImage { proof, file }) => {
                 let proof = Ok(pb::BlobPiece { data: proof.encode_to_vec() });
@@ -34,7 +40,7 @@ impl Blobs {
                 Ok(stream::iter([proof]).chain(code).boxed())
             }
             Err(error) if error.kind == ErrorKind::Unavailable && request.node_id.is_empty() => {
-                self.ask_others(&view, node, image, &request.engine, error).await
+                self.ask_others(&view, node, request, error).await
             }
             Err(error) => Err(error),
         }
@@ -45,15 +51,13 @@ impl Blobs {
         &self,
         view: &View,
         node: Id<Node>,
-        image: Digest,
-        engine: &str,
+        request: &pb::GetBlobRequest,
         own: Error,
     ) -> Result<Messages<pb::BlobPiece>> {
         let mut refusals = vec![own.to_string()];
         let seats = view.nodes().filter_map(|node| node.seat.as_ref());
         for seat in seats.filter(|seat| seat.addr != self.group.member.addr) {
-            let (image, engine, node_id) = (image.0.to_vec(), engine.to_owned(), node.to_string());
-            let request = pb::GetBlobRequest { image, engine, node_id, ..Default::default() };
+            let request = pb::GetBlobRequest { node_id: node.to_string(), ..request.clone() };
             match BlobsClient::new(self.group.member.links.to(&seat.addr)).get(request).await {
                 Ok(pieces) => return Ok(pieces.into_inner().boxed()),
                 Err(status) => refusals.push(format!("{}: {}", seat.addr, from_status(&status))),

@@ -100,7 +100,7 @@ pub(crate) async fn listed(
 
 /// Fetches an image from any manager; says whether it is here.
 async fn fetch(group: &Group, store: &ImageStore, view: &View, name: &str, image: Digest) -> bool {
-    if store.inspect(name).is_ok_and(|info| info.digest == image) {
+    if store.inspect(name).is_ok_and(|info| info.digest == image) && store.is_intact(name).await {
         return true;
     }
     let others = view.nodes().filter_map(|node| node.seat.as_ref());

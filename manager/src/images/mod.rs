@@ -13,7 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use skep_api::{Caller, ComponentSpec, Digest, Error, Id, Node, NodeRole, Result};
+use skep_api::{Caller, ComponentSpec, Digest, Error, ErrorKind, Id, Node, NodeRole, Result};
 use skep_images::{BlobSource, ImageStore, Pieces};
 use skep_manager_core::View;
 use skep_wire::pb::blobs_client::BlobsClient;
@@ -55,12 +55,35 @@ impl Blobs {
             // Nobody learns which images there are by asking for them.
             return Err(missing());
         }
-        let blobs = self.store.blobs_of(&image).ok_or_else(missing)?;
-        let path = self.store.blob(&blob).filter(|_| blobs.contains(&blob)).ok_or_else(missing)?;
+        if !self.store.all_blobs_of(&image).contains(&blob) {
+            return Err(missing());
+        }
+        if !request.local_only && !self.repair(image, blob).await {
+            let message = "no manager has an undamaged copy; load or pull the image again";
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        let path = self.store.blob(&blob).ok_or_else(missing)?;
         let file = tokio::fs::File::open(&path).await.map_err(|error| {
             Error::internal(format!("can't read `{}`: {error}", path.display()))
         })?;
         Ok(pieces(file))
+    }
+
+    /// Replaces a damaged blob with another manager's copy. Returns whether it is intact now.
+    async fn repair(&self, image: Digest, blob: Digest) -> bool {
+        if self.store.is_blob_intact(&blob).await {
+            return true;
+        }
+        tracing::warn!(%image, %blob, "a blob is damaged and is fetched from another manager");
+        let view = self.group.board().view();
+        let seats = view.nodes().filter_map(|node| node.seat.as_ref());
+        for seat in seats.filter(|seat| seat.addr != self.group.member.addr) {
+            let source = Manager::at(self.group.member.links.to(&seat.addr), image);
+            if self.store.restore_blob(blob, &source).await.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
     async fn hold(&self, request: &pb::HoldRequest) -> Result<()> {
@@ -116,7 +139,7 @@ impl Manager {
 impl BlobSource for Manager {
     async fn read(&self, blob: Digest) -> std::io::Result<Pieces> {
         let (image, blob) = (self.image.0.to_vec(), blob.0.to_vec());
-        let request = pb::GetBlobRequest { image, blob, ..Default::default() };
+        let request = pb::GetBlobRequest { image, blob, local_only: true, ..Default::default() };
         let pieces = BlobsClient::new(self.channel.clone()).get(request).await;
         let pieces = pieces.map_err(std::io::Error::other)?.into_inner();
         Ok(pieces.map_ok(|piece| Bytes::from(piece.data)).map_err(std::io::Error::other).boxed())

@@ -14,6 +14,7 @@ mod docker;
 mod errors;
 mod foreground;
 mod host_access;
+mod images;
 mod ingress;
 mod limits;
 mod lists;

@@ -8,7 +8,7 @@ use skep_tests::swarm::{Swarm, Task};
 use skep_tests::{Setup, binary, wait_for};
 
 /// `skep` as `--no-default-features --features worker` builds it.
-fn without_compiler() -> Result<PathBuf> {
+pub(crate) fn without_compiler() -> Result<PathBuf> {
     let built = binary()?.with_file_name("skep-worker");
     let how = "`skep-worker` is not built: `cargo xtask test` does that";
     built.is_file().then_some(built).context(how)

@@ -8,6 +8,7 @@ mod compiled;
 mod disk;
 mod docker;
 mod failures;
+mod images;
 mod ingress;
 mod joining;
 mod keys;

@@ -11,8 +11,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use hyper::{Request, Response};
 use skep_api::{Assignment, Digest, Durations, Error, Time, WorkloadKind};
-use skep_images::{Auth, BlobSource, ImageError, ImageStore, LocalComponent, Pieces, Silent};
-use skep_runtime::{Component, HttpBody, Outcome, Plan, PlanExtension, Runtime, Sandbox};
+use skep_images::{
+    Auth, BlobSource, ImageError, ImageStore, Pieces, RunnableImage, RunnablePart, Silent,
+};
+use skep_runtime::{
+    AppPart, Component, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime, Sandbox,
+};
 use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{from_status, pb};
 use skep_worker_core::Usage;
@@ -108,11 +112,17 @@ pub(crate) struct Sandboxes {
 #[async_trait]
 impl Engine for Sandboxes {
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
-        let local = self.component(task).await?;
-        let began = clock::now();
-        let component = self.compiled(&task.grant.image, &local).await?;
-        self.trace(task, "compile", began);
-        Ok(Box::new(Compiled { runtime: self.runtime.clone(), component }))
+        let image = task.grant.image.as_str();
+        if self.images.component(image).is_some() {
+            match self.ready(task).await {
+                Err(error) if !self.images.is_intact(image).await => {
+                    tracing::warn!(%error, image, "the image is damaged and is fetched again");
+                }
+                result => return result,
+            }
+        }
+        self.download(task).await?;
+        self.ready(task).await
     }
 
     fn compiled(&self) -> BTreeSet<Digest> {
@@ -124,12 +134,25 @@ impl Engine for Sandboxes {
 }
 
 impl Sandboxes {
-    /// The component of a pinned image: what is here needs no network.
-    async fn component(&self, task: &Assignment) -> Result<LocalComponent, Error> {
-        let image = task.grant.image.as_str();
-        if let Some(local) = self.images.component(image) {
-            return Ok(local);
+    /// Unpacks and compiles a task's image, which is in the local store.
+    async fn ready(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
+        let image = self.images.runnable(&task.grant.image).await?;
+        let (began, mut parts) = (clock::now(), Vec::new());
+        for part in &image.parts {
+            let component = self.compiled(&task.grant.image, part).await?;
+            let files = part.files.as_ref().map(|path| ImageFiles::open(path, image.clone()));
+            let files = files.transpose().map_err(|error| {
+                Error::internal(format!("cannot open the files of the image: {error}"))
+            })?;
+            parts.push((component, files));
         }
+        self.trace(task, "compile", began);
+        Ok(Box::new(Compiled { runtime: self.runtime.clone(), image, parts }))
+    }
+
+    /// Brings a task's image into the local store, or repairs it there.
+    async fn download(&self, task: &Assignment) -> Result<(), Error> {
+        let image = task.grant.image.as_str();
         let auth = match &task.registry_auth {
             Some(header) => Auth::from_header(&String::from_utf8_lossy(header.expose()))?,
             None => Auth::FromConfig,
@@ -139,7 +162,9 @@ impl Sandboxes {
         // more, the managers may have.
         if let Err(refused) = self.images.pull(image, &auth, &Silent).await {
             self.fetch(image).await.map_err(|error| match error {
-                ImageError::Peer { .. } if !matches!(refused, ImageError::NoSuchImage { .. }) => {
+                ImageError::Peer { .. } | ImageError::NoSuchImage { .. }
+                    if !matches!(refused, ImageError::NoSuchImage { .. }) =>
+                {
                     refused
                 }
                 error => error,
@@ -147,13 +172,9 @@ impl Sandboxes {
         }
         self.pulls.add(began.elapsed());
         self.trace(task, "pull", since);
-        // It may have been removed again by a user in this very moment.
-        let local = self.images.component(image);
-        local.ok_or_else(|| Error::not_found(format!("No such image: {image}")))
+        Ok(())
     }
-}
 
-impl Sandboxes {
     /// A step of a task's start that began then is over.
     fn trace(&self, task: &Assignment, step: &str, began: Time) {
         if let Some(tracer) = &self.tracer {
@@ -163,13 +184,13 @@ impl Sandboxes {
 
     /// The code of a pinned image's component, compiled here.
     #[cfg(feature = "compiler")]
-    async fn compiled(&self, _: &str, local: &LocalComponent) -> Result<Component, Error> {
+    async fn compiled(&self, _: &str, local: &RunnablePart) -> Result<Component, Error> {
         Ok(self.runtime.prepare(local.digest, &local.path).await?)
     }
 
     /// The code of a pinned image's component, which managers compile.
     #[cfg(not(feature = "compiler"))]
-    async fn compiled(&self, image: &str, local: &LocalComponent) -> Result<Component, Error> {
+    async fn compiled(&self, image: &str, local: &RunnablePart) -> Result<Component, Error> {
         let nobody = || Error::internal("nobody here knows whom to trust with compiling");
         let passport = self.passport.clone().ok_or_else(nobody)?;
         let (channel, image) = (self.managers.clone(), digest_of(image)?);
@@ -211,16 +232,30 @@ impl BlobSource for Managers {
 
 struct Compiled {
     runtime: Runtime,
-    component: Component,
+    image: Arc<RunnableImage>,
+    /// The code and the files of each part of the image; never empty.
+    parts: Vec<(Component, Option<ImageFiles>)>,
 }
 
 impl Ready for Compiled {
     fn kind(&self) -> WorkloadKind {
-        self.component.kind()
+        self.parts[0].0.kind()
     }
 
-    fn start(&self, plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error> {
-        Ok(Arc::new(self.runtime.start_extended(&self.component, plan, extension)?))
+    fn start(
+        &self,
+        mut plan: Plan,
+        mut extension: PlanExtension,
+    ) -> Result<Arc<dyn Running>, Error> {
+        if let Some(app) = &self.image.app {
+            let parts = self.parts.iter().cloned().map(|(code, files)| AppPart::new(code, files));
+            return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan, extension)?));
+        }
+        let (component, files) = &self.parts[0];
+        component.check_policy(&extension.grant)?;
+        self.image.defaults.apply(&mut plan.grant);
+        extension.image_files.clone_from(files);
+        Ok(Arc::new(self.runtime.start_extended(component, plan, extension)?))
     }
 }
 

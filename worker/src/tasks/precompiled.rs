@@ -26,12 +26,13 @@ pub(crate) struct Managers {
 impl CompileElsewhere for Managers {
     async fn compile(
         &self,
-        _component: Digest,
+        component: Digest,
         engine: &str,
         entry: File,
     ) -> Result<Vec<u8>, Error> {
         let (image, engine) = (self.image.0.to_vec(), engine.to_owned());
-        let request = pb::GetBlobRequest { image, engine, ..Default::default() };
+        let blob = component.0.to_vec();
+        let request = pb::GetBlobRequest { image, blob, engine, ..Default::default() };
         let answer = BlobsClient::new(self.channel.clone()).get(request).await;
         let mut pieces = answer.map_err(|status| from_status(&status))?.into_inner();
         let mut next = async || pieces.message().await.map_err(|status| from_status(&status));

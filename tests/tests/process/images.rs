@@ -1,0 +1,66 @@
+//! Files in images, and credential helpers.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use anyhow::Result;
+use skep_tests::{Access, Daemon, PASSWORD, Registry, Setup, USER, guest, wait_for};
+
+#[test]
+fn image_files_are_read_only_and_lie_beneath_mounts() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let site = daemon.folder().join("site");
+    fs::create_dir(&site)?;
+    fs::write(site.join("page"), "hello")?;
+    let files = format!("{}:/srv", site.display());
+    let wasm = guest("files")?.display().to_string();
+    daemon.skep(&["image", "load", &wasm, "-t", "site:1", "--files", &files])?.ok()?;
+    for (name, target, expected) in [
+        ("inside", "/srv/data", ["ls /srv: data/ page", "cat /srv/page: hello", "write /x: error"]),
+        ("root", "/", ["ls /srv: error", "cat /srv/page: error", "write /x: 1 bytes"]),
+    ] {
+        let create = format!(
+            "service create -d --name {name} --mount type=volume,target={target} site:1 \
+             ls /srv cat /srv/page write /x y wait"
+        );
+        daemon.skep(&create.split(' ').collect::<Vec<_>>())?.ok()?;
+        let logs = || daemon.skep(&["service", "logs", "--raw", name])?.ok();
+        let text = wait_for("its output", logs, |text| text.contains("waits"))?;
+        assert!(expected.iter().all(|line| text.contains(line)), "{text}");
+    }
+    Ok(())
+}
+
+const HELPER: &str = r#"#!/bin/sh
+case $1 in
+store) cat > "$0.json" ;;
+erase) rm "$0.json" ;;
+get) cat "$0.json" 2> /dev/null || { echo credentials not found; exit 1; } ;;
+esac
+"#;
+
+#[test]
+fn a_credential_helper_keeps_the_registry_password() -> Result<()> {
+    let (registry, home) = (Registry::start(Access::Password)?, tempfile::tempdir()?);
+    let (helper, config) =
+        (home.path().join("docker-credential-test"), r#"{"credsStore": "test"}"#);
+    fs::write(&helper, HELPER)?;
+    fs::set_permissions(&helper, fs::Permissions::from_mode(0o755))?;
+    fs::write(home.path().join("config.json"), config)?;
+    let client_env = vec![
+        ("PATH".to_owned(), format!("{}:{}", home.path().display(), std::env::var("PATH")?)),
+        ("DOCKER_CONFIG".to_owned(), home.path().display().to_string()),
+    ];
+    let daemon = Daemon::start_with(Setup { client_env, ..Setup::default() })?;
+    let (host, image) = (format!("127.0.0.1:{}", registry.port()), registry.image("web:1"));
+    daemon.load("files", &image)?;
+    daemon
+        .skep_input(&["login", "-u", USER, "--password-stdin", &host], PASSWORD.as_bytes())?
+        .ok()?;
+    assert_eq!(fs::read_to_string(home.path().join("config.json"))?, config);
+    daemon.skep(&["image", "push", &image])?.ok()?;
+    daemon.skep(&["logout", &host])?.ok()?;
+    let refused = daemon.skep(&["image", "push", &image])?.refused()?;
+    assert!(refused.contains("it needs credentials"), "{refused}");
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Images that travel between nodes: apps of several components, and repairs.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use skep_tests::swarm::Swarm;
+use skep_tests::{Setup, guest};
+
+use crate::compiled::without_compiler;
+
+const CREATE: &str = "service create -d --name web -p 8080:80 --constraint node.role==worker web:1";
+
+fn hex_digest(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// An OCI archive with the Spin app `web:1`, which has two components.
+fn spin_archive(directory: &Path) -> Result<Vec<u8>> {
+    fs::create_dir_all(directory.join("blobs/sha256"))?;
+    let blob = |media_type: &str, bytes: Vec<u8>| -> Result<Value> {
+        let hex = hex_digest(&bytes);
+        fs::write(directory.join("blobs/sha256").join(&hex), &bytes)?;
+        Ok(json!({"mediaType": media_type, "digest": format!("sha256:{hex}"), "size": bytes.len()}))
+    };
+    let (mut layers, mut components, mut triggers) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, route) in [("hello-http", "/..."), ("rt-http", "/headers")] {
+        layers.push(blob("application/wasm", fs::read(guest(id)?)?)?);
+        components.push(json!({"id": id, "source": layers.last(), "env": {"TASK": "the app"}}));
+        let config = json!({"component": id, "route": route});
+        triggers.push(json!({"trigger_type": "http", "trigger_config": config}));
+    }
+    let app = json!({"components": components, "triggers": triggers}).to_string();
+    let config = blob("application/vnd.fermyon.spin.application.v1+config", app.into())?;
+    let manifest = json!({"config": config, "layers": layers}).to_string();
+    let mut manifest = blob("application/vnd.oci.image.manifest.v1+json", manifest.into())?;
+    manifest["annotations"] = json!({"org.opencontainers.image.ref.name": "web:1"});
+    let index = json!({"schemaVersion": 2, "manifests": [manifest]});
+    fs::write(directory.join("index.json"), index.to_string())?;
+    Ok(Command::new("tar").args(["-cf", "-", "."]).current_dir(directory).output()?.stdout)
+}
+
+#[test]
+fn managers_compile_each_component_of_an_app() -> Result<()> {
+    let mut swarm = Swarm::form(1, 0)?;
+    swarm.add_with("w1", Setup { binary: Some(without_compiler()?), ..Setup::default() })?;
+    swarm.join("w1", "worker", "m1")?.ok()?;
+    let archive = spin_archive(&swarm["m1"].folder().join("app"))?;
+    swarm["m1"].skep_input(&["image", "load", "-"], &archive)?.ok()?;
+    swarm["m1"].skep(&CREATE.split(' ').collect::<Vec<_>>())?.ok()?;
+    let first = swarm.wait_http("w1", 8080)?;
+    ensure!(first.body.contains("Hello from the app"), "{first:?}");
+    let second = swarm.get("w1", 8080, "/headers")?;
+    ensure!(second.body.contains("spin-matched-route"), "{second:?}");
+    Ok(())
+}
+
+#[test]
+fn one_good_copy_repairs_a_damaged_image() -> Result<()> {
+    let swarm = Swarm::form(2, 1)?;
+    let wasm = fs::read(guest("hello-http")?)?;
+    let blob = |node: &str| swarm[node].data().join("images/blobs/sha256").join(hex_digest(&wasm));
+    for node in ["w1", "m1"] {
+        swarm[node].load("hello-http", "web:1")?;
+        fs::write(blob(node), "damaged")?;
+    }
+    swarm["m1"].skep(&CREATE.split(' ').collect::<Vec<_>>())?.ok()?;
+    swarm.wait_http("w1", 8080)?;
+    ensure!(fs::read(blob("w1"))? == wasm && fs::read(blob("m1"))? == wasm);
+    Ok(())
+}
