@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::CapabilitySet;
-use skep_api::{Bytes, NanoCpus, NodeDescription};
+use skep_api::{Bytes, NanoCpus, NodeDescription, Workload};
 use skep_runtime::ProcessLimits;
 
 use crate::config::NodeConfig;
@@ -44,7 +44,10 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
         )]),
         lowest_port: lowest_port(),
         generic: config.generic_resources.clone(),
-        platforms: PLATFORMS.iter().map(|name| (*name).to_owned()).collect(),
+        platforms: PLATFORMS
+            .iter()
+            .flat_map(|name| ["", Workload::PLATFORM_APPS].map(|suffix| format!("{name}{suffix}")))
+            .collect(),
         compiled: Default::default(),
         issuer: None,
         level: config.feature_level,
