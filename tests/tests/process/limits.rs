@@ -26,7 +26,7 @@ struct Node {
 
 impl Node {
     fn start() -> Result<Self> {
-        let launcher = vec!["prlimit".to_owned(), CAP.to_owned()];
+        let launcher = ["prlimit", CAP, "--nofile=1024"].map(str::to_owned).to_vec();
         // Thread stacks count towards the cap, so their number must not follow the machine's cores.
         let env = vec![("TOKIO_WORKER_THREADS".to_owned(), "2".to_owned())];
         let daemon = Daemon::start_with(Setup { launcher, env, ..Setup::default() })?;

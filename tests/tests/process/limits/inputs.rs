@@ -122,8 +122,8 @@ pub(super) const INPUTS: &[Input] = &[
     input("name bytes", "63", 64, None, |node, n| {
         node.skep(&["network", "create", &"n".repeat(n)])
     }),
-    input("published ports", "ports", 50_000, None, |node, n| {
-        let range = format!("10000-{}", 10_000 + n);
+    input("published ports", "128", 30_000, None, |node, n| {
+        let range = format!("30000-{}", 30_000 + n);
         node.skep(&["service", "create", "-d", &format!("--publish={range}:{range}"), "web:1"])
     }),
     input("config bytes", "1024000", 1 << 30, Some(100_000), |node, n| {
@@ -216,7 +216,9 @@ pub(super) const INPUTS: &[Input] = &[
         node.skep(&["image", "load", sparse(node, b"\0asm\x0d\0\x01\0", n)?, "-t", "large:1"])
     }),
     input("archive files", "4096", 4200, None, |node, n| archive(node, "{}", n)),
-    input("archive index bytes", "MiB", 5 << 20, None, |node, n| archive(node, &" ".repeat(n), 0)),
+    input("archive index bytes", "4194304", 5 << 20, None, |node, n| {
+        archive(node, &" ".repeat(n), 0)
+    }),
 ];
 
 const SERVICE: &str = "services:\n  web:\n    image: web:1\n    deploy: {replicas: 0}\n";
