@@ -105,16 +105,36 @@ pub(crate) struct Resolver {
     pub(crate) dialer: crate::dialer::Dialer,
 }
 
+impl Resolver {
+    /// Sets the platform that the image's imports and layout require of a node.
+    fn with_platform(&self, image: &str, mut workload: Workload) -> Workload {
+        if let Some(required) = self.images.requirements(image) {
+            let platform = &mut workload.platform;
+            *platform = skep_runtime::required_platform(platform, &required.imports);
+            if required.needs_new_node && !platform.ends_with(Workload::PLATFORM_APPS) {
+                platform.push_str(Workload::PLATFORM_APPS);
+            }
+        }
+        workload
+    }
+}
+
 #[tonic::async_trait]
 impl ResolveImage for Resolver {
     async fn resolve(&self, image: &str, auth: Option<&SecretBytes>) -> Result<ResolvedImage> {
         let auth = self::auth(auth.map(|auth| auth.expose().to_vec()))?;
         let resolved = self.images.resolve(image, &auth).await?;
-        Ok(ResolvedImage { pinned: resolved.pinned, workload: resolved.workload })
+        let workload = resolved.workload.map(|found| self.with_platform(&resolved.pinned, found));
+        Ok(ResolvedImage { pinned: resolved.pinned, workload })
     }
 
     fn known(&self, image: &str) -> Option<Workload> {
-        self.images.workload(image)
+        self.images.workload(image).map(|found| self.with_platform(image, found))
+    }
+
+    fn missing_imports(&self, image: &str) -> Vec<String> {
+        let imports = self.images.requirements(image).into_iter().flat_map(|found| found.imports);
+        imports.filter(|import| !skep_runtime::host_offers(import)).collect()
     }
 
     fn loaded(&self, image: &str) -> Option<(String, ImageInfo)> {

@@ -114,7 +114,7 @@ pub async fn run_with(
 
 fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> Result<ImageStore> {
     let images = ImagesConfig {
-        host_offers: skep_runtime::host_offers,
+        host_offers: skep_runtime::host_links,
         default_registry: config.default_registry.clone(),
         insecure_registries: config.insecure_registries.clone(),
         ca_files: config.registry_cas.clone(),

@@ -10,7 +10,7 @@ use skep_api::{
     ServiceSpec, Workload,
 };
 use skep_images::ImageStore;
-use skep_manager_core::{Change, Object, View, admit_put_image, admit_workload};
+use skep_manager_core::{Change, Object, View, admit_imports, admit_put_image, admit_workload};
 use skep_wire::pb;
 
 use crate::images::hold_by_most;
@@ -25,6 +25,11 @@ pub trait ResolveImage: Send + Sync + 'static {
 
     /// What an image is, if that is known without asking anybody.
     fn known(&self, image: &str) -> Option<Workload>;
+
+    /// The imports of a held or just resolved image that the host does not provide.
+    fn missing_imports(&self, _image: &str) -> Vec<String> {
+        Vec::new()
+    }
 
     /// The whole name and the image, if it was loaded here and no registry has it.
     fn loaded(&self, image: &str) -> Option<(String, ImageInfo)>;
@@ -143,6 +148,31 @@ impl Found {
         }
         Ok(())
     }
+}
+
+/// Applies the swarm's import settings to the services that get a new or newly inspected image.
+/// `stack` is the scope of the caller's credential.
+pub(crate) fn check_imports(
+    view: &View,
+    images: &dyn ResolveImage,
+    stack: Option<&str>,
+    changes: &[Change],
+) -> Result<()> {
+    for change in changes {
+        let (Change::Create(Object::Service(service)) | Change::Update(Object::Service(service))) =
+            change
+        else {
+            continue;
+        };
+        let image = &service.spec.task.component.image;
+        let is_same = |stored: &Service| {
+            stored.spec.task.component.image == *image && stored.workload == service.workload
+        };
+        if !view.service(service.id).is_some_and(is_same) {
+            admit_imports(&view.settings(), stack, service, &images.missing_imports(image))?;
+        }
+    }
+    Ok(())
 }
 
 /// When a stack's images are looked up.

@@ -7,12 +7,12 @@ use skep_api::{
 use skep_manager_core::{
     Action, Admitted, Change, Content, Prune, RollbackStep, ServiceWrite, StackRequest, Verb, View,
     admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
-    admit_rollback_stack, admit_stack, admit_update_service, closed_ports, note_deed,
-    unapplied_network_changes,
+    admit_rollback_stack, admit_stack, admit_update_service, closed_ports, missing_imports_warning,
+    note_deed, unapplied_network_changes,
 };
 use skep_wire::pb;
 
-use super::image::{Found, Lookup, pin};
+use super::image::{Found, Lookup, check_imports, pin};
 use super::{Inner, names, pruned};
 use crate::images::{fetch_listed, hold_by_most};
 use crate::raft::ProposeError;
@@ -60,6 +60,7 @@ impl Inner {
         }
         admit_owner(&view, self.stack.as_deref(), &mut changes)?;
         admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
+        check_imports(&view, &*self.images, self.stack.as_deref(), &changes)?;
         note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
         Ok((changes, outcome))
     }
@@ -104,6 +105,12 @@ impl Inner {
         fetch_listed(&self.group, &self.store, &spec.task.component.image).await;
         let had = before.map(|service| service.spec.as_ref());
         pin(&*self.images, lookup, spec, had, found).await?;
+        let image = &spec.task.component.image;
+        if had.is_none_or(|had| had.task.component.image != *image) {
+            found
+                .warnings
+                .extend(missing_imports_warning(spec, &self.images.missing_imports(image)));
+        }
         if let Some(before) = before {
             found.compare(before, spec);
         }

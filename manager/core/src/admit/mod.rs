@@ -12,6 +12,7 @@ mod authority;
 mod config;
 mod differ;
 mod image;
+mod imports;
 mod limits;
 mod name;
 mod network;
@@ -44,6 +45,8 @@ pub use self::authority::{
 };
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
 pub use self::image::{admit_put_image, admit_remove_image};
+pub(crate) use self::imports::denies_wasi_0_3;
+pub use self::imports::{admit_imports, missing_imports_warning};
 pub use self::network::{
     INGRESS_NETWORK, admit_create_network, admit_remove_network, refuse_predefined,
 };

@@ -2,6 +2,7 @@
 
 use skep_api::{EXTRA_HOSTS_LABEL, GrantExtension, Task, parse_extra_hosts};
 
+use crate::admit::denies_wasi_0_3;
 use crate::store::View;
 
 /// The extension for `task`, or `None` if its spec is gone.
@@ -17,5 +18,10 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
         *extension.health_request = check.request();
     }
     extension.templates = super::templates::templates(view, task, spec).map(Box::new);
+    let settings = view.settings();
+    extension.strict_imports = settings.strict_imports;
+    extension.deny_wasi_0_3 = view
+        .service(task.service)
+        .is_some_and(|service| denies_wasi_0_3(view, settings.wasi_0_3, service));
     Some(extension)
 }
