@@ -1,5 +1,6 @@
 //! `cargo xtask soak`: what takes longer than anybody waits for.
 
+pub(crate) mod apps;
 pub(crate) mod node;
 pub(crate) mod upgrade;
 

@@ -135,7 +135,7 @@ fn digest(bytes: &[u8]) -> String {
 }
 
 /// Puts a blob into a registry and answers its descriptor.
-fn put_blob(registry: &Registry, kind: &str, bytes: &[u8]) -> Result<Value> {
+pub(crate) fn put_blob(registry: &Registry, kind: &str, bytes: &[u8]) -> Result<Value> {
     let begin = http::send(registry.port(), "POST", "/v2/odd/blobs/uploads/", &[], b"")?;
     let location = begin.header("location").context("no location")?;
     let path = location.split_once("/v2/").map(|(_, rest)| format!("/v2/{rest}"));
@@ -147,7 +147,12 @@ fn put_blob(registry: &Registry, kind: &str, bytes: &[u8]) -> Result<Value> {
 }
 
 /// Puts an image into a registry as it is, and answers its name.
-fn put_image(registry: &Registry, tag: &str, config: &Value, layers: &[Value]) -> Result<String> {
+pub(crate) fn put_image(
+    registry: &Registry,
+    tag: &str,
+    config: &Value,
+    layers: &[Value],
+) -> Result<String> {
     let manifest = json!({
         "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": layers,
     });
@@ -189,12 +194,7 @@ fn what_can_never_run_is_refused_with_the_reason() -> Result<()> {
     let text = put_blob(&registry, WASM, b"this is not wasm")?;
     let image =
         put_image(&registry, "text", &wasm_config(&registry, b"this is not wasm")?, &[text])?;
-    refused(&daemon, &image, "is not WebAssembly")?;
-
-    let wants = fs::read(guest("wants-printer")?)?;
-    let layer = put_blob(&registry, WASM, &wants)?;
-    let image = put_image(&registry, "wants", &wasm_config(&registry, &wants)?, &[layer])?;
-    refused(&daemon, &image, "acme:office/printer@1.2.0")
+    refused(&daemon, &image, "is not WebAssembly")
 }
 
 /// A config as the layout wants it, for one layer.

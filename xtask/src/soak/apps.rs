@@ -1,0 +1,86 @@
+//! `cargo xtask soak apps`: builds `tests/apps` with the real SDKs and uses each app on a swarm.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::command::{self, cargo, repository};
+use crate::install;
+
+/// Each Rust app's directory, target and artifact. Spin's SDK 5 builds a preview1 library module.
+const RUST: [(&str, &str, &str); 5] = [
+    ("spin5", "wasm32-wasip1", "app_spin5.wasm"),
+    ("spin6", "wasm32-wasip2", "app_spin6.wasm"),
+    ("spin7", "wasm32-wasip2", "app_spin7.wasm"),
+    ("wasmcloud", "wasm32-wasip2", "app_wasmcloud.wasm"),
+    ("wstd", "wasm32-wasip2", "app-wstd.wasm"),
+];
+const PYTHON: [&str; 2] = ["componentize-py==0.25.1", "spin-sdk==5.0.0"];
+const JAVASCRIPT: [&str; 3] =
+    ["@bytecodealliance/componentize-js@0.23.0", "esbuild@0.28.2", "hono@5.0.3"];
+
+/// Builds the apps into `target/apps` and runs their tests.
+pub(crate) fn run() -> Result<()> {
+    install::test_programs()?;
+    let (sources, out) = (repository().join("tests/apps"), repository().join("target/apps"));
+    rust(&sources, &out)?;
+    python(&sources, &out)?;
+    javascript(&sources, &out)?;
+    command::run(cargo().args(["build", "--workspace", "--bins"]))?;
+    let tests = ["test", "--workspace", "--test", "process", "--", "--ignored", "sdk_apps::"];
+    command::run(cargo().args(tests))
+}
+
+fn rust(sources: &Path, out: &Path) -> Result<()> {
+    command::run(Command::new("rustup").args(["target", "add", "wasm32-wasip1", "wasm32-wasip2"]))?;
+    for (name, target, artifact) in RUST {
+        let build = ["build", "--locked", "--target", target, "--target-dir"];
+        command::run(cargo().current_dir(sources.join(name)).args(build).arg(out))?;
+        fs::copy(out.join(target).join("debug").join(artifact), out.join(format!("{name}.wasm")))?;
+    }
+    Ok(())
+}
+
+fn python(sources: &Path, out: &Path) -> Result<()> {
+    let (venv, app) = (out.join("venv"), out.join("python"));
+    command::run(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
+    command::run(Command::new(venv.join("bin/pip")).args(["install", "--quiet"]).args(PYTHON))?;
+    // The build writes `__pycache__` beside the source.
+    fs::create_dir_all(&app)?;
+    fs::copy(sources.join("python/app.py"), app.join("app.py"))?;
+    command::run(
+        Command::new(venv.join("bin/componentize-py"))
+            .current_dir(app)
+            .env("VIRTUAL_ENV", venv)
+            .args([
+                "-w",
+                "spin:up/http-trigger@4.1.0",
+                "componentize",
+                "app",
+                "-o",
+                "../python.wasm",
+            ]),
+    )
+}
+
+fn javascript(sources: &Path, out: &Path) -> Result<()> {
+    let install = ["install", "--no-audit", "--no-fund", "--prefix"];
+    command::run(Command::new("npm").args(install).arg(out).args(JAVASCRIPT))?;
+    let modules = out.join("node_modules");
+    command::run(
+        Command::new(modules.join(".bin/esbuild"))
+            .current_dir(out)
+            .env("NODE_PATH", &modules)
+            .arg(sources.join("hono/app.js"))
+            .args(["--bundle", "--format=esm", "--outfile=app.js"]),
+    )?;
+    // The rest is the build of a project from `skep new`.
+    let template = repository().join("cli/templates/js");
+    fs::create_dir_all(out.join("wit"))?;
+    fs::copy(template.join("world.wit"), out.join("wit/world.wit"))?;
+    fs::copy(template.join("build.mjs"), out.join("build.mjs"))?;
+    command::run(Command::new("node").current_dir(out).arg("build.mjs"))?;
+    Ok(fs::rename(out.join("app.wasm"), out.join("hono.wasm"))?)
+}
