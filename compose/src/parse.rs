@@ -179,13 +179,17 @@ pub(crate) fn parse(text: &str) -> Result<Node, ComposeError> {
             "a compose file may have at most {max} bytes, got {size}"
         )));
     }
-    if text.bytes().filter(|byte| b",:[]{}?&*!'\"".contains(byte)).count() > INDICATORS_MAX {
+    if text.bytes().filter(|byte| b",:[]{}?&*!#'\"".contains(byte)).count() > INDICATORS_MAX {
         let message =
             format!("a compose file may have at most {INDICATORS_MAX} punctuation characters");
         return Err(ComposeError::new(message).hint("move inline content into files"));
     }
     // A byte order mark is not part of the text.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if text.trim_start().starts_with("```") {
+        return Err(ComposeError::new("yaml: the file begins with a Markdown code fence")
+            .hint("remove the lines with ``` at the start and the end"));
+    }
     let mut reader = Reader::new(text);
     let root = reader.document();
     let error_line = root.as_ref().err().and_then(|error| error.line);

@@ -45,6 +45,7 @@ fn only_mappings_with_text_keys_are_compose_files() {
     for text in ["", "1", "- a", "# nothing", "~"] {
         assert_eq!(message(text), "top-level object must be a mapping", "{text}");
     }
+    assert!(message("```yaml\na: 1\n```").contains("Markdown code fence"));
     assert_eq!(message("5: 6"), "non-string key at top level: 5");
     assert_eq!(message("a: {b: {5: 6}}"), "non-string key in a.b: 5");
     assert_eq!(message("a: {~: 6}"), "non-string key in a: interface {}(nil)");
