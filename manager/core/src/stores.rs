@@ -2,7 +2,7 @@
 //!
 //! A store is named `OWNER/LABEL`. Its owner is a stack, or `service:NAME` outside any stack. A task
 //! supplies only the label, so it cannot name another owner's store. A store has no record until
-//! it is first opened, and keeps it when its owner is removed.
+//! it is first used, and keeps it when its owner is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl StoreName {
     pub fn find(&self, view: &View) -> Result<StoreRecord> {
         view.record(&self.to_string()).ok_or_else(|| {
             Error::not_found(format!("no such store: {self}"))
-                .hint("a store exists once a task has opened it; see `skep store ls`")
+                .hint("a store exists once a task has used it; see `skep store ls`")
         })
     }
 

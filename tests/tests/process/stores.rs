@@ -131,7 +131,8 @@ fn a_store_in_redis_needs_its_password_and_obeys_egress_rules() -> Result<()> {
     check_key_value_calls(shop, "default")?;
     assert_eq!(skep(&daemon, "store ls -q")?.ok()?, "");
     assert!(get(shop, "/anon/get/n")?.contains("NOAUTH"));
-    let confined = deploy(&daemon, "confined", &format!("{{{stores}, egress: []}}"))?;
+    let another_port = "egress: ['host.docker.internal:1']";
+    let confined = deploy(&daemon, "confined", &format!("{{{stores}, {another_port}}}"))?;
     let denial = get(confined, "/default/get/n")?;
     assert!(denial.contains("access denied"), "{denial}");
     let typo = deploy(&daemon, "typo", &format!("{{{}}}", stores.replace("pw", "wp")));
