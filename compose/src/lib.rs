@@ -24,6 +24,8 @@
 //! It must not know what a cluster has: whether an external network, secret or config exists, and
 //! how big a secret may be, is for managers to say.
 
+#[cfg(test)]
+mod behaviour_tests;
 mod budget;
 mod convert;
 mod decode;

@@ -42,7 +42,7 @@ fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 const STACK: (&str, &str) = ("com.docker.stack.namespace", "todo");
 
 #[test]
-fn a_stack_is_named_and_labelled() {
+fn behaviour_178_and_182_and_183_a_stack_is_named_and_labelled() {
     let text = "
 services:
   web:
@@ -114,7 +114,7 @@ configs: {app: {file: config.json, name: app-v2, labels: {v: '2'}}}
 }
 
 #[test]
-fn the_default_network_comes_first() {
+fn behaviour_182_the_default_network_comes_first() {
     let text = "services: {a: {image: x, networks: [aa]}, b: {image: x}}\nnetworks: {aa: }";
     let names: Vec<String> =
         stack(text).expect("good").networks.into_iter().map(|network| network.name).collect();
@@ -122,7 +122,7 @@ fn the_default_network_comes_first() {
 }
 
 #[test]
-fn what_a_task_is_told_is_converted() {
+fn behaviour_180_what_a_task_is_told_is_converted() {
     let web = service(
         "entrypoint: run, command: [a, b c], environment: {B: 1, A: , C: ''}, working_dir: /w, \
          hostname: '{{.Node.Hostname}}', read_only: true, stop_grace_period: 1m, \
@@ -146,8 +146,9 @@ fn what_a_task_is_told_is_converted() {
     assert_eq!(off, Some(Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() }));
 }
 
+/// DNS settings and credential specs are not converted: a component has no use for them.
 #[test]
-fn deploy_is_converted() {
+fn behaviour_181_deploy_is_converted() {
     let web = service(
         "deploy: {replicas: 0, endpoint_mode: DNSRR, \
          placement: {constraints: [node.labels.a == b], preferences: [{spread: node.labels.z}], max_replicas_per_node: 2}, \
@@ -178,7 +179,7 @@ fn deploy_is_converted() {
 }
 
 #[test]
-fn the_policy_of_a_single_machine_is_converted() {
+fn behaviour_179_the_policy_of_a_single_machine_is_converted() {
     for (text, condition, attempts) in [
         ("no", RestartCondition::Any, 0),
         ("always", RestartCondition::Any, 0),
@@ -233,7 +234,7 @@ fn mounts_keep_the_files_order() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_refused_with_dockers_texts() {
+fn behaviour_179_and_180_and_183_what_does_not_fit_together_is_refused_with_dockers_texts() {
     for (service, text) in [
         ("build: .", "invalid image reference for service a: no image specified"),
         ("image: 'X Y'", "invalid image reference for service a: invalid reference format"),

@@ -28,7 +28,6 @@ const fn absent(numbers: RangeInclusive<u32>, reason: &'static str) -> Absent {
     Absent { numbers, reason }
 }
 
-const CLIENT: &str = "work on Docker's own client and its compose files";
 const VOLUMES: &str = "there are no cluster volumes: a volume is a folder of its node";
 
 const NOT_HERE: &[Absent] = &[
@@ -44,8 +43,6 @@ const NOT_HERE: &[Absent] = &[
     absent(123..=123, "a secret never changes: another content is another secret"),
     absent(124..=124, "there are no secret drivers"),
     absent(156..=156, "there are no external certificate authorities: a swarm signs by itself"),
-    absent(164..=187, CLIENT),
-    absent(189..=193, CLIENT),
 ];
 
 #[test]
