@@ -14,6 +14,7 @@ use skep_wire::pb::archives_client::ArchivesClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::stacks_client::StacksClient;
 use skep_wire::pb::stores_client::StoresClient;
 use tokio::net::{TcpStream, UnixStream};
 use tonic::metadata::MetadataMap;
@@ -136,6 +137,10 @@ impl Client {
 
     pub(crate) fn control(&self) -> ControlClient<Way> {
         ControlClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn stacks(&self) -> StacksClient<Way> {
+        StacksClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn node(&self) -> NodeControlClient<Way> {

@@ -58,6 +58,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Ca/GetRoot", &[User, Manager, Worker, Stranger]),
     rule("/skep.v1.Ca/Issue", &[Manager, Worker, Stranger]),
     rule("/skep.v1.Control/", &[User, Manager]),
+    rule("/skep.v1.Stacks/", &[User, Manager]),
     rule("/skep.v1.Logs/", &[User, Manager]),
     // What a node answers for itself, at its own sockets.
     rule("/skep.v1.NodeControl/", &[User]),
@@ -89,7 +90,7 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     (Viewer, Reach::Stack, "/skep.v1.Control/", &[
         "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
         "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
-        "ListNetworks", "Watch", "Events", "ListPrunedServices",
+        "ListNetworks", "Watch", "Events",
     ]),
     (Config, Reach::Stack, "/skep.v1.Control/", &[
         "CreateSecret", "UpdateSecret", "RemoveSecret", "CreateConfig", "UpdateConfig", "RemoveConfig",
@@ -98,9 +99,11 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     ]),
     (Operator, Reach::Stack, "/skep.v1.Control/", &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
-        "DeployStack", "RemoveStack", "RollbackStack",
+        "DeployStack", "RemoveStack",
     ]),
     (Operator, Reach::Swarm, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
+    (Viewer, Reach::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
+    (Operator, Reach::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
     (Viewer, Reach::Stack, "/skep.v1.Logs/", &["Read"]),
     (Viewer, Reach::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
     // An operator could deploy a service that reads and writes the same data.

@@ -137,7 +137,9 @@ impl Forward {
             return refuse(&error);
         }
         // Writes too look at the store before they write.
-        if request.uri().path().starts_with("/skep.v1.Control/")
+        if ["/skep.v1.Control/", "/skep.v1.Stacks/"]
+            .iter()
+            .any(|service| request.uri().path().starts_with(service))
             && let Err(error) = self.group.read().await
         {
             return refuse(&error.into());

@@ -204,6 +204,7 @@ impl Manager {
         let led = Routes::new(Called(self.control.clone()))
             .add_service(pb::stores_server::StoresServer::new(stores.clone()))
             .add_service(pb::store_broker_server::StoreBrokerServer::new(stores))
+            .add_service(self.stacks_server())
             .add_service(self.dispatcher_server())
             .add_service(self.ca_server())
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))
@@ -243,6 +244,10 @@ impl Manager {
     /// The control service to who may do everything, for any tonic server or router.
     pub fn control_server(&self) -> pb::control_server::ControlServer<Control> {
         self.control.clone().server()
+    }
+
+    pub(crate) fn stacks_server(&self) -> pb::stacks_server::StacksServer<Control> {
+        pb::stacks_server::StacksServer::new(self.control.clone())
     }
 
     /// The dispatcher service, for any tonic server or router.

@@ -15,7 +15,7 @@ const PREFIX_BYTES: usize = 5;
 /// A request that sends nothing for this long has stalled.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The services that accept large messages. The others have flat requests of at most 4 MiB.
-const SERVICES: [&str; 2] = ["/skep.v1.Control/", "/skep.v1.Dispatcher/"];
+const SERVICES: [&str; 3] = ["/skep.v1.Control/", "/skep.v1.Stacks/", "/skep.v1.Dispatcher/"];
 
 /// Middleware that rejects a request with too many bytes or fields.
 pub(crate) async fn enforce(request: Request, next: Next) -> Response {

@@ -178,6 +178,7 @@ fn serve(manager: &Manager, node: Id<Node>) -> Channel {
             Ok(request)
         }))
         .add_service(manager.control_server())
+        .add_service(manager.stacks_server())
         .add_service(manager.dispatcher_server());
     tokio::spawn(router.serve_with_incoming(incoming));
     let mut client = Some(client);

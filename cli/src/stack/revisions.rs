@@ -62,14 +62,14 @@ pub(super) struct History {
 impl History {
     pub(super) async fn read(client: &Client, stack: &str) -> CliResult<Self> {
         let mut history = Self { services: list_services(client, stack).await?, ..Self::default() };
-        match client.control().list_pruned_services(pb::ByName { name: stack.to_owned() }).await {
+        match client.stacks().list_pruned_services(pb::ByName { name: stack.to_owned() }).await {
             Ok(response) => {
                 for row in response.into_inner().services {
                     let service = Service::try_from(row.service.unwrap_or_default())?;
                     history.pruned.push((service, Time::from_nanos(row.pruned_at_ns)));
                 }
             }
-            // Managers allow calls that they do not know to administrators only.
+            // Managers deny calls that they do not know.
             Err(status)
                 if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
             {

@@ -118,7 +118,7 @@ async fn submit(
     request: pb::RollbackStackRequest,
 ) -> CliResult<Vec<pb::Action>> {
     let actions = match history.is_legacy {
-        false => client.control().rollback_stack(request).await?.into_inner().actions,
+        false => client.stacks().rollback_stack(request).await?.into_inner().actions,
         true => submit_singly(client, history, request).await?,
     };
     for pb::Action { verb, name, id, .. } in &actions {

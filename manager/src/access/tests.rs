@@ -80,7 +80,7 @@ fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
         let expected: &[Who] = match (service, method) {
             ("Ca", "GetRoot") => &[User, Manager, Worker, Stranger],
             ("Ca", "Issue") => &[Manager, Worker, Stranger],
-            ("Control" | "Logs", _) => &[User, Manager],
+            ("Control" | "Stacks" | "Logs", _) => &[User, Manager],
             ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
             ("Stores", _) => &[User],

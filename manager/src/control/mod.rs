@@ -12,6 +12,7 @@ mod list;
 mod membership;
 mod names;
 mod pruned;
+mod stacks;
 mod stores;
 mod write;
 
@@ -483,25 +484,6 @@ impl pb::control_server::Control for Control {
         request: Request<pb::DeployStackRequest>,
     ) -> Answer<pb::DeployStackResponse> {
         answer(self.0.deploy(request.into_inner()).await)
-    }
-
-    async fn list_pruned_services(
-        &self,
-        request: Request<pb::ByName>,
-    ) -> Answer<pb::ListPrunedServicesResponse> {
-        let kept = pruned::list(&self.view(), &request.get_ref().name);
-        let services = kept.iter().map(|(service, at)| pb::PrunedService {
-            service: Some(list::service(service)),
-            pruned_at_ns: at.as_nanos(),
-        });
-        answer(Ok(pb::ListPrunedServicesResponse { services: services.collect() }))
-    }
-
-    async fn rollback_stack(
-        &self,
-        request: Request<pb::RollbackStackRequest>,
-    ) -> Answer<pb::DeployStackResponse> {
-        answer(self.0.rollback_stack(request.into_inner()).await)
     }
 
     async fn remove_stack(

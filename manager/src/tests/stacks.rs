@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use skep_api::{Healthcheck, Mode, NetworkAttachment, PortConfig};
 use skep_manager_core::{Object, RECORDS_LEVEL};
+use skep_wire::pb::stacks_client::StacksClient;
 
 use super::*;
 
@@ -101,7 +102,9 @@ fn a_dry_run_agrees_with_the_deploy_and_a_refused_deploy_changes_nothing() {
 }
 
 async fn pruned(world: &World) -> BTreeMap<String, pb::Service> {
-    let listed = world.control().list_pruned_services(pb::ByName { name: "s".into() }).await;
+    let listed = StacksClient::new(world.channel.clone())
+        .list_pruned_services(pb::ByName { name: "s".into() })
+        .await;
     let services = listed.expect("listed").into_inner().services.into_iter();
     services.filter_map(|row| Some((row.service.clone()?.spec?.name, row.service?))).collect()
 }
@@ -127,7 +130,7 @@ async fn the_last_pruned_services_are_kept_until_their_stack_is_removed() {
 
     let targets = vec![pb::RollbackTarget { service: shown.id.to_string(), version: None }];
     let request = pb::RollbackStackRequest { stack: "s".into(), targets, remove: vec![] };
-    world.control().rollback_stack(request).await.expect("rolled back");
+    StacksClient::new(world.channel.clone()).rollback_stack(request).await.expect("rolled back");
     let view = world.manager.view();
     assert_eq!(view.service_named("s_2").expect("back").spec.task.component.registry_auth, auth);
 

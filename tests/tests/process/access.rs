@@ -14,7 +14,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Viewer, "Control", &[
         "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
         "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
-        "ListNetworks", "Watch", "Events", "ListPrunedServices",
+        "ListNetworks", "Watch", "Events",
     ]),
     (Config, "Control", &[
         "CreateSecret", "UpdateSecret", "RemoveSecret", "CreateConfig", "UpdateConfig", "RemoveConfig",
@@ -22,7 +22,7 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     ]),
     (Operator, "Control", &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
-        "PutImage", "RemoveImage", "DeployStack", "RemoveStack", "RollbackStack",
+        "PutImage", "RemoveImage", "DeployStack", "RemoveStack",
     ]),
     (Admin, "Control", &[
         "UpdateCluster", "GetJoinTokens", "RotateJoinToken", "GetUnlockKey", "RotateUnlockKey",
@@ -30,6 +30,8 @@ const CALLS: &[(Role, &str, &[&str])] = &[
         "RemoveAccess", "ListDeeds",
     ]),
     (Operator, "Archives", &["Stat", "Export", "Import"]),
+    (Viewer, "Stacks", &["ListPrunedServices"]),
+    (Operator, "Stacks", &["RollbackStack"]),
     (Viewer, "Logs", &["Read"]),
     (Viewer, "NodeControl", &[
         "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",
