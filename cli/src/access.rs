@@ -16,7 +16,7 @@ use self::certificate::Certificate;
 use crate::ago::ago;
 use crate::args::{self, AccessCreate, ListArgs};
 use crate::client::Client;
-use crate::error::{CliError, CliResult, Errors};
+use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 
 /// What tokens begin with, so that people and scanners know one when they see it.
@@ -122,14 +122,10 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
 }
 
 async fn rm(client: &Client, names: &[String]) -> CliResult<()> {
-    let mut errors = Errors::default();
-    for name in names {
-        match client.control().remove_access(pb::ByName { name: name.clone() }).await {
-            Ok(_) => out::line(name)?,
-            Err(status) => errors.push(status.into()),
-        }
-    }
-    errors.into_result()
+    out::for_each_name(names, async |name| {
+        client.control().remove_access(pb::ByName { name }).await
+    })
+    .await
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ impl CliError {
         let causes =
             std::iter::successors(std::error::Error::source(error), |cause| cause.source());
         let cause = causes.last().map(|cause| format!(": {cause}")).unwrap_or_default();
-        Self::new(format!("{action} {}: {}{cause}", path.display(), crate::flags::os_text(error)))
+        Self::new(format!("{action} {}: {}{cause}", path.display(), os_text(error)))
     }
 
     /// A flag's value that can't be read, in the words of Docker's client.
@@ -69,6 +69,14 @@ impl CliError {
             let _ = writeln!(err, "\nhint: {}", escape::block(hint));
         }
     }
+}
+
+/// An I/O error in the words of the C library: `no such file or directory`.
+pub(crate) fn os_text(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    let text = text.split(" (os error").next().unwrap_or(&text);
+    let mut letters = text.chars();
+    letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }
 
 impl fmt::Display for CliError {

@@ -11,6 +11,7 @@ use skep_api::{
     Protocol, PublishMode, SecretRef,
 };
 
+pub(crate) use crate::error::os_text;
 use crate::error::{CliError, CliResult};
 use crate::out;
 use crate::user_file::{decode, read_bounded};
@@ -352,14 +353,6 @@ pub(crate) fn variables_file(path: &Path) -> CliResult<Vec<String>> {
         }
     }
     Ok(variables)
-}
-
-/// An I/O error in the words of the C library: `no such file or directory`.
-pub(crate) fn os_text(error: &std::io::Error) -> String {
-    let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or(&text);
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }
 
 /// Reads `KEY=VALUE` labels; a bare `KEY` has an empty value.

@@ -8,7 +8,7 @@ use skep_wire::pb;
 use crate::ago::ago;
 use crate::args::{ListArgs, Objects, Waiting};
 use crate::client::Client;
-use crate::error::{CliError, CliResult, Errors};
+use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 use crate::progress::{self, After};
 use crate::stack::print_actions;
@@ -171,17 +171,9 @@ async fn ls(client: &Client, kind: Kind, args: &ListArgs) -> CliResult<()> {
 }
 
 async fn rm(client: &Client, kind: Kind, names: &[String]) -> CliResult<()> {
-    let mut errors = Errors::default();
-    for name in names {
-        let by_name = pb::ByName { name: name.clone() };
-        let removed = match kind {
-            Kind::Config => client.control().remove_config(by_name).await,
-            Kind::Secret => client.control().remove_secret(by_name).await,
-        };
-        match removed {
-            Ok(_) => out::line(name)?,
-            Err(status) => errors.push(status.into()),
-        }
-    }
-    errors.into_result()
+    out::for_each_name(names, async |name| match kind {
+        Kind::Config => client.control().remove_config(pb::ByName { name }).await,
+        Kind::Secret => client.control().remove_secret(pb::ByName { name }).await,
+    })
+    .await
 }

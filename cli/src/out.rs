@@ -8,7 +8,7 @@ use std::io::{IsTerminal, Write};
 use serde_json::{Map, Value};
 use skep_template::Template;
 
-use crate::error::{CliError, CliResult};
+use crate::error::{CliError, CliResult, Errors};
 use crate::escape;
 
 /// Writes a line. A reader that has gone away (`| head`) ends the command without a word.
@@ -35,6 +35,21 @@ pub(crate) fn note(text: &str) {
 pub(crate) fn raw_note(bytes: &[u8]) {
     // Nothing is left to be done when standard error is closed.
     let _ = std::io::stderr().lock().write_all(bytes);
+}
+
+/// Makes `call` for each name and prints the names that it succeeds for. Errors come at the end.
+pub(crate) async fn for_each_name<T>(
+    names: &[String],
+    call: impl AsyncFn(String) -> Result<T, tonic::Status>,
+) -> CliResult<()> {
+    let mut errors = Errors::default();
+    for name in names {
+        match call(name.clone()).await {
+            Ok(_) => line(name)?,
+            Err(status) => errors.push(status.into()),
+        }
+    }
+    errors.into_result()
 }
 
 /// A column: the key in templates, the title in the table.

@@ -343,14 +343,10 @@ async fn change(
 }
 
 async fn rm(client: &Client, names: &[String]) -> CliResult<()> {
-    let mut errors = Errors::default();
-    for name in names {
-        match client.control().remove_service(pb::ByName { name: name.clone() }).await {
-            Ok(_) => out::line(name)?,
-            Err(status) => errors.push(status.into()),
-        }
-    }
-    errors.into_result()
+    out::for_each_name(names, async |name| {
+        client.control().remove_service(pb::ByName { name }).await
+    })
+    .await
 }
 
 #[cfg(test)]

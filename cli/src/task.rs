@@ -5,7 +5,7 @@ use skep_wire::pb;
 
 use crate::args::Task;
 use crate::client::Client;
-use crate::error::{CliError, CliResult, Errors};
+use crate::error::{CliError, CliResult};
 use crate::out;
 
 pub(crate) async fn run(client: &Client, verb: Task) -> CliResult<()> {
@@ -13,13 +13,8 @@ pub(crate) async fn run(client: &Client, verb: Task) -> CliResult<()> {
     let grace =
         parse_duration(&grace).map_err(|why| CliError::flag("-g, --grace", &grace, &why))?;
     let grace_ns = u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX);
-    let mut errors = Errors::default();
-    for name in tasks {
-        let request = pb::KillTaskRequest { name: name.clone(), grace_ns };
-        match client.control().kill_task(request).await {
-            Ok(_) => out::line(&name)?,
-            Err(status) => errors.push(status.into()),
-        }
-    }
-    errors.into_result()
+    out::for_each_name(&tasks, async |name| {
+        client.control().kill_task(pb::KillTaskRequest { name, grace_ns }).await
+    })
+    .await
 }

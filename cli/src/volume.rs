@@ -5,7 +5,7 @@ use skep_wire::pb;
 
 use crate::args::{self, ListArgs};
 use crate::client::Client;
-use crate::error::{CliResult, Errors};
+use crate::error::CliResult;
 use crate::out::{self, Column, List, row};
 use crate::{all_nodes, archive, filter, inspect, pretty, system};
 
@@ -61,15 +61,10 @@ pub(crate) async fn run(client: &Client, verb: args::Volume) -> CliResult<()> {
             out::line(&format!("Total reclaimed space: {}", Bytes(pruned.freed_bytes)))
         }
         args::Volume::Rm { force, names } => {
-            let mut errors = Errors::default();
-            for name in names.names {
-                let request = pb::VolumeByName { name: name.clone(), force };
-                match client.node().remove_volume(request).await {
-                    Ok(_) => out::line(&name)?,
-                    Err(status) => errors.push(status.into()),
-                }
-            }
-            errors.into_result()
+            out::for_each_name(&names.names, async |name| {
+                client.node().remove_volume(pb::VolumeByName { name, force }).await
+            })
+            .await
         }
     }
 }
