@@ -3,6 +3,7 @@
 mod list;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use skep_api::{Availability, Node, NodeRole, NodeSpec};
 use skep_wire::pb;

@@ -21,9 +21,6 @@ const EVERY: Duration = Duration::from_secs(1800);
 /// Clears up from time to time, for as long as it is polled.
 pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
     tokio::time::sleep(STARTED_AFTER).await;
-    if let Err(error) = skep_runtime::let_go_of_code() {
-        tracing::debug!(%error, "code that only starting took stays in memory");
-    }
     skep_runtime::give_back_memory();
     tokio::time::sleep(FIRST_AFTER).await;
     loop {

@@ -27,7 +27,7 @@ impl Swarm {
             data_root: machine.folder.root().display().to_string(),
             listening: self.listening(),
             cpus: self.description().cpus.0 / 1_000_000_000,
-            memory_bytes: self.description().memory.0,
+            memory_bytes: system::memory().0,
             os: self.description().os.clone(),
             arch: self.description().arch.clone(),
             kernel: system::kernel(),

@@ -44,6 +44,7 @@ pub async fn run_with(
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
     host_ports::check(&config, &options)?;
+    metrics::panics::install_hook();
     system::set_limits();
     for warning in system::warnings() {
         tracing::warn!("{}", warning.trim_start_matches("WARNING: "));

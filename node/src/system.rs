@@ -30,18 +30,24 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
     let uname = rustix::system::uname();
     let text = |value: &std::ffi::CStr| value.to_string_lossy().into_owned();
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
+    let limits = process_limits(config);
     NodeDescription {
         hostname: name.map_or_else(|| text(uname.nodename()), str::to_owned),
         os: "linux".to_owned(),
         arch: text(uname.machine()),
         cpus: NanoCpus(cpus * 1_000_000_000),
-        memory: memory(),
-        tasks_max: Some(process_limits(config).tasks_max()),
+        // The scheduler must not reserve more than tasks can get.
+        memory: memory().min(limits.memory),
+        tasks_max: Some(limits.tasks_max()),
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
-        engine_labels: BTreeMap::from([(
-            seal_key::LABEL.to_owned(),
-            seal_key::place(config.seal_key_file.as_deref()).to_owned(),
-        )]),
+        engine_labels: BTreeMap::from([
+            (
+                seal_key::LABEL.to_owned(),
+                seal_key::place(config.seal_key_file.as_deref()).to_owned(),
+            ),
+            ("skep.engine".to_owned(), skep_runtime::engine_name()),
+            ("skep.compiles_for".to_owned(), skep_runtime::compiler_architectures().join(",")),
+        ]),
         lowest_port: lowest_port(),
         generic: config.generic_resources.clone(),
         platforms: PLATFORMS
@@ -59,7 +65,10 @@ fn process_limits(config: &NodeConfig) -> ProcessLimits {
     ProcessLimits {
         mappings: number("/proc/sys/vm/max_map_count").unwrap_or(u64::MAX),
         files: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
-        memory: config.guest_memory.unwrap_or_else(guest_memory),
+        memory: config
+            .guest_memory
+            .unwrap_or_else(guest_memory)
+            .min(ProcessLimits::memory_within_rlimits()),
     }
 }
 
@@ -68,7 +77,8 @@ pub(crate) fn kernel() -> String {
     rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
-fn memory() -> Bytes {
+/// The machine's memory.
+pub(crate) fn memory() -> Bytes {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kib = text
         .lines()

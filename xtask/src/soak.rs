@@ -54,7 +54,7 @@ pub(crate) fn ports() -> Result<()> {
 
 /// Tasks on one node at once.
 const TASKS: &str = "10000";
-/// Mappings of memory for so many: Linux' own limit is enough for 8,600.
+/// Mappings of memory for so many: Linux' own limit is enough for 8,300.
 const MAPPINGS: &str = "262144";
 
 /// Runs ten thousand tasks on one node.

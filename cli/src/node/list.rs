@@ -9,11 +9,12 @@ use sha2::Digest as _;
 use skep_api::{Digest, Node};
 use skep_wire::pb;
 
+use super::upgrade;
 use crate::args::ListArgs;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::filter;
-use crate::out::{Column, List, row};
+use crate::out::{self, Column, List, row};
 use crate::tasks::natural;
 
 const COLUMNS: &[Column] = &[
@@ -73,7 +74,16 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
     });
     let columns = if wide { WIDE } else { COLUMNS };
     List { columns, further: FURTHER, quiet_key: "ID", rows: rows.collect() }
-        .print(args.format.as_deref(), args.quiet)
+        .print(args.format.as_deref(), args.quiet)?;
+    // A filter may have left out the managers.
+    if args.filters.is_empty() && !args.quiet {
+        let managers = nodes.iter().filter(|node| node.seat.is_some());
+        let managers: Vec<_> = managers.map(|node| &node.description).collect();
+        let warnings =
+            nodes.iter().filter_map(|node| upgrade::warning(&node.description, &managers));
+        warnings.for_each(|warning| out::note(&warning));
+    }
+    Ok(())
 }
 
 /// The request for the nodes that filters let pass, and which kinds of membership they name.

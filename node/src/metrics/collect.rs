@@ -20,6 +20,7 @@ pub(super) async fn text(swarm: &Swarm) -> String {
     if let Ok(disk) = rustix::fs::statvfs(machine.folder.root()) {
         page.single(&table::DISK_FREE, disk.f_bavail * disk.f_frsize);
     }
+    page.single(&table::PANICS, super::panics::count());
     let runtime = machine.runtime.load();
     page.single(&table::GUEST_MEMORY, runtime.memory.0);
     page.single(&table::GUEST_MEMORY_MAX, runtime.memory_max.0);

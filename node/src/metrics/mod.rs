@@ -8,6 +8,7 @@
 
 mod collect;
 mod page;
+pub(crate) mod panics;
 mod swarm;
 mod table;
 

@@ -66,6 +66,7 @@ metrics! {
     FILES_MAX = Gauge "process_max_fds" [] "How many there can be.";
     STARTED = Gauge "process_start_time_seconds" [] "When the node was started.";
     DISK_FREE = Gauge "skep_disk_free_bytes" [] "What is free on the disk of the data folder.";
+    PANICS = Counter "skep_panics_total" [] "Panics that ended a task or a request. Each is a bug in Skep, and is in the node's log.";
     GUEST_MEMORY = Gauge "skep_guest_memory_bytes" [] "Memory that all tasks hold together.";
     GUEST_MEMORY_MAX = Gauge "skep_guest_memory_limit_bytes" [] "Memory that they may hold together.";
     START = Histogram "skep_start_duration_seconds" ["phase"] "What starts of tasks took: fetching an image (pull), compiling it (compile), making the first instance (instantiate). What is there already is neither fetched nor compiled.";
