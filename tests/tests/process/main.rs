@@ -13,6 +13,7 @@ mod disk;
 mod docker;
 mod errors;
 mod foreground;
+mod greedy;
 mod host_access;
 mod images;
 mod ingress;
