@@ -260,6 +260,12 @@ impl ImageError {
                 format!("registry `{registry}` has no such repository or tag")
             }
             Self::NotRunnable { reason, .. } => reason.hint().to_owned(),
+            // TLS alerts such as `BadCertificate` and `CertificateRequired`.
+            Self::Unreachable { registry, reason }
+                if reason.contains("alert") && reason.contains("Certificate") =>
+            {
+                format!("put `client.cert` and `client.key` in `/etc/skep/certs.d/{registry}`")
+            }
             Self::Unreachable { reason, .. } if reason.contains("certificate") => {
                 "give the registry's certificate authority with `--registry-ca FILE`".to_owned()
             }
