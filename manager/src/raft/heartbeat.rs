@@ -129,7 +129,7 @@ impl Pulse {
         if others.is_empty() || self.trouble.borrow().is_some() {
             return None;
         }
-        self.remember().await;
+        self.remember();
         if let Some((_, since)) = self.term {
             Some(self.lead(&server, &others, since))
         } else if voters.contains(&me) {
@@ -297,15 +297,19 @@ impl Pulse {
     }
 
     /// Has what is remembered of the others written, with entries or by itself.
-    async fn remember(&mut self) {
+    fn remember(&mut self) {
         if let Some(news) = self.group.member.circle.news() {
             self.log.remember(news);
         }
         if self.remembered.elapsed() >= REMEMBER_WITHIN && !self.group.is_disk_full() {
             self.remembered = Instant::now();
-            if let Err(error) = self.log.write_remembered().await {
-                tracing::warn!(%error, "what is remembered of other managers was not written");
-            }
+            // Heartbeats must not wait for the database, which a snapshot can hold for seconds.
+            let log = self.log.clone();
+            self.asking.spawn(async move {
+                if let Err(error) = log.write_remembered().await {
+                    tracing::warn!(%error, "what is remembered of other managers was not written");
+                }
+            });
         }
     }
 
