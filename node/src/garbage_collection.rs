@@ -17,6 +17,8 @@ const STARTED_AFTER: Duration = Duration::from_secs(20);
 const FIRST_AFTER: Duration = Duration::from_secs(40);
 /// How often from then on; for so long there may be more than there should be.
 const EVERY: Duration = Duration::from_secs(1800);
+/// How often freed memory is returned. Tasks that come and go fragment the heap.
+const TRIM_EVERY: Duration = Duration::from_secs(60);
 
 /// Clears up from time to time, for as long as it is polled.
 pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
@@ -33,8 +35,10 @@ pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
             ),
             Err(error) => tracing::warn!(%error, "unused images could not be removed"),
         }
-        skep_runtime::give_back_memory();
-        tokio::time::sleep(EVERY).await;
+        for _ in 0..EVERY.as_secs() / TRIM_EVERY.as_secs() {
+            skep_runtime::give_back_memory();
+            tokio::time::sleep(TRIM_EVERY).await;
+        }
     }
 }
 
