@@ -54,7 +54,7 @@ fn managers_compile_each_component_of_an_app() -> Result<()> {
     let first = swarm.wait_http("w1", 8080)?;
     ensure!(first.body.contains("Hello from the app"), "{first:?}");
     let second = swarm.get("w1", 8080, "/headers")?;
-    ensure!(second.body.contains("spin-matched-route"), "{second:?}");
+    ensure!(second.body.starts_with("forwarded: "), "{second:?}");
     Ok(())
 }
 
