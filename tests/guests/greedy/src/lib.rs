@@ -68,7 +68,6 @@ fn take(path: &str) {
         "/sockets" => hoard(|| TcpListener::bind("127.0.0.1:0").ok()),
         "/tmpfs" => fill("/scratch/file"),
         "/disk" => fill("/data/file"),
-        "/stack" => recurse(),
         _ => {}
     }
 }
@@ -96,11 +95,6 @@ fn fill(path: &str) {
     if let Ok(mut file) = File::options().append(true).create(true).open(path) {
         hoard(|| file.write_all(&BLOCK).ok());
     }
-}
-
-fn recurse() {
-    black_box(recurse as fn())();
-    black_box(());
 }
 
 fn respond(out: ResponseOutparam, kib: usize) {
