@@ -123,17 +123,13 @@ impl Compactor {
         self.was_full
     }
 
-    fn snapshot_index(&self) -> u64 {
-        self.raft.metrics().borrow().snapshot.map_or(0, |id| id.index)
-    }
-
     fn budget(&self) -> u64 {
         (self.db.space().free() / FREE_DIVISOR).clamp(LOG_BYTES_MIN, LOG_BYTES_MAX)
     }
 
     /// A large state gets a log as large as itself, which keeps the total work linear.
     fn is_due(&self, index: u64) -> bool {
-        index.saturating_sub(self.snapshot_index()) >= self.group.board.snapshot_interval()
+        index.saturating_sub(self.db.snapshot_index()) >= self.group.board.snapshot_interval()
             || self.db.log_bytes() > self.budget().max(self.db.snapshot_bytes())
     }
 
@@ -142,7 +138,7 @@ impl Compactor {
         if index == 0 || self.db.space().free() < OVERHEAD_BYTES {
             return Ok(());
         }
-        if self.snapshot_index() < index {
+        if self.db.snapshot_index() < index {
             if !self.snapshot_fits(index).await {
                 return Ok(());
             }
@@ -179,7 +175,7 @@ impl Compactor {
     }
 
     async fn purge(&self, kept_bytes: u64) -> Result<(), AnyError> {
-        let (db, index) = (self.db.clone(), self.snapshot_index());
+        let (db, index) = (self.db.clone(), self.db.snapshot_index());
         let last = blocking(move || db.purge_point(index, kept_bytes)).await;
         let Some(last) = last.map_err(|e| AnyError::new(&e))? else { return Ok(()) };
         self.raft.trigger().purge_log(last).await.map_err(|e| AnyError::new(&e))?;

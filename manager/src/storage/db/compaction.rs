@@ -92,6 +92,10 @@ impl Db {
         Ok(purged > self.get(record::SNAPSHOT)?.as_ref().map(last_index))
     }
 
+    pub(crate) fn snapshot_index(&self) -> u64 {
+        self.saved.borrow().index.unwrap_or_default()
+    }
+
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         self.saved.borrow().bytes
     }
