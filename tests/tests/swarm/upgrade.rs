@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use skep_tests::load::Load;
 use skep_tests::swarm::{CLIENT, Swarm};
-use skep_tests::{LIMIT, Remote, Setup, binary, wait_for};
+use skep_tests::{LIMIT, Remote, Setup, binary, http, wait_for};
 
 const NODES: [&str; 3] = ["m1", "m2", "m3"];
 const PORT: u16 = 8080;
@@ -45,7 +45,7 @@ fn a_released_swarm_is_upgraded_node_by_node_under_load() -> Result<()> {
         written.extend(names);
     }
 
-    wait_for("a new feature level", || feature_level(&swarm), |level| *level != old_level)?;
+    wait_for("a new feature level", || feature_level(&swarm), |level| *level > old_level)?;
     let listed = swarm["m1"].skep(&["config", "ls", "--format={{.Name}}"])?.ok()?;
     let listed: BTreeSet<_> = listed.lines().collect();
     written.retain(|name| !listed.contains(name.as_str()));
@@ -75,8 +75,7 @@ fn write(remote: &Remote, prefix: &str, done: &AtomicBool) -> Vec<String> {
     numbers.map(|n| format!("{prefix}-{n}")).filter(create).collect()
 }
 
-fn feature_level(swarm: &Swarm) -> Result<String> {
-    let info = swarm["m1"].skep(&["info"])?.ok()?.to_lowercase();
-    let line = info.lines().find(|line| line.contains("feature level"));
-    Ok(line.context("`skep info` shows no feature level")?.to_owned())
+fn feature_level(swarm: &Swarm) -> Result<u64> {
+    let info = http::get_unix(&swarm["m1"].socket(), "/info")?.json()?;
+    info["SkepFeatureLevel"].as_u64().context("the manager reports no feature level")
 }
