@@ -126,7 +126,7 @@ fn what_no_swarm_can_be_made_of_is_refused_in_dockers_words() {
         (
             "--default-addr-pool 10.20.0.0/16 --default-addr-pool 10.30.0.0/16",
             "invalid argument \"10.30.0.0/16\" for \"--default-addr-pool\" flag: a swarm can have \
-             only one only one address pool",
+             only one address pool",
             125,
         ),
     ] {
