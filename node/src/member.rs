@@ -94,6 +94,10 @@ pub(crate) struct Parts {
     pub(crate) show: Show,
 }
 
+fn load_seal_key(machine: &Machine) -> Result<skep_worker::SealKey> {
+    seal_key::load(machine.config.seal_key_file.as_deref(), &machine.folder.seal_key())
+}
+
 impl Member {
     /// Starts to work. With a manager, its port is opened first: it is what the worker asks.
     pub(crate) async fn start(parts: Parts, manager: Option<(Manager, Bound)>) -> Result<Self> {
@@ -105,8 +109,7 @@ impl Member {
             Seat::take(manager, port, &identity, &remotes)
         });
         let channel = remotes::channel(remotes.clone(), identity.clone());
-        let seal_key = machine.config.seal_key_file.as_deref();
-        let seal_key = seal_key::load(seal_key, &machine.folder.seal_key())?;
+        let seal_key = load_seal_key(&machine)?;
         let (judge, known) = (identity.clone(), remotes.clone());
         let unserved = Arc::new(Notify::new());
         let worker = Worker::start_with(

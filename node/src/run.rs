@@ -104,13 +104,17 @@ pub async fn run_with(
     if stop.now_or_never().is_some() {
         ending = Ending::Stopped;
     }
+    remove_sockets(&config);
+    Ok(ending)
+}
+
+fn remove_sockets(config: &NodeConfig) {
     for listen in &config.listen {
         if let crate::config::Listen::Unix(path) = listen {
             // Gone already, or somebody else's by now: either way not ours to worry about.
             let _ = std::fs::remove_file(path);
         }
     }
-    Ok(ending)
 }
 
 fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> Result<ImageStore> {
