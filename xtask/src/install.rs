@@ -33,8 +33,13 @@ const JAVASCRIPT: [&str; 1] = ["@bytecodealliance/componentize-js@0.23.0"];
 const BROWSER: [&str; 2] = ["playwright-core@1.57.0", "axe-core@4.11.0"];
 /// Linters and type checkers.
 const PYTHON_CHECKS: [&str; 2] = ["ruff==0.14.0", "mypy==1.18.2"];
-const JAVASCRIPT_CHECKS: [&str; 4] =
-    ["eslint@9.39.1", "@eslint/js@9.39.1", "globals@16.5.0", "typescript@5.9.3"];
+const JAVASCRIPT_CHECKS: [&str; 5] = [
+    "eslint@9.39.1",
+    "@eslint/js@9.39.1",
+    "globals@16.5.0",
+    "typescript@5.9.3",
+    "@types/node@20.19.0",
+];
 
 /// Installs Python packages for the tests that need them, and says so.
 pub(crate) fn python_packages() -> Result<()> {

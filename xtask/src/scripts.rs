@@ -29,6 +29,11 @@ pub(crate) fn check() -> Result<()> {
         let libraries = if file.starts_with("page/") { "es2023,dom" } else { "es2023,webworker" };
         let mut tsc = tool("lint/node_modules/.bin/tsc");
         tsc.args(["--allowJs", "--checkJs", "--noEmit", "--strict", "--skipLibCheck"]);
+        // An `.mjs` file runs under Node.js and may import the compiler for components.
+        if file.ends_with(".mjs") {
+            tsc.args(["--typeRoots", "target/lint/node_modules/@types", "--types", "node"]);
+            tsc.args(["--baseUrl", "target/sdk/node_modules"]);
+        }
         run(tsc.args(["--target", "es2023", "--module", "preserve", "--lib", libraries, file]))?;
     }
     Ok(())

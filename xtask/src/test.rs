@@ -92,7 +92,17 @@ fn corpus(counts: &mut Counts) -> Result<()> {
         return Ok(());
     }
     let mut own = Counts::default();
-    let args = ["test", "--quiet", "--workspace", "--test", "corpus", "--", "--ignored"];
+    let args = [
+        "test",
+        "--quiet",
+        "--workspace",
+        "--lib",
+        "--test",
+        "corpus",
+        "--",
+        "--ignored",
+        "corpus",
+    ];
     let result = test(tool().args(args), &mut own);
     counts.passed += own.passed;
     counts.failed += own.failed;

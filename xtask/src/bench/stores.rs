@@ -15,8 +15,7 @@ const PATHS: [&str; 2] = ["/", "/default/get/greeting"];
 /// Measures the binary in `SKEP_BIN`, or else a release build.
 pub(crate) fn run() -> Result<()> {
     guests::build()?;
-    let binary =
-        std::env::var_os("SKEP_BIN").map_or_else(release::build, |path| Ok(path.into()))?;
+    let binary = release::build()?;
     let daemon = Daemon::start_with(Setup { binary: Some(binary), ..Setup::default() })?;
     daemon.init_swarm()?;
     daemon.load("store-client", "app:1")?;
