@@ -126,6 +126,12 @@ fn read_key_file(path: &Path) -> CliResult<String> {
     }
     let text = skep_api::decode_text(&bytes)
         .map_err(|error| CliError::new(format!("key file `{}`: {error}", path.display())))?;
+    if keys::first_line(&text).is_empty() {
+        return Err(CliError::new(format!(
+            "key file `{}` has no key in its first line",
+            path.display()
+        )));
+    }
     Ok(keys::first_line(&text))
 }
 
