@@ -5,5 +5,6 @@ import { readFile, writeFile } from "node:fs/promises";
 import { componentize } from "@bytecodealliance/componentize-js";
 
 const witWorld = await readFile("wit/world.wit", "utf8");
-const { component } = await componentize({ sourcePath: "app.js", witWorld, worldName: "app" });
+const options = { sourcePath: "app.js", witWorld, worldName: "app" };
+const { component } = await componentize(options);
 await writeFile("app.wasm", component);
