@@ -48,6 +48,12 @@ pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
     if all.is_empty() {
         return Err(CliError::new("no service in the compose file has `build:`").hint(single));
     }
+    for warning in &found.loaded.warnings {
+        let Warning::Unsupported(keys) = warning else { continue };
+        for key in keys.iter().filter(|key| key.starts_with("build.")) {
+            out::note(&format!("Ignoring {key}: builds use only `context`, `target` and `args`"));
+        }
+    }
     let stack = found.project_name(None)?;
     services(client, &mut found, &stack).await
 }

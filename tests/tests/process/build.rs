@@ -44,3 +44,19 @@ fn images_are_loaded_only_if_every_selected_service_builds() -> Result<()> {
     assert_eq!(daemon.skep(&["build", "-t", "one:1", "a.wasm"])?.ok()?, "Loaded image: one:1\n");
     Ok(())
 }
+
+#[test]
+fn unused_build_keys_get_a_warning() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    fs::copy(guest("files")?, daemon.folder().join("a.wasm"))?;
+    let build = "{context: a.wasm, ssh: [default], no_cache: true, network: host}";
+    let compose = format!("name: app\nservices:\n  a:\n    build: {build}\n");
+    fs::write(daemon.folder().join("compose.yaml"), compose)?;
+    for command in [&["build"][..], &["stack", "deploy", "--build", "--detach"]] {
+        let built = daemon.skep(command)?;
+        for key in ["build.ssh", "build.no_cache", "build.network"] {
+            ensure!(built.code == 0 && built.stderr.matches(key).count() == 1, "{built:?}");
+        }
+    }
+    Ok(())
+}
