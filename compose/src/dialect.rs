@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::environment::read_env_file;
+use crate::environment::{parse_env_file, read_env_file};
+use crate::load::text_of;
 use crate::{ComposeError, Dialect, Options, Project, ReadFile, Service, Warning, path};
 
 /// The warning for a `project` that Docker's dialect refused with `cause`. It names variables but
@@ -34,25 +35,31 @@ pub(crate) fn changed_environment(
     })
 }
 
-/// `None` if Docker's dialect cannot read the service's env files at all.
+/// `None` if one of the service's env files is no longer readable.
 fn changed_variables<'a>(
     service: &'a Service,
     options: &Options,
     files: &dyn ReadFile,
 ) -> Option<Vec<&'a str>> {
-    let read = |dialect| {
-        let mut variables = BTreeMap::new();
-        for file in &service.env_file {
-            variables.extend(read_env_file(file, options, dialect, files).ok()?);
+    let mut literal = BTreeMap::<String, Option<String>>::new();
+    let mut parsed = BTreeMap::<String, Option<String>>::new();
+    for file in &service.env_file {
+        parsed.extend(read_env_file(file, options, Dialect::Spec, files).ok()?);
+        let path = path::absolute(&options.working_dir, &file.path);
+        // An optional file may be missing.
+        let Ok(bytes) = files.read(&path) else { continue };
+        // A line that Docker refuses, such as `export A=1`, must not hide changes to the others.
+        for line in text_of(&bytes, &path).ok()?.lines() {
+            literal
+                .extend(parse_env_file(line.as_bytes(), &path, &options.env).unwrap_or_default());
         }
-        Some(variables)
-    };
-    let (literal, parsed) = (read(Dialect::Swarm)?, read(Dialect::Spec)?);
+    }
     let changed = service.environment.iter().filter(|&(name, value)| {
         let is_from_file = parsed.get(name) == Some(value);
         let is_inherited_by_docker = value.as_deref() == Some("")
             && options.env.get(name).is_some_and(|own| !own.is_empty());
-        (is_from_file && literal.get(name) != Some(value)) || is_inherited_by_docker
+        (is_from_file && literal.get(name).is_some_and(|old| old != value))
+            || is_inherited_by_docker
     });
     Some(changed.map(|(name, _)| name.as_str()).collect())
 }

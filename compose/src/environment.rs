@@ -73,7 +73,7 @@ pub(crate) fn read_env_file(
 
 /// Lines `NAME=value`, literally: no quotes, no variables. A bare `NAME` is the deployer's, and
 /// nothing if there is none.
-fn parse_env_file(
+pub(crate) fn parse_env_file(
     bytes: &[u8],
     path: &str,
     deployer: &BTreeMap<String, String>,

@@ -102,6 +102,14 @@ fn a_change_of_dialect_names_its_cause_and_the_affected_variables() {
 }
 
 #[test]
+fn an_export_line_that_changes_the_dialect_gets_the_warning() {
+    let files = [("a.env", &b"PASS=hunter$two\nexport NEW=1\nSAME=1"[..])];
+    let warning = warnings(&service("env_file: a.env"), &files);
+    assert!(warning.contains("a.env, line 2"), "{warning}");
+    assert!(warning.contains(": PASS (service web)."), "{warning}");
+}
+
+#[test]
 fn files_may_be_utf16_with_cr_line_ends() {
     let encode = |text: &str| -> Vec<u8> {
         format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
