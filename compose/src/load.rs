@@ -154,6 +154,16 @@ fn swarm(
     let project = merged.ok_or_else(no_file)?;
     let notices = loader.decoder.notices.into_iter();
     let mut warnings: Vec<Warning> = notices.map(Warning::Notice).collect();
+    // Docker ignores `depends_on`, so a cycle is valid in its dialect.
+    if options.compat != Compat::Swarm
+        && let Err(cycle) = spec::check_cycles(&project)
+    {
+        warnings.push(Warning::Notice(format!(
+            "{}. None of these services can start first. Remove one from `depends_on`, or ignore \
+             that key with --compat=swarm.",
+            cycle.message
+        )));
+    }
     warnings.extend(loader.ignored.into_warnings(&project));
     Ok(Loaded { project, warnings, dialect })
 }

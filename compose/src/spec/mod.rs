@@ -36,6 +36,7 @@ use crate::parse::{self, Node};
 use crate::schema::{self, NEWEST};
 use crate::{ComposeError, interpolate, path};
 use merge::Marks;
+pub(crate) use order::check_cycles;
 pub(crate) use template::{RESULT_BYTES_MAX, TemplateError, substitute};
 
 /// How many files a project may consist of. Big ones include a few dozen; each is at most 4 MB.
@@ -219,7 +220,7 @@ impl Loader<'_> {
         let (options, budget, dialect) = (self.options, self.budget, Dialect::Spec);
         let mut decoder = Decoder { options, dialect, budget, notices: Vec::new() };
         let project = decoder.project(root, NEWEST)?;
-        order::check_cycles(&project)?;
+        check_cycles(&project)?;
         let notices = decoder.notices.into_iter().map(Warning::Notice);
         let warnings = notices.chain(ignored.into_warnings(&project)).collect();
         Ok(load::Loaded { project, warnings, dialect })

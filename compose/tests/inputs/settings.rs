@@ -79,6 +79,7 @@ fn misplaced_and_misspelt_settings_get_a_warning() {
         (service("labels: {skep.egress: ''}"), "move it to `deploy.labels`"),
         (service("deploy: {x-skep: {egress: []}}"), "deploy.x-skep"),
         (service("") + "x-skep: {egress: []}", "at the top level"),
+        (service("depends_on: [web]"), "dependency cycle detected: web -> web"),
         (service("volumes: ['/a:/b:readonly']"), "volumes (:readonly)"),
         (service("secrets: [{source: a, taget: b}]"), "secrets.taget"),
         ("networks: {a: {external: true, internal: true}}".to_owned(), "networks.internal"),
