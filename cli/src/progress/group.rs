@@ -1,8 +1,9 @@
 //! The loop that waits for one or more services. It only reads: ending it changes nothing.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use skep_api::{Service, Task};
+use skep_api::{Service, Task, TaskState};
 use skep_wire::pb;
 
 use super::screen::{Line, Screen};
@@ -132,7 +133,10 @@ impl Group<'_> {
             screen.show(&self.layout.lines(member.name, lines, reason))?;
             match end {
                 None => {}
-                Some(End::Silent) => return Ok(true),
+                Some(End::Silent) => {
+                    screen.show(warning(member.name, &tasks).as_slice())?;
+                    return Ok(true);
+                }
                 Some(End::Job) => return self.layout.end_job(member.name, screen).map(|()| true),
                 Some(End::Failed(why)) => {
                     return Err(self.failed(&service, CliError::new(why)).await);
@@ -237,6 +241,17 @@ impl<'a> Member<'a> {
         }
         Ok(lasting)
     }
+}
+
+/// The problems that running tasks report, such as a published port that is in use.
+pub(super) fn warning(name: &str, tasks: &[Task]) -> Option<Line> {
+    let problems: BTreeSet<&str> = tasks
+        .iter()
+        .filter(|task| task.status.state == TaskState::Running && !task.status.err.is_empty())
+        .map(|task| task.status.err.as_str())
+        .collect();
+    let text = problems.into_iter().collect::<Vec<_>>().join("; ");
+    (!text.is_empty()).then(|| Line::told(format!("{name}: warning"), text))
 }
 
 impl Layout {

@@ -111,6 +111,17 @@ fn a_task_that_fails_starts_the_wait_anew() {
 }
 
 #[test]
+fn a_problem_of_running_tasks_is_reported_once() {
+    let service = service(Mode::Replicated { replicas: 3 });
+    let mut all = tasks(&service, &[TaskState::Failed, TaskState::Running, TaskState::Running]);
+    all[0].status.err = "task: non-zero exit (1)".to_owned();
+    assert_eq!(group::warning("web", &all), None);
+    all[1].status.err = "port 80 is in use".to_owned();
+    all[2].status.err = "port 80 is in use".to_owned();
+    assert_eq!(group::warning("web", &all), Some(Line::told("web: warning", "port 80 is in use")));
+}
+
+#[test]
 fn a_monitor_of_zero_is_no_wait() {
     let service = with_monitor(service(Mode::Replicated { replicas: 1 }), Duration::ZERO);
     let (lines, end) = look(
