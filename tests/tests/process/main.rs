@@ -26,6 +26,7 @@ mod otlp;
 mod page;
 mod pages;
 mod registry;
+mod released;
 mod remote;
 mod running;
 mod samples;
