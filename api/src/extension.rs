@@ -62,6 +62,11 @@ pub struct FileTemplates {
     pub context: serde_json::Value,
 }
 
+impl FileTemplates {
+    /// The functions that a templated file can call besides the built-in ones.
+    pub const FUNCTIONS: [&str; 3] = ["env", "secret", "config"];
+}
+
 /// Assignments that concern a node as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -17,7 +17,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-compose", &["skep-api"]),
     ("skep-template", &["skep-api"]),
     ("skep-images", &["skep-api"]),
-    ("skep-manager-core", &["skep-api"]),
+    ("skep-manager-core", &["skep-api", "skep-template"]),
     ("skep-worker-core", &["skep-api"]),
     ("skep-runtime", &["skep-api"]),
     ("skep-manager", &["skep-api", "skep-manager-core", "skep-wire", "skep-images"]),

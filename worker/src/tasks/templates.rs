@@ -45,10 +45,9 @@ struct Scope<'a> {
 impl Scope<'_> {
     fn render(&self, source: &FileData, context: &serde_json::Value) -> Result<FileData, String> {
         let text = str::from_utf8(bytes(source)).map_err(|_| "a template must be UTF-8 text")?;
-        let output =
-            Template::parse_file(text, &["env", "secret", "config"]).and_then(|template| {
-                template.render_file(context, &|function, name| self.call(function, name))
-            });
+        let output = Template::parse_file(text, &FileTemplates::FUNCTIONS).and_then(|template| {
+            template.render_file(context, &|function, name| self.call(function, name))
+        });
         match (output, self.is_secret.get()) {
             (Ok(text), false) => Ok(FileData::Public(Arc::new(text.into_bytes()))),
             (Ok(text), true) => {

@@ -17,7 +17,12 @@ pub fn admit_create_secret(
 ) -> Result<Admitted<Secret>> {
     name::check_file(&spec.name)?;
     name::check_labels(&spec.labels)?;
-    templating::check_new(view, &spec.labels)?;
+    templating::check_new(
+        view,
+        &spec.labels,
+        &spec.name,
+        templating::Content::Secret(spec.data.expose()),
+    )?;
     if !(1..SECRET_BYTES_END).contains(&spec.data.len()) {
         return Err(Error::invalid("secret data must be larger than 0 and less than 512000 bytes")
             .hint(format!("`{}` has {} bytes", spec.name, spec.data.len())));
