@@ -530,6 +530,9 @@ fn duplicate_keys(duplicates: &[Duplicate]) -> ComposeError {
 
 fn syntax_error(error: &ScanError) -> ComposeError {
     let at = Spot::of(error.marker());
+    if error.info().contains("recursion limit") {
+        return ComposeError::new(format!("yaml: exceeded max depth of {DEPTH_MAX}")).on(at);
+    }
     let line = at.line;
     let hint = match error.info() {
         info if info.contains("tab") => Some("indent with spaces, not with tabs"),

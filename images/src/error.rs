@@ -211,7 +211,10 @@ impl NotRunnable {
                 "push it in the CNCF wasm layout: `skep image load FILE.wasm -t NAME:TAG`, then `skep image push NAME:TAG`"
             }
             Self::Config(_) => "docs/images.md lists the supported layouts and their limits",
-            Self::NotWasm(_) | Self::Malformed(_) => "give the `.wasm` file of a component",
+            Self::NotWasm(_) => {
+                "give the `.wasm` file of a component, or load an image archive without `-t`"
+            }
+            Self::Malformed(_) => "give the `.wasm` file of a component",
         }
     }
 }

@@ -31,8 +31,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         kind: Kind::List(|value| crate::parse_extra_hosts(value).map(drop)),
         example: r#"["db=192.0.2.7"]"#,
         help: "Host names that resolve to fixed addresses, as `NAME=ADDRESS`. The address \
-               `host-gateway` means the node's own machine. The compose key `extra_hosts` and the \
-               flag `--host` set this option.",
+               `host-gateway` means the node's own machine. The compose key `extra_hosts` sets this option.",
         change: OptionChange::ReplacesTasks,
         ..ROW
     },

@@ -1,9 +1,9 @@
 //! The raft group: this manager's place in it, and the one way that the store moves, `propose`.
 //!
 //! openraft keeps the log and the terms. What it leaves to others is here: who is in the group
-//! (`membership`), when a member stands for election and when a leader is one (`pulse`), how
-//! members tell each other (`ask`, `service`, `network`), and what they remember of each other so
-//! that a disk that was set back does no harm (`recall`).
+//! (`membership`), when a member stands for election and when a leader is one (`heartbeat`), how
+//! members tell each other (`peer_rpc`, `service`, `network`), and what they remember of each other so
+//! that a disk that was set back does no harm (`rollback_detection`).
 
 mod compaction;
 mod force_new_cluster;
