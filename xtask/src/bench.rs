@@ -62,13 +62,13 @@ pub(crate) fn run(idle: Idle) -> Result<()> {
         Row {
             what: "memory when idle, PSS",
             measured: format!("{:.1} MB", memory.pss_kb / 1000.0),
-            goal: "16 MB",
+            goal: "30 MB",
             docker: "118 MB",
         },
         Row {
             what: "  of it not file-backed",
             measured: format!("{:.1} MB", memory.anonymous_kb / 1000.0),
-            goal: "4 MB",
+            goal: "6 MB",
             docker: "",
         },
         time_row("create to RUNNING, median", median(&running), "43 ms", "0.43 s"),
@@ -78,7 +78,7 @@ pub(crate) fn run(idle: Idle) -> Result<()> {
         Row {
             what: "binary",
             measured: format!("{:.1} MB", size as f64 / 1e6),
-            goal: "20 MB",
+            goal: "60 MB",
             docker: "144 MB",
         },
     ]);
