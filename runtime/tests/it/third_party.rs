@@ -102,6 +102,5 @@ async fn a_c_program_sees_files_as_everybody_does() {
             "write a secret: Read-only file system",
         ]
     );
-    // WASI 0.2's own exit knows success and failure alone.
-    assert_eq!(outcome, Outcome::Exited(1));
+    assert_eq!(outcome, Outcome::Exited(7));
 }
