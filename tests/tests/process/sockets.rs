@@ -125,7 +125,7 @@ fn settings_come_from_a_file_too() -> Result<()> {
     assert!(daemon.skep(&["info"])?.ok()?.contains("Name: from-the-file"));
     fs::write(&file, "node_name = \"x\"\n")?;
     let refused = daemon.start_refused()?.refused()?;
-    assert!(refused.contains("node_name") && refused.contains("hint: the keys are"), "{refused}");
+    assert!(refused.contains("node_name") && refused.contains("hint: keys are"), "{refused}");
     Ok(())
 }
 

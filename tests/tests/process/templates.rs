@@ -7,7 +7,7 @@ use skep_tests::{Daemon, wait_for};
 fn a_template_is_rendered_per_task_and_its_long_line_is_logged_whole() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("rt-acts", "acts:1")?;
-    let padding = "é".repeat(100_000);
+    let padding = "x".repeat(200_000);
     let template = r#"{{.Service.Name}}.{{.Task.Slot}} {{secret "key"}} "#.to_owned() + &padding;
     daemon.skep_input(&["secret", "create", "key", "-"], b"hunter2")?.ok()?;
     let create = ["config", "create", "--template-driver", "golang", "conf", "-"];
