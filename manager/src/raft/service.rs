@@ -89,11 +89,6 @@ impl Group {
         if !request.entries.is_empty() {
             let known = self.member.expect_known(level::of_entries(&request.entries));
             known.map_err(|error| to_status(&error))?;
-        }
-        // A new leader serves reads only once its blank entry is committed. The reserve covers it.
-        let is_blank =
-            |entry: &pb::LogEntry| matches!(entry.payload, Some(pb::log_entry::Payload::Blank(_)));
-        if !request.entries.iter().all(is_blank) {
             full = self
                 .check_room(request.encoded_len())
                 .inspect_err(|_| self.compaction.request())
