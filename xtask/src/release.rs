@@ -12,7 +12,7 @@ pub(crate) fn build() -> Result<PathBuf> {
         // Daemons are started in folders of their own.
         return binary.canonicalize().with_context(|| binary.display().to_string());
     }
-    println!("building the release binary (some minutes the first time)");
+    println!("building the release binary (about 20 minutes on two cores the first time)");
     run(cargo().args(["build", "--quiet", "--release", "-p", "skep-cli"]))?;
     Ok(target_folder()?.join("release/skep"))
 }
