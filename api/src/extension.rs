@@ -74,6 +74,8 @@ impl FileTemplates {
 pub struct NodeExtension {
     /// The published ports that listen on one address only.
     pub port_addresses: Vec<PortAddress>,
+    /// The proxies whose forwarding headers the node believes.
+    pub trusted_proxies: crate::TrustedProxies,
 }
 
 /// The host address of a published port.

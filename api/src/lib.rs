@@ -31,6 +31,7 @@ mod object;
 mod options;
 mod record;
 mod reference;
+mod route;
 mod secret;
 mod spec;
 mod store;
@@ -39,6 +40,7 @@ mod swarm_settings;
 mod task;
 mod text;
 mod time;
+mod trusted_proxies;
 mod units;
 
 pub use abort::{AbortOnPanic, abort_on_panic};
@@ -76,6 +78,9 @@ pub use object::{
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
 pub use record::Record;
 pub use reference::Reference;
+pub use route::{
+    RateLimit, RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,
+};
 pub use secret::SecretBytes;
 pub use spec::{
     ComponentSpec, ConfigRef, EndpointMode, EndpointSpec, FileTarget, Healthcheck, LogDriver, Mode,
@@ -91,6 +96,7 @@ pub use swarm_settings::{SwarmSettings, Wasi03Policy};
 pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
 pub use text::{decode_text, excerpt};
 pub use time::{Skew, Time};
+pub use trusted_proxies::TrustedProxies;
 pub use units::{Bytes, NanoCpus, ParseUnitError};
 
 /// The label that makes an object part of a stack, as Docker's client writes it.

@@ -17,6 +17,9 @@ pub struct SwarmSettings {
     pub wasi_0_3: Wasi03Policy,
     /// Numbers of Docker's swarm spec that have no effect but are read back, by setting name.
     pub docker_fields: BTreeMap<String, u64>,
+    /// The proxies whose forwarding headers nodes believe.
+    #[serde(skip_serializing_if = "crate::TrustedProxies::is_empty")]
+    pub trusted_proxies: crate::TrustedProxies,
 }
 
 /// Which credentials may deploy WASI 0.3 components.
@@ -60,6 +63,7 @@ impl SwarmSettings {
             "strict-imports" => {
                 self.strict_imports = value.parse().map_err(|_| invalid("`true` or `false`"))?;
             }
+            "trusted-proxy" => self.trusted_proxies = value.to_owned().try_into()?,
             "wasi-0-3" => {
                 let all = [Wasi03Policy::Off, Wasi03Policy::Admins, Wasi03Policy::Everyone];
                 let policy = all.into_iter().find(|policy| policy.name() == value);
@@ -82,6 +86,7 @@ impl SwarmSettings {
     pub fn values(&self) -> BTreeMap<String, String> {
         let mut values = BTreeMap::from([
             ("strict-imports".to_owned(), self.strict_imports.to_string()),
+            ("trusted-proxy".to_owned(), self.trusted_proxies.clone().into()),
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
         ]);
         values.extend(self.docker_fields.iter().map(|(name, n)| (name.clone(), n.to_string())));

@@ -118,6 +118,23 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "routes",
+        kind: Kind::MixedList {
+            item: r#"{"type": ["string", "object"], "required": ["host"], "properties": {
+                "host": {"type": "string"}, "path": {"type": "string"},
+                "port": {"type": ["integer", "string"]}, "weight": {"type": ["integer", "string"]},
+                "strip_prefix": {"type": ["boolean", "string"]},
+                "max_body": {"type": ["integer", "string"]},
+                "rate_limit": {"type": ["integer", "string"]},
+                "tls": {"type": ["string", "boolean", "object"]}}, "additionalProperties": false}"#,
+            check: |value| crate::RouteSpec::parse_list(value).map(drop),
+        },
+        example: r#"["shop.example.com", "example.com/api"]"#,
+        help: "The host names and path prefixes at which every node serves the service over HTTP \
+               and HTTPS. [Routes](routes.md) describes the long form.",
+        ..ROW
+    },
+    ServiceOption {
         name: "scale_to_zero",
         kind: Kind::Mapping {
             schema: r#"{"properties": {"idle": {"type": "string"},

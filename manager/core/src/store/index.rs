@@ -47,6 +47,8 @@ pub(crate) struct Indexes {
     pub(crate) attached: Counts<(Id<Network>, Id<Service>)>,
     /// Published ports: those of the specs, and those that were chosen.
     pub(crate) published: Counts<(Protocol, u16, PublishMode, Id<Service>)>,
+    /// HTTP routes.
+    pub(crate) routes: super::routes::RouteIndex,
     /// Services that ask to be rebalanced.
     pub(crate) rebalanced: Set<Id<Service>>,
     /// Services that sleep while nobody uses them.
@@ -113,6 +115,7 @@ pub(crate) fn held_until(task: &Task) -> Option<Time> {
 
 impl Indexes {
     pub(crate) fn add_service(&mut self, service: &Service) {
+        self.routes.add(service);
         for (address, network) in vips(service) {
             self.addresses.add((address, network));
         }
@@ -137,6 +140,7 @@ impl Indexes {
     }
 
     pub(crate) fn take_service(&mut self, service: &Service) {
+        self.routes.take(service);
         for (address, network) in vips(service) {
             self.addresses.take(&(address, network));
         }
@@ -290,7 +294,7 @@ fn compiled(node: &Node) -> impl Iterator<Item = (Digest, Id<Node>)> {
 }
 
 fn is_rebalanced(service: &Service) -> bool {
-    ServiceOptions::parse(&service.spec.labels).is_ok_and(|options| options.rebalance)
+    ServiceOptions::of_admitted(&service.spec.labels).rebalance
 }
 
 /// Where a task stands in [`Indexes::failed`].

@@ -11,6 +11,7 @@ mod eligibility;
 mod index;
 mod map;
 mod records;
+mod routes;
 mod snapshot;
 mod stack_view;
 mod table;
