@@ -13,6 +13,7 @@ mod app;
 mod assignment;
 mod authority;
 mod caller;
+mod certificate;
 mod component;
 mod demand;
 mod depends;
@@ -53,6 +54,9 @@ pub use assignment::{
 };
 pub use authority::{Authority, RootCa, RootRotation};
 pub use caller::{Caller, Peer, Remote};
+pub use certificate::{
+    AcmeSettings, CertificateSource, CertificateStatus, KeyText, RouteCertificate,
+};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use demand::{Demand, ScaleToZero};
 pub use depends::{Dependency, DependencyCondition};

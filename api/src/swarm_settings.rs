@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Record, Result};
+use crate::{AcmeSettings, Error, Record, Result};
 
 /// Skep's own settings of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -17,6 +17,9 @@ pub struct SwarmSettings {
     pub wasi_0_3: Wasi03Policy,
     /// Numbers of Docker's swarm spec that have no effect but are read back, by setting name.
     pub docker_fields: BTreeMap<String, u64>,
+    /// How the certificates of routes are ordered.
+    #[serde(skip_serializing_if = "AcmeSettings::is_empty")]
+    pub acme: AcmeSettings,
     /// The proxies whose forwarding headers nodes believe.
     #[serde(skip_serializing_if = "crate::TrustedProxies::is_empty")]
     pub trusted_proxies: crate::TrustedProxies,
@@ -69,6 +72,7 @@ impl SwarmSettings {
                 let policy = all.into_iter().find(|policy| policy.name() == value);
                 self.wasi_0_3 = policy.ok_or_else(|| invalid("`off`, `admins` or `everyone`"))?;
             }
+            "acme-directory" | "acme-email" | "acme-ca" => self.acme.set(name, value)?,
             _ if name.starts_with(Self::DOCKER_PREFIX) => {
                 let number = value.parse().map_err(|_| invalid("a number"))?;
                 self.docker_fields.insert(name.to_owned(), number);
@@ -89,6 +93,7 @@ impl SwarmSettings {
             ("trusted-proxy".to_owned(), self.trusted_proxies.clone().into()),
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
         ]);
+        values.extend(self.acme.values());
         values.extend(self.docker_fields.iter().map(|(name, n)| (name.clone(), n.to_string())));
         values
     }

@@ -5,6 +5,8 @@
 //! | `agent` | the session with the managers' dispatcher: assignments in, status reports out |
 //! | `tasks` | prepares, starts, checks and stops tasks, as `skep-worker-core` decides |
 //! | `ingress` | published ports, and load balancing across a service's tasks |
+//! | `certificates` | the TLS certificates of routes, and pending ACME challenges |
+//! | `sockets` | listening sockets that outlive a restart, or that systemd opened |
 //! | `fabric` | the virtual networks between tasks: names, addresses, in-memory connections |
 //! | `mesh` | connections to the tasks of other nodes |
 //! | `egress` | connections that leave the swarm, and the rules that deny them |
@@ -25,11 +27,13 @@
 //! as cheaply as it can: an idle worker is three futures that wait, and no open file.
 
 mod agent;
+mod certificates;
 mod clock;
 mod egress;
 mod fabric;
 mod ingress;
 mod mesh;
+pub mod sockets;
 mod storage;
 mod stores;
 mod tasks;
