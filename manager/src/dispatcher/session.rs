@@ -98,5 +98,6 @@ fn message(view: &View, talk: &Talk, news: &News) -> pb::SessionMessage {
         managers: news.managers.clone(),
         roots: news.roots.clone(),
         renew: news.renew,
+        ..Default::default()
     }
 }
