@@ -45,7 +45,8 @@ impl StoreService {
     async fn start(&self, kind: Kind, record: StoreRecord) -> Result<RunningJob> {
         let (name, is_ready) = home(&self.control.view(), record);
         let id = self.control.0.ids().next::<pb::StoreJob>().as_u128() as u64;
-        let job = pb::StoreJob { id, kind: kind.into(), store: record.id.to_string() };
+        let store = record.id.to_string();
+        let job = pb::StoreJob { id, kind: kind.into(), store, ..Default::default() };
         let running = if is_ready { self.jobs.start(record.home, job).await } else { None };
         running.ok_or_else(|| unavailable(&name))
     }
