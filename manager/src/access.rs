@@ -69,6 +69,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Hold", &[Manager]),
+    rule("/skep.v1.Transfers/", &[Manager, Worker]),
     rule("/skep.v1.Raft/", &[Manager]),
     rule("/skep.v1.RaftMembership/", &[Manager]),
 ];
