@@ -12,6 +12,7 @@ mod access;
 mod app;
 mod assignment;
 mod authority;
+mod autoscale;
 mod caller;
 mod certificate;
 mod component;
@@ -29,10 +30,13 @@ mod host;
 mod id;
 mod logging;
 mod object;
+mod option_fields;
 mod options;
 mod record;
+mod recovery;
 mod reference;
 mod route;
+mod schedule;
 mod secret;
 mod spec;
 mod store;
@@ -53,6 +57,7 @@ pub use assignment::{
     TaskReport,
 };
 pub use authority::{Authority, RootCa, RootRotation};
+pub use autoscale::{Autoscale, LoadMetric};
 pub use caller::{Caller, Peer, Remote};
 pub use certificate::{
     AcmeSettings, CertificateSource, CertificateStatus, KeyText, RouteCertificate,
@@ -85,6 +90,7 @@ pub use reference::Reference;
 pub use route::{
     RateLimit, RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,
 };
+pub use schedule::{Overlap, RunState, Schedule, ScheduleStatus, ScheduledRun};
 pub use secret::SecretBytes;
 pub use spec::{
     ComponentSpec, ConfigRef, EndpointMode, EndpointSpec, FileTarget, Healthcheck, LogDriver, Mode,
