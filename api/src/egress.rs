@@ -64,6 +64,18 @@ impl Destination {
         }
     }
 
+    /// The places that both destinations allow, if there are any.
+    pub fn intersect(&self, other: &Self) -> Option<Self> {
+        let covers = |wide: &Self, narrow: &Self| match (&wide.host, &narrow.host) {
+            (Host::Any, _) => true,
+            (Host::Below(_), Host::Name(name) | Host::Below(name)) if wide.names(name) => true,
+            (wide, narrow) => wide == narrow,
+        };
+        let (_, narrow) = [(self, other), (other, self)].into_iter().find(|(a, b)| covers(a, b))?;
+        let ports_agree = self.port.zip(other.port).is_none_or(|(a, b)| a == b);
+        ports_agree.then(|| Self { host: narrow.host.clone(), port: self.port.or(other.port) })
+    }
+
     /// Whether a connection may go there: to an address in its canonical form, which `name` led to
     /// if any did.
     pub fn allows(&self, name: Option<&str>, addr: IpAddr, port: u16) -> bool {
@@ -115,7 +127,7 @@ impl FromStr for Destination {
 
 /// Whether that may be a name of DNS. One that ends with a number is an address that somebody got
 /// wrong, `10.0.0` or `0x7f000001`.
-fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     let is_part = |part: &str| {
         let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         !part.is_empty() && part.len() <= 63 && part.chars().all(known)

@@ -33,6 +33,9 @@ pub struct GrantExtension {
     pub stores: BTreeMap<String, StoreSpec>,
     /// The method, headers and body of the task's HTTP health check.
     pub health_request: Box<HealthRequest>,
+    /// The tenant that owns the task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Box<crate::TenantGrant>>,
     /// If the service autoscales on CPU, its target per task in billionths of a CPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscale_nano_cpus: Option<u64>,

@@ -43,6 +43,7 @@ mod store;
 mod subnet;
 mod swarm_settings;
 mod task;
+mod tenant;
 mod text;
 mod time;
 mod trusted_proxies;
@@ -104,6 +105,7 @@ pub use store::{
 pub use subnet::Subnet;
 pub use swarm_settings::{SwarmSettings, Wasi03Policy};
 pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
+pub use tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use text::{decode_text, excerpt};
 pub use time::{Skew, Time};
 pub use trusted_proxies::TrustedProxies;

@@ -17,6 +17,9 @@ pub struct SwarmSettings {
     pub wasi_0_3: Wasi03Policy,
     /// Numbers of Docker's swarm spec that have no effect but are read back, by setting name.
     pub docker_fields: BTreeMap<String, u64>,
+    /// The domain under which each tenant may route `NAME.DOMAIN`; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub tenant_domain: String,
     /// How the certificates of routes are ordered.
     #[serde(skip_serializing_if = "AcmeSettings::is_empty")]
     pub acme: AcmeSettings,
@@ -73,6 +76,11 @@ impl SwarmSettings {
                 self.wasi_0_3 = policy.ok_or_else(|| invalid("`off`, `admins` or `everyone`"))?;
             }
             "acme-directory" | "acme-email" | "acme-ca" => self.acme.set(name, value)?,
+            "tenant-domain" if value.is_empty() => self.tenant_domain.clear(),
+            "tenant-domain" => {
+                let domain = crate::tenant::domain(value);
+                self.tenant_domain = domain.ok_or_else(|| invalid("a domain like example.com"))?;
+            }
             _ if name.starts_with(Self::DOCKER_PREFIX) => {
                 let number = value.parse().map_err(|_| invalid("a number"))?;
                 self.docker_fields.insert(name.to_owned(), number);
@@ -91,6 +99,7 @@ impl SwarmSettings {
         let mut values = BTreeMap::from([
             ("strict-imports".to_owned(), self.strict_imports.to_string()),
             ("trusted-proxy".to_owned(), self.trusted_proxies.clone().into()),
+            ("tenant-domain".to_owned(), self.tenant_domain.clone()),
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
         ]);
         values.extend(self.acme.values());

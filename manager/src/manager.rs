@@ -237,6 +237,14 @@ impl Manager {
         Ok((role, stack.map(str::to_owned)))
     }
 
+    /// The tenant that a caller belongs to.
+    pub fn tenant_of(&self, caller: Caller) -> Result<Option<skep_api::Tenant>> {
+        let board = self.group.board();
+        let view = board.view();
+        let (_, stack) = rights_of(&view, board.clock.now(), caller)?;
+        Ok(stack.and_then(|stack| view.tenant_of_stack(stack)).cloned())
+    }
+
     fn forward(&self) -> Forward {
         Forward { group: self.group.clone(), begun: self.begun.clone() }
     }

@@ -152,6 +152,7 @@ impl History {
             services: services.collect(),
             tasks: tasks.collect(),
             calls: calls.filter(|calls| calls.count > 0).take(SERVICES_MAX).collect(),
+            tenants: Default::default(),
         }
     }
 }

@@ -180,7 +180,10 @@ impl Tables {
             }
             Object::Network(o) => create(&mut self.networks, o, meta)?,
             Object::Secret(o) => create(&mut self.secrets, o, meta)?,
-            Object::Config(o) => create(self.config_table(o), o, meta)?,
+            Object::Config(o) => {
+                create(self.config_table(o), o, meta)?;
+                self.index_tenant(o.id);
+            }
             Object::Image(o) => create(&mut self.images, o, meta)?,
             Object::Access(o) => create(&mut self.accesses, o, meta)?,
             Object::Deed(o) => create(&mut self.deeds, o, meta)?,
@@ -226,7 +229,10 @@ impl Tables {
             }
             Object::Network(o) => update(&mut self.networks, o, meta)?,
             Object::Secret(o) => update(&mut self.secrets, o, meta)?,
-            Object::Config(o) => update(self.config_table(o), o, meta)?,
+            Object::Config(o) => {
+                update(self.config_table(o), o, meta)?;
+                self.index_tenant(o.id);
+            }
             Object::Image(o) => update(&mut self.images, o, meta)?,
             Object::Access(o) => update(&mut self.accesses, o, meta)?,
             Object::Deed(o) => update(&mut self.deeds, o, meta)?,
@@ -271,7 +277,10 @@ impl Tables {
             }
             Key::Network(id) => drop(self.networks.remove(id)?),
             Key::Secret(id) => drop(self.secrets.remove(id)?),
-            Key::Config(id) => drop(self.configs.remove(id).or_else(|| self.records.remove(id))?),
+            Key::Config(id) => {
+                self.configs.remove(id).or_else(|| self.records.remove(id))?;
+                self.index_tenant(id);
+            }
             Key::Image(id) => drop(self.images.remove(id)?),
             Key::Access(id) => drop(self.accesses.remove(id)?),
             Key::Deed(id) => drop(self.deeds.remove(id)?),

@@ -16,6 +16,7 @@ mod snapshot;
 mod stack_view;
 mod table;
 mod tasks;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -65,6 +66,7 @@ pub(crate) struct Tables {
     secrets: Table<Secret>,
     configs: Table<Config>,
     records: Table<Config>,
+    tenants: tenants::Tenants,
     images: Table<Image>,
     accesses: Table<Access>,
     deeds: Table<Deed>,

@@ -24,7 +24,7 @@ impl View {
             index: all.index.of_nodes(),
             ..Tables::default()
         };
-        let is_own = |meta: &Meta| meta.stack == stack;
+        let is_own = |meta: &Meta| self.is_in_scope(stack, &meta.stack);
         for network in all.networks.iter() {
             if is_own(&network.meta) || network.spec.name == INGRESS_NETWORK {
                 part.networks.put(Arc::clone(network));
@@ -39,6 +39,7 @@ impl View {
         let settings = super::records::settings_id();
         for record in all.records.iter().filter(|r| is_own(&r.meta) || r.id == settings) {
             part.records.put(Arc::clone(record));
+            part.index_tenant(record.id);
         }
         for service in self.services().filter(|service| is_own(&service.meta)) {
             part.put_service(service.clone());
@@ -52,6 +53,11 @@ impl View {
             }
         }
         Self::new(Arc::new(part))
+    }
+
+    /// Whether a credential for the stack `scope` covers `stack`. A tenant's covers all its stacks.
+    pub fn is_in_scope(&self, scope: &str, stack: &str) -> bool {
+        scope == stack || self.tenant_of_stack(scope).is_some_and(|of| of.stacks.contains(stack))
     }
 
     /// The stack that an object belongs to, empty if it is none's; of a task, its service's. None if the
