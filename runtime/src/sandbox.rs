@@ -76,9 +76,9 @@ impl Sandbox {
         let (sender, outcome) = watch::channel(None);
         let handler = match &component.0.workload {
             Workload::Command(_) => None,
-            Workload::Http(proxy) => Some(Arc::new(Handler::new(
+            Workload::Http(_) => Some(Arc::new(Handler::new(
                 engines.clone(),
-                proxy.clone(),
+                &component,
                 task.clone(),
                 stops.clone(),
             ))),

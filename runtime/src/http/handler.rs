@@ -23,7 +23,6 @@ use wasmtime_wasi_http::WasiBody;
 use super::body::{FailureFlag, GuestBody};
 use super::delivery::{Delivery, Phase, STALL_MAX};
 use super::headers::set_forwarded;
-use super::instance::Linked;
 use super::instances::Instances;
 use super::routes::Routes;
 use super::upload::with_stall_limit;
@@ -33,7 +32,7 @@ use crate::lifecycle::Stops;
 use crate::panic::{PANICKED, contain_async};
 use crate::slots::{Slot, SlotShare};
 use crate::task::Task;
-use crate::{Outcome, OutputStream};
+use crate::{Component, Outcome, OutputStream};
 
 /// How many requests of a task run at once if its service states nothing: each holds an instance,
 /// with a memory of its own.
@@ -122,7 +121,7 @@ pub(crate) struct Handler {
 impl Handler {
     pub(crate) fn new(
         engines: Arc<Engines>,
-        linked: Linked,
+        component: &Component,
         task: Arc<Task>,
         stops: Stops,
     ) -> Self {
@@ -130,7 +129,7 @@ impl Handler {
             instances: Instances::new(engines.warm_slots()),
             node_slots: engines.request_slots.share(),
             engines,
-            routes: Routes::new(linked, &task),
+            routes: Routes::new(component, &task),
             task,
             stops,
             open: TaskTracker::new(),
@@ -154,7 +153,7 @@ impl Handler {
             tokio::select! {
                 biased;
                 () = handler.stops.cut.cancelled() => None,
-                tried = handler.trial() => tried.err(),
+                tried = Box::pin(handler.trial()) => tried.err(),
             }
         };
         // Requests wait for its end: they would be in each other's way.
@@ -312,7 +311,8 @@ impl Handler {
         let (handler, watched, open) = (self.clone(), delivery.clone(), self.open.token());
         let guest = async move {
             let _held = (open, admission);
-            let run = pin!(handler.run_guest(lane, target, request, sender, flag));
+            // Allocated and freed on the guest's thread, and never copied between threads.
+            let run = pin!(Box::pin(handler.run_guest(lane, target, request, sender, flag)));
             tokio::select! {
                 // In this order, a request that never waits sets no timer.
                 biased;
