@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
 use skep_api::{Bytes, Digest, DurationCounts, ErrorKind};
-use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
+use tokio::sync::OnceCell;
 
 use crate::cache::{CodeCache, Draft};
-use crate::compiler::{CompileElsewhere, CompileLimit, compile_elsewhere};
+use crate::compiler::{CompileElsewhere, CompileLimit, CompileQueue, compile_elsewhere};
 use crate::component::{Component, PrepareError, Prepared, load_cached, load_compiled};
 use crate::engine::Engines;
 use crate::memory::MEMORY_DEFAULT;
@@ -26,9 +26,6 @@ use crate::{
     compiler::{Compiled, Compiler, compile, compile_aside},
     engine::compiling_engine,
 };
-
-/// How many components compile at once: the compiler uses all cores for one already, and so do others'.
-const COMPILES_MAX: usize = 1;
 
 /// How many components are remembered that took too much to compile.
 const REFUSED_MAX: usize = 1000;
@@ -74,7 +71,7 @@ struct Inner {
     config: RuntimeConfig,
     engines: Arc<Engines>,
     cache: OnceLock<CodeCache>,
-    compiles: Semaphore,
+    compiles: CompileQueue,
     /// The components that are being prepared, and those that are in use.
     components: Mutex<BTreeMap<Digest, Slot>>,
 }
@@ -139,7 +136,7 @@ impl Runtime {
             config,
             engines,
             cache: OnceLock::new(),
-            compiles: Semaphore::new(COMPILES_MAX),
+            compiles: CompileQueue::new(),
             components: Mutex::default(),
         }))
     }
@@ -288,7 +285,12 @@ impl Runtime {
             }
         }
         // Only compiling has to wait its turn.
-        let _turn = self.0.turn().await;
+        let wasm = match &by {
+            #[cfg(feature = "compiler")]
+            Maker::Own(wasm) => Some(wasm.as_path()),
+            Maker::Others(_) => None,
+        };
+        let _turn = self.0.compiles.turn(wasm).await;
         match (self.compile_and_load(&OWN, digest, &by).await, fallback) {
             (Err(PrepareError::Elsewhere(error)), Some(target))
                 if error.kind == ErrorKind::Unavailable =>
@@ -388,7 +390,6 @@ impl Runtime {
             asked: engine.to_owned(),
             own: OWN.engine(),
         })?;
-        let _turn = self.0.turn().await;
         let cache = Arc::new(self.0.cache_of(&target));
         let find = || {
             let cache = cache.clone();
@@ -396,9 +397,13 @@ impl Runtime {
         };
         let mut found = find().await?;
         if found.is_none() {
-            let by = Maker::Own(wasm.to_owned());
-            let draft = self.compile(&cache, &target, component, &by).await?;
-            cache.keep(draft).map_err(not_kept)?;
+            let _turn = self.0.compiles.turn(Some(wasm)).await;
+            // An earlier turn may have compiled the same component.
+            if find().await?.is_none() {
+                let by = Maker::Own(wasm.to_owned());
+                let draft = self.compile(&cache, &target, component, &by).await?;
+                cache.keep(draft).map_err(not_kept)?;
+            }
             found = find().await?;
         }
         let nowhere = || PrepareError::Keep("there is no room for it".to_owned());
@@ -415,14 +420,6 @@ impl Inner {
 
     fn cache_of(&self, target: &Target) -> CodeCache {
         CodeCache::open(&self.config.cache_dir, target)
-    }
-
-    /// The right to compile.
-    async fn turn(&self) -> SemaphorePermit<'_> {
-        let Ok(permit) = self.compiles.acquire().await else {
-            unreachable!("the semaphore is never closed")
-        };
-        permit
     }
 }
 

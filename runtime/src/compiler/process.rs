@@ -28,6 +28,8 @@ use crate::target::Target;
 const VERB: &str = "compile-component";
 /// This very program, also when another version has taken its place on the disk.
 const PROGRAM: &str = "/proc/self/exe";
+/// Half the CPU weight of a serving thread: requests go first, but a busy node still deploys.
+const NICENESS: i32 = 3;
 /// How much it can say of what is wrong.
 const TEXT_MAX: u64 = 16 << 10;
 /// What Rust says when memory is refused, and then ends the process.
@@ -204,6 +206,8 @@ fn confine(limits: CompileLimits) -> io::Result<()> {
     // Where memory runs out all the same, this process is the one to lose. Without that the kernel
     // chooses by size, as a rule well.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
+    // Where this is forbidden, it compiles at the node's priority.
+    let _ = rustix::process::nice(NICENESS);
     // For `top`, which would show the link that it was started by.
     Ok(rustix::thread::set_name(c"skep-compile")?)
 }
