@@ -21,6 +21,7 @@ mod database;
 mod home;
 mod jobs;
 mod key_value;
+mod read_cache;
 mod redis;
 mod remote;
 mod sql;
