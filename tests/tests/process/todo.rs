@@ -17,12 +17,14 @@ fn the_six_versions_follow_each_other_and_the_items_of_v5_are_served_in_v6() -> 
     todo.deploy(1)?.ok()?;
     one_task_with_a_folder(&todo)?;
     todo.deploy(2)?.ok()?;
+    wait_for_update(&daemon)?;
     two_tasks_with_two_lists(&todo)?;
     let config = file("config.json");
     daemon.skep(&["config", "create", "todo-config", &config.to_string_lossy()])?.ok()?;
     todo.deploy(3)?.ok()?;
     a_setting_is_missing(&todo)?;
     todo.deploy(4)?.ok()?;
+    wait_for_update(&daemon)?;
     todo.wait_for_storage("todo-db 1.0")?;
     one_list_for_all_tasks(&todo)?;
     todo.deploy(5)?.ok()?;
@@ -42,6 +44,13 @@ fn the_six_versions_follow_each_other_and_the_items_of_v5_are_served_in_v6() -> 
     let again = todo.wait_for_storage("todo-db 2.0")?;
     assert_eq!(again.items, kept, "deployed again, v6 serves the old items");
     Ok(())
+}
+
+/// Until then, tasks of the previous version still respond.
+fn wait_for_update(daemon: &Daemon) -> Result<()> {
+    let inspect = ["service", "inspect", "--format", "{{.UpdateStatus.State}}", "todo_web"];
+    let state = || daemon.skep(&inspect)?.ok();
+    wait_for("the end of the update", state, |state| state.trim() == "completed").map(drop)
 }
 
 fn one_task_with_a_folder(todo: &Todo<'_>) -> Result<()> {
