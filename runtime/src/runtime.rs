@@ -395,7 +395,10 @@ impl Runtime {
             let cache = cache.clone();
             blocking(move || Ok(cache.find(&component)))
         };
+        // A lookup hashes the code, and a fleet asks for it all at once.
+        let lookup = self.0.compiles.turn(None).await;
         let mut found = find().await?;
+        drop(lookup);
         if found.is_none() {
             let _turn = self.0.compiles.turn(Some(wasm)).await;
             // An earlier turn may have compiled the same component.

@@ -6,7 +6,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Components up to this size compile in a second or two.
 const SMALL_BYTES_MAX: u64 = 2 << 20;
-/// Concurrent requests to managers, which have their own queues.
+/// Concurrent requests for code between workers and managers, which have their own queues.
 const REMOTE_MAX: usize = 4;
 
 /// One small and one large component compile at a time: each can use all cores.
@@ -25,7 +25,7 @@ impl CompileQueue {
         }
     }
 
-    /// Waits for the right to compile the file `wasm`, or without one to request code from a manager.
+    /// Waits for the right to compile the file `wasm`, or without one to request or look up code.
     pub(crate) async fn turn(&self, wasm: Option<&Path>) -> SemaphorePermit<'_> {
         let lane = match wasm.map(Path::metadata) {
             None => &self.remote,
