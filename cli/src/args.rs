@@ -180,6 +180,11 @@ pub(crate) enum Verb {
     Info(FormatOnly),
     /// Show the client and daemon versions
     Version(FormatOnly),
+    /// Write a man page for each command
+    Man {
+        /// Directory to write the pages to
+        directory: PathBuf,
+    },
     /// Print a shell completion script
     Completion {
         /// Target shell

@@ -52,6 +52,7 @@ mod plan;
 mod preview1;
 mod process;
 mod rate;
+mod resolver;
 mod runtime;
 mod sandbox;
 mod secret;
@@ -97,6 +98,7 @@ pub use plan::{
 };
 pub use process::ProcessLimits;
 pub use rate::{LOG_BURST_MAX, LOG_RATE_MAX};
+pub use resolver::use_built_in_resolvers;
 pub use runtime::{Load, Runtime, RuntimeConfig};
 pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, StartError};
 pub use secret::lock_secret;

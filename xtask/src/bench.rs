@@ -10,6 +10,7 @@ use skep_tests::{Daemon, Setup, free_port, http};
 
 mod cluster;
 mod network;
+pub(crate) mod peer;
 pub(crate) mod stores;
 
 use crate::command::{cargo, run as run_command};
