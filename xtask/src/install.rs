@@ -8,7 +8,8 @@ use anyhow::{Result, bail};
 use crate::command::{found, output, repository, run};
 
 /// A program, and the Debian package that has it.
-const NEEDED: [(&str, &str); 9] = [
+const NEEDED: [(&str, &str); 10] = [
+    ("shellcheck", "shellcheck"),
     ("redis-server", "redis-server"),
     ("sshd", "openssh-server"),
     ("docker-registry", "docker-registry"),
