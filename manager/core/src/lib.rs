@@ -26,6 +26,7 @@
 mod admit;
 mod assign;
 mod change;
+mod cron;
 mod decide;
 mod draft;
 mod events;
@@ -56,10 +57,11 @@ pub use admit::{
 };
 pub use assign::{assignments, diff, grant, mesh_places};
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};
+pub use cron::zoned_time;
 pub use decide::{
     Decision, Dirty, PASS_CHANGES_MAX, RETURN_PERIODS, RotationProgress, UpdateReason, UpdateWait,
-    decide, demand, is_up_to_date, renew_at, root_digest, rotation_progress, start_at,
-    unmet_dependencies, unseated, waits_for, wake_at,
+    cpu_demand, decide, demand, disconnected_nodes, is_up_to_date, renew_at, root_digest,
+    rotation_progress, schedule_status, start_at, unmet_dependencies, unseated, waits_for, wake_at,
 };
 pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};

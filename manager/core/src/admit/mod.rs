@@ -9,6 +9,7 @@ mod access;
 mod action;
 mod audit;
 mod authority;
+mod automation;
 mod config;
 mod differ;
 mod image;

@@ -29,7 +29,10 @@ pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
 
 /// Refuses that a service sleeps which nothing could wake, or whose tasks are not counted.
 pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
-    let label = ServiceOptions::SCALE_TO_ZERO;
+    let label = match spec.autoscale() {
+        Some(policy) if policy.min == 0 => skep_api::Autoscale::LABEL,
+        _ => ServiceOptions::SCALE_TO_ZERO,
+    };
     let refused = |why: &str, way_out: &'static str| {
         let message = format!("label {label}: the service could not be woken: {why}");
         Err(Error::invalid(message).hint(way_out))

@@ -84,9 +84,12 @@ fn port_route(
     }
 }
 
+/// Makes nodes report the load of a service that sleeps or autoscales on requests.
 fn sleeps(service: &Service, options: &ServiceOptions) -> Option<Sleeps> {
-    let scale = service.scale_to_zero()?;
-    Some(Sleeps { idle: scale.idle, wait: options.wait_for_task })
+    let policy = service.spec.autoscale().filter(|p| p.metric == skep_api::LoadMetric::Requests);
+    let idle = service.scale_to_zero().map(|scale| scale.idle);
+    let idle = idle.or(policy.map(|policy| policy.scale_down_delay))?;
+    Some(Sleeps { idle, wait: options.wait_for_task })
 }
 
 fn balance(view: &View) -> Balance {

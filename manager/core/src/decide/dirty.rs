@@ -82,6 +82,7 @@ impl Dirty {
             all.slots.extend(view.slots());
             // Tasks whose services are gone are ended by looking at those services.
             all.services.extend(view.slots().map(|(service, _)| service));
+            all.services.extend(super::schedule::recorded(view));
             all.nodes.extend(view.nodes().map(|node| node.id));
             all.nodes.extend(view.nodes_of_tasks());
             all.networks.extend(view.networks().map(|network| network.id));

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | an open node has no live task, and its slot was not given up | a task, with the node as its slot |
 //! | ... and the node still stops one of its tasks | the new one is held until that ended |
-//! | a closed node has live tasks | desired SHUTDOWN; nothing is made elsewhere |
+//! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is made elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
 //! | a paused node | none: what fails there is not restarted until the node is active |
 //! | several live tasks of one spec version on a node | all but the one that came furthest: desired SHUTDOWN |
@@ -28,13 +28,13 @@ use std::collections::BTreeSet;
 
 use skep_api::{
     Availability, Id, IdGen, Mode, Node, NodeState, Origin, Service, Slot, Task, TaskState, Time,
-    UpdateState,
+    UpdateOrder, UpdateState,
 };
 
 use super::outdated::Outdated;
 use super::replicated::removed;
 use super::restart::{self, shut};
-use super::{PASS_CHANGES_MAX, constraint, gate, update};
+use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
 use crate::store::View;
@@ -122,7 +122,9 @@ fn one_node(
     let slot = Slot::Node(node.id);
     let wanted: Vec<_> = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).collect();
     match door(service, node) {
-        Door::Closed => wanted.into_iter().map(shut).collect(),
+        Door::Closed => {
+            wanted.into_iter().filter(|task| !disconnect::stays(view, task)).map(shut).collect()
+        }
         Door::Paused => surplus(&wanted).into_iter().map(shut).collect(),
         Door::Open if wanted.is_empty() => {
             let newest = view.newest_in(service.id, slot);
@@ -136,6 +138,9 @@ fn one_node(
             let mut changes: Vec<_> = surplus(&wanted).into_iter().map(shut).collect();
             // One that is up to date beside an older one is about to take over from it.
             if wanted.iter().all(|task| is_replaced(view, service, outdated, task)) {
+                if prefetch::kept(view, service, slot, &service.spec).is_some() {
+                    return update::replace(view, service, slot, UpdateOrder::StopFirst, now, ids);
+                }
                 changes.extend(wanted.iter().map(|task| shut(task)));
                 changes.push(fill(view, service, slot, now, ids));
             }

@@ -26,7 +26,7 @@ use skep_api::{
     TaskState, TaskStatus, Time, UpdateState,
 };
 
-use super::{SlotKey, constraint};
+use super::{SlotKey, constraint, disconnect};
 use crate::change::Change;
 use crate::store::View;
 
@@ -101,7 +101,8 @@ fn is_given_up(node: &Node, now: Time) -> bool {
 
 fn orphans(view: &View, node: Id<Node>) -> impl Iterator<Item = &Task> {
     let placed = TaskState::Assigned..=TaskState::Running;
-    view.tasks_on(node).filter(move |task| placed.contains(&task.status.state))
+    view.tasks_on(node)
+        .filter(move |task| placed.contains(&task.status.state) && !disconnect::stays(view, task))
 }
 
 /// The tasks that an active node can't have any more.

@@ -12,14 +12,14 @@
 //! - the newest task of a slot: it says that the slot was given up;
 //! - tasks that count as attempts of the slot's spec version, as many as there may be;
 //! - the task that the last update made: that one may be under way, and count its failures;
-//! - what a job completed.
+//! - what a job completed in its current iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails for ever must
 //! not fill the managers' memory. With `--compat=swarm`, they all stay until the next iteration.
 
 use skep_api::{Compat, Origin, Task, TaskState};
 
-use super::{SlotKey, restart};
+use super::{SlotKey, job, restart};
 use crate::change::{Change, Key};
 use crate::store::View;
 
@@ -70,11 +70,14 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
 /// is the one that its attempts are counted under: a new spec changes nothing in a slot by itself.
 fn limit(view: &View, newest: &Task) -> Option<usize> {
     let spec = view.spec_of(newest)?;
-    if spec.mode.is_job() && view.compat() == Compat::Swarm {
+    if spec.mode.is_job() && !spec.is_scheduled() && view.compat() == Compat::Swarm {
         return None;
     }
+    let history = view.cluster().map_or(HISTORY_DEFAULT, |c| c.spec.task_history_limit);
     let limit = match spec.task.restart.max_attempts {
-        0 => view.cluster().map_or(HISTORY_DEFAULT, |cluster| cluster.spec.task_history_limit),
+        0 => history,
+        // The attempts of the current run stay in any case.
+        _ if spec.is_scheduled() => history,
         attempts => i64::try_from(attempts.saturating_add(1)).unwrap_or(i64::MAX),
     };
     // A negative limit keeps all.
@@ -106,8 +109,8 @@ impl<'a> Kept<'a> {
         let by_update =
             task.origin == Origin::Update && task.spec_version == self.newest.spec_version;
         // Whatever was wanted of it in the end: its slot is done.
-        let is_job = self.view.service(task.service).is_some_and(|service| service.job.is_some());
-        by_update || (is_job && task.status.state == TaskState::Complete)
+        let is_current = self.view.service(task.service).is_some_and(|s| job::is_current(s, task));
+        by_update || (is_current && task.status.state == TaskState::Complete)
     }
 }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    Demand, Id, JobStatus, Meta, Node, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState,
+    Id, JobStatus, Meta, Node, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState,
     TaskStatus, Time,
 };
 
 use super::eligibility::Fields;
 use super::table::{Record, Table};
-use super::{SharedSpec, Tables};
+use super::{SharedSpec, Tables, automation};
 use crate::change::{Change, Key, Object};
 
 /// Why an entry was not applied. Nothing of it was.
@@ -238,8 +238,10 @@ impl Tables {
             Object::Deed(o) => update(&mut self.deeds, o, meta)?,
             Object::Service(o) => {
                 let stored = self.services.check_update(o)?;
-                let same = stored.spec_version == o.spec_version;
-                let (meta, before, demand) = (meta(&stored.meta), stored.job, stored.demand);
+                let same = stored.spec_version == o.spec_version
+                    && stored.job.map(|job| job.iteration) == o.job.map(|job| job.iteration);
+                let (meta, before) = (meta(&stored.meta), stored.job);
+                let demand = automation::kept_demand(stored, o);
                 let job = o.job.map(|job| match before {
                     Some(before) if before.iteration == job.iteration => before,
                     _ => JobStatus { last_execution: self.time, ..job },
@@ -324,7 +326,7 @@ impl Tables {
 
     fn service_demand(&mut self, id: Id<Service>, tasks: u64) -> Option<Event> {
         let mut service = Service::clone(self.services.get(id)?);
-        service.demand = Some(Demand { tasks, at: self.time });
+        service.demand = Some(automation::demand(&service, tasks, self.time));
         self.put_service(service);
         Some(Event::Object { key: Key::Service(id), happened: Happened::Used })
     }

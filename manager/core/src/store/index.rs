@@ -53,6 +53,10 @@ pub(crate) struct Indexes {
     pub(crate) rebalanced: Set<Id<Service>>,
     /// Services that sleep while nobody uses them.
     pub(crate) sleepers: Set<Id<Service>>,
+    /// Services that autoscale.
+    pub(crate) autoscaled: Set<Id<Service>>,
+    /// Jobs with a schedule.
+    pub(crate) scheduled: Set<Id<Service>>,
     /// Tasks that were moved, by when they ran, ended, or were made.
     pub(crate) moved: Set<(Id<Service>, Time, Id<Task>)>,
     /// Tasks that failed or were rejected on a node that the scheduler chose, by when.
@@ -137,6 +141,12 @@ impl Indexes {
         if service.scale_to_zero().is_some() {
             self.sleepers.add(service.id);
         }
+        if service.spec.autoscale().is_some() {
+            self.autoscaled.add(service.id);
+        }
+        if service.spec.is_scheduled() {
+            self.scheduled.add(service.id);
+        }
     }
 
     pub(crate) fn take_service(&mut self, service: &Service) {
@@ -161,6 +171,12 @@ impl Indexes {
         }
         if service.scale_to_zero().is_some() {
             self.sleepers.take(&service.id);
+        }
+        if service.spec.autoscale().is_some() {
+            self.autoscaled.take(&service.id);
+        }
+        if service.spec.is_scheduled() {
+            self.scheduled.take(&service.id);
         }
     }
 

@@ -7,6 +7,7 @@
 //! state only moves forward, and a task's spec is there as long as the task.
 
 mod apply;
+mod automation;
 mod eligibility;
 mod index;
 mod map;
