@@ -33,6 +33,8 @@ pub struct GrantExtension {
     pub stores: BTreeMap<String, StoreSpec>,
     /// The method, headers and body of the task's HTTP health check.
     pub health_request: Box<HealthRequest>,
+    /// The owners of the task's image and volumes, and the service's earlier images.
+    pub storage: Box<crate::StorageGrant>,
     /// The tenant that owns the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Box<crate::TenantGrant>>,

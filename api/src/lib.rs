@@ -38,7 +38,9 @@ mod reference;
 mod route;
 mod schedule;
 mod secret;
+mod signing_key;
 mod spec;
+mod storage;
 mod store;
 mod subnet;
 mod swarm_settings;
@@ -93,12 +95,14 @@ pub use route::{
 };
 pub use schedule::{Overlap, RunState, Schedule, ScheduleStatus, ScheduledRun};
 pub use secret::SecretBytes;
+pub use signing_key::SigningKey;
 pub use spec::{
     ComponentSpec, ConfigRef, EndpointMode, EndpointSpec, FileTarget, Healthcheck, LogDriver, Mode,
     Mount, MountKind, NetworkAttachment, Placement, PortConfig, Preference, Protocol, PublishMode,
     Resources, RestartCondition, RestartPolicy, SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
     UpdateFailureAction, UpdateOrder,
 };
+pub use storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
 pub use store::{
     HostedStore, RedisServer, STORES_MAX, StoreLocation, StoreRecord, StoreSpec, StoreTable,
 };

@@ -163,6 +163,8 @@ pub struct StoreTable {
     pub locations: BTreeMap<Id<Service>, BTreeMap<String, StoreLocation>>,
     /// The stores whose home is the node.
     pub hosted: BTreeMap<Id<StoreRecord>, HostedStore>,
+    /// The owners of the hosted stores that belong to tenants.
+    pub quotas: BTreeMap<Id<StoreRecord>, crate::TenantStorage>,
 }
 
 impl StoreTable {

@@ -17,6 +17,9 @@ pub struct SwarmSettings {
     pub wasi_0_3: Wasi03Policy,
     /// Numbers of Docker's swarm spec that have no effect but are read back, by setting name.
     pub docker_fields: BTreeMap<String, u64>,
+    /// Public keys in PEM. If there are any, a new image needs a cosign signature by one of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub signing_keys: Vec<String>,
     /// The domain under which each tenant may route `NAME.DOMAIN`; empty for none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tenant_domain: String,
@@ -81,6 +84,10 @@ impl SwarmSettings {
                 let domain = crate::tenant::domain(value);
                 self.tenant_domain = domain.ok_or_else(|| invalid("a domain like example.com"))?;
             }
+            "signing-keys" => {
+                let keys = crate::SigningKey::parse_all(value)?;
+                self.signing_keys = keys.iter().map(crate::SigningKey::to_pem).collect();
+            }
             _ if name.starts_with(Self::DOCKER_PREFIX) => {
                 let number = value.parse().map_err(|_| invalid("a number"))?;
                 self.docker_fields.insert(name.to_owned(), number);
@@ -103,6 +110,9 @@ impl SwarmSettings {
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
         ]);
         values.extend(self.acme.values());
+        if !self.signing_keys.is_empty() {
+            values.insert("signing-keys".to_owned(), self.signing_keys.concat());
+        }
         values.extend(self.docker_fields.iter().map(|(name, n)| (name.clone(), n.to_string())));
         values
     }
