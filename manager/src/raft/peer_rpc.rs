@@ -70,6 +70,7 @@ impl Group {
             heartbeat_us: beat.map(micros),
             link_us: micros(member.circle.longest()),
             campaign: why == Why::Campaign,
+            addr: member.addr.clone(),
         };
         let mut client = RaftClient::new(member.links.to(addr));
         let (asked_at, limit) = (Instant::now(), question_limit(member.circle.trip(id)));
@@ -155,6 +156,7 @@ impl Group {
             yours: member.circle.seen(from).as_ref().map(Into::into),
             link_us: micros(member.circle.longest()),
             willing,
+            ..Default::default()
         })
     }
 

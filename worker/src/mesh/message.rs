@@ -116,7 +116,9 @@ pub(super) fn packet_bytes(packet: &Packet) -> Bytes {
             addr: addr.to_string(),
         }),
     };
-    pb::MeshPacket { to: Some(to), data: packet.data.to_vec() }.encode_to_vec().into()
+    pb::MeshPacket { to: Some(to), data: packet.data.to_vec(), keep_alive_secs: 0 }
+        .encode_to_vec()
+        .into()
 }
 
 /// Reads a datagram.

@@ -30,7 +30,7 @@ impl Links {
     pub(crate) async fn try_ways(&self, others: Vec<PeerNode>) -> Vec<pb::Way> {
         let tries = self.places(others).map(|(node, addr)| async move {
             let kind = self.try_way(node, addr).await.into();
-            pb::Way { from: String::new(), to: node.to_string(), addr: addr.to_string(), kind }
+            pb::Way { to: node.to_string(), addr: addr.to_string(), kind, ..Default::default() }
         });
         stream::iter(tries).buffer_unordered(TRIES_MAX).collect().await
     }
