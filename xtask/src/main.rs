@@ -35,6 +35,7 @@ cargo xtask TASK
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
+  soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
   soak upgrade     a rolling upgrade of three nodes from the first release, under load
   soak sim         many more seeds of the simulator than `test` runs, until one fails
@@ -65,6 +66,7 @@ fn main() -> ExitCode {
         ["bench", "cluster", "--runs", runs] => bench::cluster(Some(runs)),
         ["bench", "--quick"] => bench::run(bench::Idle::Moment),
         ["soak", "apps"] => soak::apps::run(),
+        ["soak", "edge", parts @ ..] => soak::edge::run(parts),
         ["soak", "fuzz"] => soak::fuzz(),
         ["bench", "limits"] => bench::limits(),
         ["soak", "node"] => soak::node::run(),
