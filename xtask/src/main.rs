@@ -7,6 +7,7 @@
 mod bench;
 mod command;
 mod demo;
+mod dist;
 mod guests;
 mod install;
 mod release;
@@ -26,7 +27,9 @@ cargo xtask TASK
   test             everything: formatting, lints, guests, all tests with real processes
   demo             a node with the to-do sample on it, to look at and to play with
   demo --check     the same, talked to and taken down by itself
+  dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full or worker
   bench [--quick]  memory, times and size of the release binary, beside the goals
+  bench peer       requests, first start and guest loops, in turns with wasmtime; memory per task
   bench core       what decisions cost with 10,000 nodes and 1,000,000 tasks
   bench sandbox    what tasks cost, and what a service feels of its neighbours
   bench network    what the way to tasks costs, on the same node and on others; updates under load
@@ -53,6 +56,8 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = match args.as_slice() {
         ["guests"] => guests::build().map(|_| ()),
+        ["dist", selection @ ..] => dist::run(selection),
+        ["bench", "peer", parts @ ..] => bench::peer::run(parts),
         ["test"] => test::run(),
         ["demo"] => demo::run(demo::Then::Stay),
         ["demo", "--check"] => demo::run(demo::Then::Check),

@@ -1,13 +1,15 @@
 //! `cargo xtask soak edge [PART...]`: the conditions that edge devices run in.
 
+mod arm;
 mod nat;
+mod package;
 
 use anyhow::{Context, Result};
 
 /// A part's name and the function that runs it.
 type Part = (&'static str, fn() -> Result<()>);
 
-const PARTS: &[Part] = &[("nat", nat::run)];
+const PARTS: &[Part] = &[("package", package::run), ("arm", arm::run), ("nat", nat::run)];
 
 /// Runs the named parts, or all of them.
 pub(crate) fn run(names: &[&str]) -> Result<()> {
