@@ -143,7 +143,7 @@ pub fn proof_of(shown: &[u8]) -> Digest {
 pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> Result<()> {
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
-        return Err(denied(format!("there is no call {path}")));
+        return Err(denied(format!("unknown method {path}")));
     };
     match caller {
         Caller::Local | Caller::User(_) => {
@@ -163,7 +163,9 @@ pub(crate) fn rights_of(view: &View, now: Time, caller: Caller) -> Result<(Role,
             let AccessSpec { role, stack, .. } = &access_of(view, now, proof)?.spec;
             Ok((*role, stack.as_deref()))
         }
-        Caller::Node(_) | Caller::Stranger => Err(denied("this is for people".to_owned())),
+        Caller::Node(_) | Caller::Stranger => {
+            Err(denied("this method is not available to nodes".to_owned()))
+        }
     }
 }
 
@@ -198,13 +200,13 @@ pub(crate) fn name_of(view: &View, caller: Option<&Caller>) -> String {
 /// What the holder of a token or certificate was given.
 fn access_of(view: &View, now: Time, proof: Digest) -> Result<&Access> {
     let access = view.access_of(proof).ok_or_else(|| {
-        denied("the token or certificate is none of this swarm's, or was removed".to_owned())
-            .hint("an admin makes another one: skep access create")
+        denied("the token or certificate is unknown or was revoked".to_owned())
+            .hint("ask an administrator for a new one: skep access create")
     })?;
     match access.is_good_at(now) {
         true => Ok(access),
-        false => Err(denied(format!("the access {} has run out", access.spec.name))
-            .hint("an admin makes another one: skep access create")),
+        false => Err(denied(format!("the credential {} has expired", access.spec.name))
+            .hint("ask an administrator for a new one: skep access create")),
     }
 }
 
@@ -214,13 +216,15 @@ fn authorize_user(rule: &Rule, (role, stack): (Role, Option<&str>), path: &str) 
     }
     let (least, reach) = needed(path);
     if role < least {
-        return Err(denied(format!("{path} takes the role {least}, and this access has {role}"))
-            .hint("an admin gives another one: skep access create --role"));
+        return Err(denied(format!(
+            "{path} requires the role {least}, but this credential has {role}"
+        ))
+        .hint("ask an administrator for another role: skep access create --role"));
     }
     match stack {
-        Some(stack) if reach == Reach::Swarm => {
-            Err(denied(format!("{path} is not for who is let at the stack {stack} alone")))
-        }
+        Some(stack) if reach == Reach::Swarm => Err(denied(format!(
+            "{path} is not available to credentials limited to the stack {stack}"
+        ))),
         _ => Ok(()),
     }
 }
@@ -249,7 +253,7 @@ fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()
 pub(crate) fn expect_manager(view: &View, peer: Peer) -> Result<()> {
     match view.node(peer.node) {
         Some(node) if peer.role == NodeRole::Manager && node.role == NodeRole::Worker => {
-            Err(denied(format!("node {} is no manager any more", peer.node)))
+            Err(denied(format!("node {} is no longer a manager", peer.node)))
         }
         _ => Ok(()),
     }

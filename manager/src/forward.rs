@@ -176,7 +176,9 @@ impl Forward {
     async fn pass_on(&self, leader: &Leader, request: Request) -> Passed {
         let caller = request.extensions().get::<Caller>().copied().unwrap_or(Caller::Stranger);
         let Ok(header) = HeaderValue::from_str(&written(caller)) else {
-            return Passed::Answered(refuse(&Error::internal("a caller has no written form")));
+            return Passed::Answered(refuse(&Error::internal(
+                "cannot encode the caller's identity",
+            )));
         };
         let (parts, body) = request.into_parts();
         let (mut passed, unread) = (http::Request::new(()), Unread::new(body));
@@ -194,7 +196,7 @@ impl Forward {
         let answer = tokio::select! {
             answer = channel.oneshot(passed) => answer.map_err(|error| error.to_string()),
             () = leads_no_more(self.group.watch_standing(), leader.clone()) => {
-                Err("it leads no more".to_owned())
+                Err("it is no longer the leader".to_owned())
             }
         };
         let error = match answer {
@@ -207,7 +209,7 @@ impl Forward {
             }
             Err(error) => error,
         };
-        tracing::debug!(error, leader = leader.addr, "a call was not answered");
+        tracing::debug!(error, leader = leader.addr, "a forwarded request got no response");
         match unread.take_back() {
             Some(body) => Passed::NotTaken(Request::from_parts(parts, body)),
             None => Passed::Answered(refuse(&lost())),
@@ -252,9 +254,9 @@ async fn leads_no_more(mut standing: watch::Receiver<Standing>, leader: Leader) 
 fn lost() -> Error {
     Error::new(
         ErrorKind::Unavailable,
-        "the manager that leads the swarm was lost with this call: nobody knows whether it was done",
+        "the connection to the leader was lost: the outcome of the request is unknown",
     )
-    .hint("look whether it was done before you ask again")
+    .hint("check whether it took effect before you retry")
 }
 
 /// Puts the caller in the place where everybody looks for it.
@@ -268,7 +270,7 @@ fn identify(request: &mut Request) -> skep_api::Result<()> {
         return Ok(());
     };
     let caller = header.to_str().ok().and_then(read).ok_or_else(|| {
-        Error::invalid("the header `skep-caller` names nobody: the managers' versions differ")
+        Error::invalid("the header `skep-caller` is invalid: the managers' versions differ")
     })?;
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(PassedOn(by));

@@ -190,7 +190,7 @@ impl Manager {
         let mut begun = self.begun.clone();
         match tokio::time::timeout(BEGIN_LIMIT, begun.wait_for(Option::is_some)).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(Error::internal("the manager does not begin to lead")),
+            _ => Err(Error::internal("the manager did not become the leader")),
         }
     }
 
@@ -507,22 +507,20 @@ pub(crate) fn key_error(error: KeyError) -> Error {
 /// A database that can't be opened, with the way out.
 fn start_error(error: DbError) -> Error {
     let hint = match &error {
-        DbError::Missing(_) => {
-            "start a swarm with `skep swarm init`, or name the right data folder"
-        }
+        DbError::Missing(_) => "create a swarm with `skep swarm init`, or correct --data-root",
         DbError::Exists(_) => {
-            "this node is in a swarm already; a new one needs an empty data folder"
+            "this node is already in a swarm; a new one needs an empty data directory"
         }
-        DbError::InUse(_) => "another skep daemon runs on this data folder: stop it first",
-        DbError::Foreign(_) => "name a data folder of Skep; this one was not touched",
+        DbError::InUse(_) => "another daemon is using this data directory: stop it first",
+        DbError::Foreign(_) => "specify a Skep data directory; this one was not touched",
         DbError::Format { .. } => "use the Skep that wrote it, or a newer one; it was not touched",
         DbError::Damaged { .. } | DbError::Content(..) | DbError::Snapshot(_) => {
-            "restore the data folder from a backup; it was not touched"
+            "restore the data directory from a backup; it was not touched"
         }
         DbError::Key(_) | DbError::Sealed(_) => {
             "the data can't be read without its own key: restore `raft.key` beside `raft.redb`"
         }
-        DbError::Io { .. } | DbError::Redb(_) => "look at the disk: is it full, or read-only?",
+        DbError::Io { .. } | DbError::Redb(_) => "check whether the disk is full or read-only",
     };
     let mut message = error.to_string();
     let mut source = std::error::Error::source(&error);

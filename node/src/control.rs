@@ -52,7 +52,7 @@ where
 
 fn availability(number: i32) -> std::result::Result<Availability, Status> {
     let known = pb::Availability::try_from(number).map(Availability::from);
-    known.map_err(|_| status(Error::invalid(format!("there is no availability {number}"))))
+    known.map_err(|_| status(Error::invalid(format!("unknown availability {number}"))))
 }
 
 #[tonic::async_trait]

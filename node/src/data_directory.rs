@@ -65,17 +65,18 @@ impl Folder {
         };
         let builder = || fs::DirBuilder::new().recursive(true).mode(0o700).create(root);
         builder().map_err(|error| {
-            failed("can't make the data folder", &error).hint("choose another one with --data-root")
+            failed("cannot create the data directory", &error)
+                .hint("choose another one with --data-root")
         })?;
         let marker = read_marker(root)?;
         if marker.is_none()
-            && !is_empty(root).map_err(|e| failed("can't read the data folder", &e))?
+            && !is_empty(root).map_err(|e| failed("cannot read the data directory", &e))?
         {
             return Err(Error::new(
                 ErrorKind::FailedPrecondition,
                 format!("{} holds files that are not Skep's", root.display()),
             )
-            .hint("it was not touched; give an empty or new folder with --data-root"));
+            .hint("it was not touched; specify an empty or new directory with --data-root"));
         }
         let lock = OpenOptions::new()
             .create(true)
@@ -83,13 +84,13 @@ impl Folder {
             .write(true)
             .mode(0o600)
             .open(root.join(LOCK))
-            .map_err(|error| failed("can't lock the data folder", &error))?;
+            .map_err(|error| failed("cannot lock the data directory", &error))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
             Error::new(
                 ErrorKind::FailedPrecondition,
-                format!("another node uses the data folder {}", root.display()),
+                format!("another node uses the data directory {}", root.display()),
             )
-            .hint("stop it, or give this one a folder of its own with --data-root")
+            .hint("stop it, or specify another directory with --data-root")
         })?;
         let folder = Self { root: root.to_owned(), _lock: lock };
         if marker.is_none() {
@@ -259,7 +260,7 @@ fn damaged(root: &Path, why: &dyn std::fmt::Display) -> Error {
         ErrorKind::FailedPrecondition,
         format!("{} is damaged: {why}", root.join(MARKER).display()),
     )
-    .hint("nothing was touched; restore the folder from a copy, or give a new one with --data-root")
+    .hint("nothing was touched; restore the directory from a copy, or specify a new one with --data-root")
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
             Ok(pruned) => tracing::info!(
                 images = pruned.deleted.len(),
                 freed = %pruned.freed,
-                "images that nothing used were removed"
+                "removed unused images"
             ),
             Err(error) => tracing::warn!(%error, "unused images could not be removed"),
         }
@@ -63,7 +63,7 @@ async fn once(swarm: &Swarm) -> Result<Pruned> {
         store.list().iter().flat_map(|image| store.components(&image.digest)).collect();
     let retain = move || runtime.retain_code(|component| components.contains(component));
     if let Err(panic) = tokio::task::spawn_blocking(retain).await {
-        tracing::error!(%panic, "compiled code that nothing needs is still there");
+        tracing::error!(%panic, "cannot remove unused compiled code");
     }
     Ok(pruned)
 }

@@ -142,7 +142,7 @@ impl Swarm {
         match tasks.iter().find(runs) {
             None => Ok(()),
             Some(here) => {
-                let hint = "it can go when its service runs elsewhere, or no more".to_owned();
+                let hint = "move or remove its service first".to_owned();
                 conflict(format!("task {}", here.task.name), hint)
             }
         }

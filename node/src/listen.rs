@@ -131,7 +131,7 @@ fn bind_unix(path: &Path, group: Option<&str>) -> Result<UnixListener> {
             ErrorKind::Unavailable,
             format!("can't listen on unix://{}: {error}", path.display()),
         )
-        .hint("give -H a path in a folder that you may write to")
+        .hint("give -H a path in a writable directory")
     };
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir).map_err(failed)?;
@@ -169,7 +169,7 @@ fn group_id(group: &str) -> Result<u32> {
         .find_map(|fields| (fields.first() == Some(&group)).then(|| fields.get(2)?.parse().ok())?)
         .ok_or_else(|| {
             Error::invalid(format!("there is no group `{group}` on this machine"))
-                .hint(format!("make it with `groupadd {group}`, or leave --group out"))
+                .hint(format!("create it with `groupadd {group}`, or omit --group"))
         })
 }
 
@@ -237,7 +237,7 @@ pub(crate) async fn serve_tcp(
                             let client = Client::new(guard, caller, from);
                             serve(Box::new(stream), client, routes, stop).await;
                         }
-                        Ok(Err(error)) => tracing::debug!(%error, "a client was not let in"),
+                        Ok(Err(error)) => tracing::debug!(%error, "rejected a client"),
                         Err(_) => tracing::debug!("a client did not finish its TLS handshake"),
                     }
                 }

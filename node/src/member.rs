@@ -358,7 +358,7 @@ impl Common {
                 if let Some(seat) = seat.take() {
                     self.show_part(None);
                     seat.give_up(&self.remotes).await;
-                    tracing::info!("this node is no manager any more");
+                    tracing::info!("this node is no longer a manager");
                 }
                 self.machine.folder.erase_manager()?;
             }
@@ -390,7 +390,7 @@ impl Common {
         let serve = |router| port = Some(bound.serve(identity, router));
         let manager = Manager::join(config, &self.place.advertise_addr, &remote, serve).await?;
         *self.unlock_key.lock().await = None;
-        let port = port.ok_or_else(|| Error::internal("the manager was never served"))?;
+        let port = port.ok_or_else(|| Error::internal("the manager did not start"))?;
         Ok(Seat::take(manager, port, &self.identity, &self.remotes))
     }
 }
@@ -425,7 +425,7 @@ async fn follow(
                 None
             }
             Err(error) => {
-                tracing::warn!(%error, ?retry, "this node's role was not followed");
+                tracing::warn!(%error, ?retry, "cannot apply this node's new role");
                 common.delayed.send_replace(Some(error));
                 retry = retry.saturating_mul(2).min(RETRY_MAX);
                 Some(retry)
@@ -460,7 +460,7 @@ impl Common {
     /// The manager takes no part in the swarm any more, for that reason. Its worker goes on with other
     /// managers, who may say that the node is to be a worker: then all is well.
     async fn lose_seat(&self, error: Error) {
-        tracing::error!(%error, "this node's manager takes no part in its swarm any more");
+        tracing::error!(%error, "this node's manager no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         let seat = self.seat.lock().await.take();
         self.show_part(None);
@@ -471,11 +471,11 @@ impl Common {
 
     /// The node is no member any more; what it runs ends.
     async fn end(&self, error: Error) {
-        tracing::error!(%error, "this node takes no part in its swarm any more");
+        tracing::error!(%error, "this node no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         self.worker.stop(Parting::Silent).await;
         if let Err(error) = self.machine.folder.erase_kept() {
-            tracing::error!(%error, "what this node would start by without managers is still there");
+            tracing::error!(%error, "cannot delete the cached assignments");
         }
     }
 }

@@ -130,7 +130,7 @@ impl Door {
                         match tokio::time::timeout(HANDSHAKE_TIMEOUT, door.meet(stream)).await {
                             Ok(Ok((stream, caller))) => door.lead_in(stream, caller),
                             Ok(Err(error)) => tracing::debug!(%peer, %error, "not let in"),
-                            Err(_) => tracing::debug!(%peer, "no handshake in time"),
+                            Err(_) => tracing::debug!(%peer, "the handshake timed out"),
                         }
                     });
                 }

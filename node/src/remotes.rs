@@ -85,7 +85,7 @@ impl Remotes {
         }
         state.managers = managers;
         if let Err(error) = write(&self.file, &state.managers) {
-            tracing::warn!(%error, file = %self.file.display(), "the managers are not kept");
+            tracing::warn!(%error, file = %self.file.display(), "cannot save the list of managers");
         }
     }
 
@@ -94,7 +94,7 @@ impl Remotes {
     pub(crate) fn hear_of(&self, manager: String) {
         let managers = &mut self.state().managers;
         if managers.len() < MANAGERS_MAX && !managers.contains(&manager) {
-            tracing::info!(manager, "another node says where a manager is");
+            tracing::info!(manager, "another node announced a manager's address");
             managers.push(manager);
         }
     }
@@ -115,7 +115,7 @@ impl Remotes {
         let mut state = self.state();
         let Some(line) = state.line.take() else { return };
         state.managers.rotate_left(1);
-        tracing::info!(next = state.managers.first(), "another manager is asked");
+        tracing::info!(next = state.managers.first(), "trying another manager");
         // It fails where the connection has ended already.
         let _ = line.shutdown(Shutdown::Both);
     }

@@ -39,7 +39,7 @@ impl Restart {
     pub(crate) fn new() -> Result<Self> {
         let mut random = [0; 8];
         getrandom::fill(&mut random)
-            .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
+            .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
         let start = format!("{:016x}", u64::from_le_bytes(random));
         Ok(Self { asked: CancellationToken::new(), start })
     }
@@ -60,14 +60,14 @@ impl Restart {
             Ok(Ok(status)) if status.success() => None,
             Ok(Ok(status)) => Some(status.to_string()),
             Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("it does not answer".to_owned()),
+            Err(_) => Some("it does not respond".to_owned()),
         };
         if let Some(trouble) = trouble {
             let program = program.to_string_lossy();
             let message =
-                format!("`{program} --version` fails, the node goes on as it is: {trouble}");
+                format!("`{program} --version` fails, so the node was not restarted: {trouble}");
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
-                .hint("put a program there that runs on this machine, then try again"));
+                .hint("install a binary that runs on this machine, then try again"));
         }
         let asked = self.asked.clone();
         tokio::spawn(async move {

@@ -88,11 +88,11 @@ async fn refuse_living(identity: &Identity, managers: Vec<String>) -> Result<()>
     while let Some(answer) = answers.next().await {
         let Some(manager) = answer else { continue };
         let message =
-            format!("the swarm of this backup is still there: its manager at {manager} answers");
+            format!("the swarm of this backup is still running: its manager at {manager} responds");
         return Err(Error::new(ErrorKind::FailedPrecondition, message).hint(
-            "join it (`skep swarm join`); if most of its managers are lost, `skep swarm init \
-             --force-new-cluster` on one that is left keeps more than a backup has; to restore the \
-             backup all the same, stop what is left of the swarm first",
+            "join it with `skep swarm join`. If it lost its quorum, `skep swarm init \
+             --force-new-cluster` on a remaining manager keeps newer state than a backup. To \
+             restore anyway, stop its managers first",
         ));
     }
     Ok(())

@@ -86,7 +86,7 @@ pub async fn run_with(
             system::notify("STOPPING=1");
         }
         Ending::Returns => {
-            tracing::info!("stopping to start anew");
+            tracing::info!("stopping for a restart");
             system::notify_reloading();
         }
     }

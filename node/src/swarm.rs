@@ -203,12 +203,12 @@ impl Swarm {
     pub(crate) async fn force_new_cluster(self: &Arc<Self>) -> Result<Id<Node>> {
         let mut state = self.state.write().await;
         let State::Member(member) = &*state else {
-            return Err(no_swarm().hint("there is no swarm here whose state could be gone on with"));
+            return Err(no_swarm().hint("this node has no swarm state to recover"));
         };
         let place = member.place().clone();
         let Some(manager) = member.manager().await else {
-            return Err(Error::new(ErrorKind::Unavailable, "this node is no manager of its swarm")
-                .hint("say it on a node that was one: `skep info` tells"));
+            return Err(Error::new(ErrorKind::Unavailable, "this node is not a manager")
+                .hint("run the command on a node that `skep info` shows as a manager"));
         };
         let unlock_key = manager.unlock_key();
         drop(manager);
@@ -480,6 +480,6 @@ pub(crate) fn place(advertise: &str, listen: &str) -> Result<(Bound, Place)> {
 fn random() -> Result<u128> {
     let mut seed = [0; 16];
     getrandom::fill(&mut seed)
-        .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
     Ok(u128::from_le_bytes(seed))
 }

@@ -63,8 +63,8 @@ impl Ui {
         let bound = self.open().await?;
         if self.acceptor.is_none() && !bound.ip().is_loopback() {
             tracing::warn!(
-                "the page is served in clear on {bound}: who listens on the way can see and do what \
-                 its users do; give --tlscert and --tlskey"
+                "the web UI on {bound} is not encrypted, so its sessions can be intercepted; set \
+                 --tlscert and --tlskey"
             );
         }
         Ok(())

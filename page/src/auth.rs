@@ -133,7 +133,7 @@ fn hash(key: &str) -> [u8; 32] {
 fn random(letters: usize) -> Result<String> {
     let mut bytes = vec![0; letters];
     getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
     Ok(bytes.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect())
 }
 
@@ -152,8 +152,11 @@ pub(crate) async fn enter(
 ) -> Answer {
     let code: String = code.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
     let Some(cookie) = door.enter(&code)? else {
-        let error = Error::new(ErrorKind::PermissionDenied, "this code is not good any more");
-        return Err(error.hint("each opens the page once: `skep ui` makes another").into());
+        let error = Error::new(
+            ErrorKind::PermissionDenied,
+            "this sign-in code has expired or was already used",
+        );
+        return Err(error.hint("run `skep ui` for a new one").into());
     };
     let secure = if transport == Transport::Tls { "; Secure" } else { "" };
     let name = cookie_name(&headers);

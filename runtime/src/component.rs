@@ -114,7 +114,7 @@ pub enum PrepareError {
     #[error("compiling it takes more than {0}")]
     Limit(CompileLimit),
     /// The compiler did not get to its end.
-    #[error("the compiler broke down: {0}")]
+    #[error("the compiler crashed: {0}")]
     Compiler(String),
     /// Others were to compile it.
     #[error("{0}")]
@@ -155,8 +155,9 @@ impl From<PrepareError> for skep_api::Error {
             | PrepareError::Engine(_)
             | PrepareError::Compiler(_)
             | PrepareError::Keep(_) => Self::internal(text),
-            PrepareError::Limit(CompileLimit::Memory(_)) => Self::invalid(text)
-                .hint("`skep daemon --compile-memory` is how much a node gives its compiler"),
+            PrepareError::Limit(CompileLimit::Memory(_)) => {
+                Self::invalid(text).hint("raise the limit with `skep daemon --compile-memory`")
+            }
             PrepareError::Module(_) => Self::invalid(text)
                 .hint("build it for wasm32-wasip2, or as a command for wasm32-wasip1"),
             PrepareError::Imports(_) | PrepareError::NotRunnable => {

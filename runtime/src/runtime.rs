@@ -409,7 +409,7 @@ impl Runtime {
             }
             found = find().await?;
         }
-        let nowhere = || PrepareError::Keep("there is no room for it".to_owned());
+        let nowhere = || PrepareError::Keep("the disk is full".to_owned());
         let (path, kept) = found.ok_or_else(nowhere)?;
         let made = Compiled { component, engine: engine.to_owned(), code: kept.code };
         Ok((made, File::open(path).map_err(not_kept)?))

@@ -39,7 +39,7 @@ pub enum StartError {
     #[error("`{0}` is not an absolute path")]
     Path(String),
     /// Two things of the plan want the same place.
-    #[error("two files or folders are meant for `{0}`")]
+    #[error("two files or directories have the target `{0}`")]
     Conflict(String),
     /// The threads that guests run on can't be had.
     #[error("the threads for components can't be started: {0}")]

@@ -336,7 +336,7 @@ fn tracer(config: &WorkerConfig) -> Option<Tracer> {
 
 fn not_here(task: Id<Task>) -> Error {
     Error::not_found(format!("task {task} does not run on this node"))
-        .hint("`skep service ps` tells on which node it runs: ask that one with `-H`")
+        .hint("find its node with `skep service ps`, and connect to that node with `-H`")
 }
 
 /// The network of the tasks, and the links to those of other nodes. Without a port for these the node

@@ -126,8 +126,7 @@ impl Reader {
             self.next = page.next;
             if page.missed > 0 {
                 return Err(Status::unavailable(format!(
-                    "{} events were forgotten before they were read: read faster, or ask for fewer \
-                     with filters",
+                    "{} events were dropped before they were read: read faster, or use filters",
                     page.missed
                 )));
             }

@@ -42,7 +42,7 @@ pub trait ResolveImage: Send + Sync + 'static {
         _auth: Option<&SecretBytes>,
         engine: &str,
     ) -> Result<CompiledImage> {
-        let message = format!("no code for `{engine}` is compiled here");
+        let message = format!("this node cannot compile for `{engine}`");
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
@@ -197,7 +197,7 @@ impl Lookup {
             other => Err(skep_api::Error::invalid(format!(
                 "Invalid option {other} for flag --resolve-image"
             ))
-            .hint("say `always`, `changed` or `never`")),
+            .hint("use `always`, `changed` or `never`")),
         }
     }
 }
@@ -232,7 +232,7 @@ pub(crate) async fn pin(
         Err(error) => match error.kind {
             ErrorKind::InvalidArgument | ErrorKind::FailedPrecondition => return Err(error),
             _ => {
-                tracing::info!(%image, %error, "the image was not looked up");
+                tracing::info!(%image, %error, "cannot resolve the image");
                 found.warnings.push(format!(
                     "image {image} could not be accessed on a registry to record its digest. Each \
                      node will access {image} independently, possibly leading to different nodes \

@@ -154,7 +154,7 @@ impl Inner {
             (true, None) => ServiceWrite::Rollback,
             (true, Some(version)) => ServiceWrite::RollbackTo(SpecVersion(version)),
             (false, Some(_)) => {
-                return Err(Error::invalid("rollback_to says where to: rollback must be set too"));
+                return Err(Error::invalid("rollback_to requires rollback to be set"));
             }
             (false, None) => {
                 let mut spec = service_spec(request.spec)?;
@@ -285,8 +285,8 @@ fn file_has_it(view: &View, made: &Action) -> Option<String> {
     let stack = view.stack_of(made.key).filter(|stack| !stack.is_empty())?;
     let (kind, _) = made.key.parts();
     Some(format!(
-        "if the compose file of {stack} has this {kind}, change it there too: the next deploy takes what \
-         it says"
+        "if the compose file of {stack} has this {kind}, change it there too: the next deploy \
+         overrides this change"
     ))
 }
 

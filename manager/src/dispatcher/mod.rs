@@ -87,7 +87,7 @@ impl Dispatcher {
                 done => return done.map_err(Error::from),
             }
         }
-        Err(Error::internal("nodes are written too often to be written"))
+        Err(Error::internal("too many conflicting writes to nodes"))
     }
 
     /// This manager does not lead any more: its sessions end, and nodes open others elsewhere.
@@ -136,9 +136,7 @@ impl Dispatcher {
             }
             let (now, period) = (inner.now(), inner.period());
             if deadline.is_some_and(|deadline| now.since(deadline.max(before)) > LATE_MAX) {
-                tracing::warn!(
-                    "this manager stood still: nodes that it did not hear are waited for"
-                );
+                tracing::warn!("this manager was paused; extending the heartbeat deadlines");
                 inner.sessions().excuse(now, period);
             }
             let lost = inner.sessions().expire(now);
@@ -187,7 +185,7 @@ impl Inner {
                 self.sessions().forget(node);
             }
             Err(error) => {
-                tracing::error!(%node, %error, "the node's loss was not written, trying again");
+                tracing::error!(%node, %error, "cannot mark the node as down; retrying");
                 let (now, period) = (self.now(), self.period());
                 self.sessions().await_return(node, now, period);
             }
@@ -210,7 +208,7 @@ impl Inner {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(Error::internal(format!("node {id} is written too often to be written")))
+        Err(Error::internal(format!("too many conflicting writes to node {id}")))
     }
 
     /// The node says what it is, and is ready.
@@ -240,9 +238,9 @@ impl Inner {
                 format!("invalid NodeID: expected={};received={node}", peer.node),
             ));
         }
-        let description = request.description.ok_or_else(|| {
-            Error::invalid("SessionRequest.description is missing: a node says what it is")
-        })?;
+        let description = request
+            .description
+            .ok_or_else(|| Error::invalid("SessionRequest.description is missing"))?;
         let description = NodeDescription::try_from(description)?;
         if self.group.board().view().node(node).is_none() {
             return Err(removed());
@@ -336,7 +334,7 @@ impl Inner {
         };
         tokio::spawn(async move {
             if let Err(error) = inner.update_node(node, edit).await {
-                tracing::debug!(%node, %error, "what a node's beat told was not written");
+                tracing::debug!(%node, %error, "cannot record a node's heartbeat data");
             }
         });
     }

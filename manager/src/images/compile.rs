@@ -64,10 +64,8 @@ impl Blobs {
             }
         }
         let message = format!("no manager compiles for this node: {}", refusals.join("; "));
-        Err(Error::new(ErrorKind::Unavailable, message).hint(
-            "have one manager run the version of skep that this node does, built with `--features \
-             all-arch` if their machines differ",
-        ))
+        Err(Error::new(ErrorKind::Unavailable, message)
+            .hint("run this node's version of Skep on at least one manager"))
     }
 }
 
@@ -77,7 +75,10 @@ fn asker(caller: Option<Caller>, on_behalf_of: &str) -> Result<Id<Node>> {
         Some(Caller::Node(peer)) if on_behalf_of.is_empty() => Ok(peer.node),
         Some(Caller::Node(peer)) if peer.role == NodeRole::Manager => on_behalf_of
             .parse()
-            .map_err(|_| Error::invalid(format!("`{on_behalf_of}` is no id of a node"))),
-        _ => Err(Error::new(ErrorKind::PermissionDenied, "this is for nodes of the swarm")),
+            .map_err(|_| Error::invalid(format!("`{on_behalf_of}` is not a node ID"))),
+        _ => Err(Error::new(
+            ErrorKind::PermissionDenied,
+            "only nodes of the swarm may call this method",
+        )),
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: Cancellat
             known = listed;
         } else if !lacking {
             // Told once: nobody may have them any more until they are loaded again.
-            tracing::warn!("images are missing here that no manager gives, trying again");
+            tracing::warn!("cannot fetch missing images from other managers; retrying");
         }
         lacking = !complete;
         tokio::select! {
@@ -63,7 +63,7 @@ async fn forget(store: &ImageStore, name: &str) {
     match store.remove(name, Force::No).await {
         Ok(_) => {}
         // It was never here, or a user was first.
-        Err(error) => tracing::debug!(name, %error, "a removed image's name stays"),
+        Err(error) => tracing::debug!(name, %error, "cannot delete the name of a removed image"),
     }
 }
 
@@ -108,9 +108,9 @@ async fn fetch(group: &Group, store: &ImageStore, view: &View, name: &str, image
         let source = Manager::at(group.member.links.to(&seat.addr), image);
         match store.adopt(image, Some(name), &source).await {
             Ok(_) => return true,
-            Err(error) => tracing::debug!(name, from = seat.addr, %error, "an image was not had"),
+            Err(error) => tracing::debug!(name, from = seat.addr, %error, "cannot fetch an image"),
         }
     }
-    tracing::debug!(name, %image, "no manager gave this image");
+    tracing::debug!(name, %image, "no manager provided this image");
     false
 }

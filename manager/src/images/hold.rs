@@ -47,10 +47,13 @@ pub(crate) async fn hold_by_most(
             Some(Ok(Err(error))) => last = Some(error),
             Some(Err(_)) => {}
             None => {
-                let text = format!("{held} of {} managers hold the image, most must", seats.len());
+                let text = format!(
+                    "{held} of {} managers hold the image, but a majority is required",
+                    seats.len()
+                );
                 let why = last.map(|error| format!(": {error}")).unwrap_or_default();
                 return Err(Error::new(ErrorKind::Unavailable, format!("{text}{why}")).hint(
-                    "look at `skep node ls`: are the managers reachable? then load it again",
+                    "check with `skep node ls` that the managers are reachable, then load it again",
                 ));
             }
         }
@@ -76,6 +79,8 @@ async fn hold(
     let mut peer = BlobsClient::new(group.member.links.to(seat));
     match tokio::time::timeout(HOLD_TIMEOUT, peer.hold(request)).await {
         Ok(answer) => answer.map(drop).map_err(|status| from_status(&status)),
-        Err(_) => Err(Error::new(ErrorKind::Unavailable, format!("manager {seat} did not answer"))),
+        Err(_) => {
+            Err(Error::new(ErrorKind::Unavailable, format!("manager {seat} did not respond")))
+        }
     }
 }

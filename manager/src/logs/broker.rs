@@ -153,9 +153,9 @@ impl Broker {
     pub(super) fn open(&self, view: &View, mut request: pb::LogsRequest) -> Result<Reading> {
         let of_all = match (request.volumes, request.ways, request.usage()) {
             (true, ..) => Some("its volumes are not listed"),
-            (_, true, _) => Some("its ways to others are not known"),
+            (_, true, _) => Some("its links to other nodes are unknown"),
             (.., pb::UsageOf::UsageNow | pb::UsageOf::UsageHour) => {
-                Some("what it uses is not known")
+                Some("its resource usage is unknown")
             }
             _ if request.stdout || request.stderr => None,
             _ => return Err(Error::invalid("you must choose at least one stream")),
@@ -181,7 +181,7 @@ impl Broker {
         open.close_if_done();
         let mut state = lock(&self.state);
         if state.open.len() >= READINGS_MAX {
-            let text = format!("logs are read by {READINGS_MAX} already, no more can at once");
+            let text = format!("the limit of {READINGS_MAX} concurrent log streams is reached");
             return Err(
                 Error::new(ErrorKind::Unavailable, text).hint("try again when one has ended")
             );
@@ -251,7 +251,7 @@ impl Broker {
     /// The way from a node to a reader.
     pub(super) fn publisher(&self, id: u64, node: Id<Node>) -> Result<Publisher> {
         let mut state = lock(&self.state);
-        let gone = || Error::not_found(format!("nobody reads {id} any more"));
+        let gone = || Error::not_found(format!("log stream {id} is closed"));
         let open = state.open.get_mut(&id).ok_or_else(gone)?;
         // Only who was asked, and once.
         match open.nodes.get_mut(&node) {

@@ -111,7 +111,7 @@ fn is_kept(view: &View, request: &pb::LogsRequest) -> Result<()> {
         true => {
             let text = "configured logging driver does not support reading";
             Err(Error::new(ErrorKind::Unimplemented, text)
-                .hint("the log driver is `none`: what the tasks write is not kept"))
+                .hint("the log driver is `none`, so task output is discarded"))
         }
         false => Ok(()),
     }

@@ -92,6 +92,6 @@ pub(super) async fn connect(
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
     connected.unwrap_or_else(|_| {
         let seconds = CONNECT_TIMEOUT.as_secs();
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {seconds} s")))
+        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {seconds} s")))
     })
 }

@@ -185,7 +185,7 @@ impl Identity {
         let mut control = ControlClient::new(manager);
         let told = control.get_unlock_key(pb::GetUnlockKeyRequest {});
         let told = tokio::time::timeout(renewal::ISSUE_TIMEOUT, told).await.map_err(|_| {
-            let message = "no manager said in time whether the swarm is autolocked";
+            let message = "timed out asking the managers whether the swarm is autolocked";
             Error::new(ErrorKind::Unavailable, message)
         })?;
         let key = Zeroizing::new(told.map_err(|status| from_status(&status))?.into_inner().key);

@@ -60,7 +60,7 @@ pub(crate) async fn compile_aside(
 }
 
 fn no_compiler(error: io::Error) -> PrepareError {
-    PrepareError::Engine(format!("no process can compile: {error}"))
+    PrepareError::Engine(format!("cannot start the compiler process: {error}"))
 }
 
 fn start(
@@ -113,7 +113,7 @@ fn verdict(
             PrepareError::Limit(CompileLimit::Memory(limits.memory))
         }
         None if is_signal(Signal::KILL) => PrepareError::Compiler(
-            "it was killed, as a rule because the machine is out of memory".into(),
+            "it was killed, probably because the machine is out of memory".into(),
         ),
         None => {
             let said: Vec<_> = said.split_whitespace().collect();

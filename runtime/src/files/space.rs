@@ -189,7 +189,7 @@ impl Space {
                     state.free = if inodes { free.saturating_sub(reserve) } else { 0 };
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a disk does not say how full it is");
+                    tracing::warn!(%error, "cannot read a disk's free space");
                     state.free = 0;
                 }
             }

@@ -61,6 +61,6 @@ fn a_credential_helper_keeps_the_registry_password() -> Result<()> {
     daemon.skep(&["image", "push", &image])?.ok()?;
     daemon.skep(&["logout", &host])?.ok()?;
     let refused = daemon.skep(&["image", "push", &image])?.refused()?;
-    assert!(refused.contains("it needs credentials"), "{refused}");
+    assert!(refused.contains("it requires credentials"), "{refused}");
     Ok(())
 }

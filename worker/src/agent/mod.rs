@@ -106,7 +106,7 @@ impl Line {
         let Some(session_id) = self.set(None) else { return };
         let request = pb::GoodbyeRequest { session_id, returns };
         if let Err(error) = answer(self.client.clone().goodbye(request)).await {
-            tracing::warn!(%error, "managers were not told that this node stops");
+            tracing::warn!(%error, "cannot notify the managers of the shutdown");
         }
     }
 
@@ -123,9 +123,9 @@ enum SessionError {
     Refused(Status),
     #[error("the manager ended the session")]
     Closed,
-    #[error("the manager did not answer in time")]
+    #[error("the manager did not respond in time")]
     TimedOut,
-    #[error("the manager sent what can't be read")]
+    #[error("the manager sent an invalid message")]
     Message(#[source] WireError),
     #[error("assignments are missing: expected those after {expected}, got those after {got}")]
     OutOfSequence { expected: u64, got: u64 },
@@ -133,7 +133,7 @@ enum SessionError {
     Incomplete,
     #[error("the node is stopping")]
     Stopping,
-    #[error("the node is another than it said")]
+    #[error("the node's description changed")]
     Changed,
 }
 
@@ -262,7 +262,7 @@ impl<E: Engine> Agent<E> {
         let engine = self.engine.clone();
         let compiled = tokio::task::spawn_blocking(move || engine.compiled()).await;
         let compiled = compiled.unwrap_or_else(|panic| {
-            tracing::error!(%panic, "what is compiled here is not known");
+            tracing::error!(%panic, "cannot list the compiled components");
             BTreeSet::new()
         });
         NodeDescription { compiled, ..self.description.borrow().clone() }
@@ -295,7 +295,7 @@ impl<E: Engine> Agent<E> {
         let (kept, broker) = &self.kept;
         loop {
             let Err(error) = publish::serve(kept, broker.clone()).await;
-            tracing::debug!(error = %from_status(&error), "no log readings from the managers");
+            tracing::debug!(error = %from_status(&error), "cannot subscribe to log requests");
             tokio::time::sleep(BACKOFF_MAX).await;
         }
     }
@@ -383,7 +383,7 @@ impl<E: Engine> Agent<E> {
             let (session_id, services) = (session.to_owned(), used.collect());
             let request = pb::TellUseRequest { session_id, services };
             if let Err(error) = answer(self.client.clone().tell_use(request)).await {
-                tracing::debug!(%error, "managers were not told which services are used");
+                tracing::debug!(%error, "cannot report service activity to the managers");
             }
             tokio::time::sleep(USE_PAUSE).await;
         }

@@ -96,7 +96,7 @@ impl Fabric {
         match to {
             To::Task(call) => {
                 let Verdict::Allowed { member, at, peer } = self.judge(from, &call) else {
-                    return tracing::debug!(node = %from, ?call, "a datagram that is not let in");
+                    return tracing::debug!(node = %from, ?call, "rejected a datagram");
                 };
                 let back = match call.origin {
                     Origin::Task { task, network, .. } => {

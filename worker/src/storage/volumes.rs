@@ -291,7 +291,7 @@ impl Volumes {
                 if let Err(error) = deleted {
                     // What is left of it is deleted when the daemon starts again.
                     let error = Error::from(error);
-                    tracing::warn!(volume = name, %error, "an anonymous volume stays");
+                    tracing::warn!(volume = name, %error, "cannot remove an anonymous volume");
                 }
             });
         }

@@ -191,7 +191,7 @@ impl Sandboxes {
     /// The code of a pinned image's component, which managers compile.
     #[cfg(not(feature = "compiler"))]
     async fn compiled(&self, image: &str, local: &RunnablePart) -> Result<Component, Error> {
-        let nobody = || Error::internal("nobody here knows whom to trust with compiling");
+        let nobody = || Error::internal("this node has no trusted source of compiled code");
         let passport = self.passport.clone().ok_or_else(nobody)?;
         let (channel, image) = (self.managers.clone(), digest_of(image)?);
         let managers = crate::tasks::precompiled::Managers { channel, image, passport };

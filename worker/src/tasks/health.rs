@@ -50,7 +50,7 @@ pub(crate) async fn watch(
         let asked = clock::now();
         let answer = tokio::time::timeout(grant.timeout, patient.ask(&grant.probe)).await;
         let answer = answer.unwrap_or_else(|_| {
-            Err(format!("no answer within {}", skep_api::format_duration(grant.timeout)))
+            Err(format!("no response within {}", skep_api::format_duration(grant.timeout)))
         });
         let before = health.state;
         health.answered(&grant, answer.is_ok(), asked, clock::now());
@@ -77,7 +77,7 @@ impl Patient {
 
     fn port(&self, stated: Option<u16>) -> Result<u16, String> {
         let found = stated.or_else(|| self.member.main_port(self.kind));
-        found.ok_or_else(|| "it listens at no port".to_owned())
+        found.ok_or_else(|| "it is not listening on any port".to_owned())
     }
 
     /// A connection, as one that the task opens to itself.

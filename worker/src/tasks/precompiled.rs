@@ -53,7 +53,7 @@ impl CompileElsewhere for Managers {
 
     fn check(&self, made: &Compiled, proof: &[u8]) -> Result<(), Error> {
         let proof = pb::CodeProof::decode(proof)
-            .map_err(|error| Error::invalid(format!("who made it can't be read: {error}")))?;
+            .map_err(|error| Error::invalid(format!("cannot decode its signature: {error}")))?;
         self.passport.check_manager(&made.signed(), &proof)
     }
 }

@@ -25,7 +25,7 @@ pub fn admit_put_image(
         None => Image { id: ids.next(), meta: Meta::default(), name: name.to_owned(), info },
     };
     if view.images().count() >= IMAGES_MAX {
-        let message = format!("the swarm keeps {IMAGES_MAX} images, and has as many");
+        let message = format!("the swarm has reached its limit of {IMAGES_MAX} images");
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("remove some with `skep image rm`"));
     }

@@ -94,5 +94,5 @@ fn check_sequence(read: u64, meta: &Meta, spec_version: SpecVersion) -> Result<(
 /// The writer did not read what is stored now.
 fn out_of_sequence() -> Error {
     Error::new(ErrorKind::OutOfSequence, "update out of sequence")
-        .hint("it was changed in the meantime: look at it again, then repeat the update")
+        .hint("the object was modified concurrently: inspect it and repeat the update")
 }

@@ -68,9 +68,8 @@ fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result
     let Some(seat) = &node.seat else {
         // It was promoted and did not come in yet. Swarm refuses that too, so that a promotion and
         // its opposite can't overtake each other on the node.
-        return Err(Error::not_found("can't find manager in raft memberlist").hint(
-            "it is still on its way in: repeat this when `skep node ls` shows it as Reachable",
-        ));
+        return Err(Error::not_found("can't find manager in raft memberlist")
+            .hint("it is still joining: retry when `skep node ls` shows it as Reachable"));
     };
     let seats = view.nodes().filter_map(|node| node.seat.as_ref());
     let left: Vec<u64> = seats.map(|seat| seat.raft_id).filter(|id| *id != seat.raft_id).collect();
@@ -103,8 +102,9 @@ pub fn admit_remove_node(view: &View, id: Id<Node>, force: Force) -> Result<Vec<
         ));
     }
     if node.status.state == NodeState::Ready && force == Force::No {
-        return refuse(format!("node {id} is not down and can't be removed"))
-            .map_err(|error: Error| error.hint("let it leave the swarm first, or say `--force`"));
+        return refuse(format!("node {id} is not down and can't be removed")).map_err(
+            |error: Error| error.hint("run `skep swarm leave` on it first, or use `--force`"),
+        );
     }
     let mut changes = vec![Change::Remove(Key::Node(id))];
     changes.extend(authority::remember_removed(view, id));

@@ -42,11 +42,11 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
     }
     if !matches!(spec.mode, Mode::Replicated { .. }) {
         let message = format!("label {label}: a {} service does not scale", spec.mode.name());
-        return Err(Error::invalid(message).hint("it is for replicated services"));
+        return Err(Error::invalid(message).hint("this option applies to replicated services only"));
     }
     if spec.endpoint.mode == EndpointMode::DnsRoundRobin {
         return refused(
-            "without a virtual address its name leads nowhere while it has no task",
+            "without a virtual address, its name does not resolve while it has no tasks",
             "leave out the endpoint mode `dnsrr`",
         );
     }

@@ -91,7 +91,7 @@ impl Own<'_> {
         }
         if !self.is_named(name) {
             return Err(self.refusal(&format!("`{name}`")).hint(format!(
-                "what people of one stack make is called `{}_...`, as `stack deploy` does it",
+                "names of objects in this stack must have the form `{}_...`",
                 self.stack
             )));
         }
@@ -116,7 +116,7 @@ impl Own<'_> {
                     return Err(self.refusal(&format!("volume `{name}`")));
                 }
                 MountKind::Bind { source } => {
-                    return Err(self.refusal(&format!("the folder `{source}` of the nodes")));
+                    return Err(self.refusal(&format!("the host directory `{source}`")));
                 }
                 _ => {}
             }

@@ -207,7 +207,7 @@ pub(super) fn revision(service: &Service, version: SpecVersion) -> Result<&Servi
         };
         let message = format!("service {name} has no spec of version {}: {has}", version.0);
         Error::new(ErrorKind::NotFound, message)
-            .hint(format!("`skep service history {name}` shows what there is to go back to"))
+            .hint(format!("`skep service history {name}` lists the available versions"))
     })
 }
 

@@ -390,7 +390,7 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
             "network {name:?} is declared as external, but could not be found. You need to create \
              a swarm-scoped network before the stack is deployed"
         ))
-        .hint("take `external` away, and the stack makes the network by itself")),
+        .hint("remove `external` to let the stack create the network")),
         None => Ok(()),
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn due(view: &View, now: Time) -> Vec<Id<Node>> {
 /// When the tasks of a node that is down are to be given up.
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let next = view.nodes_down().find(|(_, node)| orphans(view, *node).next().is_some());
-    next.map(|(since, _)| (since.after(DOWN_MAX), "the tasks of a node that is down are given up"))
+    next.map(|(since, _)| (since.after(DOWN_MAX), "the tasks of a down node become orphaned"))
 }
 
 /// The services with tasks of an older spec on the node, ended ones too: these were left alone as long

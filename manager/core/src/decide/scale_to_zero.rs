@@ -74,7 +74,7 @@ pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
 /// When the next service sleeps, unless somebody uses it.
 pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let next = view.sleepers().filter_map(|service| sleeps_at(view, service)).min();
-    next.map(|at| (at.max(heard_at(view)), "a service that nobody uses sleeps"))
+    next.map(|at| (at.max(heard_at(view)), "an idle service scales to zero"))
 }
 
 pub(super) const fn note(service: &Service, tasks: u64) -> Change {

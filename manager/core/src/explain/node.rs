@@ -53,7 +53,7 @@ impl<'a> Asked<'a> {
 /// The nodes that lack the least, and how many there are besides.
 fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
     if verdicts.is_empty() {
-        return vec!["the swarm has no node for it".to_owned()];
+        return vec!["no node is available".to_owned()];
     }
     let mut nodes: Vec<_> = verdicts.iter().collect();
     // The filters are asked in order: who fails at a later one has more of what is wanted.
@@ -71,7 +71,7 @@ fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
 fn line(view: &View, task: &Task, (node, filter): &Verdict<'_>) -> String {
     let reason = match (filter, view.spec_of(task)) {
         (Some(filter), Some(spec)) => reason(view, task, spec, node, *filter),
-        _ => "has room, and takes it next".to_owned(),
+        _ => "has capacity and will be chosen next".to_owned(),
     };
     format!("{}: {reason}", node.description.hostname)
 }

@@ -20,7 +20,7 @@ pub(super) fn waits_for_a_node(task: &Task) -> bool {
 pub(super) fn unallocated(task: &Task) -> Option<String> {
     let waits = task.is_wanted() && task.status.state == TaskState::New;
     let said = waits && !task.status.err.is_empty();
-    said.then(|| format!("has no place yet: {}", task.status.err))
+    said.then(|| format!("is not scheduled yet: {}", task.status.err))
 }
 
 /// When a held task starts, and what it waits for.
@@ -113,7 +113,7 @@ pub(super) fn on_its_node(view: &View, task: &Task) -> Vec<String> {
     }
     if matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected) {
         let state = node.status.state.name().to_lowercase();
-        lines.push(format!("node {name} is {state}: what is known of the task may be old"));
+        lines.push(format!("node {name} is {state}: the task's status may be stale"));
     }
     if disconnect::stays(view, task) {
         lines.push(format!("node {name} is down: the task stays there until the node is drained"));

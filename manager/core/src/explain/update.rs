@@ -19,9 +19,9 @@ pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
         }
         UpdateState::Completed | UpdateState::RollbackCompleted => return Vec::new(),
         UpdateState::Paused => {
-            "it goes on with the next update of the service; `skep service rollback` goes back"
+            "update the service again to resume, or revert it with `skep service rollback`"
         }
-        UpdateState::RollbackPaused => "it goes on with the next update of the service",
+        UpdateState::RollbackPaused => "update the service again to resume",
     };
     vec![status.message.clone(), way_on.to_owned()]
 }

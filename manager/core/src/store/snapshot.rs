@@ -36,7 +36,7 @@ pub struct KeptSpec {
 
 /// Why a snapshot is not a store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the snapshot contradicts itself")]
+#[error("the snapshot is inconsistent")]
 pub struct RestoreError(#[source] ApplyError);
 
 impl View {

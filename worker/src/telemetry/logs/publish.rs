@@ -62,7 +62,7 @@ pub(crate) async fn serve(
         }
         for pb::Subscription { id, request } in message.begin {
             if readings.len() >= READINGS_MAX {
-                tracing::warn!(id, "too many read this node's logs");
+                tracing::warn!(id, "too many concurrent log streams on this node");
                 continue;
             }
             let (kept, broker) = (kept.clone(), broker.clone());
