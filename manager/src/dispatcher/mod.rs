@@ -20,7 +20,7 @@ use skep_api::{
     Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, NodeStatus,
     Peer, Result, Skew, TaskReport, Time,
 };
-use skep_manager_core::{Change, Object, demand};
+use skep_manager_core::{Change, Object};
 use skep_wire::{SecretSealer, pb, to_status};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -350,21 +350,14 @@ impl Inner {
         Ok(())
     }
 
-    /// Notes which services that sleep otherwise are used through a node.
+    /// Takes a node's load report for the services that sleep or autoscale.
     async fn note_use(&self, request: &Request<pb::TellUseRequest>) -> Result<()> {
         let node = self.talk(request, &request.get_ref().session_id)?.node;
         let (view, now) = (self.group.board().view(), self.now());
-        let mut changes = Vec::new();
-        for told in &request.get_ref().services {
-            // It may be gone by now.
-            let service = told.service.parse().ok().and_then(|id| view.service(id));
-            let Some(service) = service.filter(|service| service.scale_to_zero().is_some()) else {
-                continue;
-            };
+        let changes = {
             let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
-            let open = uses.add((service.id, node), told.open, now);
-            changes.extend(demand(&view, service.id, open, now));
-        }
+            uses.report(&view, node, request.get_ref(), now)
+        };
         self.reports.write(changes).await
     }
 

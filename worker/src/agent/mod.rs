@@ -381,7 +381,10 @@ impl<E: Engine> Agent<E> {
             let used = self.ends.sleepers.next().await.into_iter();
             let used = used.map(|(id, open)| pb::ServiceUse { service: id.to_string(), open });
             let (session_id, services) = (session.to_owned(), used.collect());
-            let request = pb::TellUseRequest { session_id, services };
+            let cpu = self.ends.sleepers.take_cpu().into_iter();
+            let cpu =
+                cpu.map(|(id, nano_cpus)| pb::ServiceCpu { service: id.to_string(), nano_cpus });
+            let request = pb::TellUseRequest { session_id, services, cpu: cpu.collect() };
             if let Err(error) = answer(self.client.clone().tell_use(request)).await {
                 tracing::debug!(%error, "cannot report service activity to the managers");
             }

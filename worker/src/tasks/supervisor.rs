@@ -5,6 +5,7 @@
 //! that. All its reports of one turn leave together when the turn is over, so that a task that
 //! starts at once is told once.
 
+mod cpu_load;
 mod lifecycle;
 mod offline;
 mod pressure;
@@ -84,6 +85,7 @@ pub(crate) struct Supervisor<E> {
     port_retry: Option<Time>,
     /// When running tasks are looked at for what holds them back.
     look_at: Option<Time>,
+    cpu_load: cpu_load::CpuLoad,
     keeper: Keeper,
     sender: mpsc::Sender<Event>,
     events: mpsc::Receiver<Event>,
@@ -134,6 +136,7 @@ impl<E: Engine> Supervisor<E> {
             wakes: BTreeMap::new(),
             port_retry: None,
             look_at: None,
+            cpu_load: cpu_load::CpuLoad::default(),
             keeper: Keeper::new(keep, clock),
             sender,
             events,
@@ -149,7 +152,7 @@ impl<E: Engine> Supervisor<E> {
     ) {
         loop {
             let wake_at = self.wakes.values().copied().chain(self.port_retry);
-            let wake_at = wake_at.chain(self.look_at).min();
+            let wake_at = wake_at.chain(self.look_at).chain(self.cpu_load.sample_at).min();
             tokio::select! {
                 () = stop.cancelled() => break,
                 Some(message) = assignments.recv() => self.assigned(message).await,
@@ -212,6 +215,7 @@ impl<E: Engine> Supervisor<E> {
                     self.parts.present.wanted(task);
                 }
             }
+            self.watch_cpu(*id);
             self.advance(*id);
         }
         if affected.ports {
@@ -297,6 +301,7 @@ impl<E: Engine> Supervisor<E> {
             self.ports_tried(troubles);
         }
         self.look_for_pressure(now);
+        self.sample_cpu(now);
         let due = self.wakes.extract_if(.., |_, at| *at <= now);
         for id in due.map(|(id, _)| id).collect::<Vec<_>>() {
             self.advance(id);
