@@ -78,7 +78,7 @@ pub(crate) fn convert(
         }),
         force_update: 0,
     };
-    Ok(ServiceSpec {
+    let mut spec = ServiceSpec {
         name: stack.scoped(key, ""),
         labels,
         task,
@@ -86,7 +86,11 @@ pub(crate) fn convert(
         update: deploy.update_config.as_ref().map(update).transpose()?,
         rollback: deploy.rollback_config.as_ref().map(update).transpose()?,
         endpoint: ports::endpoint(service)?,
-    })
+    };
+    if deploy.restart_policy.as_ref().is_some_and(|policy| policy.delay.is_some()) {
+        spec.fix_restart_delay();
+    }
+    Ok(spec)
 }
 
 /// Refuses what would be a promise that nobody keeps.

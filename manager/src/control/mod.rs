@@ -12,6 +12,7 @@ mod list;
 mod membership;
 mod names;
 mod pruned;
+mod schedule;
 mod stacks;
 mod stores;
 mod write;
@@ -303,6 +304,8 @@ impl pb::control_server::Control for Control {
         let explain = |service| explain_service(&board.view(), service, board.clock.now());
         answer(service.map(|service| pb::ExplainResponse {
             unmet_dependencies: unmet_dependencies(&board.view(), service),
+            schedule: schedule::status(&board.view(), service, board.clock.now()),
+            disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
             ..list::explanation(explain(service))
         }))
     }
