@@ -77,6 +77,8 @@ pub enum RouteTls {
 impl RouteSpec {
     /// The service label that holds the routes.
     pub const LABEL: &'static str = "skep.routes";
+    /// The longest path. It bounds the work of matching a request, and the size of metric labels.
+    pub const PATH_BYTES_MAX: usize = 256;
 
     /// Parses the label: `HOST[/PATH]` separated by commas, or a JSON list of these and long forms.
     pub fn parse_list(text: &str) -> Result<Vec<Self>> {

@@ -81,8 +81,8 @@ pub use files::{
 };
 pub use heap::give_back_memory;
 pub use http::{
-    HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError, Visit,
-    http_server,
+    Forwarded, HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError,
+    UploadWatch, Visit, http_server,
 };
 #[cfg(feature = "wasi-0-3")]
 pub use interfaces::HOST_INTERFACES_0_3;

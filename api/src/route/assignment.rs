@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::RouteSpec;
 use crate::{
     AssignmentItem, Balance, Config, Id, Node, PortRoute, Protocol, RoutedTask, Service, Sleeps,
-    Task,
+    Task, WorkloadKind,
 };
 
 /// Generated ids have the top bit of their lower half clear.
@@ -35,6 +35,7 @@ pub struct ServiceRoutes {
 pub struct RouteBackend {
     service: Id<Service>,
     name: String,
+    is_handler: bool,
     round_robin: bool,
     wait: Duration,
     idle: Option<Duration>,
@@ -86,6 +87,7 @@ impl From<PortRoute> for RouteBackend {
         Self {
             service: port.service,
             name: port.name,
+            is_handler: port.kind == Some(WorkloadKind::Http),
             round_robin: port.balance == Balance::RoundRobin,
             wait: port.wait,
             idle: port.sleeps.map(|sleeps| sleeps.idle),
@@ -97,14 +99,14 @@ impl From<PortRoute> for RouteBackend {
 /// Nodes balance a backend like a published port with the number 0.
 impl From<RouteBackend> for PortRoute {
     fn from(backend: RouteBackend) -> Self {
-        let RouteBackend { service, name, round_robin, wait, idle, tasks } = backend;
+        let RouteBackend { service, name, is_handler, round_robin, wait, idle, tasks } = backend;
         Self {
             published: 0,
             protocol: Protocol::Tcp,
             target: 0,
             service,
             name,
-            kind: None,
+            kind: is_handler.then_some(WorkloadKind::Http),
             balance: if round_robin { Balance::RoundRobin } else { Balance::LeastLoaded },
             wait,
             proxy_protocol: false,

@@ -11,8 +11,6 @@ use crate::{Bytes, Error, Result, ServiceOption, excerpt, parse_duration};
 /// The limits of DNS.
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
-/// Bounds the work of matching a request, and the size of metric labels.
-const PATH_BYTES_MAX: usize = 256;
 /// Enough for a canary with a hundredth of a percent.
 const WEIGHT_MAX: u32 = 10_000;
 /// Nodes count in memory, so a longer period would not be enforced reliably.
@@ -131,8 +129,12 @@ fn path(text: &str) -> Result<String> {
         |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()+;=:@".contains(&byte);
     let is_escape =
         |rest: &str| rest.get(..2).is_some_and(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
-    if text.len() > PATH_BYTES_MAX {
-        return Err(refused("path", text, &format!("at most {PATH_BYTES_MAX} bytes long")));
+    if text.len() > RouteSpec::PATH_BYTES_MAX {
+        return Err(refused(
+            "path",
+            text,
+            &format!("at most {} bytes long", RouteSpec::PATH_BYTES_MAX),
+        ));
     }
     let prefix = text.strip_suffix('/').unwrap_or(text);
     let is_valid = (prefix.is_empty() || prefix.starts_with('/'))

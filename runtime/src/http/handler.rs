@@ -21,11 +21,11 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::WasiBody;
 
 use super::body::{FailureFlag, GuestBody};
-use super::delivery::{Delivery, Phase, STALL_MAX};
-use super::headers::set_forwarded;
+use super::delivery::{Delivery, Phase};
+use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
 use super::routes::Routes;
-use super::upload::with_stall_limit;
+use super::upload::UploadWatch;
 use crate::engine::Engines;
 use crate::executor::{Abort, Executor};
 use crate::lifecycle::Stops;
@@ -280,15 +280,18 @@ impl Handler {
         admission: Admission,
     ) -> Answer {
         let (mut parts, body) = request.into_parts();
-        set_forwarded(&mut parts.headers, peer, "http");
+        if parts.extensions.get::<Forwarded>().is_none() {
+            set_forwarded(&mut parts.headers, peer, "http");
+        }
         let (method, path) = (&parts.method, parts.uri.path());
         let tracer = self.task.tracer.as_ref();
         let answered = tracer.and_then(|tracer| tracer.begun(method, path, &mut parts.headers));
         let answer = match self.routes.route(&mut parts, peer) {
             Ok(target) => {
-                let body = with_stall_limit(body, STALL_MAX, &self.task.output);
+                let (body, upload) = UploadWatch::start(body, Some(&self.task.output));
                 let request = Request::from_parts(parts, body);
-                self.call(target, request, admission).await.unwrap_or_else(failure)
+                upload
+                    .responded(self.call(target, request, admission).await.unwrap_or_else(failure))
             }
             Err(answer) => *answer,
         };
