@@ -2,6 +2,7 @@
 
 mod access;
 mod archives;
+mod automation;
 mod build;
 mod churn;
 mod client;

@@ -20,6 +20,7 @@ mod offline;
 mod outside;
 mod rescue;
 mod secrets;
+mod staying;
 mod stores;
 mod strangers;
 mod upgrade;
