@@ -19,14 +19,14 @@ fn a_task_stays_on_a_partitioned_node_and_is_adopted_without_a_restart() -> Resu
     };
     let first = count("w1")?;
 
-    swarm.network.part(&["m1"], &["w1"])?;
+    swarm.network().part(&["m1"], &["w1"])?;
     wait_for(
         "the node to be down",
         || skep("service ps web"),
         |ps| ps.stderr.contains("stays on w1"),
     )?;
     let second = count("w1")?;
-    swarm.network.heal()?;
+    swarm.network().heal()?;
     let third = count("m1")?;
     ensure!(first < second && second < third, "{first}, {second}, {third}");
     ensure!(swarm.wait_tasks("m1", "web", 1, |node| node == "w1")? == before);
