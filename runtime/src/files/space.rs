@@ -262,7 +262,8 @@ fn measure(folder: &OwnedFd) -> Result<u64, Errno> {
         };
         let blocks = u64::try_from(stat.st_blocks).unwrap_or(0).saturating_mul(512);
         let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        let names = if is_folder { 1 } else { stat.st_nlink.max(1) };
+        #[allow(clippy::useless_conversion, reason = "the count has 32 bits on ARM")]
+        let names = if is_folder { 1 } else { u64::from(stat.st_nlink.max(1)) };
         used = used.saturating_add(ENTRY_COST + blocks / names);
         if !is_folder {
             continue;
