@@ -6,7 +6,7 @@ use skep_api::{Error, ErrorKind, Id, Node, NodeRole, NodeSpec, NodeState, Result
 
 use super::{authority, check_sequence, name};
 use crate::change::{Change, Key, Object};
-use crate::store::{View, not_found};
+use crate::store::{View, check_heartbeat, not_found};
 
 /// Whether a node may be removed although it is there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -32,6 +32,7 @@ pub fn admit_update_node(
     let node = view.node(id).ok_or_else(|| not_found("node", &id.to_string()))?;
     check_sequence(version, &node.meta, node.status.spec_version)?;
     name::check_labels(&spec.labels)?;
+    check_heartbeat(&node.spec, &spec)?;
     match (node.spec.role, spec.role) {
         (NodeRole::Manager, NodeRole::Worker) => check_demotion(view, node, reachable)?,
         (NodeRole::Worker, NodeRole::Manager) => check_promotion(node)?,

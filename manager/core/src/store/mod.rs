@@ -8,7 +8,9 @@
 
 mod apply;
 mod automation;
+mod difference;
 mod eligibility;
+mod heartbeat;
 mod index;
 mod map;
 mod records;
@@ -30,8 +32,11 @@ use skep_api::{
 };
 
 pub use apply::{ApplyError, Event, Happened, TaskEvent, TaskHappened};
+pub(crate) use difference::Difference;
 pub(crate) use eligibility::{Field, FieldBranch, FieldKey, Room};
+pub(crate) use heartbeat::check_heartbeat;
 pub(crate) use index::{Load, Progress, held_until, host_ports, networks};
+pub(crate) use map::{Counts, Map};
 pub use records::RECORDS_LEVEL;
 pub(crate) use records::is_record;
 pub use snapshot::{KeptSpec, RestoreError, Snapshot};
@@ -40,7 +45,6 @@ pub use view::View;
 
 use self::eligibility::Fields;
 use self::index::Indexes;
-use self::map::Map;
 use self::table::Table;
 use self::tasks::Tasks;
 use crate::change::{Change, Entry};
