@@ -34,6 +34,8 @@ cargo xtask TASK
   bench sandbox    what tasks cost, and what a service feels of its neighbours
   bench network    what the way to tasks costs, on the same node and on others; updates under load
   bench cluster    how long a lost worker's tasks and a lost leader's writes take (--runs N)
+  bench fleet      what 100, 1,000 and 2,000 nodes cost the leader
+  bench edge       size, memory, idle traffic and disk writes on a small device
   bench stores     what one key-value read adds to a request
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
@@ -65,6 +67,8 @@ fn main() -> ExitCode {
         ["bench", "core"] => bench::core(),
         ["bench", "sandbox"] => bench::sandbox(),
         ["bench", "stores"] => bench::stores::run(),
+        ["bench", "fleet"] => bench::fleet(),
+        ["bench", "edge"] => bench::edge::run(),
         ["bench", "page"] => bench::page(),
         ["bench", "network"] => bench::network(),
         ["bench", "cluster"] => bench::cluster(None),

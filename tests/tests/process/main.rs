@@ -13,6 +13,7 @@ mod deploying;
 mod disk;
 mod docker;
 mod errors;
+mod fleet;
 mod foreground;
 mod greedy;
 mod host_access;
