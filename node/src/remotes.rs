@@ -26,9 +26,6 @@ use crate::port;
 const MANAGERS_MAX: usize = 64;
 /// Bytes that may wait in each direction inside the process; gRPC's own flow control is finer.
 const PIPE_BYTES: usize = 64 << 10;
-/// How often an idle connection is tried, and how long for an answer.
-const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(2);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a manager has to answer before the next one is tried beside it.
 const HEAD_START: Duration = Duration::from_millis(500);
@@ -195,9 +192,8 @@ fn write(file: &Path, managers: &[String]) -> io::Result<()> {
 /// A channel to whichever manager can be reached. Connects when it is first used, and again when a
 /// connection ends.
 pub(crate) fn channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> Channel {
-    let endpoint = Endpoint::from_static("http://managers")
-        .http2_keep_alive_interval(KEEP_ALIVE_PERIOD)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    // No pings: the agent closes the connection when a heartbeat gets no response.
+    let endpoint = Endpoint::from_static("http://managers");
     connection::channel(endpoint, move || {
         let (remotes, identity) = (remotes.clone(), identity.clone());
         async move {

@@ -58,6 +58,13 @@ struct Wanted {
 }
 
 impl Wanted {
+    /// Whether `node` is one of [`Self::nodes`], without visiting other nodes' tasks.
+    fn includes(&self, view: &View, node: Id<Node>) -> bool {
+        let mut assigned = view.tasks_on(node).filter(|t| t.status.state >= TaskState::Assigned);
+        self.of_all.and(view.node(node)).is_some()
+            || assigned.any(|t| self.services.contains(&t.service) || self.tasks.contains(&t.id))
+    }
+
     /// The nodes with such tasks, those that ended among them.
     fn nodes(&self, view: &View) -> BTreeSet<Id<Node>> {
         if self.of_all.is_some() {
@@ -271,7 +278,7 @@ impl Open {
             Some(Progress::Expected) => true,
             Some(Progress::Publishing) => false,
             Some(Progress::Done) => self.asks_again(),
-            None => self.request.follow && self.wanted.nodes(view).contains(&node),
+            None => self.request.follow && self.wanted.includes(view, node),
         }
     }
 }

@@ -154,11 +154,13 @@ fn wanted(
             if let Some(message) = inner.broker.news(&view, node, &mut told) {
                 return Ok(Some((message, (inner, moved, told))));
             }
+            drop(view);
             tokio::select! {
                 () = inner.stop.cancelled() => {
                     return Err(Status::unavailable("the manager stops"));
                 }
-                _ = moved.0.changed() => {}
+                // A write matters only to a reading that this node is not part of yet.
+                _ = moved.0.changed(), if inner.broker.readings().length > told.len() => {}
                 _ = moved.1.changed() => {}
             }
         }
