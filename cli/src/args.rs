@@ -10,6 +10,7 @@ mod local;
 mod network;
 mod node;
 mod rollout;
+mod route;
 mod service;
 mod stack;
 mod store;
@@ -26,6 +27,7 @@ pub(crate) use local::{Build, Cp, Language, New, Run, Up};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};
 pub(crate) use rollout::Rollout;
+pub(crate) use route::Route;
 pub(crate) use service::{
     Counts, Health, Logs, Options, Restart, Service, ServiceCreate, ServiceScalars, ServiceUpdate,
     Waiting,
@@ -154,6 +156,9 @@ pub(crate) enum Verb {
     /// Manage volumes
     #[command(subcommand, arg_required_else_help = true)]
     Volume(Volume),
+    /// Show routes and their certificates
+    #[command(subcommand, arg_required_else_help = true)]
+    Route(Route),
     /// Manage key-value and SQLite stores
     #[command(subcommand, arg_required_else_help = true)]
     Store(Store),
@@ -265,6 +270,15 @@ pub(crate) struct Daemon {
     /// TCP port of this machine that tasks may reach as host.docker.internal (default none)
     #[arg(long = "allow-host-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) allow_host_ports: Vec<u16>,
+    /// Port for routes over HTTP, opened once a route exists; 0 disables it (default 80)
+    #[arg(long, value_name = "PORT")]
+    pub(crate) http_port: Option<u16>,
+    /// Port for routes over HTTPS, opened once a route exists; 0 disables it (default 443)
+    #[arg(long, value_name = "PORT")]
+    pub(crate) https_port: Option<u16>,
+    /// Log requests to routes as JSON lines to this file, or `-` for standard output
+    #[arg(long, value_name = "FILE")]
+    pub(crate) access_log: Option<PathBuf>,
     /// Disk space that tasks cannot use: a size, or a percentage with a 256 MB minimum (default 5%)
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub(crate) disk_reserve: Option<String>,

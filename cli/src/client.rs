@@ -14,6 +14,7 @@ use skep_wire::pb::archives_client::ArchivesClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::stacks_client::StacksClient;
 use skep_wire::pb::stores_client::StoresClient;
 use tokio::net::{TcpStream, UnixStream};
@@ -157,6 +158,10 @@ impl Client {
 
     pub(crate) fn stores(&self) -> StoresClient<Way> {
         StoresClient::new(self.way())
+    }
+
+    pub(crate) fn routes(&self) -> RoutesClient<Way> {
+        RoutesClient::new(self.way())
     }
 
     fn way(&self) -> Way {

@@ -52,6 +52,9 @@ struct Settings {
     allow_bind: Vec<PathBuf>,
     #[serde(default)]
     allow_host_port: Vec<u16>,
+    http_port: Option<u16>,
+    https_port: Option<u16>,
+    access_log: Option<PathBuf>,
     disk_reserve: Option<String>,
     seal_key_file: Option<PathBuf>,
     image_cache_max: Option<String>,
@@ -67,7 +70,7 @@ pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
     // openraft tells of a member that can't be reached fifty times a second: the manager tells it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
-    let options = node_options(&args, &file);
+    let options = node_options(&args, &file)?;
     let config = node_config(connect, args, file)?;
     run_until(config, options, skep_node::stop_signal)
 }
@@ -133,11 +136,19 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
     }
 }
 
-fn node_options(args: &Daemon, file: &Settings) -> NodeOptions {
+fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     let mut options = NodeOptions::default();
     options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
-    options
+    let ports = &mut options.route_ports;
+    ports.http = args.http_port.or(file.http_port).unwrap_or(ports.http);
+    ports.https = args.https_port.or(file.https_port).unwrap_or(ports.https);
+    if let Some(path) = args.access_log.as_ref().or(file.access_log.as_ref()) {
+        let invalid =
+            |error: std::io::Error| CliError::flag("--access-log", &path.to_string_lossy(), &error);
+        options.access_log = Some(skep_node::AccessLog::open(path.clone()).map_err(invalid)?);
+    }
+    Ok(options)
 }
 
 fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<NodeConfig> {

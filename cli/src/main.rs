@@ -30,6 +30,7 @@ mod out;
 mod pretty;
 mod progress;
 mod registry_auth;
+mod route;
 mod run;
 mod service;
 mod spec;
@@ -156,6 +157,7 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Top => top::run(client).await,
         Verb::Events(args) => events::run(client, &args).await,
         Verb::Inspect(args) => inspect::any(client, &args).await,
+        Verb::Route(verb) => route::run(client, verb).await,
         Verb::Store(verb) => store::run(client, verb).await,
         Verb::Volume(verb) => volume::run(client, verb).await,
         Verb::Image(verb) => image::run(client, verb).await,

@@ -65,6 +65,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Archives/", &[User]),
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
+    rule("/skep.v1.Routes/", &[User]),
     rule("/skep.v1.Stores/", &[User]),
     rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
@@ -106,6 +107,7 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     (Viewer, Reach::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
     (Operator, Reach::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
     (Viewer, Reach::Stack, "/skep.v1.Logs/", &["Read"]),
+    (Viewer, Reach::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
     (Viewer, Reach::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
     // An operator could deploy a service that reads and writes the same data.
     (Operator, Reach::Stack, "/skep.v1.Stores/", &["ExportStore", "ImportStore", "RemoveStore"]),

@@ -204,6 +204,7 @@ impl Manager {
         let led = Routes::new(Called(self.control.clone()))
             .add_service(pb::stores_server::StoresServer::new(stores.clone()))
             .add_service(pb::store_broker_server::StoreBrokerServer::new(stores))
+            .add_service(pb::routes_server::RoutesServer::new(self.control.clone()))
             .add_service(self.stacks_server())
             .add_service(self.dispatcher_server())
             .add_service(self.ca_server())

@@ -85,6 +85,10 @@ impl NodeConfig {
 pub struct NodeOptions {
     /// The TCP ports of this machine that tasks may connect to.
     pub allow_host_ports: Vec<u16>,
+    /// The ports on which routes are served.
+    pub route_ports: skep_api::RoutePorts,
+    /// Where requests to routes are logged.
+    pub access_log: Option<skep_worker::AccessLog>,
     /// Mirrors that are tried before their registry, each `[REGISTRY=]URL`.
     pub registry_mirrors: Vec<String>,
 }

@@ -46,3 +46,4 @@ pub use run::{run, run_with, stop_signal};
 #[cfg(feature = "compiler")]
 pub use skep_runtime::compile_if_asked;
 pub use skep_runtime::{DiskReserve, use_built_in_resolvers};
+pub use skep_worker::AccessLog;

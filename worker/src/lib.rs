@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `agent` | the session with the managers' dispatcher: assignments in, status reports out |
 //! | `tasks` | prepares, starts, checks and stops tasks, as `skep-worker-core` decides |
-//! | `ingress` | published ports, and load balancing across a service's tasks |
+//! | `ingress` | published ports, routes, and load balancing across a service's tasks |
 //! | `certificates` | the TLS certificates of routes, and pending ACME challenges |
 //! | `sockets` | listening sockets that outlive a restart, or that systemd opened |
 //! | `fabric` | the virtual networks between tasks: names, addresses, in-memory connections |
@@ -45,6 +45,7 @@ mod worker;
 pub use agent::membership::{Membership, Parting, Standing};
 pub use clock::Clock;
 pub use egress::is_dual_stack;
+pub use ingress::routes::{AccessLog, RouteTraffic};
 pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad};
 pub use skep_runtime::TaskFile;
 pub use storage::assignment_cache::SealKey;

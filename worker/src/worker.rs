@@ -23,6 +23,7 @@ use crate::agent::{Agent, Ends, Line, Place};
 use crate::clock::Clock;
 use crate::fabric::Fabric;
 use crate::ingress::Publisher;
+use crate::ingress::routes::{AccessLog, RouteTraffic, Router};
 use crate::mesh::{Alone, Links, MeshConfig, PeerLoad};
 use crate::storage::assignment_cache::{Keep, SealKey};
 use crate::storage::binds::Binds;
@@ -82,6 +83,10 @@ pub struct WorkerOptions {
     pub host_ports: BTreeSet<u16>,
     /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
     pub swarm_ports: BTreeSet<u16>,
+    /// The ports on which routes are served.
+    pub route_ports: skep_api::RoutePorts,
+    /// Where requests to routes are logged.
+    pub access_log: Option<AccessLog>,
 }
 
 /// A task as its node sees it.
@@ -102,6 +107,7 @@ pub struct Worker {
     logs: Logs,
     present: Arc<Present>,
     meters: Meters,
+    router: Arc<Router>,
     calls: Meters,
     links: Option<Links>,
     pulls: Arc<Durations>,
@@ -180,9 +186,11 @@ impl Worker {
         let identity = (node, Place { addr: config.addr, mesh_port });
         let history = History::new(node, present.clone(), fabric.calls().clone());
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
-        let agent = Agent::new(channel, identity, config.description, engine.clone(), kept, ends);
-        let line = agent.line();
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
+        let publisher = publisher.routing(options.route_ports, options.access_log);
+        let (description, router) = (publisher.describe(config.description), publisher.router());
+        let agent = Agent::new(channel, identity, description, engine.clone(), kept, ends);
+        let line = agent.line();
         let (meters, calls) = (publisher.meters(), fabric.calls().clone());
         let keep = Keep::new(config.root.join("kept"), config.seal_key);
         let parts = Parts {
@@ -208,6 +216,7 @@ impl Worker {
             logs,
             present,
             meters,
+            router,
             calls,
             links,
             pulls: Arc::default(),
@@ -246,6 +255,11 @@ impl Worker {
     /// What came through this node's published ports, by the names of services.
     pub fn traffic(&self) -> BTreeMap<String, Traffic> {
         self.meters.read()
+    }
+
+    /// The traffic of the routes that had any on this node, by route and service name.
+    pub fn route_traffic(&self) -> BTreeMap<(String, String), RouteTraffic> {
+        self.router.traffic()
     }
 
     /// What the tasks here have to do with services on their networks, by the names of these.

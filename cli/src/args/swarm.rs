@@ -166,6 +166,9 @@ pub(crate) struct SwarmUpdate {
     /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)
     #[arg(long = "wasi-0-3", value_name = "POLICY", value_parser = ["off", "admins", "everyone"])]
     pub(crate) wasi_0_3: Option<String>,
+    /// Accept the client's address and scheme from these proxies (repeatable; replaces the list; `none` clears it)
+    #[arg(long, value_name = "CIDR")]
+    pub(crate) trusted_proxy: Option<Vec<String>>,
     #[command(flatten)]
     pub(crate) settings: Settings,
     /// Encrypt manager keys; a restarted manager then requires `skep swarm unlock`

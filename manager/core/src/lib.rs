@@ -36,6 +36,7 @@ mod path;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 mod revise;
+mod routes;
 mod status;
 mod store;
 mod stores;
@@ -66,6 +67,7 @@ pub use decide::{
 pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};
 pub use revise::REVISIONS_MAX;
+pub use routes::{RouteStatus, admit_routes, route_statuses, route_warnings};
 pub use status::{ServiceStatus, service_status, service_status_of};
 pub use store::{
     ApplyError, Event, Happened, KeptSpec, RECORDS_LEVEL, RestoreError, Snapshot, Store, TaskEvent,

@@ -12,6 +12,7 @@ mod list;
 mod membership;
 mod names;
 mod pruned;
+mod routes;
 mod schedule;
 mod stacks;
 mod stores;

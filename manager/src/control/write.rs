@@ -7,8 +7,8 @@ use skep_api::{
 use skep_manager_core::{
     Action, Admitted, Change, Content, Prune, RollbackStep, ServiceWrite, StackRequest, Verb, View,
     admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
-    admit_rollback_stack, admit_stack, admit_update_service, closed_ports, missing_imports_warning,
-    note_deed, unapplied_network_changes,
+    admit_rollback_stack, admit_routes, admit_stack, admit_update_service, closed_ports,
+    missing_imports_warning, note_deed, route_warnings, unapplied_network_changes,
 };
 use skep_wire::pb;
 
@@ -60,6 +60,7 @@ impl Inner {
         }
         admit_owner(&view, self.stack.as_deref(), &mut changes)?;
         admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
+        admit_routes(&view, &self.view(), &changes)?;
         check_imports(&view, &*self.images, self.stack.as_deref(), &changes)?;
         note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
         Ok((changes, outcome))
@@ -101,6 +102,7 @@ impl Inner {
         before: Option<&Service>,
         found: &mut Found,
     ) -> Result<()> {
+        found.warnings.extend(route_warnings(&self.group.board().view(), spec));
         found.warnings.extend(closed_ports(&self.group.board().view(), spec));
         fetch_listed(&self.group, &self.store, &spec.task.component.image).await;
         let had = before.map(|service| service.spec.as_ref());

@@ -88,6 +88,7 @@ fn member(page: &mut Page, member: &Member) {
     page.family(&table::CERTIFICATE).add_time(&[], member.certificate_until().since(Time::ZERO));
     services(page, &bounded(worker.services()));
     ingress(page, &bounded(worker.traffic()));
+    super::routes::collect(page, worker);
     network(page, worker);
 }
 

@@ -91,6 +91,8 @@ metrics! {
     INGRESS_FAILURES = Counter "skep_ingress_failures_total" ["service"] "Connections and requests that timed out or failed before a response.";
     INGRESS_BYTES = Counter "skep_ingress_bytes_total" ["service" "direction"] "Bytes that came from clients (in) and went to them (out).";
     INGRESS_TIMES = Histogram "skep_ingress_duration_seconds" ["service"] "Latency until the response headers, or until a task accepted the connection.";
+    ROUTE_REQUESTS = Counter "skep_route_requests_total" ["route" "service" "code"] "Requests to a route on this node, by the class of their status, such as 2xx. The first 500 routes with traffic are named.";
+    ROUTE_TIMES = Histogram "skep_route_request_duration_seconds" ["route" "service"] "The time until their responses began.";
     CALLS = Counter "skep_network_connections_total" ["service"] "Connections of this node's tasks to the service.";
     CALL_FAILURES = Counter "skep_network_failures_total" ["service"] "Connections to the service that no task accepted.";
     CALL_TIMES = Histogram "skep_network_connect_duration_seconds" ["service"] "Latency until a task accepted the connection.";

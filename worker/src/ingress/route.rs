@@ -37,7 +37,8 @@ impl Waiting {
     /// It begins now, for as long as the route says.
     pub(super) fn new(route: watch::Receiver<Arc<Route>>) -> Self {
         let now = route.borrow().clone();
-        Self { route, patience: Patience::new(now.port.wait, now.targets.sleeper.clone()) }
+        let wait = now.port.wait.max(crate::sockets::resume_left());
+        Self { route, patience: Patience::new(wait, now.targets.sleeper.clone()) }
     }
 
     /// Waits until the port may lead somewhere, and says where; none once it was long enough, or the

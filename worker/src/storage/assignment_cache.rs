@@ -208,6 +208,8 @@ impl Keep {
 fn extension_keys(kept: &Kept) -> BTreeSet<AssignmentKey> {
     let ids = kept.items.iter().filter_map(|item| match item {
         AssignmentItem::Task(task) => Some(GrantExtension::id(task.task)),
+        AssignmentItem::Config(id, _) if skep_api::RouteBackend::IDS.contains(id) => Some(*id),
+        AssignmentItem::Config(id, _) if skep_api::ServiceRoutes::IDS.contains(id) => Some(*id),
         _ => None,
     });
     ids.chain([NodeExtension::ID, skep_api::StoreTable::ID]).map(AssignmentKey::Config).collect()

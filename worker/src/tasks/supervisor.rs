@@ -218,9 +218,12 @@ impl<E: Engine> Supervisor<E> {
             self.watch_cpu(*id);
             self.advance(*id);
         }
-        if affected.ports {
+        if self.parts.publisher.update_routes(&self.wanted, self.parts.node) || affected.ports {
             match self.wanted.node_extension() {
-                Ok(extension) => self.parts.publisher.set_addresses(&extension.port_addresses),
+                Ok(extension) => {
+                    self.parts.publisher.set_addresses(&extension.port_addresses);
+                    self.parts.publisher.trust(extension.trusted_proxies);
+                }
                 Err(error) => return tracing::error!(%error, "published ports are left unchanged"),
             }
             let troubles = self.parts.publisher.set(self.wanted.ports().cloned()).await;
@@ -319,7 +322,7 @@ impl<E: Engine> Supervisor<E> {
             let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
                 continue;
             };
-            entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+            entry.set_notice(self.parts.publisher.notice_for(task));
             self.advance(id);
         }
     }
@@ -377,7 +380,7 @@ impl<E: Engine> Supervisor<E> {
     }
 
     async fn end_all(mut self) {
-        self.parts.publisher.set(std::iter::empty()).await;
+        self.parts.publisher.close().await;
         let ends = std::mem::take(&mut self.tasks).into_iter().map(|(id, entry)| {
             let fabric = self.parts.fabric.clone();
             async move {

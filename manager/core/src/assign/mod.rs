@@ -7,6 +7,7 @@
 mod egress;
 mod extension;
 mod grant;
+mod http_routes;
 mod parts;
 mod peer;
 mod policy;
@@ -24,6 +25,7 @@ use skep_api::{
 
 pub(crate) use self::egress::egress;
 pub use self::grant::grant;
+pub(crate) use self::http_routes::routed_tasks;
 pub use self::peer::mesh_places;
 use crate::store::View;
 

@@ -26,7 +26,7 @@ pub(super) struct Own {
 /// A service's items for every node that reads extensions. Inputs: the service, its tasks and their
 /// nodes.
 pub(super) fn of_service(view: &View, service: &Service) -> Vec<AssignmentItem> {
-    let mut items = Vec::new();
+    let mut items = super::http_routes::items(view, service);
     // A node of an earlier release would open these ports on every address.
     items.extend(route::ingress_routes(view, service, |port| port.host_ip().is_some()));
     peer::with_places(view, items)
@@ -45,6 +45,7 @@ fn of_node(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
 /// Inputs: those of [`own`].
 fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> NodeExtension {
     let mut extension = NodeExtension::default();
+    extension.trusted_proxies = view.settings().trusted_proxies;
     extension.port_addresses = ingress.to_vec();
     extension.port_addresses.extend(port_address::of_host(view, node));
     extension
@@ -72,6 +73,7 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
         if !task.status.state.is_terminal() {
             own.networks.extend(task.addresses.iter().map(|address| address.network));
             own.is_called |= !(task.addresses.is_empty() && task.ports.is_empty());
+            own.is_called |= !view.routes_of(task.service).is_empty();
         }
         // A task that was told to stop needs no more files.
         if task.is_active() {

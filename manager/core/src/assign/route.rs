@@ -61,7 +61,7 @@ pub(super) fn host_routes(view: &View, task: &Task) -> Vec<AssignmentItem> {
     ports.map(route).collect()
 }
 
-fn port_route(
+pub(super) fn port_route(
     view: &View,
     service: &Service,
     port: &PortConfig,

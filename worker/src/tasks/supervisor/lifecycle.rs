@@ -25,7 +25,7 @@ impl<E: Engine> Supervisor<E> {
         entry.seen.run = Run::Preparing;
         self.parts.volumes.hold(id, &task.grant.dirs);
         entry.held.clear();
-        entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+        entry.set_notice(self.parts.publisher.notice_for(task));
         let work = prepare(
             self.parts.engine.clone(),
             (self.parts.volumes.clone(), self.parts.binds.clone()),

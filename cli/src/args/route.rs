@@ -1,0 +1,12 @@
+//! The arguments of `skep route`.
+
+use clap::Subcommand;
+
+use super::ListArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Route {
+    /// List routes with their certificates and errors
+    #[command(visible_alias = "list")]
+    Ls(ListArgs),
+}
