@@ -12,6 +12,7 @@ mod cluster;
 pub(crate) mod edge;
 mod network;
 pub(crate) mod peer;
+pub(crate) mod routes;
 pub(crate) mod stores;
 
 use crate::command::{cargo, run as run_command};

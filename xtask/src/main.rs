@@ -36,6 +36,7 @@ cargo xtask TASK
   bench cluster    how long a lost worker's tasks and a lost leader's writes take (--runs N)
   bench fleet      what 100, 1,000 and 2,000 nodes cost the leader
   bench edge       size, memory, idle traffic and disk writes on a small device
+  bench routes     HTTPS against Caddy with wasmtime, and with 10,000 routes (--seconds N)
   bench stores     what one key-value read adds to a request
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
@@ -66,6 +67,8 @@ fn main() -> ExitCode {
         ["bench"] => bench::run(bench::Idle::Minute),
         ["bench", "core"] => bench::core(),
         ["bench", "sandbox"] => bench::sandbox(),
+        ["bench", "routes"] => bench::routes::run("4"),
+        ["bench", "routes", "--seconds", seconds] => bench::routes::run(seconds),
         ["bench", "stores"] => bench::stores::run(),
         ["bench", "fleet"] => bench::fleet(),
         ["bench", "edge"] => bench::edge::run(),

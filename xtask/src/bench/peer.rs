@@ -17,7 +17,7 @@ const CONNECTIONS: usize = 32;
 const TASKS: usize = 1000;
 /// Pool settings of `wasmtime serve`; the fastest counts. The second is Skep's own, and the third
 /// covers the stack and data of a Rust component.
-const KEEP_RESIDENT: [usize; 3] = [0, 256 << 10, 2 << 20];
+pub(super) const KEEP_RESIDENT: [usize; 3] = [0, 256 << 10, 2 << 20];
 const LOOPS: [(&str, &str); 2] = [
     ("f64.floor", "(f64.store (local.get $at) (f64.floor (f64.load (local.get $at))))"),
     (
@@ -150,14 +150,15 @@ fn wait_for_response(port: u16) -> Result<()> {
         .map(drop)
 }
 
-/// A running `wasmtime serve`.
-struct Peer {
-    server: Child,
-    port: u16,
+/// A running server to compare with.
+pub(super) struct Peer {
+    pub(super) server: Child,
+    pub(super) port: u16,
 }
 
 impl Peer {
-    fn start(wasm: &Path, reuse: bool, resident: usize) -> Result<Self> {
+    /// Starts `wasmtime serve`.
+    pub(super) fn start(wasm: &Path, reuse: bool, resident: usize) -> Result<Self> {
         let port = free_port()?;
         let mut serve = Command::new("wasmtime");
         serve.args(["serve", "-Scli", &format!("--addr=127.0.0.1:{port}")]);
@@ -178,7 +179,10 @@ impl Drop for Peer {
 }
 
 /// Measures each of `count` subjects once per round, and returns their sorted samples.
-fn in_turns(count: usize, measure: impl Fn(usize) -> Result<f64>) -> Result<Vec<Vec<f64>>> {
+pub(super) fn in_turns(
+    count: usize,
+    measure: impl Fn(usize) -> Result<f64>,
+) -> Result<Vec<Vec<f64>>> {
     let mut samples = vec![Vec::new(); count];
     for index in (0..count).cycle().take(count * ROUNDS) {
         samples[index].push(measure(index)?);
