@@ -30,6 +30,7 @@ mod pages;
 mod registry;
 mod released;
 mod remote;
+mod routes;
 mod running;
 mod samples;
 mod sdk;

@@ -19,6 +19,7 @@ mod network;
 mod offline;
 mod outside;
 mod rescue;
+mod routes;
 mod secrets;
 mod staying;
 mod stores;
