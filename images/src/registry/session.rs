@@ -266,6 +266,10 @@ impl<'a> Session<'a> {
     }
 
     async fn send(&self, request: Request) -> Result<Response, ImageError> {
+        if let Some(policy) = &self.settings.policy {
+            let allowed = policy.check_url(&self.registry, request.url());
+            allowed.map_err(|reason| self.failed("serve the request", reason))?;
+        }
         let response = tokio::time::timeout(ANSWER_MAX, self.client.execute(request)).await;
         response.map_err(|_| self.timed_out(ANSWER_MAX))?.map_err(|error| self.unreachable(&error))
     }

@@ -11,5 +11,6 @@ mod protocol;
 mod published;
 mod registry;
 mod repair;
+mod tenants;
 mod tokens;
 mod wasm;
