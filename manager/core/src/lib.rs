@@ -53,8 +53,8 @@ pub use admit::{
     admit_rotate_config, admit_rotate_join_token, admit_rotate_root, admit_rotate_secret,
     admit_rotate_unlock_key, admit_stack, admit_update_cluster, admit_update_config,
     admit_update_node, admit_update_secret, admit_update_service, admit_update_settings,
-    admit_workload, closed_ports, missing_imports_warning, note_deed, refuse_predefined,
-    unapplied_network_changes,
+    admit_workload, closed_ports, missing_imports_warning, note_deed, note_scoped_deed,
+    refuse_predefined, unapplied_network_changes,
 };
 pub use assign::{assignments, diff, grant, mesh_places};
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};

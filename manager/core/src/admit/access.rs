@@ -53,7 +53,7 @@ pub fn admit_create_access(
 
 /// Gives a stack what carries its label and is none's yet: it was made by a version that knew no owners.
 /// Who could write that label then, could do everything.
-fn adopted(view: &View, stack: &str) -> Vec<Change> {
+pub(crate) fn adopted(view: &View, stack: &str) -> Vec<Change> {
     let is_free = |meta: &Meta, labels: &BTreeMap<String, String>| {
         meta.stack.is_empty() && labels.get(STACK_LABEL).is_some_and(|label| label == stack)
     };

@@ -5,7 +5,7 @@
 //! only if all of a request is in order. If the store moved on before the changes arrive there, they
 //! fail as a whole, and the caller admits the request again.
 
-mod access;
+pub(crate) mod access;
 mod action;
 mod audit;
 mod authority;
@@ -15,7 +15,7 @@ mod differ;
 mod image;
 mod imports;
 mod limits;
-mod name;
+pub(crate) mod name;
 mod network;
 mod network_update;
 mod node;
@@ -40,7 +40,7 @@ mod version;
 
 pub use self::access::{admit_create_access, admit_remove_access};
 pub use self::action::{Action, Verb};
-pub use self::audit::note_deed;
+pub use self::audit::{note_deed, note_scoped_deed};
 pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };

@@ -99,6 +99,7 @@ impl View {
         let networks = all.networks.iter().map(|o| o.meta.stack.as_str());
         let secrets = all.secrets.iter().map(|o| o.meta.stack.as_str());
         let configs = all.configs.iter().map(|o| o.meta.stack.as_str());
-        accesses.chain(services).chain(networks).chain(secrets).chain(configs)
+        let tenants = self.tenants().flat_map(|tenant| &tenant.stacks).map(String::as_str);
+        accesses.chain(tenants).chain(services).chain(networks).chain(secrets).chain(configs)
     }
 }
