@@ -13,6 +13,8 @@ const NEEDED: [(&str, &str); 10] = [
     ("redis-server", "redis-server"),
     ("sshd", "openssh-server"),
     ("docker-registry", "docker-registry"),
+    ("pebble", "pebble"),
+    ("curl", "curl"),
     ("skopeo", "skopeo"),
     ("promtool", "prometheus"),
     // Swarms of several nodes: namespaces, what is lost between them, clocks that are wrong.
