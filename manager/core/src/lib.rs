@@ -16,7 +16,7 @@
 //!   though nothing happened. Both keep nothing between calls: the view says it all.
 //! - [`explain_service`] says why tasks are where they are or nowhere, and what an update waits for.
 //! - [`assignments`] is what one node is to know, [`grant`] what one task may touch, and [`diff`]
-//!   what to send to a node that knows something already.
+//!   what to send to a node that knows something already. [`Assigner`] does both for many nodes.
 //!
 //! Invariants: the same inputs give the same decisions, byte for byte. One task a slot is wanted at
 //! any time. Observed states move forward, desired states upwards. Tasks share their spec. Each
@@ -56,7 +56,10 @@ pub use admit::{
     admit_workload, closed_ports, missing_imports_warning, note_deed, note_scoped_deed,
     refuse_predefined, unapplied_network_changes,
 };
-pub use assign::{assignments, diff, grant, mesh_places};
+pub use assign::{
+    Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
+    mesh_places,
+};
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};
 pub use cron::zoned_time;
 pub use decide::{

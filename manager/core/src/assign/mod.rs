@@ -8,6 +8,7 @@ mod egress;
 mod extension;
 mod grant;
 mod http_routes;
+mod incremental;
 mod parts;
 mod peer;
 mod policy;
@@ -26,6 +27,7 @@ use skep_api::{
 pub(crate) use self::egress::egress;
 pub use self::grant::grant;
 pub(crate) use self::http_routes::routed_tasks;
+pub use self::incremental::{Advance, AssignedItem, Assigner, AssignmentSet, ItemChange};
 pub use self::peer::mesh_places;
 use crate::store::View;
 
