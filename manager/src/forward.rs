@@ -22,6 +22,7 @@ use tower::ServiceExt;
 
 use self::bodies::{Ending, Unread};
 use crate::access::{authorize, end_of, expect_manager, is_managers};
+use crate::dispatcher::Heartbeats;
 use crate::raft::{Group, Leader, Standing, no_leader};
 use crate::storage::Board;
 
@@ -67,8 +68,13 @@ pub(crate) async fn admit(
     if let Err(error) = authorize(&board.view(), board.clock.now(), caller, &path) {
         return refuse(&error);
     }
-    let answer = next.run(request).await;
+    let is_direct = passed_on_by(request.extensions()).is_none();
+    let mut answer = next.run(request).await;
     match caller {
+        Caller::Node(peer) if is_direct && path.starts_with("/skep.v1.Dispatcher/") => {
+            answer.extensions_mut().insert(Heartbeats { board, node: peer.node });
+            answer
+        }
         // What is followed ends with the right to see it.
         Caller::User(_) => answer.map(|body| {
             let body = tonic::body::Body::new(body);

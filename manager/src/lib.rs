@@ -39,7 +39,7 @@ pub use backup::Backup;
 pub use ca::{Ca, JoinToken, locked, parse_unlock_key, role_name, wrong_unlock_key};
 pub use control::{CompiledImage, Control, ResolveImage, ResolvedImage};
 pub use crypt::NodeSeal;
-pub use dispatcher::Dispatcher;
+pub use dispatcher::{Dispatcher, Heartbeats};
 pub use keys::node_seals;
 pub use load::{ManagerLoad, Queue};
 pub use logs::Logs;

@@ -215,6 +215,7 @@ impl Manager {
             )
             .add_service(pb::raft_membership_server::RaftMembershipServer::new(membership))
             .into_axum_router()
+            .merge(self.dispatcher.assign_route())
             .layer(from_fn(crate::request_limits::enforce))
             .layer(from_fn_with_state(state.clone(), forward));
         let raft = RaftService(self.group.clone());
