@@ -124,7 +124,7 @@ impl Settings {
         // This machine is reached directly, whatever proxy the environment names.
         let builder = if is_loopback(registry) { builder.no_proxy() } else { builder };
         builder.build().map_err(|error| {
-            ImageError::Setting(format!("no encryption to registries: {}", innermost(&error)))
+            ImageError::Setting(format!("cannot set up TLS for registries: {}", innermost(&error)))
         })
     }
 

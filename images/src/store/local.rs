@@ -128,7 +128,7 @@ impl Inner {
             && let Err(error) = on_files(self, |inner| inner.sweep()).await
         {
             // The first error is the one to show; the next sweep tries again.
-            tracing::warn!(%error, "blobs that are not needed could not be removed");
+            tracing::warn!(%error, "cannot remove unused blobs");
         }
         outcome
     }

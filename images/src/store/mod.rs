@@ -408,7 +408,7 @@ fn forget_incomplete(index: &mut Index, blobs: &Blobs) {
         .map(|(digest, _)| *digest)
         .collect();
     for key in incomplete {
-        tracing::warn!(image = %key.0, "blobs of an image are missing, it is forgotten");
+        tracing::warn!(image = %key.0, "removing an image whose blobs are missing");
         index.images.remove(&key);
         index.names.retain(|_, target| target.image != key);
     }

@@ -44,7 +44,7 @@ impl ImageStore {
             (Some(digest), Some(remote)) if pulled => match inner.look(&remote, auth).await {
                 Ok(found) => Ok(found),
                 Err(error @ (ImageError::Unreachable { .. } | ImageError::Registry { .. })) => {
-                    tracing::warn!(%error, image = %remote, "the image of the last pull is used");
+                    tracing::warn!(%error, image = %remote, "using the previously pulled image");
                     Ok(resolved(&remote, digest, index.workload(digest)))
                 }
                 Err(error) => Err(error),
@@ -79,7 +79,7 @@ impl ImageStore {
         self.inner.settings.check(&ImageName { repository: String::new(), ..name.clone() })?;
         let host = name.host.ok_or_else(|| ImageError::Name {
             name: excerpt(registry),
-            reason: "it is no registry's host".to_owned(),
+            reason: "it is not a registry host".to_owned(),
         })?;
         Session::check_login(&self.inner.settings, host, auth).await
     }

@@ -165,7 +165,7 @@ impl Inner {
         if age(&path) > 3 * RECENT
             && let Err(error) = File::open(&path).and_then(|file| file.set_modified(now))
         {
-            tracing::debug!(%error, %image, "its last use is not noted");
+            tracing::debug!(%error, %image, "cannot record an image's last use");
         }
         None
     }

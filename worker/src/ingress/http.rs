@@ -178,17 +178,17 @@ impl Unanswered {
     fn into_answer(self, route: &Route) -> Response<AnswerBody> {
         let (status, text) = match self {
             Self::Refused(_) if route.port.wait.is_zero() => {
-                let text = "no task of this service takes requests now\n".to_owned();
+                let text = "no task of this service is available\n".to_owned();
                 (StatusCode::SERVICE_UNAVAILABLE, text)
             }
             Self::Refused(_) => {
                 let wait = format_duration(route.port.wait);
-                let text = format!("no task of this service took the request within {wait}\n");
+                let text = format!("no task of this service accepted the request within {wait}\n");
                 (StatusCode::SERVICE_UNAVAILABLE, text)
             }
             Self::Busy => (StatusCode::SERVICE_UNAVAILABLE, TOO_MANY.to_owned()),
             Self::Lost => {
-                (StatusCode::BAD_GATEWAY, "the task was lost before it answered\n".to_owned())
+                (StatusCode::BAD_GATEWAY, "the task was lost before it responded\n".to_owned())
             }
         };
         own_response(status, text)

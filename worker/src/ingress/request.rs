@@ -58,7 +58,7 @@ pub(crate) async fn ask_over(
             Ok(plain(StatusCode::REQUEST_TIMEOUT, "the upload is too slow\n"))
         }
         Err(mut error) => {
-            tracing::debug!(error = %error.error(), "a task did not answer");
+            tracing::debug!(error = %error.error(), "a task did not respond");
             Err(match error.take_message() {
                 Some(back) => Silence::Refused(Box::new(back)),
                 None => Silence::Lost(copy),

@@ -11,7 +11,7 @@ use hyper::{Response, StatusCode};
 use skep_runtime::HttpBody;
 
 /// What a client is told whose request no task has room for.
-pub(crate) const TOO_MANY: &str = "too many requests wait already\n";
+pub(crate) const TOO_MANY: &str = "too many queued requests\n";
 
 /// An answer that no task gave.
 pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<HttpBody> {
