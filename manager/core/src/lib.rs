@@ -40,6 +40,7 @@ mod routes;
 mod status;
 mod store;
 mod stores;
+mod tenancy;
 #[cfg(test)]
 mod testing;
 
@@ -77,3 +78,7 @@ pub use store::{
     TaskHappened, View,
 };
 pub use stores::StoreName;
+pub use tenancy::{
+    QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
+    admit_tenant_limits, conceal_names, find_tenant, quota_use,
+};

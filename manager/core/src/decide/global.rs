@@ -77,7 +77,11 @@ pub(crate) fn on_node(view: &View, node: Id<Node>, now: Time, ids: &mut IdGen) -
 }
 
 /// What a node is to a service.
-pub(crate) fn door(service: &Service, node: &Node) -> Door {
+pub(crate) fn door(view: &View, service: &Service, node: &Node) -> Door {
+    let tenant = view.tenant_of_stack(&service.meta.stack);
+    if tenant.is_some_and(|tenant| !crate::tenancy::tasks::allows_node(tenant, node)) {
+        return Door::Closed;
+    }
     let lost = node.status.state == NodeState::Down;
     match node.spec.availability {
         _ if lost || !constraint::all_hold(&service.spec, node) => Door::Closed,
@@ -91,7 +95,7 @@ pub(crate) fn door(service: &Service, node: &Node) -> Door {
 /// of its own can go anywhere.
 pub(crate) fn is_open(view: &View, service: &Service, slot: Slot) -> bool {
     let Some(node) = slot.node() else { return true };
-    view.node(node).is_some_and(|node| door(service, node) == Door::Open)
+    view.node(node).is_some_and(|node| door(view, service, node) == Door::Open)
 }
 
 /// A task for a slot whose other tasks are on their way out; held as long as they may still run.
@@ -121,7 +125,7 @@ fn one_node(
 ) -> Vec<Change> {
     let slot = Slot::Node(node.id);
     let wanted: Vec<_> = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).collect();
-    match door(service, node) {
+    match door(view, service, node) {
         Door::Closed => {
             wanted.into_iter().filter(|task| !disconnect::stays(view, task)).map(shut).collect()
         }

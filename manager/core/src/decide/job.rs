@@ -107,7 +107,7 @@ pub(super) fn outcome(view: &View, service: &Service, now: Time) -> Option<RunSt
     let may_fill = |slot: Slot| {
         let node = slot.node().and_then(|node| view.node(node));
         // A node that has yet to reconnect to a new leader still gets its turn.
-        node.is_none_or(|node| door(service, node) == Door::Open)
+        node.is_none_or(|node| door(view, service, node) == Door::Open)
             && needs_task(view, service, slot, now)
     };
     let is_suspended = service.spec.replicas_max() == Some(0);
@@ -177,7 +177,8 @@ fn superfluous<'a>(view: &View, service: &Service, tasks: &[&'a Task]) -> Vec<&'
 /// Whether a task waits for a node that it may not go to any more. One that is on its node is judged
 /// with all others there.
 fn is_misplaced(view: &View, service: &Service, task: &Task) -> bool {
-    let closed = |node| view.node(node).is_none_or(|node| door(service, node) == Door::Closed);
+    let closed =
+        |node| view.node(node).is_none_or(|node| door(view, service, node) == Door::Closed);
     task.node.is_none() && task.slot.node().is_some_and(closed)
 }
 
@@ -185,7 +186,7 @@ fn is_misplaced(view: &View, service: &Service, task: &Task) -> bool {
 fn is_free(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
     let is_open = slot.node().is_none_or(|node| {
         view.node(node).is_some_and(|node| {
-            node.status.state == NodeState::Ready && door(service, node) == Door::Open
+            node.status.state == NodeState::Ready && door(view, service, node) == Door::Open
         })
     });
     is_open && needs_task(view, service, slot, now)

@@ -61,6 +61,7 @@ pub use self::update::{UpdateReason, UpdateWait, waits_for};
 use crate::change::Change;
 use crate::draft::Draft;
 use crate::store::View;
+use crate::tenancy;
 
 /// How many changes a pass makes before it leaves the rest to the next one (a few more, since what
 /// was begun is finished): 50 raft entries, so that a service of a million tasks neither fills the
@@ -97,6 +98,7 @@ pub fn decide(view: &View, dirty: &Dirty, now: Time, ids: &mut IdGen) -> Decisio
     }
     // Before all else: an update that goes back writes its service.
     pass.updates();
+    pass.tenants();
     let services = pass.services();
     let nodes = pass.nodes();
     pass.level(&nodes);
@@ -126,6 +128,7 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         autoscale::wake_at(view),
         schedule::wake_at(view),
         rebalance::wake_at(view),
+        tenancy::tasks::wake_at(view),
     ];
     deadlines.into_iter().flatten().min()
 }
@@ -157,7 +160,8 @@ impl Pass<'_> {
     fn step(&mut self, decide: impl FnOnce(&View, Time, &mut IdGen) -> Vec<Change>) -> usize {
         // The draft is only written in place once nobody looks at it any more.
         let view = self.draft.view();
-        let changes = decide(&view, self.draft.now(), self.ids);
+        let mut changes = decide(&view, self.draft.now(), self.ids);
+        tenancy::tasks::record_owners(&view, &mut changes);
         drop(view);
         let made = changes.len();
         for event in self.draft.add(changes) {
@@ -205,6 +209,15 @@ impl Pass<'_> {
             let due = view.updating().filter(|service| update::is_due(&view, service, now));
             self.left.updates.extend(due.map(|service| service.id));
         }
+    }
+
+    /// Suspends expired tenants, and stops the tasks that their tenants may no longer run.
+    fn tenants(&mut self) {
+        self.step(|view, now, _| tenancy::tasks::expire(view, now));
+        let Dirty { records, nodes, services, .. } = &self.dirty;
+        let affected = tenancy::tasks::affected(&self.draft.view(), records, nodes, services);
+        self.step(|view, _, _| tenancy::tasks::evict(view, &affected));
+        self.dirty.services.extend(affected);
     }
 
     /// Decides about services; returns those that it looked at.

@@ -6,6 +6,7 @@ use skep_api::{Config, Id, Record, Service, Tenant};
 
 use super::map::Map;
 use super::{Tables, View};
+use crate::change::Key;
 
 /// An index of the records table.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -29,6 +30,26 @@ impl View {
     /// The tenant that owns `stack`.
     pub fn tenant_of_stack(&self, stack: &str) -> Option<&Tenant> {
         self.tables().tenants.by_stack.get(stack).map(|tenant| &**tenant)
+    }
+
+    /// The tenant that is stored in the record `id`.
+    pub(crate) fn tenant_of_record(&self, id: Id<Config>) -> Option<&Tenant> {
+        self.tables().tenants.by_record.get(&id).map(|tenant| &**tenant)
+    }
+
+    /// The credentials, objects and records of the selected stacks, except for tenant records.
+    pub(crate) fn owned_by(&self, select: impl Fn(&str) -> bool) -> Vec<Key> {
+        let records =
+            self.tables().records.iter().filter(|o| self.tenant_of_record(o.id).is_none());
+        let all =
+            (self.accesses().filter_map(|o| Some((o.spec.stack.as_ref()?, Key::Access(o.id)))))
+                .chain(self.services().map(|o| (&o.meta.stack, Key::Service(o.id))))
+                .chain(self.secrets().map(|o| (&o.meta.stack, Key::Secret(o.id))))
+                .chain(self.configs().map(|o| (&o.meta.stack, Key::Config(o.id))))
+                .chain(self.networks().map(|o| (&o.meta.stack, Key::Network(o.id))))
+                .chain(self.images().map(|o| (&o.meta.stack, Key::Image(o.id))))
+                .chain(records.map(|o| (&o.meta.stack, Key::Config(o.id))));
+        all.filter(|(stack, _)| select(stack)).map(|(_, key)| key).collect()
     }
 
     /// The tenant that owns `service`.
