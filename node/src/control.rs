@@ -57,8 +57,8 @@ fn availability(number: i32) -> std::result::Result<Availability, Status> {
 
 #[tonic::async_trait]
 impl NodeControl for Service {
-    async fn info(&self, _: Request<pb::InfoRequest>) -> Answer<pb::InfoResponse> {
-        Ok(Response::new(self.swarm.info().await))
+    async fn info(&self, request: Request<pb::InfoRequest>) -> Answer<pb::InfoResponse> {
+        Ok(Response::new(self.swarm.info(caller(&request)).await))
     }
 
     async fn init_swarm(

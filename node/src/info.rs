@@ -19,7 +19,7 @@ use crate::system;
 
 impl Swarm {
     /// What the node is and does.
-    pub(crate) async fn info(&self) -> pb::InfoResponse {
+    pub(crate) async fn info(&self, caller: Caller) -> pb::InfoResponse {
         let machine = self.machine();
         let mut info = pb::InfoResponse {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -58,7 +58,11 @@ impl Swarm {
         info.manager = true;
         info.warnings.extend(manager.disk_warning().map(|text| format!("WARNING: {text}")));
         info.listening.push(format!("tcp://{} (the swarm's nodes)", place.listen_addr));
-        let view = manager.view();
+        let view = match manager.rights_of(caller) {
+            Ok((_, None)) => manager.view(),
+            Ok((_, Some(stack))) => manager.view().of_stack(&stack),
+            Err(_) => return info,
+        };
         info.feature_level = view.level();
         info.listening.extend(view.services().flat_map(|service| {
             service.endpoint.ports.iter().map(move |port| {

@@ -72,7 +72,9 @@ impl StoreService {
         let admit = |view: &View| Ok((vec![name.admit_put(view, record, replaced)?], ()));
         let written = self.control.0.write(|view, _| admit(view)).await;
         // After any other error, the record may still be committed.
-        if written.as_ref().is_err_and(|error| error.kind == ErrorKind::AlreadyExists) {
+        let refusals =
+            [ErrorKind::AlreadyExists, ErrorKind::FailedPrecondition, ErrorKind::PermissionDenied];
+        if written.as_ref().is_err_and(|error| refusals.contains(&error.kind)) {
             self.delete(record).await;
         }
         written
@@ -91,7 +93,9 @@ impl StoreService {
     async fn import(&self, mut upload: Streaming<pb::ImportStoreRequest>) -> Result<pb::StoreInfo> {
         let first = next(&mut upload).await?;
         let (view, name) = (self.control.view(), StoreName::parse(&first.name)?);
-        if let Some(stack) = self.control.0.stack.as_ref().filter(|own| *own != name.stack()) {
+        if let Some(stack) =
+            self.control.0.stack.as_ref().filter(|own| !view.is_in_scope(own, name.stack()))
+        {
             let message = format!("Permission denied: store {name} is not part of stack {stack}");
             return Err(Error::new(ErrorKind::PermissionDenied, message));
         }

@@ -12,6 +12,10 @@ use crate::load::Queue;
 
 /// How many readings are open at once. A person has one or two; each may involve every node.
 const READINGS_MAX: usize = 256;
+/// The readings of one tenant, which count separately: a few terminals and browser tabs.
+const TENANT_READINGS_MAX: usize = 8;
+/// The readings of all tenants together: enough for 256 tenants at their limit.
+const ALL_TENANT_READINGS_MAX: usize = 2048;
 /// How many messages of one reading may wait for its reader, each at most some 256 KiB.
 const MESSAGES_MAX: usize = 4;
 
@@ -30,6 +34,8 @@ struct State {
 
 /// An open reading.
 struct Open {
+    /// The ID of the tenant that reads.
+    tenant: Option<String>,
     request: pb::LogsRequest,
     wanted: Wanted,
     /// Taken when nothing more is to come; who publishes holds copies until it is done.
@@ -153,11 +159,22 @@ impl Broker {
 
     /// Those that are open.
     pub(super) fn readings(&self) -> Queue {
-        Queue { length: lock(&self.state).open.len(), limit: READINGS_MAX }
+        let length = lock(&self.state).open.values().filter(|open| open.tenant.is_none()).count();
+        Queue { length, limit: READINGS_MAX }
     }
 
-    /// Begins a reading.
-    pub(super) fn open(&self, view: &View, mut request: pb::LogsRequest) -> Result<Reading> {
+    #[cfg(test)]
+    pub(super) fn open(&self, view: &View, request: pb::LogsRequest) -> Result<Reading> {
+        self.open_for(view, None, request)
+    }
+
+    /// Begins a reading, within the limits of `tenant` if there is one.
+    pub(super) fn open_for(
+        &self,
+        view: &View,
+        tenant: Option<&skep_api::Tenant>,
+        mut request: pb::LogsRequest,
+    ) -> Result<Reading> {
         let of_all = match (request.volumes, request.ways, request.usage()) {
             (true, ..) => Some("its volumes are not listed"),
             (_, true, _) => Some("its links to other nodes are unknown"),
@@ -184,11 +201,19 @@ impl Broker {
         };
         let (sender, lines) = mpsc::channel(MESSAGES_MAX);
         let nodes = wanted.nodes(view).into_iter().map(|node| (node, Progress::Expected)).collect();
-        let mut open = Open { request, wanted, sender: Some(sender), nodes };
+        let tenant = tenant.map(|tenant| tenant.id.clone());
+        let mut open = Open { request, tenant, wanted, sender: Some(sender), nodes };
         open.close_if_done();
         let mut state = lock(&self.state);
-        if state.open.len() >= READINGS_MAX {
-            let text = format!("the limit of {READINGS_MAX} concurrent log streams is reached");
+        let others = state.open.values().map(|other| &other.tenant);
+        let own = others.clone().filter(|other| **other == open.tenant).count();
+        let (count, limit) = match open.tenant {
+            None => (own, READINGS_MAX),
+            Some(_) if own >= TENANT_READINGS_MAX => (own, TENANT_READINGS_MAX),
+            Some(_) => (others.flatten().count(), ALL_TENANT_READINGS_MAX),
+        };
+        if count >= limit {
+            let text = format!("the limit of {limit} concurrent log streams is reached");
             return Err(
                 Error::new(ErrorKind::Unavailable, text).hint("try again when one has ended")
             );

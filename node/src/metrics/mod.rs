@@ -9,6 +9,7 @@
 mod collect;
 mod page;
 pub(crate) mod panics;
+mod quotas;
 mod routes;
 mod swarm;
 mod table;

@@ -121,6 +121,8 @@ metrics! {
     OBJECTS = Gauge "skep_store_objects" ["kind"] "What is stored.";
     NODE_UP = Gauge "skep_node_up" ["peer" "name"] "Whether a node is ready. `peer` is its id.";
     TASKS = Gauge "skep_tasks" ["state"] "Tasks by their state, those kept as history included.";
+    QUOTA_USED = Gauge "skep_tenant_quota_used" ["tenant" "quota"] "Use of the quotas that are charged at admission, as a count or in bytes or nanocpus.";
+    QUOTA_LIMIT = Gauge "skep_tenant_quota_limit" ["tenant" "quota"] "Limits of the quotas that have one, as a count or in bytes, nanocpus or seconds.";
     WANTED = Gauge "skep_service_replicas_wanted" ["service"] "Desired tasks of the service.";
     REPLICAS = Gauge "skep_service_replicas_running" ["service"] "Running tasks of the service.";
 }
