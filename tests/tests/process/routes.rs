@@ -48,7 +48,7 @@ async fn get_http2(port: u16, host: &str, roots: RootCertStore) -> Result<String
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     let stream = connector.connect(host.to_owned().try_into()?, socket).await?;
-    ensure!(stream.get_ref().1.alpn_protocol() == Some(b"h2"));
+    ensure!(stream.get_ref().1.alpn_protocol() == Some(&b"h2"[..]));
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);

@@ -131,7 +131,7 @@ impl AsyncWrite for ClientSocket {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -143,7 +143,7 @@ mod tests {
         let mut socket = ClientSocket::new(listener.accept().await.unwrap().0);
         assert!(!socket.lock().is_abandoned_after(2 * BLOCKED_MAX));
         client.shutdown().await.unwrap();
-        assert_eq!(socket.read(&mut [0]).await.unwrap(), 0);
+        crate::ingress::tests::wait_for(|| socket.lock().is_abandoned_after(CHECK_PERIOD)).await;
         for _ in 0..2 {
             socket.write_all(b"more").await.unwrap();
             assert!(!socket.lock().is_abandoned_after(HALF_CLOSED_SILENCE_MAX));
