@@ -5,18 +5,33 @@
 //! started by, so that a link or a file that was exchanged leads to the new one.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use skep_api::{Error, ErrorKind, Result};
+use skep_worker::sockets;
 use tokio_util::sync::CancellationToken;
 
 /// How long a program has to say which version it is.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after a request for it the node begins to stop: its answer has to get out first.
 const ANSWER_PAUSE: Duration = Duration::from_millis(100);
+/// A binary that adopts sockets prints this name if a variable of this name is set. Any other binary
+/// would find its ports taken by the sockets that it inherited.
+const PROBE: &str = "SKEP_ADOPTS_SOCKETS";
+
+/// Adopts the listening sockets from systemd, or from before a restart. Call it at the start of
+/// `main`; otherwise a restart closes the sockets and refuses connections for a moment.
+pub fn inherit_sockets() {
+    if std::env::var_os(PROBE).is_some() {
+        // If this fails, the restart only goes without a handover.
+        let _ = writeln!(io::stdout(), "{PROBE}");
+    }
+    sockets::inherit();
+}
 
 /// What a node does after it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +46,8 @@ pub enum Ending {
 #[derive(Debug)]
 pub(crate) struct Restart {
     asked: CancellationToken,
+    /// Whether the next binary adopts sockets.
+    hands_over: AtomicBool,
     /// Another one with each start: who asked knows by it that the node is back.
     pub(crate) start: String,
 }
@@ -41,7 +58,7 @@ impl Restart {
         getrandom::fill(&mut random)
             .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
         let start = format!("{:016x}", u64::from_le_bytes(random));
-        Ok(Self { asked: CancellationToken::new(), start })
+        Ok(Self { asked: CancellationToken::new(), hands_over: AtomicBool::new(false), start })
     }
 
     /// Comes back when somebody wants it.
@@ -49,16 +66,32 @@ impl Restart {
         self.asked.cancelled().await;
     }
 
+    /// Stops accepting connections and keeps the sockets open, if the next binary adopts them.
+    pub(crate) async fn hand_over(&self) {
+        if self.hands_over.load(Ordering::Relaxed) {
+            sockets::begin_handover();
+            tokio::join!(sockets::finish_connections(), crate::listen::finish_requests());
+        } else {
+            tracing::warn!(
+                "the next binary cannot adopt sockets: ports close until it has started"
+            );
+        }
+    }
+
     /// Asks for it, if there is a program that could be started: one that can't run would take the node
     /// down.
     pub(crate) async fn ask(&self) -> Result<()> {
         let (program, _) = command_line();
         let mut version = tokio::process::Command::new(&program);
-        version.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
-        let ran = tokio::time::timeout(VERSION_TIMEOUT, version.status()).await;
+        version.arg("--version").stdin(Stdio::null()).env(PROBE, "1").kill_on_drop(true);
+        let ran = tokio::time::timeout(VERSION_TIMEOUT, version.output()).await;
         let trouble = match ran {
-            Ok(Ok(status)) if status.success() => None,
-            Ok(Ok(status)) => Some(status.to_string()),
+            Ok(Ok(output)) if output.status.success() => {
+                let adopts = String::from_utf8_lossy(&output.stdout).contains(PROBE);
+                self.hands_over.store(adopts, Ordering::Relaxed);
+                None
+            }
+            Ok(Ok(output)) => Some(output.status.to_string()),
             Ok(Err(error)) => Some(error.to_string()),
             Err(_) => Some("it does not respond".to_owned()),
         };
@@ -82,7 +115,9 @@ impl Restart {
 /// fails.
 pub fn start_anew() -> io::Error {
     let (program, args) = command_line();
-    Command::new(program).args(args).exec()
+    let mut command = Command::new(program);
+    sockets::pass_on(&mut command);
+    command.args(args).exec()
 }
 
 fn command_line() -> (OsString, impl Iterator<Item = OsString>) {

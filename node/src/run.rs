@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use skep_api::{Error, Result};
 use skep_images::{ImageStore, ImagesConfig, RegistryOptions, default_docker_config};
 use skep_runtime::{Runtime, RuntimeConfig};
-use skep_worker::{Binds, Exporter, Parting};
+use skep_worker::{Binds, Exporter, Parting, sockets};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -72,6 +72,7 @@ pub async fn run_with(
     }
     swarm.set_listening(places);
     system::notify("READY=1");
+    tokio::spawn(sockets::expire_unclaimed());
     // It is asked for again after it came.
     let stop = stop.fuse();
     tokio::pin!(stop);
@@ -88,6 +89,7 @@ pub async fn run_with(
         Ending::Returns => {
             tracing::info!("stopping for a restart");
             system::notify_reloading();
+            swarm.restart().hand_over().await;
         }
     }
     serving.cancel();
@@ -104,13 +106,18 @@ pub async fn run_with(
     if stop.now_or_never().is_some() {
         ending = Ending::Stopped;
     }
-    remove_sockets(&config);
+    remove_sockets(&config, ending);
     Ok(ending)
 }
 
-fn remove_sockets(config: &NodeConfig) {
+fn remove_sockets(config: &NodeConfig, ending: Ending) {
+    if ending == Ending::Returns && sockets::is_draining() {
+        return;
+    }
     for listen in &config.listen {
-        if let crate::config::Listen::Unix(path) = listen {
+        if let crate::config::Listen::Unix(path) = listen
+            && !sockets::is_activated(path)
+        {
             // Gone already, or somebody else's by now: either way not ours to worry about.
             let _ = std::fs::remove_file(path);
         }

@@ -69,6 +69,7 @@ impl Server {
         let (socket, client) = (ClientSocket::new(stream), self.clients.add());
         let connection =
             Arc::new(Connection { server: self, client, peer, local, tunnel: Mutex::default() });
+        let _tracked = sockets::track_http();
         let served = async {
             // In a box: the state of a handshake is large, and idle connections are many.
             let opening = Box::pin(connection.server.open(socket.clone()));

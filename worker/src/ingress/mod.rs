@@ -179,10 +179,8 @@ impl Publisher {
         self.entrance.proxies.send_replace(proxies);
     }
 
-    /// Closes all listeners. Before a restart, their connections end first.
+    /// Closes all listeners.
     pub(crate) async fn close(&mut self) {
-        let connections = [self.entrance.requests.clone(), self.entrance.streams.clone()];
-        crate::sockets::finish_connections(&connections).await;
         self.http_routes.listeners.are_needed = false;
         self.set(std::iter::empty()).await;
     }

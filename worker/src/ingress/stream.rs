@@ -24,6 +24,7 @@ pub(super) async fn lead(
     socket: Metered<TcpStream>,
     (peer, at): (SocketAddr, SocketAddr),
 ) {
+    let _tracked = crate::sockets::track_stream();
     let mut now = route.borrow().clone();
     now.targets.meter.connection();
     let began = Instant::now();

@@ -12,6 +12,7 @@ use hyper::{Response, StatusCode, Version};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// How long an open connection has to send one more request.
 const LINGER: Duration = Duration::from_secs(1);
@@ -24,6 +25,8 @@ const RESUME_MAX: Duration = Duration::from_secs(30);
 /// Read for every response, which a token's mutex would slow down.
 static DRAINING: AtomicBool = AtomicBool::new(false);
 static BEGUN: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::new);
+static HTTP: LazyLock<TaskTracker> = LazyLock::new(TaskTracker::new);
+static STREAMS: LazyLock<TaskTracker> = LazyLock::new(TaskTracker::new);
 static RESUMED_AT: OnceLock<Instant> = OnceLock::new();
 
 /// Whether a handover has begun.
@@ -46,14 +49,23 @@ pub async fn drained() {
     tokio::time::sleep(LINGER).await;
 }
 
-/// During a handover, waits for the HTTP connections and the other TCP connections to end.
-pub(crate) async fn finish_connections([requests, streams]: &[TaskTracker; 2]) {
-    if is_draining() {
-        requests.close();
-        streams.close();
-        // The remaining ones end with their tasks.
-        let _ = tokio::join!(timeout(DRAIN_MAX, requests.wait()), timeout(LINGER, streams.wait()));
-    }
+/// A handover waits for an HTTP connection for as long as it holds this guard.
+pub(crate) fn track_http() -> TaskTrackerToken {
+    HTTP.token()
+}
+
+/// Like [`track_http`], for a connection whose protocol is unknown.
+pub(crate) fn track_stream() -> TaskTrackerToken {
+    STREAMS.token()
+}
+
+/// Waits for the connections to published ports and routes. Call it while the node is still fully
+/// running, because their requests may need a task to start.
+pub async fn finish_connections() {
+    HTTP.close();
+    STREAMS.close();
+    // The remaining ones end with their tasks.
+    let _ = tokio::join!(timeout(DRAIN_MAX, HTTP.wait()), timeout(LINGER, STREAMS.wait()));
 }
 
 /// How much longer a request may wait for a task because the node has just restarted.

@@ -23,8 +23,8 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::SocketType;
 
-pub use self::drain::{close_if_draining, drained, is_draining};
-pub(crate) use self::drain::{finish_connections, resume_left};
+pub use self::drain::{close_if_draining, drained, finish_connections, is_draining};
+pub(crate) use self::drain::{resume_left, track_http, track_stream};
 pub use self::listener::Listener;
 pub(crate) use self::listener::bind_udp;
 
@@ -108,6 +108,12 @@ pub fn activated_paths() -> Vec<PathBuf> {
         Address::Ip(..) => None,
     };
     table().activated.iter().filter_map(path).collect()
+}
+
+/// Whether the Unix socket at `path` belongs to systemd.
+pub fn is_activated(path: &Path) -> bool {
+    let address = Address::Unix(path.to_owned());
+    table().activated.iter().any(|(other, _)| address.includes(other))
 }
 
 /// The inherited Unix socket at `path`, or else the one that `bind` creates.
