@@ -11,6 +11,7 @@ use serde_json::Value;
 use skep_node::Connection;
 use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::archives_client::ArchivesClient;
+use skep_wire::pb::certificates_client::CertificatesClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
@@ -158,6 +159,10 @@ impl Client {
 
     pub(crate) fn stores(&self) -> StoresClient<Way> {
         StoresClient::new(self.way())
+    }
+
+    pub(crate) fn certificates(&self) -> CertificatesClient<Way> {
+        CertificatesClient::new(self.way())
     }
 
     pub(crate) fn routes(&self) -> RoutesClient<Way> {

@@ -7,7 +7,7 @@ use crate::args::{self, ListArgs};
 use crate::client::Client;
 use crate::error::CliResult;
 use crate::filter;
-use crate::out::{Column, List, row};
+use crate::out::{self, Column, List, row};
 
 const COLUMNS: &[Column] = &[
     ("Route", "ROUTE"),
@@ -31,6 +31,14 @@ const FURTHER: &[Column] = &[
 pub(crate) async fn run(client: &Client, verb: args::Route) -> CliResult<()> {
     match verb {
         args::Route::Ls(args) => ls(client, &args).await,
+        args::Route::Ca => {
+            let root = client.certificates().get_local_ca(pb::GetLocalCaRequest {}).await?;
+            root.get_ref().pem.lines().try_for_each(out::line)
+        }
+        args::Route::Renew { host } => {
+            client.certificates().renew_certificate(pb::RenewCertificateRequest { host }).await?;
+            out::line("Renewal requested. `skep route ls` shows the result.")
+        }
     }
 }
 

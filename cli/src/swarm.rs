@@ -2,6 +2,7 @@
 //!
 //! What is printed is Docker's, line for line; what Docker does not say goes to standard error.
 
+mod acme;
 mod backup;
 mod ca;
 mod keys;
@@ -156,7 +157,8 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     let cluster = cluster(client).await?;
     let mut spec = cluster.spec.clone();
     settings::change(&mut spec, &args.settings, args.autolock)?;
-    let settings = settings::own(args);
+    let mut settings = settings::own(args);
+    settings.extend(acme::settings(args)?);
     let message = pb::ClusterSpec { settings: settings.clone(), ..(&spec).into() };
     let request = pb::UpdateClusterRequest { version: cluster.meta.version, spec: Some(message) };
     let stored = client.control().update_cluster(request).await?.into_inner();
@@ -168,6 +170,7 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
         .hint("upgrade every manager, then repeat the command"));
     }
     out::line("Swarm updated.")?;
+    acme::note_if_off(args, &stored);
     if spec.autolock && !cluster.spec.autolock {
         out::line(&keys::unlock_command(&keys::fetch(client).await?))?;
     }

@@ -66,6 +66,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
     rule("/skep.v1.Routes/", &[User]),
+    rule("/skep.v1.Certificates/", &[User]),
     rule("/skep.v1.Stores/", &[User]),
     rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
@@ -106,6 +107,9 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     (Operator, Reach::Swarm, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
     (Viewer, Reach::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
     (Operator, Reach::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
+    (Viewer, Reach::Stack, "/skep.v1.Certificates/", &["GetLocalCa"]),
+    // Renewals count against the rate limits of the whole swarm.
+    (Operator, Reach::Swarm, "/skep.v1.Certificates/", &["RenewCertificate"]),
     (Viewer, Reach::Stack, "/skep.v1.Logs/", &["Read"]),
     (Viewer, Reach::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
     (Viewer, Reach::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),

@@ -10,6 +10,7 @@
 mod access;
 mod backup;
 mod ca;
+mod certificates;
 mod clock;
 mod control;
 mod crypt;

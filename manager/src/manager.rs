@@ -208,6 +208,7 @@ impl Manager {
             .add_service(self.stacks_server())
             .add_service(self.dispatcher_server())
             .add_service(self.ca_server())
+            .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))
             .add_service(
                 pb::log_broker_server::LogBrokerServer::new(self.logs.clone())

@@ -9,4 +9,11 @@ pub(crate) enum Route {
     /// List routes with their certificates and errors
     #[command(visible_alias = "list")]
     Ls(ListArgs),
+    /// Print the root certificate of the local CA
+    Ca,
+    /// Renew a host's certificate now
+    Renew {
+        /// The host of a route
+        host: String,
+    },
 }

@@ -166,6 +166,16 @@ pub(crate) struct SwarmUpdate {
     /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)
     #[arg(long = "wasi-0-3", value_name = "POLICY", value_parser = ["off", "admins", "everyone"])]
     pub(crate) wasi_0_3: Option<String>,
+    /// Order route certificates from this ACME server, accepting its terms of service: a directory
+    /// URL, letsencrypt, letsencrypt-staging or off (default off)
+    #[arg(long, value_name = "URL")]
+    pub(crate) acme_directory: Option<String>,
+    /// Contact address for the ACME account
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) acme_email: Option<String>,
+    /// Root certificates (PEM) to verify a private ACME server with; "" restores the system's
+    #[arg(long, value_name = "FILE")]
+    pub(crate) acme_ca: Option<String>,
     /// Accept the client's address and scheme from these proxies (repeatable; replaces the list; `none` clears it)
     #[arg(long, value_name = "CIDR")]
     pub(crate) trusted_proxy: Option<Vec<String>>,

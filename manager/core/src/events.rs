@@ -8,6 +8,7 @@
 //! | service scaled by its load      | `update`, with the counts and a `reason`        |
 //! | scheduled run begun or ended    | `run` of the service, with `due` and `state`    |
 //! | network, other objects written  | nothing, or `update` of a secret or config      |
+//! | route certificate obtained, not | `issue`, `renew`, `fail` of a `certificate`     |
 //! | task given a node               | `create` of a container                         |
 //! | task RUNNING                    | `start`                                         |
 //! | task to be killed               | `kill`                                          |
@@ -136,6 +137,9 @@ fn object(before: &View, after: &View, key: Key, happened: Happened) -> Option<P
         Key::Network(_) if is_update => return None,
         Key::Network(id) => ("network", id.to_string(), view.network(id)?.spec.name.clone(), None),
         Key::Secret(id) => ("secret", id.to_string(), view.secret(id)?.spec.name.clone(), None),
+        Key::Config(id) if view.config(id).is_none() => {
+            return crate::certificates::event(before, after, id);
+        }
         Key::Config(id) => ("config", id.to_string(), view.config(id)?.spec.name.clone(), None),
     };
     Some((kind, action, id, attributes(name, changed.unwrap_or_default())))

@@ -25,6 +25,7 @@
 
 mod admit;
 mod assign;
+pub mod certificates;
 mod change;
 mod cron;
 mod decide;

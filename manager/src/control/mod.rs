@@ -6,6 +6,7 @@
 mod access;
 mod authorized;
 mod backup;
+mod certificates;
 mod events;
 mod image;
 mod list;

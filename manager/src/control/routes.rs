@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, stream};
 use skep_api::Time;
-use skep_manager_core::{RouteStatus, View, route_statuses};
+use skep_manager_core::{RouteStatus, View, certificates, route_statuses};
 use skep_wire::{pb, to_status};
 use tonic::Request;
 
@@ -33,9 +33,9 @@ impl pb::routes_server::Routes for Control {
     }
 }
 
-fn row(_view: &View, status: RouteStatus<'_>) -> pb::RouteStatus {
+fn row(view: &View, status: RouteStatus<'_>) -> pb::RouteStatus {
     let RouteStatus { route, service, tasks, mut errors, .. } = status;
-    let certificate = skep_api::CertificateStatus::default();
+    let certificate = certificates::status(view, &route.host);
     if !certificate.error.is_empty() {
         errors.push(format!("certificate: {}", certificate.error));
     }

@@ -61,6 +61,7 @@ impl Inner {
         admit_owner(&view, self.stack.as_deref(), &mut changes)?;
         admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
         admit_routes(&view, &self.view(), &changes)?;
+        crate::certificates::admit(&view, self.stack.as_deref(), &changes)?;
         check_imports(&view, &*self.images, self.stack.as_deref(), &changes)?;
         note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
         Ok((changes, outcome))

@@ -25,6 +25,7 @@ mod port;
 mod port_limits;
 mod reference;
 mod rotate;
+pub(crate) mod route_secret;
 mod secret;
 mod service;
 mod settings;

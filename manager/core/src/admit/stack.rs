@@ -227,6 +227,7 @@ impl Deploy {
             let same = |data: &[u8]| data == spec.data.expose();
             let mut versions = version::secrets(&view, &self.stack, &spec.name, same);
             version::compare_templating(&mut versions, &spec.labels);
+            super::route_secret::reuse_only_newest(&view, &mut versions);
             let is_taken = |name: &str| view.secret_named(name).is_some();
             let (Choice::Keep(name) | Choice::Make(name)) =
                 version::choose(&spec.name, &versions, is_taken);

@@ -33,8 +33,8 @@ pub(super) fn of_service(view: &View, service: &Service) -> Vec<AssignmentItem> 
 }
 
 /// The swarm's items for every node that reads extensions. Inputs: all services and nodes.
-pub(super) fn of_swarm(_view: &View) -> Vec<AssignmentItem> {
-    Vec::new()
+pub(super) fn of_swarm(view: &View) -> Vec<AssignmentItem> {
+    crate::certificates::assignments(view)
 }
 
 /// A node's items that belong to no single task. Inputs: those of [`own`].
