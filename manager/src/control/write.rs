@@ -164,6 +164,12 @@ impl Inner {
                 let first = ServiceWrite::Spec(Box::new(spec.clone()));
                 admit_update_service(&view, id, request.version, first)?;
                 self.pin(lookup, &mut spec, Some(before), &mut found).await?;
+                let autoscales = before.spec.autoscale().and(spec.autoscale()).is_some();
+                if autoscales && spec.mode != before.spec.mode {
+                    let warning = "autoscaling overrides the replica count: change `min` and \
+                                   `max` in the label skep.autoscale";
+                    found.warnings.push(warning.to_owned());
+                }
                 ServiceWrite::Spec(Box::new(spec))
             }
         };

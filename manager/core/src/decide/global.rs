@@ -163,7 +163,13 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
         let mut tasks = view.tasks_in(service.id, task.slot);
         tasks.any(|other| update::is_made_by(service, other))
     };
-    over && outdated.is_outdated(task) && !had_turn()
+    // The node went down during its turn, which stopped the new task and left this one.
+    let was_interrupted = || {
+        let newest = view.newest_in(service.id, task.slot);
+        service.spec.stays_on_disconnect()
+            && newest.is_some_and(|newest| restart::is_restarted(view, newest, view.time()))
+    };
+    over && outdated.is_outdated(task) && (!had_turn() || was_interrupted())
 }
 
 /// The tasks of a slot that another one of the same spec version makes superfluous.

@@ -99,11 +99,13 @@ pub fn decide(view: &View, dirty: &Dirty, now: Time, ids: &mut IdGen) -> Decisio
     // Before all else: an update that goes back writes its service.
     pass.updates();
     pass.tenants();
-    let services = pass.services();
+    let mut services = pass.services();
     let nodes = pass.nodes();
     pass.level(&nodes);
     pass.slots();
     pass.step(|view, now, _| schedule::reconcile(view, now));
+    // A new run concerns all slots of its job.
+    services.extend(&pass.dirty.services);
     // After the restarts: what these gave up makes room for the slots that wait for their turn.
     pass.jobs(&services, &nodes);
     // Again: what the restarts told to stop is no longer in flight.

@@ -125,7 +125,8 @@ fn misfits<'a>(view: &'a View, node: &Node) -> Vec<&'a Task> {
 /// Whether a node meets the constraints that count for a task. One that is being replaced may stay
 /// until then if it meets those of either spec.
 fn suits(view: &View, task: &Task, own: &ServiceSpec, node: &Node) -> bool {
-    let Some(service) = view.service(task.service) else {
+    // An update of a scheduled job leaves its active run alone.
+    let Some(service) = view.service(task.service).filter(|s| !s.spec.is_scheduled()) else {
         return constraint::all_hold(own, node);
     };
     constraint::all_hold(&service.spec, node)

@@ -106,8 +106,13 @@ impl<'a> Kept<'a> {
     }
 
     fn is_watched(&self, task: &Task) -> bool {
-        let by_update =
-            task.origin == Origin::Update && task.spec_version == self.newest.spec_version;
+        let is_of_update = |task: &Task| {
+            task.origin == Origin::Update && task.spec_version == self.newest.spec_version
+        };
+        // An update that a disconnection interrupted makes another task.
+        let mut later = self.view.tasks_in(task.service, task.slot);
+        let by_update = is_of_update(task)
+            && !later.any(|t| is_of_update(t) && t.meta.created_at > task.meta.created_at);
         // Whatever was wanted of it in the end: its slot is done.
         let is_current = self.view.service(task.service).is_some_and(|s| job::is_current(s, task));
         by_update || (is_current && task.status.state == TaskState::Complete)

@@ -110,6 +110,19 @@ fn an_update_reaches_a_staying_task_when_its_node_returns() {
 }
 
 #[test]
+fn an_update_survives_disconnections_during_its_fetch() {
+    for (mode, slot) in [("replicas=1", "web.1"), ("mode=global", "web.n1")] {
+        let mut swarm = running(&format!("svc web image=web@1 {mode} {STAYS}"));
+        swarm.run("update web image=web@2\ndecide");
+        for _ in 0..3 {
+            let cut = "node n1 down\ndecide\nwait 10\ndecide\nnode n1 ready";
+            assert_eq!(desired(&mut swarm, slot, cut), [Running, Ready], "{mode}");
+        }
+        assert_updated(&mut swarm);
+    }
+}
+
+#[test]
 fn the_old_task_runs_until_the_new_image_is_prepared_on_its_node() {
     for more in ["", "host-port=80:80", "max-per-node=1"] {
         let mut swarm = running(&format!("node n2\nsvc web image=web@1 {more}"));

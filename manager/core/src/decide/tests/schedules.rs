@@ -62,6 +62,7 @@ fn overlapping_and_missed_runs_follow_their_policies() {
         (r#", "missed": "skip""#, "wait 850", "[missed running] 1"),
         ("", "update job restart=none; wait 200; state job.0 failed", "[failed] 0"),
         ("", "wait 200; wait 599; state job.0 failed; wait 1", "[failed running] 1"),
+        ("", "wait 200; update job constraint=node.hostname==n2", "[running] 1"),
         ("", "update job mode=job:0/0; wait 200", "[skipped] 0"),
     ] {
         let mut swarm = scheduled(&["mode=job:1/1"], more);
