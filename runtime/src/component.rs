@@ -207,6 +207,28 @@ pub(crate) fn load_compiled(
     link(engines, digest, code, |host| load_file(host, &entry.path))
 }
 
+/// Code that the daemon has verified for a confined process.
+pub(crate) enum Received<'a> {
+    File(&'a Path),
+    Bytes(Vec<u8>),
+}
+
+/// Blocks.
+pub(crate) fn load_received(
+    engines: &Engines,
+    code: &Received<'_>,
+    digest: Digest,
+) -> Result<Component, PrepareError> {
+    let load = |host: &Host| match code {
+        Received::File(path) => load_file(host, path),
+        // SAFETY: the bytes are a cache entry, as in `load_file`.
+        #[expect(unsafe_code, reason = "compiled code is trusted: the cache checked its digest")]
+        Received::Bytes(bytes) => unsafe { Code::deserialize(&host.engine, bytes) },
+    };
+    let code = load(engines.on_demand().map_err(PrepareError::Engine)?);
+    link(engines, digest, code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?, load)
+}
+
 /// Checks what the component wants and is, and links it in the engine for its kind.
 fn link(
     engines: &Engines,

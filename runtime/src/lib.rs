@@ -27,6 +27,7 @@ mod code;
 mod command;
 mod compiler;
 mod component;
+mod confined;
 mod cpu;
 mod datagram;
 mod engine;
@@ -75,6 +76,10 @@ pub use compiler::{CompileElsewhere, CompileLimit, Compiled};
 #[cfg(feature = "compiler")]
 pub use compiler::{CompileLimits, Compiler, compile_if_asked};
 pub use component::{Component, PrepareError};
+pub use confined::{
+    ConfinedImage, ConfinedPart, ConfinedSandbox, ConfinedVisit, Confinement, DirectoryAccess,
+    TenantLoad, TenantRuntime, Tenants, run_confined_if_asked,
+};
 pub use datagram::{DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox};
 pub use files::{
     DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
@@ -100,7 +105,7 @@ pub use process::ProcessLimits;
 pub use rate::{LOG_BURST_MAX, LOG_RATE_MAX};
 pub use resolver::use_built_in_resolvers;
 pub use runtime::{Load, Runtime, RuntimeConfig};
-pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, StartError};
+pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats, StartError};
 pub use secret::lock_secret;
 pub use sql_memory::SqlMemory;
 pub use stdio::LINE_MAX;

@@ -75,7 +75,13 @@ pub(crate) fn has_room_for_pool() -> bool {
 
 /// By how much the pool and the request slots shrink to fit the address space.
 pub(crate) fn pool_divisor() -> u32 {
-    if has_room_for_pool() { divisor(address_space(), OWN.memory_reservation()) } else { 1 }
+    // A smaller pool starts faster, and a tenant's process serves few tasks.
+    let least = if crate::confined::is_child() { 4 } else { 1 };
+    if has_room_for_pool() {
+        divisor(address_space(), OWN.memory_reservation()).max(least)
+    } else {
+        least
+    }
 }
 
 /// The pool takes at most half of the address space, which has 39 bits on many ARM boards.

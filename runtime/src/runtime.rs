@@ -1,5 +1,7 @@
 //! The door: components are prepared here, and started.
 
+mod unloaded;
+
 use std::collections::BTreeMap;
 #[cfg(feature = "compiler")]
 use std::fs::File;
@@ -23,7 +25,7 @@ use crate::sandbox::{Sandbox, StartError};
 use crate::target::{OWN, Target};
 #[cfg(feature = "compiler")]
 use crate::{
-    compiler::{Compiled, Compiler, compile, compile_aside},
+    compiler::{Compiled, Compiler, compile, compile_aside, read_component},
     engine::compiling_engine,
 };
 
@@ -72,6 +74,8 @@ struct Inner {
     engines: Arc<Engines>,
     cache: OnceLock<CodeCache>,
     compiles: CompileQueue,
+    /// Chosen by digest, so that two downloads never share a draft.
+    downloads: [tokio::sync::Mutex<()>; 32],
     /// The components that are being prepared, and those that are in use.
     components: Mutex<BTreeMap<Digest, Slot>>,
 }
@@ -105,7 +109,7 @@ enum Slot {
 
 /// Who compiles a component.
 #[derive(Clone)]
-enum Maker {
+pub(crate) enum Maker {
     /// This node, of this file.
     #[cfg(feature = "compiler")]
     Own(PathBuf),
@@ -137,6 +141,7 @@ impl Runtime {
             engines,
             cache: OnceLock::new(),
             compiles: CompileQueue::new(),
+            downloads: Default::default(),
             components: Mutex::default(),
         }))
     }
@@ -217,6 +222,14 @@ impl Runtime {
         Sandbox::start(self.0.engines.clone(), component.clone(), plan, extension)
     }
 
+    pub(crate) fn config(&self) -> &RuntimeConfig {
+        &self.0.config
+    }
+
+    pub(crate) fn engines(&self) -> &Engines {
+        &self.0.engines
+    }
+
     /// The component if it is in use, else the preparation to join.
     fn find(&self, digest: Digest) -> Found {
         let mut components = self.0.components.lock().unwrap_or_else(PoisonError::into_inner);
@@ -285,12 +298,7 @@ impl Runtime {
             }
         }
         // Only compiling has to wait its turn.
-        let wasm = match &by {
-            #[cfg(feature = "compiler")]
-            Maker::Own(wasm) => Some(wasm.as_path()),
-            Maker::Others(_) => None,
-        };
-        let _turn = self.0.compiles.turn(wasm).await;
+        let _turn = self.0.turn(digest, &by).await;
         match (self.compile_and_load(&OWN, digest, &by).await, fallback) {
             (Err(PrepareError::Elsewhere(error)), Some(target))
                 if error.kind == ErrorKind::Unavailable =>
@@ -369,7 +377,7 @@ impl Runtime {
                 let (target, wasm) = (*target, wasm.to_owned());
                 return blocking(move || {
                     let engine = compiling_engine(&target).map_err(PrepareError::Engine)?;
-                    compile(&engine, &target, digest, &wasm, &file)
+                    compile(&engine, &target, digest, read_component(&wasm)?, &file)
                 })
                 .await;
             }
@@ -417,6 +425,18 @@ impl Runtime {
 }
 
 impl Inner {
+    /// Waits for the right to write a component's cache entry.
+    async fn turn(&self, component: Digest, by: &Maker) -> impl Send {
+        match by {
+            #[cfg(feature = "compiler")]
+            Maker::Own(wasm) => (None, self.compiles.turn(Some(wasm)).await),
+            Maker::Others(_) => {
+                let lock = &self.downloads[usize::from(component.0[0]) % self.downloads.len()];
+                (Some(lock.lock().await), self.compiles.turn(None).await)
+            }
+        }
+    }
+
     fn cache(&self) -> &CodeCache {
         self.cache.get_or_init(|| self.cache_of(&OWN))
     }

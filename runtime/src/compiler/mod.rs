@@ -18,7 +18,7 @@ mod process;
 mod queue;
 
 #[cfg(feature = "compiler")]
-pub(crate) use self::inside::compile;
+pub(crate) use self::inside::{compile, read_component};
 pub use self::limit::CompileLimit;
 #[cfg(feature = "compiler")]
 pub use self::limits::CompileLimits;

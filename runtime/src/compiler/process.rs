@@ -18,9 +18,10 @@ use skep_api::{Bytes, Digest};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{CompileLimit, CompileLimits, compile};
+use super::{CompileLimit, CompileLimits, compile, read_component};
 use crate::PrepareError;
 use crate::cache::CODE_CACHE_MAX;
+use crate::confined::{Confinement, close_inherited_descriptors};
 use crate::engine::compiling_engine;
 use crate::target::Target;
 
@@ -190,6 +191,11 @@ fn work(
 ) -> Result<(), PrepareError> {
     let engine = |error: io::Error| PrepareError::Engine(error.to_string());
     confine(limits).map_err(engine)?;
+    let wasm = read_component(wasm)?;
+    // Cached now, because older kernels report it only through a file.
+    rustix::param::page_size();
+    close_inherited_descriptors().map_err(engine)?;
+    Confinement::available().apply(&[]).map_err(engine)?;
     std::thread::spawn(end_with_the_node);
     let entry = io::stdout().as_fd().try_clone_to_owned().map_err(engine)?;
     let engine = compiling_engine(target).map_err(PrepareError::Engine)?;

@@ -91,6 +91,10 @@ impl MemoryFs {
         self.lock().node_charge = memory.charge_node(0).ok();
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().inodes.len() == 1
+    }
+
     /// The root, open.
     pub(crate) fn root(self: &Arc<Self>) -> Arc<Open> {
         self.lock().opened(self, ROOT)

@@ -15,6 +15,8 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use skep_api::Bytes;
 
+use crate::confined::SpaceLease;
+
 /// What a name takes of its volume at least; an inode and a directory's entry.
 const ENTRY_COST: u64 = 512;
 /// What a new file, or a write that follows no other, takes besides its bytes: a block.
@@ -65,6 +67,8 @@ pub struct Space {
 
 #[derive(Debug, Default)]
 struct State {
+    /// In a tenant's process, this decides instead.
+    lease: Option<SpaceLease>,
     /// What the folder holds, at most; none before it was measured.
     used: Option<u64>,
     /// Whether something was written or removed since.
@@ -97,6 +101,16 @@ impl Space {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let folder = rustix::fs::openat(folder, ".", flags, Mode::empty())?;
         Ok(Arc::new(Self { folder, limit, reserve, state: Mutex::default() }))
+    }
+
+    /// The space of a directory whose limits the daemon keeps.
+    pub(crate) fn leased(
+        directory: &cap_std::fs::Dir,
+        lease: SpaceLease,
+    ) -> std::io::Result<Arc<Self>> {
+        let space = Self::new(directory, None, DiskReserve::Bytes(Bytes(0)))?;
+        space.lock().lease = Some(lease);
+        Ok(space)
     }
 
     /// The folder itself, opened once more.
@@ -148,6 +162,9 @@ impl Space {
     }
 
     fn try_take(&self, bytes: u64) -> Room {
+        if let Some(lease) = &self.lock().lease {
+            return if lease.take(bytes) { Room::Taken } else { Room::None };
+        }
         let mut state = self.lock();
         let room = self.room(&mut state, bytes);
         if room == Room::Taken {

@@ -193,6 +193,11 @@ impl Handler {
         tried
     }
 
+    /// Whether it has started, and no request or guest is under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.slots.available_permits() > 0 && self.open.is_empty() && self.answers.is_empty()
+    }
+
     pub(crate) fn counts(&self) -> RequestCounts {
         RequestCounts {
             served: self.served.load(Ordering::Relaxed),
@@ -397,7 +402,7 @@ fn failure() -> Answer {
     plain(StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n")
 }
 
-pub(super) fn plain(status: StatusCode, text: &'static str) -> Answer {
+pub(crate) fn plain(status: StatusCode, text: &'static str) -> Answer {
     let body = Full::new(Bytes::from_static(text.as_bytes()));
     let mut answer = Response::new(body.map_err(|never| match never {}).boxed_unsync());
     *answer.status_mut() = status;
