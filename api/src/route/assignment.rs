@@ -33,6 +33,8 @@ pub struct ServiceRoutes {
 /// The tasks behind a service's routes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteBackend {
+    /// Whether a request can start a task while there is none.
+    pub scales_to_zero: bool,
     service: Id<Service>,
     name: String,
     is_handler: bool,
@@ -85,6 +87,7 @@ impl RouteBackend {
 impl From<PortRoute> for RouteBackend {
     fn from(port: PortRoute) -> Self {
         Self {
+            scales_to_zero: false,
             service: port.service,
             name: port.name,
             is_handler: port.kind == Some(WorkloadKind::Http),
@@ -99,7 +102,8 @@ impl From<PortRoute> for RouteBackend {
 /// Nodes balance a backend like a published port with the number 0.
 impl From<RouteBackend> for PortRoute {
     fn from(backend: RouteBackend) -> Self {
-        let RouteBackend { service, name, is_handler, round_robin, wait, idle, tasks } = backend;
+        let RouteBackend { service, name, is_handler, round_robin, wait, idle, tasks, .. } =
+            backend;
         Self {
             published: 0,
             protocol: Protocol::Tcp,

@@ -117,7 +117,7 @@ fn check_streams(at: &Endpoint<'_>) -> Result<()> {
 
 #[test]
 fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()> {
-    let swarm = Swarm::form(1, 1)?;
+    let mut swarm = Swarm::form(1, 1)?;
     let manager = &swarm["m1"];
     manager.load("hello-http", "hello:1")?;
     manager.load("rt-http", "handler:1")?;
@@ -138,6 +138,7 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
     }
 
     manager.skep(&["swarm", "update", "--trusted-proxy", "192.168.99.0/24"])?.ok()?;
+    ensure!(manager.skep(&["info"])?.ok()?.contains("Trusted Proxies: 192.168.99.0/24"));
     for node in NODES {
         for (port, host) in endpoints {
             let request = get(host, "X-Forwarded-For: 192.0.2.5\nX-Forwarded-Proto: https\n");
@@ -151,5 +152,22 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
     })?;
     manager.skep(&["service", "update", "--force", "site_web"])?.ok()?;
     load.go_on()?;
-    load.end().map(drop)
+    load.end()?;
+
+    // A node serves routes to its own tasks from its cached assignments.
+    let create = [
+        "service",
+        "create",
+        "--name=edge",
+        "--constraint=node.hostname==w1",
+        "--update-monitor=1ms",
+        "--label=skep.routes=edge.test",
+        "hello:1",
+    ];
+    manager.skep(&create)?.ok()?;
+    for node in NODES {
+        swarm[node].stop()?;
+    }
+    swarm["w1"].restart()?;
+    Endpoint(&swarm, "w1", 80).wait_for(&get("edge.test", ""), "Hello from")
 }

@@ -13,6 +13,8 @@ use crate::ingress::scale_to_zero::Patience;
 pub(super) struct Route {
     pub(super) port: Arc<PortRoute>,
     pub(super) targets: Targets,
+    /// Of the backend of routes: whether a request can start a task while there is none.
+    pub(super) scales_to_zero: bool,
 }
 
 impl Route {
@@ -23,7 +25,7 @@ impl Route {
         let mut targets =
             Targets { balance: port.balance, all: tasks.collect(), meter, sleeper: None };
         targets.may_sleep(loads, port.service, port.sleeps);
-        Self { targets, port }
+        Self { targets, port, scales_to_zero: false }
     }
 }
 

@@ -22,7 +22,7 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
     let spec = view.spec_of(task)?;
     let component = &spec.task.component;
     // Admission refused what does not parse.
-    let options = ServiceOptions::parse(&spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&spec.labels);
     let expander = Expander { view, task, spec };
     // Those that the service has now: changing them replaces no task.
     let labels = view.service(task.service).map_or(&spec.labels, |service| &service.spec.labels);
@@ -74,7 +74,7 @@ pub(super) fn volume_labels(
 /// disks already.
 fn offline_secrets(view: &View, task: &Task) -> Option<Duration> {
     let service = view.service(task.service)?;
-    ServiceOptions::parse(&service.spec.labels).ok()?.offline_secrets
+    ServiceOptions::of_admitted(&service.spec.labels).offline_secrets
 }
 
 /// The program's name, which is the image's unless the spec has another, and the arguments.

@@ -11,8 +11,9 @@ use crate::store::{RECORDS_LEVEL, View};
 pub(super) fn items(view: &View, service: &Service) -> Vec<AssignmentItem> {
     let Some(routes) = view.routes_item(service.id) else { return Vec::new() };
     let tasks = routed_tasks(view, service).collect();
-    let backend =
+    let mut backend =
         RouteBackend::from(route::port_route(view, service, &PortConfig::default(), tasks));
+    backend.scales_to_zero = service.scale_to_zero().is_some();
     let mut items = peer::places(view, backend.nodes().collect::<BTreeSet<_>>());
     items.extend([routes.clone(), backend.to_item()]);
     items

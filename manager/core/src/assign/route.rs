@@ -68,7 +68,7 @@ pub(super) fn port_route(
     tasks: Vec<RoutedTask>,
 ) -> PortRoute {
     // Admission refused what does not parse.
-    let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&service.spec.labels);
     PortRoute {
         published: port.published,
         protocol: port.protocol,
@@ -114,7 +114,7 @@ fn named_service(view: &View, service: &Service, network: Id<Network>) -> NamedS
     names.sort_unstable();
     names.dedup();
     let vips = service.endpoint.virtual_ips.iter();
-    let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&service.spec.labels);
     let tasks = serving(view, service.id).filter_map(|task| {
         let address = task.addresses.iter().find(|address| address.network == network)?;
         Some(NamedTask {

@@ -216,7 +216,7 @@ impl Measure {
         }
         failures.retain(|_, count| *count >= FAILURES_MAX);
         // Admission refuses labels that don't parse.
-        let strategy = ServiceOptions::parse(&spec.labels).unwrap_or_default().strategy;
+        let strategy = ServiceOptions::of_admitted(&spec.labels).strategy;
         let image = spec.task.component.image.rsplit_once('@');
         let image: Option<Digest> = image.and_then(|(_, digest)| digest.parse().ok());
         let compiled = image.map_or_else(Vec::new, |image| compiled(view, seats, image));

@@ -45,7 +45,7 @@ pub fn demand(view: &View, service: Id<Service>, open: u64, now: Time) -> Option
         return autoscale::on_load(service, &policy, (LoadMetric::Requests, open), now);
     }
     let scale = service.scale_to_zero()?;
-    let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&service.spec.labels);
     let each = match options.max_concurrency {
         0 => OPEN_DEFAULT,
         stated => stated,

@@ -169,7 +169,8 @@ fn backend(
     wanted: &WantedSet,
     node: Id<Node>,
 ) -> Option<Arc<Route>> {
-    let mut port = PortRoute::from(decode::<RouteBackend>(item)?);
+    let backend: RouteBackend = decode(item)?;
+    let (scales_to_zero, mut port) = (backend.scales_to_zero, PortRoute::from(backend));
     if wanted.is_recalled() {
         // Cached assignments may predate the start of this node's own tasks.
         let own = wanted
@@ -178,7 +179,7 @@ fn backend(
         port.tasks.retain(|task| task.node != node);
         port.tasks.extend(own.map(|task| RoutedTask { task: task.task, node }));
     }
-    Some(Arc::new(Route::new(Arc::new(port), entrance)))
+    Some(Arc::new(Route { scales_to_zero, ..Route::new(Arc::new(port), entrance) }))
 }
 
 fn decode<T: DeserializeOwned>(item: &[u8]) -> Option<T> {

@@ -82,7 +82,7 @@ impl Group {
         let weighted = self.entries.iter().filter(|entry| weight(entry) > 0);
         let (available, others): (Vec<_>, Vec<_>) = weighted.partition(|entry| {
             let route = entry.backend.route();
-            !route.port.tasks.is_empty() || route.port.sleeps.is_some()
+            !route.port.tasks.is_empty() || route.scales_to_zero
         });
         let candidates = if available.is_empty() { others } else { available };
         let total: u64 = candidates.iter().map(|entry| weight(entry)).sum();

@@ -103,6 +103,10 @@ async fn weights_share_requests_among_services_with_tasks() {
     assert_eq!(site.share_of("off").await, 0);
     assert!(!site.assign(vec![tasks(3, &[])], Vec::new()), "a task change rebuilds no route");
     assert_eq!(site.share_of("main").await, 100);
+    let mut asleep = RouteBackend::from(PortRoute { service: Id::from_u128(3), ..route(0, &[]) });
+    asleep.scales_to_zero = true;
+    site.assign(vec![asleep.to_item()], Vec::new());
+    assert!((89..=91).contains(&site.share_of("main").await), "requests must wake the canary");
     site.assign(vec![routes(2, &off), routes(3, &off)], Vec::new());
     assert_eq!(site.share_of("503").await, 100);
 }
