@@ -46,7 +46,7 @@ pub use agent::membership::{Membership, Parting, Standing};
 pub use clock::Clock;
 pub use egress::is_dual_stack;
 pub use ingress::routes::{AccessLog, RouteTraffic};
-pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad};
+pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad, RelayDialer};
 pub use skep_runtime::TaskFile;
 pub use storage::assignment_cache::SealKey;
 pub use storage::binds::Binds;

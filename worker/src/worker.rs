@@ -24,7 +24,7 @@ use crate::clock::Clock;
 use crate::fabric::Fabric;
 use crate::ingress::Publisher;
 use crate::ingress::routes::{AccessLog, RouteTraffic, Router};
-use crate::mesh::{Alone, Links, MeshConfig, PeerLoad};
+use crate::mesh::{Alone, Links, MeshConfig, PeerLoad, RelayDialer};
 use crate::storage::assignment_cache::{Keep, SealKey};
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
@@ -83,6 +83,10 @@ pub struct WorkerOptions {
     pub host_ports: BTreeSet<u16>,
     /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
     pub swarm_ports: BTreeSet<u16>,
+    /// Replaces [`WorkerConfig::addr`] for a node whose address may change.
+    pub addr: Option<watch::Receiver<String>>,
+    /// Without it, the mesh uses only direct connections.
+    pub relay: Option<RelayDialer>,
     /// The ports on which routes are served.
     pub route_ports: skep_api::RoutePorts,
     /// Where requests to routes are logged.
@@ -165,16 +169,13 @@ impl Worker {
         let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
         let logs = open_logs(&config)?;
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
-        let (fabric, links) = fabric(node, config.mesh.clone());
+        let (contact, contacts) = watch::channel(Contact::default());
+        let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
         let stores = NodeStores::new(&config, links.as_ref(), &channel);
-        let mesh_port = links.as_ref().map_or(0, Links::port);
         let (sender, assignments) = mpsc::channel(ASSIGNMENTS_MAX);
         let (asker, asks) = mpsc::channel(ASKS_MAX);
-        let (contact, contacts) = watch::channel(Contact::default());
         let (standing, standings) = watch::channel(Standing::default());
-        fabric.outside().know(config.addr.parse().ok(), standings.clone());
-        fabric.outside().allow_host_ports(host_ports(&options, mesh_port));
-        let engine = Arc::new(engine);
+        let addr = follow_address(&config.addr, &options, &fabric, &standings);
         let ends = Ends {
             reports: reports.clone(),
             sleepers: fabric.loads().sleepers().clone(),
@@ -183,15 +184,14 @@ impl Worker {
             standing,
             unserved: config.unserved,
         };
-        let identity = (node, Place { addr: config.addr, mesh_port });
+        let (engine, identity) = (Arc::new(engine), (node, Place { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone());
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
         let publisher = publisher.routing(options.route_ports, options.access_log);
         let (description, router) = (publisher.describe(config.description), publisher.router());
         let agent = Agent::new(channel, identity, description, engine.clone(), kept, ends);
-        let line = agent.line();
-        let (meters, calls) = (publisher.meters(), fabric.calls().clone());
+        let (line, meters, calls) = (agent.line(), publisher.meters(), fabric.calls().clone());
         let keep = Keep::new(config.root.join("kept"), config.seal_key);
         let parts = Parts {
             node,
@@ -279,6 +279,12 @@ impl Worker {
         }
     }
 
+    /// Whether each of these nodes accepts mesh connections from this one.
+    pub async fn probe_mesh(&self, nodes: Vec<PeerNode>) -> Vec<(PeerNode, bool)> {
+        let Some(links) = &self.links else { return Vec::new() };
+        links.probe(nodes).await
+    }
+
     /// What the tasks of this node use, by the names of their services.
     pub fn services(&self) -> BTreeMap<String, ServiceLoad> {
         self.present.services()
@@ -346,6 +352,41 @@ impl Worker {
 fn tracer(config: &WorkerConfig) -> Option<Tracer> {
     let exporter = config.otlp.clone()?;
     Some(Tracer::new(exporter, config.node_id))
+}
+
+/// The fabric, the mesh and its port.
+fn open_network(
+    config: &WorkerConfig,
+    options: &WorkerOptions,
+    managers: &Channel,
+    contact: &watch::Receiver<Contact>,
+) -> (Arc<Fabric>, Option<Links>, u16) {
+    let (fabric, links) = fabric(config.node_id, config.mesh.clone());
+    if let (Some(links), Some(dialer)) = (&links, &options.relay) {
+        links.use_relay(managers.clone(), dialer.clone(), contact.clone());
+    }
+    let mesh_port = links.as_ref().map_or(0, Links::port);
+    fabric.outside().allow_host_ports(host_ports(options, mesh_port));
+    (fabric, links, mesh_port)
+}
+
+/// The node's current address. The egress rules follow it.
+fn follow_address(
+    fixed: &str,
+    options: &WorkerOptions,
+    fabric: &Arc<Fabric>,
+    standing: &watch::Receiver<Standing>,
+) -> watch::Receiver<String> {
+    let addr = options.addr.clone().unwrap_or_else(|| watch::channel(fixed.to_owned()).1);
+    let (mut changes, fabric, standing) = (addr.clone(), fabric.clone(), standing.clone());
+    let update = move |addr: &str| fabric.outside().know(addr.parse().ok(), standing.clone());
+    update(&addr.borrow());
+    tokio::spawn(async move {
+        while changes.changed().await.is_ok() {
+            update(&changes.borrow());
+        }
+    });
+    addr
 }
 
 fn not_here(task: Id<Task>) -> Error {

@@ -65,7 +65,7 @@ pub(crate) struct Agent<E> {
 /// Where others reach the node, as it tells managers.
 pub(crate) struct Place {
     /// Its IP address.
-    pub(crate) addr: String,
+    pub(crate) addr: watch::Receiver<String>,
     /// The port for connections between tasks; 0 if it takes none.
     pub(crate) mesh_port: u16,
 }
@@ -198,6 +198,7 @@ impl<E: Engine> Agent<E> {
     pub(crate) async fn run(mut self) -> Infallible {
         loop {
             self.description.mark_unchanged();
+            self.place.addr.mark_unchanged();
             let Err(error) = Box::pin(self.session()).await;
             self.session.set(None);
             if error.is_removal() {
@@ -236,7 +237,7 @@ impl<E: Engine> Agent<E> {
         let request = pb::SessionRequest {
             node_id: self.node.to_string(),
             description: Some((&description).into()),
-            addr: self.place.addr.clone(),
+            addr: self.place.addr.borrow().clone(),
             mesh_port: self.place.mesh_port.into(),
         };
         let limit = self.timing().response_timeout().max(ANSWER_TIMEOUT);
@@ -309,9 +310,11 @@ impl<E: Engine> Agent<E> {
     }
 
     async fn watch_description(&self) -> Result<Infallible, SessionError> {
-        let mut description = self.description.clone();
-        if description.changed().await.is_err() {
-            std::future::pending::<()>().await;
+        let (mut description, mut addr) = (self.description.clone(), self.place.addr.clone());
+        tokio::select! {
+            Ok(()) = description.changed() => {}
+            Ok(()) = addr.changed() => {}
+            else => std::future::pending().await,
         }
         Err(SessionError::Changed)
     }
@@ -337,6 +340,9 @@ impl<E: Engine> Agent<E> {
             let beat =
                 answer_within(limit, self.client.clone().heartbeat(request)).await?.into_inner();
             let period = Duration::from_nanos(beat.period_ns).max(HEARTBEAT_PERIOD_MIN);
+            if let Some(links) = &self.kept.0.links {
+                links.set_heartbeat_period(period);
+            }
             tokio::select! {
                 () = tokio::time::sleep(period) => {}
                 _ = timing.changed() => {}
