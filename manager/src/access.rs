@@ -72,6 +72,10 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Hold", &[Manager]),
     rule("/skep.v1.Transfers/", &[Manager, Worker]),
+    rule("/skep.v1.Relay/", &[Manager, Worker]),
+    rule("/skep.v1.Readmission/ReadmitNode", &[User]),
+    // The request proves the expired certificate's key, and needs an admin's approval.
+    rule("/skep.v1.Readmission/Reissue", &[Stranger]),
     rule("/skep.v1.Raft/", &[Manager]),
     rule("/skep.v1.RaftMembership/", &[Manager]),
 ];

@@ -254,8 +254,10 @@ impl Backup {
     /// The manager that had that address: whoever has it now takes its place, tasks and all.
     pub fn manager_at(&self, ip: IpAddr) -> Option<Id<Node>> {
         let is_there = |node: &&Node| {
-            let addr = node.seat.as_ref().and_then(|seat| seat.addr.parse::<SocketAddr>().ok());
-            addr.is_some_and(|addr| addr.ip() == ip)
+            node.seat.as_ref().is_some_and(|seat| {
+                let advertised = seat.addr.parse::<SocketAddr>().map(|addr| addr.ip());
+                advertised.or_else(|_| node.status.addr.parse()) == Ok(ip)
+            })
         };
         self.view.nodes().find(is_there).map(|node| node.id)
     }

@@ -27,6 +27,7 @@ mod lock;
 mod logs;
 mod manager;
 mod raft;
+mod relay;
 mod request_limits;
 mod response;
 mod roles;
@@ -37,6 +38,7 @@ mod tests;
 
 pub use access::proof_of;
 pub use backup::Backup;
+pub use ca::readmission::readmission_challenge;
 pub use ca::{Ca, JoinToken, locked, parse_unlock_key, role_name, wrong_unlock_key};
 pub use control::{CompiledImage, Control, ResolveImage, ResolvedImage};
 pub use crypt::NodeSeal;

@@ -1,5 +1,6 @@
 //! A manager: its data folder, its seat in the raft group, its services and its loop.
 
+mod address;
 mod join;
 mod recovery;
 
@@ -135,7 +136,11 @@ impl Manager {
     ///
     /// Answers [`crate::locked`] if its keys are sealed and no unlock key was given.
     pub async fn open(config: ManagerConfig) -> Result<Self> {
-        let founded = found(open_db(&config)?, &config, Seat::Taken).await?;
+        Self::resume(open_db(&config)?, config).await
+    }
+
+    async fn resume(opened: (Db, KeyRing), config: ManagerConfig) -> Result<Self> {
+        let founded = found(opened, &config, Seat::Taken).await?;
         founded.finish_recovery().await;
         let manager = Self::start(config, founded)?;
         if manager.group.is_alone() {
@@ -208,6 +213,8 @@ impl Manager {
             .add_service(self.stacks_server())
             .add_service(self.dispatcher_server())
             .add_service(self.ca_server())
+            .add_service(self.control.readmission_server())
+            .add_service(self.dispatcher.relay().server())
             .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))
             .add_service(

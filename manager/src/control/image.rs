@@ -106,7 +106,7 @@ impl Found {
         for (name, info) in &self.loaded {
             let listed = view.image_named(name).map(|image| image.info.digest);
             if listed != Some(info.digest) {
-                let own = &group.member.addr;
+                let own = &group.member.addr();
                 hold_by_most(group, store, info.digest, name, own).await?;
             }
         }

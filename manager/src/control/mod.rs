@@ -13,6 +13,7 @@ mod list;
 mod membership;
 mod names;
 mod pruned;
+mod readmission;
 mod routes;
 mod schedule;
 mod stacks;

@@ -40,6 +40,7 @@ pub use self::timing::Heartbeats;
 use self::uses::Uses;
 use crate::clock;
 use crate::raft::{Group, ProposeError};
+use crate::relay::Relay;
 use crate::response::{Answer, Messages, answer};
 
 /// How often a node's object is written again because another writer was first. More than a few
@@ -63,6 +64,7 @@ struct Inner {
     feed: Feed,
     nodes: Arc<NodeWrites>,
     reports: Reports,
+    relay: Relay,
     uses: Mutex<Uses>,
     /// The manager stops: streams end.
     stop: CancellationToken,
@@ -74,6 +76,7 @@ impl Dispatcher {
             feed: Feed::default(),
             nodes: NodeWrites::new(group.clone()),
             reports: Reports::new(group.clone()),
+            relay: Relay::new(group.clone()),
             uses: Mutex::default(),
             group,
             sessions: Mutex::default(),
@@ -81,6 +84,10 @@ impl Dispatcher {
             moved: Notify::new(),
             stop,
         }))
+    }
+
+    pub(crate) fn relay(&self) -> &Relay {
+        &self.0.relay
     }
 
     /// How many nodes have a session.
@@ -308,10 +315,11 @@ impl Inner {
         self.note(node, move |status| status.clock = judged);
     }
 
-    /// Notes where a node's tasks reach others over TCP alone, for who looks at the node.
+    /// Notes in a node's status that the mesh cannot reach it, or that it has fallen back to TCP.
     fn note_ways(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
         let view = self.group.board().view();
-        let message = reachability::message(&view, around);
+        let message =
+            self.relay.status_message(node).unwrap_or_else(|| reachability::message(&view, around));
         if view.node(node).is_some_and(|node| node.status.message != message) {
             self.note(node, move |status| status.message.clone_from(&message));
         }

@@ -87,11 +87,10 @@ impl Telling {
 fn news(view: &View, talk: &Talk, now: Time) -> Option<News> {
     let node = view.node(talk.node)?;
     let roots = view.authority().map(Authority::roots).unwrap_or_default();
-    let seats = view.nodes().filter_map(|node| node.seat.as_ref());
     Some(News {
         spec: node.spec.clone(),
         role: node.role,
-        managers: seats.map(|seat| seat.addr.clone()).collect(),
+        managers: super::reachability::manager_addresses(view),
         roots,
         heartbeat: view.heartbeat_period(talk.node),
         jitter: jitter(view),

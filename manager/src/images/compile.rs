@@ -56,7 +56,7 @@ impl Blobs {
     ) -> Result<Messages<pb::BlobPiece>> {
         let mut refusals = vec![own.to_string()];
         let seats = view.nodes().filter_map(|node| node.seat.as_ref());
-        for seat in seats.filter(|seat| seat.addr != self.group.member.addr) {
+        for seat in seats.filter(|seat| seat.addr != self.group.member.addr()) {
             let request = pb::GetBlobRequest { node_id: node.to_string(), ..request.clone() };
             match BlobsClient::new(self.group.member.links.to(&seat.addr)).get(request).await {
                 Ok(pieces) => return Ok(pieces.into_inner().boxed()),

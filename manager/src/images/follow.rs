@@ -104,7 +104,7 @@ async fn fetch(group: &Group, store: &ImageStore, view: &View, name: &str, image
         return true;
     }
     let others = view.nodes().filter_map(|node| node.seat.as_ref());
-    for seat in others.filter(|seat| seat.addr != group.member.addr) {
+    for seat in others.filter(|seat| seat.addr != group.member.addr()) {
         let source = Manager::at(group.member.links.to(&seat.addr), image);
         match store.adopt(image, Some(name), &source).await {
             Ok(_) => return true,

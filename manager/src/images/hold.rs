@@ -69,7 +69,7 @@ async fn hold(
     name: &str,
     from: &str,
 ) -> Result<()> {
-    if seat == group.member.addr {
+    if seat == group.member.addr() {
         let source = Manager::at(group.member.links.to(from), image);
         store.adopt(image, Some(name), &source).await?;
         return Ok(());

@@ -13,6 +13,7 @@ use skep_api::{Error, ErrorKind};
 use skep_manager_core::{ApplyError, Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, Object};
 
 use super::Group;
+use super::timing::majority;
 use crate::encode::change_to_pb;
 use crate::storage::Raft;
 
@@ -97,7 +98,7 @@ const DISK_RESERVE: u64 = 2 << 20;
 /// the old ones until the next commit.
 const DISK_FACTOR: u64 = 4;
 /// A generous size for a routine entry.
-const ROUTINE_BYTES: usize = 32 << 10;
+pub(super) const ROUTINE_BYTES: usize = 32 << 10;
 
 /// Swarm's words.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are \
@@ -129,6 +130,9 @@ impl Group {
                 let others_go_on = self.step_aside().await;
                 return Err(if others_go_on { ProposeError::HandedOver } else { full });
             }
+        }
+        if !batches.is_empty() {
+            self.check_followers()?;
         }
         for Batch { changes, .. } in batches {
             index = self.commit(changes).await?;
@@ -162,14 +166,43 @@ impl Group {
         if free < needed { Err(ProposeError::NoSpace { free, needed }) } else { Ok(()) }
     }
 
-    /// Whether the disk is too full even for routine writes, such as a node's status.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    /// Rejects a change that could not commit because too many followers have full disks.
+    fn check_followers(&self) -> Result<(), ProposeError> {
+        let full = self.member.circle.full_disks();
+        let (Some(free), Some(raft)) = (full.values().max(), self.raft()) else { return Ok(()) };
+        let stored = raft.server_metrics().borrow().membership_config.clone();
+        if majority(stored.membership().get_joint_config(), |id| !full.contains_key(&id)) {
+            return Ok(());
+        }
+        let needed = DISK_RESERVE + DISK_FACTOR * ROUTINE_BYTES as u64;
+        Err(ProposeError::NoSpace { free: *free, needed })
+    }
+
+    /// Whether this manager's disk is too full even for routine writes, such as a node's status.
+    pub(super) fn is_own_disk_full(&self) -> bool {
         self.check_room(ROUTINE_BYTES).is_err()
     }
 
-    /// The warning for users while the disk is full.
+    /// Whether routine writes fail for lack of space, here or on too many other managers.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.is_own_disk_full() || self.check_followers().is_err()
+    }
+
+    /// The warning for users while a manager's disk is full.
     pub(crate) fn disk_warning(&self) -> Option<String> {
-        self.is_disk_full().then(|| {
+        self.own_disk_warning().or_else(|| {
+            let (view, full) = (self.board.view(), self.member.circle.full_disks());
+            let nodes = full.into_keys().filter_map(|id| view.node(self.node_of(id)?));
+            let names =
+                skep_manager_core::name_some(nodes.map(|node| node.description.hostname.clone()))?;
+            Some(format!(
+                "the disk is full on {names}: changes need space on a majority of the managers"
+            ))
+        })
+    }
+
+    pub(super) fn own_disk_warning(&self) -> Option<String> {
+        self.is_own_disk_full().then(|| {
             format!(
                 "the disk of {} is full: this manager stores no changes until space is freed; \
                  its tasks keep running",

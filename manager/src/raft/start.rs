@@ -141,7 +141,7 @@ impl Group {
         match seat {
             Seat::Founding => {
                 let raft = self.take_part(parts).await?;
-                let members = BTreeMap::from([(id, BasicNode::new(&self.member.addr))]);
+                let members = BTreeMap::from([(id, BasicNode::new(self.member.addr()))]);
                 raft.initialize(members).await.map_err(|e| failed(&e))?;
                 self.lead_alone(&raft).await?;
             }
