@@ -84,7 +84,7 @@ fn token() -> CliResult<String> {
 }
 
 /// Reads `30d`, or what Go takes for a duration, in nanoseconds.
-fn lifetime(text: &str) -> CliResult<u64> {
+pub(crate) fn lifetime(text: &str) -> CliResult<u64> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
     let parsed = match days {
         Some(days) => Ok(Duration::from_secs(u64::from(days) * 24 * 3600)),

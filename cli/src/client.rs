@@ -15,6 +15,7 @@ use skep_wire::pb::certificates_client::CertificatesClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::stacks_client::StacksClient;
 use skep_wire::pb::stores_client::StoresClient;
@@ -167,6 +168,10 @@ impl Client {
 
     pub(crate) fn routes(&self) -> RoutesClient<Way> {
         RoutesClient::new(self.way())
+    }
+
+    pub(crate) fn readmission(&self) -> ReadmissionClient<Way> {
+        ReadmissionClient::new(self.way())
     }
 
     fn way(&self) -> Way {

@@ -91,6 +91,16 @@ pub struct NodeOptions {
     pub access_log: Option<skep_worker::AccessLog>,
     /// Mirrors that are tried before their registry, each `[REGISTRY=]URL`.
     pub registry_mirrors: Vec<String>,
+    /// Managers to join if the node starts outside a swarm. A member tries them when others do not respond.
+    pub join: Vec<String>,
+    /// The token for `join`.
+    pub join_token: Option<skep_api::SecretBytes>,
+    /// A file that contains it instead.
+    pub join_token_file: Option<PathBuf>,
+    /// The default for `--advertise-addr` of `swarm init` and `swarm join`. A member adopts a changed value.
+    pub advertise_addr: Option<String>,
+    /// The same for `--listen-addr`.
+    pub listen_addr: Option<String>,
 }
 
 /// Where clients reach a node.

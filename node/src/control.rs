@@ -67,7 +67,7 @@ impl NodeControl for Service {
     ) -> Answer<pb::InitSwarmResponse> {
         let request = request.into_inner();
         let node_id = if request.force_new_cluster {
-            self.swarm.force_new_cluster().await
+            self.swarm.force_new_cluster(&request.advertise_addr, &request.listen_addr).await
         } else {
             let spec = request.spec.map(ClusterSpec::try_from).transpose()?;
             let init = Init {

@@ -11,7 +11,6 @@ use skep_wire::{from_status, pb};
 use skep_worker::{TaskHere, Volumes};
 use tonic::transport::Channel;
 
-use crate::addr::host_of;
 use crate::memory;
 use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
@@ -46,12 +45,17 @@ impl Swarm {
             State::Member(_) => "active",
         }
         .to_owned();
-        let State::Member(member) = &*state else { return info };
+        let State::Member(member) = &*state else {
+            info.warnings
+                .extend(self.join_warning.borrow().iter().map(|text| format!("WARNING: {text}")));
+            return info;
+        };
         let place = member.place();
         info.error = member.trouble().map(|error| error.to_string()).unwrap_or_default();
         info.node_id = Some(place.node_id.to_string());
         info.cluster_id = Some(member.peer().cluster.to_string());
-        info.node_addr = host_of(&place.advertise_addr);
+        info.node_addr = place.ip().to_string();
+        info.warnings.extend(member.expiry_hint().map(|text| format!("WARNING: {text}")));
         info.managers = member.managers();
         info.tasks_running = member.worker().running() as u64;
         let Some(manager) = member.manager().await else { return info };
@@ -88,7 +92,7 @@ impl Swarm {
         let Some(mut control) = self.control(by).await else { return Ok(()) };
         let name = self.images().loaded(tag).map_or_else(|| tag.to_owned(), |(name, _)| name);
         let from = match &*self.state().await {
-            State::Member(member) => member.place().advertise_addr.clone(),
+            State::Member(member) => member.place().advertise_addr,
             _ => return Ok(()),
         };
         let request = pb::PutImageRequest { name, image: Some(image.into()), from };

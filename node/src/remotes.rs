@@ -39,6 +39,8 @@ pub(crate) struct Remotes {
 struct State {
     /// The one to ask first comes first.
     managers: Vec<String>,
+    /// Addresses from the user, tried last. Behind NAT they may be the only ones that work.
+    fallbacks: Vec<String>,
     own: Option<Own>,
     /// The connection to the first of them.
     line: Option<std::net::TcpStream>,
@@ -65,7 +67,10 @@ impl Remotes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
-        Ok(Self { file, state: Mutex::new(State { managers, own: None, line: None }) })
+        Ok(Self {
+            file,
+            state: Mutex::new(State { managers, fallbacks: Vec::new(), own: None, line: None }),
+        })
     }
 
     /// These are the managers now. The one that was spoken to last stays the first to be asked.
@@ -99,6 +104,17 @@ impl Remotes {
     /// The managers.
     pub(crate) fn list(&self) -> Vec<String> {
         self.state().managers.clone()
+    }
+
+    pub(crate) fn set_fallbacks(&self, fallbacks: Vec<String>) {
+        self.state().fallbacks = fallbacks;
+    }
+
+    /// Every address at which a manager may be, in the order to try.
+    pub(crate) fn candidates(&self) -> Vec<String> {
+        let state = self.state();
+        let fallbacks = state.fallbacks.iter().filter(|addr| !state.managers.contains(addr));
+        state.managers.iter().chain(fallbacks).cloned().collect()
     }
 
     /// From now on the manager in this process is asked, or no longer.
@@ -149,7 +165,7 @@ impl Remotes {
         connect: impl Fn(String) -> C,
     ) -> io::Result<T> {
         let mut failure = io::Error::other("no manager is known");
-        let mut untried = self.list().into_iter();
+        let mut untried = self.candidates().into_iter();
         let mut tries = FuturesUnordered::new();
         loop {
             match untried.next() {
@@ -192,6 +208,22 @@ fn write(file: &Path, managers: &[String]) -> io::Result<()> {
 /// A channel to whichever manager can be reached. Connects when it is first used, and again when a
 /// connection ends.
 pub(crate) fn channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> Channel {
+    open(remotes, identity, Purpose::Session)
+}
+
+/// A channel with a connection of its own, whose traffic does not delay the session's.
+pub(crate) fn separate_channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> Channel {
+    open(remotes, identity, Purpose::Data)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// [`Remotes::look_elsewhere`] closes this connection.
+    Session,
+    Data,
+}
+
+fn open(remotes: Arc<Remotes>, identity: Arc<Identity>, purpose: Purpose) -> Channel {
     // No pings: the agent closes the connection when a heartbeat gets no response.
     let endpoint = Endpoint::from_static("http://managers");
     connection::channel(endpoint, move || {
@@ -210,6 +242,9 @@ pub(crate) fn channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> Channel
                 let identity = identity.clone();
                 async move { identity.connect(&manager).await }
             };
+            if purpose == Purpose::Data {
+                return Ok(Box::new(remotes.reach(HEAD_START, connect).await?) as Connection);
+            }
             remotes.state().line = None;
             let stream = remotes.reach(HEAD_START, connect).await?;
             remotes.hold(stream.get_ref().0)?;

@@ -14,7 +14,7 @@ use crate::config::{NodeConfig, NodeOptions};
 use crate::data_directory::Folder;
 use crate::restart::Ending;
 use crate::routes::Routes;
-use crate::swarm::{Machine, Swarm};
+use crate::swarm::{Machine, Swarm, auto_join, place};
 use crate::ui::Ui;
 use crate::{garbage_collection, host_ports, listen, metrics, system};
 
@@ -44,6 +44,7 @@ pub async fn run_with(
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
     host_ports::check(&config, &options)?;
+    auto_join::check(&options)?;
     metrics::panics::install_hook();
     system::set_limits();
     for warning in system::warnings() {
@@ -79,6 +80,8 @@ pub async fn run_with(
     let mut ending = tokio::select! {
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,
+        never = auto_join::run(&swarm) => match never {},
+        error = place::follow_machine(&swarm) => return Err(error),
         never = garbage_collection::keep(&swarm) => match never {},
     };
     match ending {

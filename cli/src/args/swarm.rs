@@ -56,8 +56,8 @@ pub(crate) enum Swarm {
 /// Where this node is in the swarm.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Place {
-    /// IP address or interface to advertise to other nodes
-    #[arg(long, value_name = "IP|IF[:PORT]")]
+    /// IP address, interface or DNS name to advertise to other nodes
+    #[arg(long, value_name = "IP|IF|NAME[:PORT]")]
     pub(crate) advertise_addr: Option<String>,
     /// Listen address for swarm traffic (default 0.0.0.0:2377)
     #[arg(long, value_name = "IP|IF[:PORT]")]

@@ -111,7 +111,7 @@ pub(crate) async fn request_certificate(
 }
 
 /// One connection, made now, so that what goes wrong with it can be told.
-async fn open(addr: &str, config: Arc<ClientConfig>) -> Result<Channel> {
+pub(super) async fn open(addr: &str, config: Arc<ClientConfig>) -> Result<Channel> {
     let name = role_name(NodeRole::Manager);
     let stream = connect(addr, name, config).await.map_err(|error| unreachable(addr, &error))?;
     let mut stream = Some(Box::new(stream) as Connection);

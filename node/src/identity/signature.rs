@@ -7,7 +7,6 @@ use super::Credentials;
 
 impl Credentials {
     /// Signs these bytes with the node's key, and adds the certificates that show whose it is.
-    #[cfg(feature = "compiler")]
     pub(crate) fn sign(&self, bytes: &[u8]) -> Result<pb::CodeProof> {
         use rustls::SignatureScheme;
         use rustls::crypto::ring::sign::any_ecdsa_type;
