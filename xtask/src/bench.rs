@@ -10,6 +10,7 @@ use skep_tests::{Daemon, Setup, free_port, http};
 
 mod cluster;
 pub(crate) mod edge;
+pub(crate) mod mesh;
 mod network;
 pub(crate) mod peer;
 pub(crate) mod routes;

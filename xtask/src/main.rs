@@ -37,6 +37,7 @@ cargo xtask TASK
   bench fleet      what 100, 1,000 and 2,000 nodes cost the leader
   bench edge       size, memory, idle traffic and disk writes on a small device
   bench routes     HTTPS against Caddy with wasmtime, and with 10,000 routes (--seconds N)
+  bench mesh       one stream between two nodes, against plain TLS
   bench stores     what one key-value read adds to a request
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
@@ -72,6 +73,7 @@ fn main() -> ExitCode {
         ["bench", "stores"] => bench::stores::run(),
         ["bench", "fleet"] => bench::fleet(),
         ["bench", "edge"] => bench::edge::run(),
+        ["bench", "mesh"] => bench::mesh::run(),
         ["bench", "page"] => bench::page(),
         ["bench", "network"] => bench::network(),
         ["bench", "cluster"] => bench::cluster(None),

@@ -1,6 +1,7 @@
 //! A swarm of real daemons, each in a network namespace with an address of its own, and what can
 //! happen to it.
 
+mod addresses;
 pub mod check;
 mod delay;
 mod memory;
