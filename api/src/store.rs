@@ -188,6 +188,9 @@ pub struct HostedStore {
     pub size_bytes: u64,
     /// The nodes that run a task of the store's owner.
     pub clients: BTreeSet<Id<Node>>,
+    /// The tenant in whose confined process the store is opened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<crate::TenantGrant>,
 }
 
 #[cfg(test)]

@@ -33,6 +33,9 @@ pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
         lines.push(format!(" {name}: {}", text(&info, key)));
     }
     lines.push(format!(" Total Memory: {}", Bytes(info["MemTotal"].as_u64().unwrap_or_default())));
+    let mechanisms = info["SkepConfinement"].as_array().into_iter().flatten();
+    let mechanisms = mechanisms.map(|name| text(name, "")).reduce(|all, name| all + ", " + &name);
+    lines.push(format!(" Tenant Confinement: {}", mechanisms.as_deref().unwrap_or("none")));
     lines.push(format!(" Name: {}", text(&info, "/Name")));
     lines.push(format!(" Skep Root Dir: {}", text(&info, "/DockerRootDir")));
     lines.push(" Listening:".to_owned());

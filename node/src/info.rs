@@ -30,6 +30,7 @@ impl Swarm {
             os: self.description().os.clone(),
             arch: self.description().arch.clone(),
             kernel: system::kernel(),
+            confinement: skep_runtime::Confinement::available().names(),
             images: machine.images.list().len() as u64,
             warnings: system::warnings(),
             insecure_registries: machine.config.insecure_registries.clone(),

@@ -47,10 +47,11 @@ pub use clock::Clock;
 pub use egress::is_dual_stack;
 pub use ingress::routes::{AccessLog, RouteTraffic};
 pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad, RelayDialer};
-pub use skep_runtime::TaskFile;
+pub use skep_runtime::{TaskFile, TenantLoad};
 pub use storage::assignment_cache::SealKey;
 pub use storage::binds::Binds;
 pub use storage::volumes::{VolumeError, VolumeInfo, Volumes};
+pub use tasks::confined::run_tenant_if_asked;
 pub use tasks::inventory::{ServiceLoad, Usage};
 pub use telemetry::history::process_use;
 pub use telemetry::logs::{

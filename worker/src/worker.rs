@@ -10,7 +10,7 @@ use skep_api::{
     TaskState, TaskStatus,
 };
 use skep_images::ImageStore;
-use skep_runtime::{DiskReserve, Runtime, TaskFile};
+use skep_runtime::{DiskReserve, Runtime, TaskFile, TenantLoad, Tenants};
 use skep_worker_core::Contact;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -110,6 +110,7 @@ pub struct Worker {
     volumes: Volumes,
     logs: Logs,
     present: Arc<Present>,
+    tenants: Option<Tenants>,
     meters: Meters,
     router: Arc<Router>,
     calls: Meters,
@@ -146,6 +147,7 @@ impl Worker {
         let (managers, pulls) = (channel.clone(), Arc::<Durations>::default());
         let tracer = tracer(&config);
         let engine = Sandboxes {
+            tenants: Tenants::new(runtime.clone()),
             images,
             runtime,
             managers,
@@ -167,11 +169,11 @@ impl Worker {
     ) -> Result<Self, Error> {
         let (node, tracer) = (config.node_id, tracer(&config));
         let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
-        let logs = open_logs(&config)?;
+        let (logs, tenants) = (open_logs(&config)?, engine.tenants().cloned());
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
         let (contact, contacts) = watch::channel(Contact::default());
         let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
-        let stores = NodeStores::new(&config, links.as_ref(), &channel);
+        let stores = NodeStores::new(&config, links.as_ref(), &channel, tenants.clone());
         let (sender, assignments) = mpsc::channel(ASSIGNMENTS_MAX);
         let (asker, asks) = mpsc::channel(ASKS_MAX);
         let (standing, standings) = watch::channel(Standing::default());
@@ -185,7 +187,7 @@ impl Worker {
             unserved: config.unserved,
         };
         let (engine, identity) = (Arc::new(engine), (node, Place { addr, mesh_port }));
-        let history = History::new(node, present.clone(), fabric.calls().clone());
+        let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
         let publisher = publisher.routing(options.route_ports, options.access_log);
@@ -215,6 +217,7 @@ impl Worker {
             volumes,
             logs,
             present,
+            tenants,
             meters,
             router,
             calls,
@@ -235,6 +238,14 @@ impl Worker {
         self.line.goodbye(parting).await;
         self.stop.cancel();
         self.tasks.wait().await;
+        if let Some(tenants) = &self.tenants {
+            tenants.shutdown().await;
+        }
+    }
+
+    /// What each tenant has used on this node, by tenant ID.
+    pub fn tenants(&self) -> BTreeMap<String, TenantLoad> {
+        self.tenants.as_ref().map(Tenants::loads).unwrap_or_default()
     }
 
     /// The node's volumes.
@@ -321,30 +332,24 @@ impl Worker {
     /// What a task that runs here uses.
     pub fn usage(&self, task: Id<Task>) -> Result<Usage, Error> {
         let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        let sandbox = running.sandbox().ok_or_else(|| not_here(task))?;
-        Ok(Usage {
-            cpu: sandbox.cpu_time(),
-            memory: sandbox.memory(),
-            memory_limit: sandbox.memory_limit(),
-        })
+        let stats = running.stats().ok_or_else(|| not_here(task))?;
+        Ok(Usage { cpu: stats.cpu, memory: stats.memory, memory_limit: stats.memory_limit })
     }
 
     /// Opens a file in a folder of a task that runs here, by the task's name for it.
     pub async fn open_file(&self, task: Id<Task>, path: &str) -> Result<TaskFile, Error> {
-        let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        running.sandbox().ok_or_else(|| not_here(task))?.open_file(path).await
+        self.files(task)?.open_file(path).await
     }
 
     /// The files of a task that runs on this node.
     pub fn files(&self, task: Id<Task>) -> Result<skep_runtime::FileTree, Error> {
         let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        Ok(running.sandbox().ok_or_else(|| not_here(task))?.files())
+        running.files().ok_or_else(|| not_here(task))
     }
 
     /// Makes or replaces a file in a folder of a task that runs here.
     pub async fn create_file(&self, task: Id<Task>, path: &str) -> Result<TaskFile, Error> {
-        let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        running.sandbox().ok_or_else(|| not_here(task))?.create_file(path).await
+        self.files(task)?.create_file(path).await
     }
 }
 

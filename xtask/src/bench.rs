@@ -15,6 +15,7 @@ mod network;
 pub(crate) mod peer;
 pub(crate) mod routes;
 pub(crate) mod stores;
+pub(crate) mod tenants;
 
 use crate::command::{cargo, run as run_command};
 use crate::{guests, install, release};

@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use crate::command::{found, output, repository, run};
 
 /// A program, and the Debian package that has it.
-const NEEDED: [(&str, &str); 10] = [
+const NEEDED: [(&str, &str); 12] = [
     ("shellcheck", "shellcheck"),
     ("redis-server", "redis-server"),
     ("sshd", "openssh-server"),

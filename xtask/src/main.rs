@@ -39,6 +39,7 @@ cargo xtask TASK
   bench routes     HTTPS against Caddy with wasmtime, and with 10,000 routes (--seconds N)
   bench mesh       one stream between two nodes, against plain TLS
   bench stores     what one key-value read adds to a request
+  bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
@@ -74,6 +75,8 @@ fn main() -> ExitCode {
         ["bench", "fleet"] => bench::fleet(),
         ["bench", "edge"] => bench::edge::run(),
         ["bench", "mesh"] => bench::mesh::run(),
+        ["bench", "tenants"] => bench::tenants::run("200"),
+        ["bench", "tenants", count] => bench::tenants::run(count),
         ["bench", "page"] => bench::page(),
         ["bench", "network"] => bench::network(),
         ["bench", "cluster"] => bench::cluster(None),

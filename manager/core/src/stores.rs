@@ -181,7 +181,8 @@ fn table(view: &View, node: Id<Node>) -> StoreTable {
         if record.home == node {
             let clients = replicas.iter().map(|(_, at)| *at).collect();
             let size_bytes = name.size_bytes(view);
-            table.hosted.insert(record.id, HostedStore { size_bytes, clients });
+            let tenant = view.tenant_of_stack(name.stack()).map(|tenant| tenant.grant());
+            table.hosted.insert(record.id, HostedStore { size_bytes, clients, tenant });
         }
     }
     table

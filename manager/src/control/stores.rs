@@ -43,10 +43,19 @@ impl StoreService {
     }
 
     async fn start(&self, kind: Kind, record: StoreRecord) -> Result<RunningJob> {
+        let found = StoreName::all(&self.control.view()).find(|(_, other)| *other == record);
+        self.start_in(found.as_ref().map_or("", |(name, _)| name.stack()), kind, record).await
+    }
+
+    /// Starts a job for a store of `stack`.
+    async fn start_in(&self, stack: &str, kind: Kind, record: StoreRecord) -> Result<RunningJob> {
+        let tenant = self.control.view().tenant_of_stack(stack).map(|tenant| tenant.grant());
+        let tenant = tenant.map_or(Ok(Vec::new()), |grant| serde_json::to_vec(&grant));
+        let tenant = tenant.map_err(|error| Error::internal(error.to_string()))?;
         let (name, is_ready) = home(&self.control.view(), record);
         let id = self.control.0.ids().next::<pb::StoreJob>().as_u128() as u64;
         let store = record.id.to_string();
-        let job = pb::StoreJob { id, kind: kind.into(), store, ..Default::default() };
+        let job = pb::StoreJob { id, kind: kind.into(), store, tenant };
         let running = if is_ready { self.jobs.start(record.home, job).await } else { None };
         running.ok_or_else(|| unavailable(&name))
     }
@@ -108,7 +117,7 @@ impl StoreService {
         };
         let record = StoreRecord { id: self.control.0.ids().next(), home };
         name.admit_put(&view, record, replaced)?;
-        let job = self.start(Kind::Import, record).await?;
+        let job = self.start_in(name.stack(), Kind::Import, record).await?;
         let (to_node, mut chunk) = (job.upload.clone(), first.chunk.unwrap_or_default());
         let relay = async {
             loop {

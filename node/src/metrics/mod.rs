@@ -13,6 +13,7 @@ mod quotas;
 mod routes;
 mod swarm;
 mod table;
+mod tenant_load;
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;

@@ -84,6 +84,14 @@ metrics! {
     REQUESTS = Counter "skep_service_requests_total" ["service" "outcome"] "Requests to HTTP tasks: served (ok), status 500 after a component failure (failed), or rejected by a full queue (refused).";
     REQUESTS_WAITING = Gauge "skep_service_requests_waiting" ["service"] "Requests that wait for an instance.";
     REQUEST_TIMES = Histogram "skep_service_request_duration_seconds" ["service"] "Latency of HTTP tasks, up to the response headers.";
+    TENANT_PROCESSES = Gauge "skep_tenant_processes" ["tenant"] "The tenant's confined processes.";
+    TENANT_MEMORY = Gauge "skep_tenant_memory_bytes" ["tenant"] "Anonymous memory of the tenant's processes, and the node's buffers for them.";
+    TENANT_REQUESTS = Counter "skep_tenant_requests_total" ["tenant"] "Requests to the tenant's HTTP tasks.";
+    TENANT_LOGS = Counter "skep_tenant_log_bytes_total" ["tenant"] "Log output within the tenant's quota.";
+    TENANT_CPU = Counter "skep_tenant_cpu_seconds_total" ["tenant"] "CPU time of the tenant's processes, including SQL.";
+    TENANT_THROTTLED = Counter "skep_tenant_cpu_throttled_seconds_total" ["tenant"] "Time that the tenant was paused by its CPU quota or for other tenants.";
+    TENANT_COMPILE = Counter "skep_tenant_compile_seconds_total" ["tenant"] "Time spent compiling the tenant's components.";
+    TENANT_BYTES = Counter "skep_tenant_network_bytes_total" ["tenant" "direction"] "Bytes of HTTP bodies and TCP connections to (in) and from (out) the tenant's tasks.";
 }
 "Network, on every node" {
     INGRESS_CONNECTIONS = Counter "skep_ingress_connections_total" ["service"] "Connections of clients to the service's published ports on this node.";

@@ -7,6 +7,7 @@ mod build;
 mod certificates;
 mod churn;
 mod client;
+mod confinement;
 mod crash;
 mod dashboards;
 mod density;

@@ -7,6 +7,7 @@
 //! | `redis` | key-value requests to a Redis or Valkey server |
 //! | `home` | the stores whose data is on this node, and the nodes that may use them |
 //! | `key_value`, `sql` | the two databases of a store |
+//! | `tenant` | a tenant's stores, which run in a confined process |
 //! | `confine` | what a guest's SQL may do |
 //! | `database` | SQLite files and the threads that wait for them |
 //! | `jobs`, `archive` | create, export, import and delete, at the leader's request |
@@ -26,6 +27,7 @@ mod redis;
 mod remote;
 mod sql;
 mod task;
+mod tenant;
 #[cfg(test)]
 mod tests;
 
@@ -34,13 +36,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use skep_api::{Bytes, Id, Node, StoreTable};
-use skep_runtime::{StoreError, StoreResult};
+use skep_runtime::{StoreError, StoreResult, Tenants};
 use skep_wire::pb;
 use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_worker_core::WantedSet;
 use tonic::transport::Channel;
 
 pub(crate) use self::home::Home;
+pub(crate) use self::tenant::serve as serve_confined;
 use crate::WorkerConfig;
 use crate::mesh::Links;
 
@@ -77,8 +80,9 @@ impl NodeStores {
         config: &WorkerConfig,
         links: Option<&Links>,
         managers: &Channel,
+        tenants: Option<Tenants>,
     ) -> Arc<Self> {
-        let home = Home::new(config.root.join("stores"), config.disk_reserve);
+        let home = Home::new(config.root.join("stores"), config.disk_reserve, tenants);
         if let Some(links) = links {
             links.serve_stores(&home);
         }

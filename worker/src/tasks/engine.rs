@@ -10,12 +10,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use hyper::{Request, Response};
-use skep_api::{Assignment, Digest, Durations, Error, Time, WorkloadKind};
+use skep_api::{Assignment, Digest, Durations, Error, TenantGrant, Time, WorkloadKind};
 use skep_images::{
     Auth, BlobSource, ImageError, ImageStore, Pieces, RunnableImage, RunnablePart, Silent,
 };
 use skep_runtime::{
-    AppPart, Component, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime, Sandbox,
+    AppPart, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime,
+    Sandbox, SandboxStats, Tenants,
 };
 use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{from_status, pb};
@@ -35,6 +36,20 @@ const COMPILED_MAX: usize = 64;
 pub(crate) trait Engine: Send + Sync + 'static {
     /// Has the component of a task at hand: fetched, checked and compiled.
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error>;
+
+    /// The same for a tenant's task.
+    async fn prepare_confined(
+        &self,
+        _: &Assignment,
+        _: &TenantGrant,
+    ) -> Result<Box<dyn Ready>, Error> {
+        Err(Error::internal("this engine cannot confine tasks"))
+    }
+
+    /// The tenants' processes; fakes have none.
+    fn tenants(&self) -> Option<&Tenants> {
+        None
+    }
 
     /// The images whose compiled code is here, the most recent [`COMPILED_MAX`] of them. Blocks.
     fn compiled(&self) -> BTreeSet<Digest>;
@@ -69,8 +84,18 @@ pub(crate) trait Running: Send + Sync {
     /// What it used so far, and what it meets.
     fn usage(&self) -> Usage;
 
-    /// The sandbox itself, for who looks into it; fakes have none.
-    fn sandbox(&self) -> Option<&Sandbox> {
+    /// Like [`Self::enter`], without queueing behind the task's traffic.
+    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+        None
+    }
+
+    /// Its counters; fakes have none.
+    fn stats(&self) -> Option<SandboxStats> {
+        None
+    }
+
+    /// Its files; fakes have none.
+    fn files(&self) -> Option<FileTree> {
         None
     }
 }
@@ -98,6 +123,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 pub(crate) struct Sandboxes {
     pub(crate) images: ImageStore,
     pub(crate) runtime: Runtime,
+    pub(crate) tenants: Tenants,
     /// The managers, who hold what users loaded.
     pub(crate) managers: Channel,
     /// Knows whether it was managers who made the code that they send.
@@ -112,17 +138,19 @@ pub(crate) struct Sandboxes {
 #[async_trait]
 impl Engine for Sandboxes {
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
-        let image = task.grant.image.as_str();
-        if self.images.component(image).is_some() {
-            match self.ready(task).await {
-                Err(error) if !self.images.is_intact(image).await => {
-                    tracing::warn!(%error, image, "the image is damaged and is fetched again");
-                }
-                result => return result,
-            }
-        }
-        self.download(task).await?;
-        self.ready(task).await
+        self.prepare_as(task, None).await
+    }
+
+    async fn prepare_confined(
+        &self,
+        task: &Assignment,
+        tenant: &TenantGrant,
+    ) -> Result<Box<dyn Ready>, Error> {
+        self.prepare_as(task, Some(tenant)).await
+    }
+
+    fn tenants(&self) -> Option<&Tenants> {
+        Some(&self.tenants)
     }
 
     fn compiled(&self) -> BTreeSet<Digest> {
@@ -134,8 +162,33 @@ impl Engine for Sandboxes {
 }
 
 impl Sandboxes {
+    async fn prepare_as(
+        &self,
+        task: &Assignment,
+        tenant: Option<&TenantGrant>,
+    ) -> Result<Box<dyn Ready>, Error> {
+        let image = task.grant.image.as_str();
+        if self.images.component(image).is_some() {
+            match self.ready(task, tenant).await {
+                Err(error) if !self.images.is_intact(image).await => {
+                    tracing::warn!(%error, image, "the image is damaged and is fetched again");
+                }
+                result => return result,
+            }
+        }
+        self.download(task).await?;
+        self.ready(task, tenant).await
+    }
+
     /// Unpacks and compiles a task's image, which is in the local store.
-    async fn ready(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
+    async fn ready(
+        &self,
+        task: &Assignment,
+        tenant: Option<&TenantGrant>,
+    ) -> Result<Box<dyn Ready>, Error> {
+        if let Some(tenant) = tenant {
+            return self.ready_confined(task, tenant).await;
+        }
         let image = self.images.runnable(&task.grant.image).await?;
         let (began, mut parts) = (clock::now(), Vec::new());
         for part in &image.parts {
@@ -176,7 +229,7 @@ impl Sandboxes {
     }
 
     /// A step of a task's start that began then is over.
-    fn trace(&self, task: &Assignment, step: &str, began: Time) {
+    pub(super) fn trace(&self, task: &Assignment, step: &str, began: Time) {
         if let Some(tracer) = &self.tracer {
             tracer.step(task, step, began);
         }
@@ -191,11 +244,20 @@ impl Sandboxes {
     /// The code of a pinned image's component, which managers compile.
     #[cfg(not(feature = "compiler"))]
     async fn compiled(&self, image: &str, local: &RunnablePart) -> Result<Component, Error> {
+        Ok(self.runtime.prepare_elsewhere(local.digest, self.compilers(image)?).await?)
+    }
+
+    /// The managers, as the compilers of a pinned image.
+    #[cfg(not(feature = "compiler"))]
+    pub(super) fn compilers(
+        &self,
+        image: &str,
+    ) -> Result<Arc<dyn skep_runtime::CompileElsewhere>, Error> {
         let nobody = || Error::internal("this node has no trusted source of compiled code");
         let passport = self.passport.clone().ok_or_else(nobody)?;
         let (channel, image) = (self.managers.clone(), digest_of(image)?);
         let managers = crate::tasks::precompiled::Managers { channel, image, passport };
-        Ok(self.runtime.prepare_elsewhere(local.digest, Arc::new(managers)).await?)
+        Ok(Arc::new(managers))
     }
 
     /// Fetches a pinned image from the managers.
@@ -247,6 +309,9 @@ impl Ready for Compiled {
         mut plan: Plan,
         mut extension: PlanExtension,
     ) -> Result<Arc<dyn Running>, Error> {
+        if extension.grant.tenant.is_some() {
+            return Err(Error::internal("the task's stack was given to a tenant while it started"));
+        }
         if let Some(app) = &self.image.app {
             let parts = self.parts.iter().cloned().map(|(code, files)| AppPart::new(code, files));
             return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan, extension)?));
@@ -270,28 +335,27 @@ impl Running for Sandbox {
     }
 
     async fn check(&self, args: Vec<String>) -> Result<(), String> {
-        let (outcome, said) = Sandbox::run_again(self, args).await;
-        match (outcome, said.trim()) {
-            (Outcome::Exited(0), _) => Ok(()),
-            (outcome, "") => Err(outcome.to_string()),
-            (outcome, said) => Err(format!("{outcome}: {said}")),
-        }
+        check_result(self.run_again(args).await)
     }
 
     fn usage(&self) -> Usage {
-        Usage {
-            cpu: self.cpu_time(),
-            waits_to_write: self.waits_to_write(),
-            refused: self.requests().refused,
-        }
+        usage_of(&Sandbox::stats(self))
     }
 
     fn enter(&self) -> Option<Box<dyn Visit>> {
         Some(Box::new(Sandbox::enter(self).ok()?))
     }
 
-    fn sandbox(&self) -> Option<&Sandbox> {
-        Some(self)
+    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+        Some(Box::new(Sandbox::enter(self).ok()?.for_health_check()))
+    }
+
+    fn stats(&self) -> Option<SandboxStats> {
+        Some(Sandbox::stats(self))
+    }
+
+    fn files(&self) -> Option<FileTree> {
+        Some(Sandbox::files(self))
     }
 }
 
@@ -311,4 +375,17 @@ impl Visit for skep_runtime::Visit {
     ) -> Result<Response<HttpBody>, Request<HttpBody>> {
         skep_runtime::Visit::answer(*self, request, peer).await
     }
+}
+
+/// The result of a health check command.
+pub(super) fn check_result((outcome, said): (Outcome, String)) -> Result<(), String> {
+    match (outcome, said.trim()) {
+        (Outcome::Exited(0), _) => Ok(()),
+        (outcome, "") => Err(outcome.to_string()),
+        (outcome, said) => Err(format!("{outcome}: {said}")),
+    }
+}
+
+pub(super) fn usage_of(stats: &SandboxStats) -> Usage {
+    Usage { cpu: stats.cpu, waits_to_write: stats.waits_to_write, refused: stats.requests.refused }
 }

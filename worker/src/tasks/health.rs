@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_api::{HealthGrant, HealthRequest, Probe, WorkloadKind};
-use skep_runtime::{Pipe, Sandbox};
+use skep_runtime::Pipe;
 use skep_worker_core::{Health, HealthState};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -85,10 +85,10 @@ impl Patient {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let peer = self.member.ephemeral(loopback);
         if self.member.http(port).is_some()
-            && let Some(Ok(visit)) = self.running.sandbox().map(Sandbox::enter)
+            && let Some(visit) = self.running.enter_for_health_check()
         {
             let (near, far) = Pipe::pair();
-            tokio::spawn(visit.for_health_check().serve(far, peer));
+            tokio::spawn(visit.serve(Box::new(far), peer));
             return Ok(near);
         }
         let addresses = [loopback, self.member.any_addr()];

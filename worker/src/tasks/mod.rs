@@ -1,5 +1,6 @@
 //! The life cycle of the tasks on this node.
 
+pub(crate) mod confined;
 pub(crate) mod engine;
 pub(crate) mod health;
 pub(crate) mod inventory;

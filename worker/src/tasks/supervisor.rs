@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id,
-    Node, Task, TaskReport, TaskStatus, Time, WorkloadKind,
+    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, GrantExtension,
+    HealthGrant, Id, Node, Task, TaskReport, TaskStatus, Time, WorkloadKind,
 };
 use skep_runtime::{Outcome, PlanDir, PlanFile, lock_secret};
 use skep_worker_core::{
@@ -216,6 +216,7 @@ impl<E: Engine> Supervisor<E> {
                 }
             }
             self.watch_cpu(*id);
+            self.update_quotas(*id);
             self.advance(*id);
         }
         if self.parts.publisher.update_routes(&self.wanted, self.parts.node) || affected.ports {
@@ -449,12 +450,13 @@ async fn prepare<E: Engine>(
     preparing: Arc<Semaphore>,
     task: Assignment,
     files: Vec<PlanFile>,
-    volume_labels: BTreeMap<String, BTreeMap<String, String>>,
+    GrantExtension { volume_labels, tenant, .. }: GrantExtension,
 ) -> Result<Prepared, Error> {
-    let Ok(_permit) = preparing.acquire().await else {
-        unreachable!("the semaphore is never closed")
+    let (_permit, ready) = match &tenant {
+        // Its quota bounds a tenant's tasks. With permits, its slow compilations would stall the node.
+        Some(tenant) => (None, engine.prepare_confined(&task, tenant).await?),
+        None => (preparing.acquire().await.ok(), engine.prepare(&task).await?),
     };
-    let ready = engine.prepare(&task).await?;
     let dirs = tokio::task::spawn_blocking(move || {
         let dirs = plan::dirs(&task, &volumes, &binds)?;
         volume_labels.into_iter().try_for_each(|(name, labels)| volumes.label(&name, labels))?;

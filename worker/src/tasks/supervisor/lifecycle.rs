@@ -32,7 +32,7 @@ impl<E: Engine> Supervisor<E> {
             self.preparing.clone(),
             task.clone(),
             files,
-            self.wanted.extension(id).unwrap_or_default().volume_labels,
+            self.wanted.extension(id).unwrap_or_default(),
         );
         let sender = self.sender.clone();
         entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
@@ -95,6 +95,14 @@ impl<E: Engine> Supervisor<E> {
                 self.parts.fabric.leave(id);
                 self.parts.volumes.release(id);
             }
+        }
+    }
+
+    /// Applies the current quotas of a task's tenant to its running processes.
+    pub(super) fn update_quotas(&self, id: Id<Task>) {
+        let grant = self.wanted.extension(id).ok().and_then(|extension| extension.tenant);
+        if let Some((tenants, grant)) = self.parts.engine.tenants().zip(grant) {
+            tenants.get(&grant);
         }
     }
 
