@@ -47,6 +47,16 @@ pub(crate) struct Cli {
     pub(crate) verb: Verb,
 }
 
+impl Cli {
+    /// Parses the command line, unless the daemon started this process for a tenant.
+    pub(crate) fn try_parse() -> Result<Self, clap::Error> {
+        if skep_worker::run_tenant_if_asked().is_some() {
+            std::process::exit(1);
+        }
+        <Self as Parser>::try_parse()
+    }
+}
+
 /// How to reach the daemon.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Connect {
