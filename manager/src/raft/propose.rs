@@ -98,7 +98,7 @@ const DISK_RESERVE: u64 = 2 << 20;
 /// the old ones until the next commit.
 const DISK_FACTOR: u64 = 4;
 /// A generous size for a routine entry.
-pub(super) const ROUTINE_BYTES: usize = 32 << 10;
+const ROUTINE_BYTES: usize = 32 << 10;
 
 /// Swarm's words.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are \
@@ -169,13 +169,30 @@ impl Group {
     /// Rejects a change that could not commit because too many followers have full disks.
     fn check_followers(&self) -> Result<(), ProposeError> {
         let full = self.member.circle.full_disks();
-        let (Some(free), Some(raft)) = (full.values().max(), self.raft()) else { return Ok(()) };
-        let stored = raft.server_metrics().borrow().membership_config.clone();
-        if majority(stored.membership().get_joint_config(), |id| !full.contains_key(&id)) {
-            return Ok(());
+        match full.values().max() {
+            Some(free) if !self.has_majority_without(|id| full.contains_key(&id)) => {
+                let needed = DISK_RESERVE + DISK_FACTOR * ROUTINE_BYTES as u64;
+                Err(ProposeError::NoSpace { free: *free, needed })
+            }
+            _ => Ok(()),
         }
-        let needed = DISK_RESERVE + DISK_FACTOR * ROUTINE_BYTES as u64;
-        Err(ProposeError::NoSpace { free: *free, needed })
+    }
+
+    /// Whether a follower with a full disk stores an append anyway, because no majority can without it.
+    /// A leader serves no reads until its whole log is committed. It proposes nothing new in this state,
+    /// so the reserve only takes blank entries and those that were in flight.
+    pub(super) fn may_use_reserve(&self, bytes: usize) -> bool {
+        let full = self.member.circle.full_disks();
+        self.space.free() >= DISK_FACTOR * bytes.saturating_sub(ROUTINE_BYTES) as u64
+            && !self.has_majority_without(|id| id == self.member.id || full.contains_key(&id))
+    }
+
+    /// Whether the members that respond are a majority without the `excluded` ones.
+    fn has_majority_without(&self, excluded: impl Fn(u64) -> bool) -> bool {
+        let Some(raft) = self.raft() else { return true };
+        let stored = raft.server_metrics().borrow().membership_config.clone();
+        let counts = |id| !excluded(id) && !self.member.circle.is_away(id);
+        majority(stored.membership().get_joint_config(), counts)
     }
 
     /// Whether this manager's disk is too full even for routine writes, such as a node's status.

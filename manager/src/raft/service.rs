@@ -12,7 +12,6 @@ use tonic::{Code, Request, Response, Status};
 
 use super::Group;
 use super::peer_rpc::REMOVED;
-use super::propose::ROUTINE_BYTES;
 use super::rollback_detection::Progress;
 use crate::encode::{DecodeError, need};
 use crate::level;
@@ -94,7 +93,7 @@ impl Group {
                 .check_room(request.encoded_len())
                 .inspect_err(|_| self.compaction.request())
                 .err()
-                .filter(|_| !completes_election(&request));
+                .filter(|_| !self.may_use_reserve(request.encoded_len()));
         }
         // Who can't write them still has to hear who leads: calls are passed on there.
         let taken = if full.is_some() { Vec::new() } else { request.entries };
@@ -211,14 +210,6 @@ impl Group {
         self.member.hand_over();
         raft.trigger().elect().await.map_err(|e| Status::unavailable(format!("raft: {e}")))
     }
-}
-
-/// Whether a small append carries a new leader's blank entry. The leader serves no reads until that is
-/// committed, so it may use the disk's reserve.
-fn completes_election(request: &pb::AppendRequest) -> bool {
-    let is_blank =
-        |entry: &pb::LogEntry| matches!(entry.payload, Some(pb::log_entry::Payload::Blank(_)));
-    request.encoded_len() <= ROUTINE_BYTES && request.entries.last().is_some_and(is_blank)
 }
 
 /// Lets go of the leader that this member follows, so that openraft grants a vote.
