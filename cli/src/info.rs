@@ -24,6 +24,9 @@ pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
         format!(" Server Version: {}", text(&info, "/ServerVersion")),
     ];
     swarm(&mut lines, &info["Swarm"]);
+    if info["Swarm"]["Cluster"].is_object() && text(&info, "/Swarm/Error").is_empty() {
+        lines.extend(trusted_proxies(client).await.map(|list| format!(" Trusted Proxies: {list}")));
+    }
     for (name, key) in [
         ("Kernel Version", "/KernelVersion"),
         ("OSType", "/OSType"),
@@ -82,6 +85,18 @@ fn swarm(lines: &mut Vec<String>, swarm: &Value) {
 /// Zero is left out of the JSON.
 fn count(swarm: &Value, key: &str) -> u64 {
     swarm[key].as_u64().unwrap_or_default()
+}
+
+/// `None` if there are none, or the caller may not read the swarm's settings.
+async fn trusted_proxies(client: &Client) -> Option<String> {
+    let response = client.control().get_cluster(skep_wire::pb::GetClusterRequest {}).await.ok()?;
+    response
+        .into_inner()
+        .cluster?
+        .spec?
+        .settings
+        .remove("trusted-proxy")
+        .filter(|list| list != "none")
 }
 
 fn cluster(lines: &mut Vec<String>, cluster: &Value) {
