@@ -43,6 +43,8 @@ impl<E: Engine> Supervisor<E> {
     }
 
     pub(super) fn start(&mut self, id: Id<Task>) {
+        // Preparing applied the quotas from when it began.
+        self.update_quotas(id);
         let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
             return;
         };
