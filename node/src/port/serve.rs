@@ -27,6 +27,12 @@ const WORKER_PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// their requests.
 const MANAGER_STREAMS_MAX: usize = 8 * NODES_MAX;
 
+/// The open calls on a node's connection. Tenants' log streams and forwarded calls share it with
+/// heartbeats, so it must hold more than their default quotas allow together.
+const STREAMS_MAX: u32 = 100_000;
+/// The open calls on a connection without a certificate, which only joins.
+const STRANGER_STREAMS_MAX: u32 = 200;
+
 /// Serves gRPC on a connection whose requests all come from `caller`.
 pub(crate) async fn serve(stream: Connection, router: Router, caller: Caller) {
     let (heard, heartbeats) = watch::channel(None);
@@ -42,7 +48,9 @@ pub(crate) async fn serve(stream: Connection, router: Router, caller: Caller) {
             Ok::<_, Infallible>(response)
         }
     });
+    let streams = if caller == Caller::Stranger { STRANGER_STREAMS_MAX } else { STREAMS_MAX };
     let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.max_concurrent_streams(streams);
     builder.timer(TokioTimer::new());
     builder.keep_alive_interval(PING_PERIOD).keep_alive_timeout(PING_TIMEOUT);
     let is_worker = matches!(caller, Caller::Node(Peer { role: NodeRole::Worker, .. }));

@@ -19,8 +19,9 @@ use crate::storage::volumes::Volumes;
 use crate::stores::NodeStores;
 use crate::telemetry::history::History;
 
-/// How many readings one node serves at once: each has files open.
-const READINGS_MAX: usize = 64;
+/// How many readings one node serves at once: all that the leader admits, so that tenants cannot
+/// crowd each other out.
+const READINGS_MAX: usize = 256 + 2048;
 /// How many volumes one message has: far below gRPC's 4 MiB.
 const VOLUMES_MAX: usize = 1000;
 
