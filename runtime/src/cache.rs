@@ -124,7 +124,7 @@ impl CodeCache {
         let _ = fs::remove_file(self.path(component));
     }
 
-    fn path(&self, component: &Digest) -> PathBuf {
+    pub(crate) fn path(&self, component: &Digest) -> PathBuf {
         entry_path(&self.dir, component)
     }
 

@@ -180,6 +180,17 @@ impl Runtime {
         self.0.cache().has(component)
     }
 
+    /// Where the compiled code of a component is cached, if [`Self::has_code`].
+    pub fn code_path(&self, component: &Digest) -> std::path::PathBuf {
+        self.0.cache().path(component)
+    }
+
+    /// The cached result of [`Self::compile_for`], unverified.
+    #[cfg(feature = "compiler")]
+    pub fn code_for(&self, engine: &str, component: &Digest) -> Option<std::fs::File> {
+        std::fs::File::open(self.0.cache_of(&Target::of_engine(engine)?).path(component)).ok()
+    }
+
     /// How much compiled code is kept of each component. Blocks.
     pub fn code_sizes(&self) -> BTreeMap<Digest, Bytes> {
         let sizes = CodeCache::sizes(&self.0.config.cache_dir);
