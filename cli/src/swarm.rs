@@ -7,6 +7,7 @@ mod backup;
 mod ca;
 mod keys;
 mod settings;
+mod signing_keys;
 #[cfg(test)]
 mod tests;
 
@@ -159,11 +160,14 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     settings::change(&mut spec, &args.settings, args.autolock)?;
     let mut settings = settings::own(args);
     settings.extend(acme::settings(args)?);
+    settings.extend(signing_keys::setting(&args.signing_key)?);
     let message = pb::ClusterSpec { settings: settings.clone(), ..(&spec).into() };
     let request = pb::UpdateClusterRequest { version: cluster.meta.version, spec: Some(message) };
     let stored = client.control().update_cluster(request).await?.into_inner();
     let stored = stored.spec.unwrap_or_default().settings;
-    if let Some(name) = settings.keys().find(|name| !stored.contains_key(*name)) {
+    if let Some(name) =
+        settings.keys().find(|name| !settings[*name].is_empty() && !stored.contains_key(*name))
+    {
         return Err(CliError::new(format!(
             "--{name} was not applied: the leader does not support it"
         ))

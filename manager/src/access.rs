@@ -71,6 +71,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Hold", &[Manager]),
+    rule("/skep.v1.Transfers/GetLoaded", &[Manager]),
     rule("/skep.v1.Transfers/", &[Manager, Worker]),
     rule("/skep.v1.Relay/", &[Manager, Worker]),
     rule("/skep.v1.Readmission/ReadmitNode", &[User]),

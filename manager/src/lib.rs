@@ -43,6 +43,7 @@ pub use ca::{Ca, JoinToken, locked, parse_unlock_key, role_name, wrong_unlock_ke
 pub use control::{CompiledImage, Control, ResolveImage, ResolvedImage};
 pub use crypt::NodeSeal;
 pub use dispatcher::{Dispatcher, Heartbeats};
+pub use images::tenant_store;
 pub use keys::node_seals;
 pub use load::{ManagerLoad, Queue};
 pub use logs::Logs;

@@ -36,7 +36,7 @@ use crate::control::{Called, Control, ResolveImage, StoreService};
 use crate::crypt::{NodeSeal, random, sync_dir};
 use crate::dispatcher::Dispatcher;
 use crate::forward::{Forward, admit, forward};
-use crate::images::{self, Blobs};
+use crate::images::{self, Blobs, Transfers};
 use crate::keys::{KEY_FILE, KeyError, KeyRing};
 use crate::lead::Duties;
 use crate::level::too_old;
@@ -89,7 +89,7 @@ pub struct Manager {
     begun: watch::Receiver<Option<u64>>,
     ca: Ca,
     pub(crate) logs: Logs,
-    blobs: Blobs,
+    transfers: Transfers,
     node: Id<Node>,
     followed: watch::Receiver<Followed>,
     stop: CancellationToken,
@@ -181,7 +181,7 @@ impl Manager {
             begun,
             ca,
             logs,
-            blobs,
+            transfers: Transfers::new(blobs),
             node,
             followed,
             stop,
@@ -228,7 +228,8 @@ impl Manager {
             .layer(from_fn_with_state(state.clone(), forward));
         let raft = RaftService(self.group.clone());
         let own = Routes::new(pb::raft_server::RaftServer::new(raft))
-            .add_service(pb::blobs_server::BlobsServer::new(self.blobs.clone()))
+            .add_service(pb::blobs_server::BlobsServer::new(self.transfers.blobs.clone()))
+            .add_service(pb::transfers_server::TransfersServer::new(self.transfers.clone()))
             .into_axum_router();
         self.guard(led.merge(own.reset_fallback()))
     }

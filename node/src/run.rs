@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use futures_util::FutureExt;
-use skep_api::{Error, Result};
+use skep_api::Result;
 use skep_images::{ImageStore, ImagesConfig, RegistryOptions, default_docker_config};
 use skep_runtime::{Runtime, RuntimeConfig};
 use skep_worker::{Binds, Exporter, Parting, sockets};
@@ -140,7 +140,11 @@ fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> R
     registries.certificate_dirs = vec!["/etc/skep/certs.d".into(), "/etc/docker/certs.d".into()];
     let of_user = default_docker_config().map(|file| file.with_file_name("certs.d"));
     registries.certificate_dirs.extend(of_user);
-    ImageStore::open_with(&folder.images(), images, &registries).map_err(Error::from)
+    let store = ImageStore::open_with(&folder.images(), images, &registries)?;
+    let disk = rustix::fs::statvfs(folder.images());
+    let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+    store.set_disk_reserve(skep_api::Bytes(config.disk_reserve.of(disk_bytes)));
+    Ok(store)
 }
 
 fn runtime(config: &NodeConfig, folder: &Folder) -> Runtime {

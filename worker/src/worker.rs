@@ -30,6 +30,7 @@ use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
 use crate::stores::NodeStores;
 use crate::tasks::engine::{Engine, Sandboxes};
+use crate::tasks::fetch::Fetcher;
 use crate::tasks::inventory::{Present, ServiceLoad, Usage};
 use crate::tasks::supervisor::{Parts, Supervisor};
 use crate::telemetry::history::History;
@@ -144,13 +145,13 @@ impl Worker {
         runtime: Runtime,
         channel: Channel,
     ) -> Result<Self, Error> {
-        let (managers, pulls) = (channel.clone(), Arc::<Durations>::default());
+        let pulls = Arc::<Durations>::default();
         let tracer = tracer(&config);
         let engine = Sandboxes {
             tenants: Tenants::new(runtime.clone()),
+            fetcher: Arc::new(Fetcher::new(&images, &channel)),
             images,
             runtime,
-            managers,
             #[cfg(not(feature = "compiler"))]
             passport: config.mesh.as_ref().map(|mesh| mesh.passport.clone()),
             pulls: pulls.clone(),
@@ -188,6 +189,7 @@ impl Worker {
         };
         let (engine, identity) = (Arc::new(engine), (node, Place { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
+        let history = history.with_disk(&volumes);
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
         let publisher = publisher.routing(options.route_ports, options.access_log);

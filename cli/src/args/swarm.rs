@@ -166,6 +166,9 @@ pub(crate) struct SwarmUpdate {
     /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)
     #[arg(long = "wasi-0-3", value_name = "POLICY", value_parser = ["off", "admins", "everyone"])]
     pub(crate) wasi_0_3: Option<String>,
+    /// Require new images to have a cosign signature by one of these public keys ("" for none)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) signing_key: Vec<String>,
     /// Order route certificates from this ACME server, accepting its terms of service: a directory
     /// URL, letsencrypt, letsencrypt-staging or off (default off)
     #[arg(long, value_name = "URL")]

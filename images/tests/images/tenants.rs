@@ -88,7 +88,7 @@ async fn neither_the_cache_nor_the_daemons_login_gives_a_tenant_a_private_image(
     for image in [format!("{private}@{}", cached.digest), private, format!("{}/public", fake.host)]
     {
         let error = shown(store.prove_access(&image, ANONYMOUS).await.expect_err(&image));
-        assert!(error.contains("needs credentials"), "{error}");
+        assert!(error.starts_with("PermissionDenied") && error.contains("skep login"), "{error}");
     }
 }
 

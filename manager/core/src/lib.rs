@@ -42,6 +42,7 @@ mod status;
 mod store;
 mod stores;
 mod tenancy;
+mod tenant_data;
 #[cfg(test)]
 mod testing;
 
@@ -83,3 +84,4 @@ pub use tenancy::{
     QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
     admit_tenant_limits, conceal_names, find_tenant, quota_use,
 };
+pub use tenant_data::{admit_tenant_image, pinned_digest};

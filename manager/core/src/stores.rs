@@ -182,6 +182,9 @@ fn table(view: &View, node: Id<Node>) -> StoreTable {
             let clients = replicas.iter().map(|(_, at)| *at).collect();
             let size_bytes = name.size_bytes(view);
             let tenant = view.tenant_of_stack(name.stack()).map(|tenant| tenant.grant());
+            table
+                .quotas
+                .extend(view.tenant_of_stack(name.stack()).map(|of| (record.id, of.storage())));
             table.hosted.insert(record.id, HostedStore { size_bytes, clients, tenant });
         }
     }

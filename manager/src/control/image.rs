@@ -46,6 +46,11 @@ pub trait ResolveImage: Send + Sync + 'static {
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
+    /// The code of a component for `engine`, if it is in the cache.
+    fn cached_code(&self, _component: skep_api::Digest, _engine: &str) -> Option<File> {
+        None
+    }
+
     /// Like [`Self::compile`], for one component of an image that may have several.
     async fn compile_part(
         &self,
@@ -87,6 +92,11 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    /// Notes what a pinned image is that this manager holds.
+    pub(crate) fn describe(&mut self, images: &dyn ResolveImage, pinned: &str) {
+        self.workloads.extend(images.known(pinned).map(|workload| (pinned.to_owned(), workload)));
+    }
+
     /// Says so if the image that a service gets asks for more than its last one.
     pub(crate) fn compare(&mut self, before: &Service, spec: &ServiceSpec) {
         let image = &spec.task.component.image;
@@ -245,7 +255,7 @@ pub(crate) async fn pin(
 }
 
 /// The image of the version before, if it stands for the same.
-fn kept(lookup: Lookup, spec: &ServiceSpec, before: &ServiceSpec) -> Option<String> {
+pub(super) fn kept(lookup: Lookup, spec: &ServiceSpec, before: &ServiceSpec) -> Option<String> {
     let (image, had) = (&spec.task.component.image, &before.task.component.image);
     let same = match lookup {
         // Sent back with its digest, as everything but a change of the image does.

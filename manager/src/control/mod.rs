@@ -9,6 +9,7 @@ mod backup;
 mod certificates;
 mod events;
 mod image;
+mod image_policy;
 mod list;
 mod membership;
 mod names;

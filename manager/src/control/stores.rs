@@ -4,7 +4,7 @@
 //! does. A failure in between leaves unused files, never a record without data.
 
 use futures_util::{StreamExt, stream};
-use skep_api::{Error, ErrorKind, NodeState, Result, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, NodeState, Quota, Result, StoreRecord, Tenant};
 use skep_manager_core::{StoreName, View};
 use skep_wire::pb::store_job::Kind;
 use skep_wire::pb::store_job_reply::Reply;
@@ -99,6 +99,21 @@ impl StoreService {
         self.put(&name, record, None).await
     }
 
+    /// The size of the other stores that the tenant of `name` has on a node.
+    async fn sibling_bytes(&self, view: &View, name: &StoreName, home: Id<Node>) -> Result<u64> {
+        let Some(tenant) = view.tenant_of_stack(name.stack()) else { return Ok(0) };
+        let mut stores = Vec::from_iter(StoreName::all(view));
+        stores.retain(|(other, at)| {
+            at.home == home && other != name && tenant.stacks.contains(other.stack())
+        });
+        let mut bytes = 0;
+        for (_, record) in stores {
+            let usage = self.run(Kind::Measure, record).await?;
+            bytes += usage.key_value_bytes + usage.sqlite_bytes;
+        }
+        Ok(bytes)
+    }
+
     async fn import(&self, mut upload: Streaming<pb::ImportStoreRequest>) -> Result<pb::StoreInfo> {
         let first = next(&mut upload).await?;
         let (view, name) = (self.control.view(), StoreName::parse(&first.name)?);
@@ -117,11 +132,23 @@ impl StoreService {
         };
         let record = StoreRecord { id: self.control.0.ids().next(), home };
         name.admit_put(&view, record, replaced)?;
+        let tenant = view.tenant_of_stack(name.stack()).map(Tenant::storage);
+        let used = self.sibling_bytes(&view, &name, home).await?;
         let job = self.start_in(name.stack(), Kind::Import, record).await?;
         let (to_node, mut chunk) = (job.upload.clone(), first.chunk.unwrap_or_default());
         let relay = async {
+            let mut wanted = used;
             loop {
                 let is_last = chunk.end;
+                wanted += chunk.data.len() as u64;
+                if let Some(tenant) = tenant.as_ref().filter(|tenant| wanted > tenant.disk_bytes) {
+                    return Err(Quota::Disk.exceeded(
+                        &tenant.name,
+                        used,
+                        wanted,
+                        tenant.disk_bytes,
+                    ));
+                }
                 if to_node.send(chunk).await.is_err() || is_last {
                     return Ok(());
                 }

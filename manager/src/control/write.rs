@@ -12,9 +12,9 @@ use skep_manager_core::{
 };
 use skep_wire::pb;
 
-use super::image::{Found, Lookup, check_imports, pin};
+use super::image::{Found, Lookup, check_imports};
 use super::{Inner, names, pruned};
-use crate::images::{fetch_listed, hold_by_most};
+use crate::images::hold_by_most;
 use crate::raft::ProposeError;
 
 /// How often a request is admitted again because the store moved before its changes arrived. Each
@@ -46,7 +46,7 @@ impl Inner {
     ///
     /// For people of one stack it is admitted twice: against what they see, so that what is others' is not
     /// found, whatever it is called by; and against all there is, whose ports and names are taken.
-    fn admitted<T>(
+    pub(super) fn admitted<T>(
         &self,
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<(Vec<Change>, T)> {
@@ -105,9 +105,8 @@ impl Inner {
     ) -> Result<()> {
         found.warnings.extend(route_warnings(&self.group.board().view(), spec));
         found.warnings.extend(closed_ports(&self.group.board().view(), spec));
-        fetch_listed(&self.group, &self.store, &spec.task.component.image).await;
         let had = before.map(|service| service.spec.as_ref());
-        pin(&*self.images, lookup, spec, had, found).await?;
+        Box::pin(self.pin_allowed(lookup, spec, before, found)).await?;
         let image = &spec.task.component.image;
         if had.is_none_or(|had| had.task.component.image != *image) {
             found
@@ -173,6 +172,15 @@ impl Inner {
                 ServiceWrite::Spec(Box::new(spec))
             }
         };
+        if request.rollback {
+            self.check_restored_images(admit_update_service(
+                &view,
+                id,
+                request.version,
+                write.clone(),
+            )?)
+            .await?;
+        }
         found.hold(&self.group, &self.store).await?;
         self.write(|view, ids| {
             let mut changes = admit_update_service(view, id, request.version, write.clone())?;
@@ -239,6 +247,8 @@ impl Inner {
                 None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
             });
         }
+        let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids())?;
+        self.check_restored_images(restored).await?;
         let actions = self.write(|view, ids| {
             let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;
             Found::default().complete(view, &*self.images, ids, &mut changes)?;
@@ -269,6 +279,10 @@ impl Inner {
         let info = request.image.ok_or_else(|| Error::invalid("the request has no image"))?;
         let info = ImageInfo::try_from(info)?;
         let (name, from) = (&request.name, &request.from);
+        let view = self.group.board().view();
+        if let Some(tenant) = self.stack.as_ref().and_then(|stack| view.tenant_of_stack(stack)) {
+            return self.put_tenant_image(tenant, name, from).await;
+        }
         hold_by_most(&self.group, &self.store, info.digest, name, from).await?;
         self.write(|view, ids| Ok((admit_put_image(view, name, info.clone(), ids)?, ()))).await
     }

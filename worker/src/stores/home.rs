@@ -26,6 +26,7 @@ pub(crate) struct Home {
     /// Created, and emptied, by the first job that needs it.
     pub(super) scratch: OnceCell<PathBuf>,
     tenants: Option<Tenants>,
+    pub(super) quotas: Mutex<super::quota::Quotas>,
     stores: Mutex<BTreeMap<Id<StoreRecord>, Arc<Store>>>,
 }
 
@@ -41,8 +42,8 @@ pub(super) struct Store {
 
 impl Home {
     pub(super) fn new(root: PathBuf, reserve: DiskReserve, tenants: Option<Tenants>) -> Arc<Self> {
-        let (table, scratch, stores) = Default::default();
-        Arc::new(Self { root, reserve, table, scratch, tenants, stores })
+        let (table, scratch, quotas, stores) = Default::default();
+        Arc::new(Self { root, reserve, table, scratch, tenants, quotas, stores })
     }
 
     /// Applies new size limits, and closes the stores that no task can use any more.
@@ -86,7 +87,9 @@ impl Home {
     ) -> StoreResult<Response> {
         let store = self.store(id).ok_or(StoreError::AccessDenied)?;
         if let Some(tenant) = &store.tenant.clone().transpose()? {
-            let limits = (store.size_bytes.load(Ordering::Relaxed), self.reserve);
+            let charge = Box::pin(self.charge(id, &request)).await;
+            let allowed = charge.as_ref().map_or(u64::MAX, |charge| charge.size_max);
+            let limits = (store.size_bytes.load(Ordering::Relaxed).min(allowed), self.reserve);
             let store = TenantStore { tenant, directory: &self.directory(id) };
             return Box::pin(store.call(session.confined(), limits, request)).await;
         }

@@ -214,7 +214,7 @@ fn check_space(needed: u64, free: u64) -> StoreResult<()> {
     Ok(())
 }
 
-fn remove(directory: &Path) -> StoreResult<()> {
+pub(super) fn remove(directory: &Path) -> StoreResult<()> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
         _ => Ok(()),

@@ -12,7 +12,8 @@
 //! | `database` | SQLite files and the threads that wait for them |
 //! | `jobs`, `archive` | create, export, import and delete, at the leader's request |
 //!
-//! Only a job creates or deletes a store's files. A store whose files are missing is an error, and
+//! Only a job creates a store's files, and only a job or its tenant's removal deletes them.
+//! A store whose files are missing is an error, and
 //! one that managers no longer list is closed but kept. A node whose tasks open no store has no
 //! file, thread or connection for them.
 
@@ -22,6 +23,7 @@ mod database;
 mod home;
 mod jobs;
 mod key_value;
+mod quota;
 mod read_cache;
 mod redis;
 mod remote;
@@ -91,12 +93,16 @@ impl NodeStores {
     }
 
     /// Follows the node's assignments.
-    pub(crate) fn update(&self, wanted: &WantedSet) {
+    pub(crate) fn update(&self, wanted: &WantedSet, volumes: &crate::Volumes) {
         let (json, mut assigned) = (wanted.config(StoreTable::ID), lock(&self.assigned));
         if json != assigned.as_ref() {
             *assigned = json.cloned();
             match json.map(|json| serde_json::from_slice(json)).transpose() {
-                Ok(table) => self.home.set_table(table.unwrap_or_default()),
+                Ok(table) => {
+                    let table: StoreTable = table.unwrap_or_default();
+                    self.home.set_quotas(&table, volumes);
+                    self.home.set_table(table);
+                }
                 Err(error) => tracing::error!(%error, "invalid store table"),
             }
         }

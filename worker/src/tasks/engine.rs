@@ -7,23 +7,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
 use hyper::{Request, Response};
-use skep_api::{Assignment, Digest, Durations, Error, TenantGrant, Time, WorkloadKind};
-use skep_images::{
-    Auth, BlobSource, ImageError, ImageStore, Pieces, RunnableImage, RunnablePart, Silent,
+use skep_api::{
+    Assignment, Digest, Durations, Error, StorageGrant, TenantGrant, Time, WorkloadKind,
 };
+use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
     AppPart, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime,
     Sandbox, SandboxStats, Tenants,
 };
-use skep_wire::pb::blobs_client::BlobsClient;
-use skep_wire::{from_status, pb};
 use skep_worker_core::Usage;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::transport::Channel;
 
+use super::fetch::Fetcher;
 use crate::clock;
 use crate::telemetry::otlp::Tracer;
 
@@ -34,7 +30,25 @@ const COMPILED_MAX: usize = 64;
 /// Makes tasks ready.
 #[async_trait]
 pub(crate) trait Engine: Send + Sync + 'static {
-    /// Has the component of a task at hand: fetched, checked and compiled.
+    /// Downloads a task's image unless it is here.
+    async fn fetch(&self, _: &Assignment, _: &StorageGrant) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Downloads a task's image again if it is damaged. Returns whether it was.
+    async fn repair(&self, _: &Assignment, _: &StorageGrant) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    /// A status message for the tasks that wait for an image.
+    fn progress(&self, _image: &str) -> Option<String> {
+        None
+    }
+
+    /// Has the images of a removed tenant deleted.
+    fn purge(&self, _tenant: &str) {}
+
+    /// Unpacks and compiles a task's fetched image.
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error>;
 
     /// The same for a tenant's task.
@@ -124,8 +138,7 @@ pub(crate) struct Sandboxes {
     pub(crate) images: ImageStore,
     pub(crate) runtime: Runtime,
     pub(crate) tenants: Tenants,
-    /// The managers, who hold what users loaded.
-    pub(crate) managers: Channel,
+    pub(crate) fetcher: Arc<Fetcher>,
     /// Knows whether it was managers who made the code that they send.
     #[cfg(not(feature = "compiler"))]
     pub(crate) passport: Option<Arc<dyn crate::mesh::Passport>>,
@@ -137,8 +150,34 @@ pub(crate) struct Sandboxes {
 
 #[async_trait]
 impl Engine for Sandboxes {
+    async fn fetch(&self, task: &Assignment, grant: &StorageGrant) -> Result<(), Error> {
+        if self.images.component(&task.grant.image).is_none() {
+            self.download(task, grant).await?;
+        }
+        self.fetcher.register(&task.grant.image, grant).await
+    }
+
+    async fn repair(&self, task: &Assignment, grant: &StorageGrant) -> Result<bool, Error> {
+        if self.images.is_intact(&task.grant.image).await {
+            return Ok(false);
+        }
+        tracing::warn!(image = task.grant.image, "the image is damaged and is fetched again");
+        self.download(task, grant).await.map(|()| true)
+    }
+
+    fn progress(&self, image: &str) -> Option<String> {
+        self.fetcher.progress(image).or_else(|| {
+            let component = self.images.component(image)?.digest;
+            (!self.runtime.has_code(&component)).then(|| "compiling".to_owned())
+        })
+    }
+
+    fn purge(&self, tenant: &str) {
+        self.images.abandon(tenant);
+    }
+
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
-        self.prepare_as(task, None).await
+        self.ready(task, None).await
     }
 
     async fn prepare_confined(
@@ -146,7 +185,7 @@ impl Engine for Sandboxes {
         task: &Assignment,
         tenant: &TenantGrant,
     ) -> Result<Box<dyn Ready>, Error> {
-        self.prepare_as(task, Some(tenant)).await
+        self.ready(task, Some(tenant)).await
     }
 
     fn tenants(&self) -> Option<&Tenants> {
@@ -162,24 +201,6 @@ impl Engine for Sandboxes {
 }
 
 impl Sandboxes {
-    async fn prepare_as(
-        &self,
-        task: &Assignment,
-        tenant: Option<&TenantGrant>,
-    ) -> Result<Box<dyn Ready>, Error> {
-        let image = task.grant.image.as_str();
-        if self.images.component(image).is_some() {
-            match self.ready(task, tenant).await {
-                Err(error) if !self.images.is_intact(image).await => {
-                    tracing::warn!(%error, image, "the image is damaged and is fetched again");
-                }
-                result => return result,
-            }
-        }
-        self.download(task).await?;
-        self.ready(task, tenant).await
-    }
-
     /// Unpacks and compiles a task's image, which is in the local store.
     async fn ready(
         &self,
@@ -204,25 +225,9 @@ impl Sandboxes {
     }
 
     /// Brings a task's image into the local store, or repairs it there.
-    async fn download(&self, task: &Assignment) -> Result<(), Error> {
-        let image = task.grant.image.as_str();
-        let auth = match &task.registry_auth {
-            Some(header) => Auth::from_header(&String::from_utf8_lossy(header.expose()))?,
-            None => Auth::FromConfig,
-        };
+    async fn download(&self, task: &Assignment, grant: &StorageGrant) -> Result<(), Error> {
         let (began, since) = (Instant::now(), clock::now());
-        // What came from a registry is there; what was loaded, and what a registry does not give any
-        // more, the managers may have.
-        if let Err(refused) = self.images.pull(image, &auth, &Silent).await {
-            self.fetch(image).await.map_err(|error| match error {
-                ImageError::Peer { .. } | ImageError::NoSuchImage { .. }
-                    if !matches!(refused, ImageError::NoSuchImage { .. }) =>
-                {
-                    refused
-                }
-                error => error,
-            })?;
-        }
+        Box::pin(self.fetcher.download(task, grant)).await?;
         self.pulls.add(began.elapsed());
         self.trace(task, "pull", since);
         Ok(())
@@ -255,40 +260,13 @@ impl Sandboxes {
     ) -> Result<Arc<dyn skep_runtime::CompileElsewhere>, Error> {
         let nobody = || Error::internal("this node has no trusted source of compiled code");
         let passport = self.passport.clone().ok_or_else(nobody)?;
-        let (channel, image) = (self.managers.clone(), digest_of(image)?);
-        let managers = crate::tasks::precompiled::Managers { channel, image, passport };
-        Ok(Arc::new(managers))
-    }
-
-    /// Fetches a pinned image from the managers.
-    async fn fetch(&self, image: &str) -> Result<(), ImageError> {
-        let digest = digest_of(image)?;
-        let source = Managers { channel: self.managers.clone(), image: digest };
-        self.images.adopt(digest, None, &source).await.map(drop)
-    }
-}
-
-/// The digest of a pinned image.
-fn digest_of(image: &str) -> Result<Digest, ImageError> {
-    let digest = image.rsplit_once('@').and_then(|(_, digest)| digest.parse().ok());
-    digest.ok_or_else(|| ImageError::NoSuchImage { name: image.to_owned(), asked: None })
-}
-
-/// The managers, as the ones that an image is fetched from.
-struct Managers {
-    channel: Channel,
-    image: Digest,
-}
-
-#[async_trait]
-impl BlobSource for Managers {
-    async fn read(&self, blob: Digest) -> std::io::Result<Pieces> {
-        let (image, blob) = (self.image.0.to_vec(), blob.0.to_vec());
-        let request = pb::GetBlobRequest { image, blob, ..Default::default() };
-        let answer = BlobsClient::new(self.channel.clone()).get(request).await;
-        let pieces = answer.map_err(|status| std::io::Error::other(from_status(&status)))?;
-        let pieces = pieces.into_inner();
-        Ok(pieces.map_ok(|piece| Bytes::from(piece.data)).map_err(std::io::Error::other).boxed())
+        let mut bases = self.images.rollback_images(super::fetch::digest_of(image)?);
+        bases.retain(|base| {
+            self.images.components(base).iter().all(|part| self.runtime.has_code(part))
+        });
+        let (fetcher, runtime, image) =
+            (self.fetcher.clone(), self.runtime.clone(), image.to_owned());
+        Ok(Arc::new(super::precompiled::Managers { fetcher, runtime, image, bases, passport }))
     }
 }
 

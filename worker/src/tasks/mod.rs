@@ -2,6 +2,7 @@
 
 pub(crate) mod confined;
 pub(crate) mod engine;
+pub(crate) mod fetch;
 pub(crate) mod health;
 pub(crate) mod inventory;
 pub(crate) mod plan;

@@ -8,7 +8,9 @@
 mod cpu_load;
 mod lifecycle;
 mod offline;
+mod preparing;
 mod pressure;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use skep_runtime::{Outcome, PlanDir, PlanFile, lock_secret};
 use skep_worker_core::{
     Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet, step,
 };
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -43,10 +45,8 @@ use crate::telemetry::otlp::Tracer;
 use crate::worker::TaskHere;
 
 use self::offline::Keeper;
+use self::preparing::Preparing;
 
-/// How many tasks are prepared at once: each may have a download and a file of code in memory. A
-/// few slow registries must not hold up the tasks whose component is here.
-const PREPARING_MAX: usize = 16;
 /// How many events may wait for the loop; their senders wait beyond it.
 const EVENTS_MAX: usize = 256;
 /// How long after a port could not be opened it is tried again, if nothing changes before.
@@ -79,7 +79,9 @@ pub(crate) struct Supervisor<E> {
     wanted: WantedSet,
     tasks: BTreeMap<Id<Task>, Entry>,
     outbox: BTreeMap<Id<Task>, TaskReport>,
-    preparing: Arc<Semaphore>,
+    preparing: Arc<Preparing>,
+    /// The JSON of the tombstones that were acted on.
+    tombstones: Arc<Vec<u8>>,
     /// Tasks to look at again at some time: few, and mostly none.
     wakes: BTreeMap<Id<Task>, Time>,
     port_retry: Option<Time>,
@@ -117,6 +119,7 @@ struct Prepared {
 /// Something that became of a run.
 enum Event {
     Prepared(Id<Task>, Result<Prepared, Error>),
+    Progress(Id<Task>, String),
     Ended(Id<Task>, Outcome),
     Stopped(Id<Task>, Outcome),
     Health { task: Id<Task>, run: u64, state: HealthState, said: String },
@@ -132,7 +135,8 @@ impl<E: Engine> Supervisor<E> {
             wanted: WantedSet::default(),
             tasks: BTreeMap::new(),
             outbox: BTreeMap::new(),
-            preparing: Arc::new(Semaphore::new(PREPARING_MAX)),
+            preparing: Arc::new(Preparing::new()),
+            tombstones: Arc::default(),
             wakes: BTreeMap::new(),
             port_retry: None,
             look_at: None,
@@ -198,7 +202,7 @@ impl<E: Engine> Supervisor<E> {
             self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());
             self.parts.fabric.outside().set_peers(self.wanted.peers());
         }
-        self.parts.stores.update(&self.wanted);
+        self.update_storage(&affected.tasks);
         for network in affected.names {
             match self.wanted.names(network) {
                 Some(table) => self.parts.fabric.set_names(table),
@@ -276,7 +280,13 @@ impl<E: Engine> Supervisor<E> {
                 entry.prepared = Some(prepared);
                 entry.seen.run = Run::Prepared;
             }
+            (Event::Progress(_, message), Run::Preparing) => {
+                if entry.set_progress(message) {
+                    self.outbox.insert(id, report(id, &entry.seen.status));
+                }
+            }
             (Event::Prepared(_, Err(error)), Run::Preparing) => {
+                entry.set_progress(storage::PREPARING.to_owned());
                 entry.seen.run = refused(error);
             }
             (Event::Ended(_, outcome), Run::Running) => {
@@ -419,7 +429,7 @@ impl Event {
     fn task(&self) -> Id<Task> {
         match self {
             Self::Prepared(task, _) | Self::Ended(task, _) | Self::Stopped(task, _) => *task,
-            Self::Health { task, .. } => *task,
+            Self::Health { task, .. } | Self::Progress(task, _) => *task,
         }
     }
 }
@@ -447,17 +457,26 @@ fn check_health(
 async fn prepare<E: Engine>(
     engine: Arc<E>,
     (volumes, binds): (Volumes, Binds),
-    preparing: Arc<Semaphore>,
+    preparing: Arc<Preparing>,
     task: Assignment,
     files: Vec<PlanFile>,
-    GrantExtension { volume_labels, tenant, .. }: GrantExtension,
+    GrantExtension { volume_labels, tenant, storage, .. }: GrantExtension,
 ) -> Result<Prepared, Error> {
-    let (_permit, ready) = match &tenant {
-        // Its quota bounds a tenant's tasks. With permits, its slow compilations would stall the node.
-        Some(tenant) => (None, engine.prepare_confined(&task, tenant).await?),
-        None => (preparing.acquire().await.ok(), engine.prepare(&task).await?),
+    engine.fetch(&task, &storage).await?;
+    let mut is_repaired = false;
+    let (_turn, ready) = loop {
+        let (turn, ready) = match &tenant {
+            // Its quota bounds a tenant's tasks. With turns, its slow compilations would stall the node.
+            Some(tenant) => (None, engine.prepare_confined(&task, tenant).await),
+            None => (Some(preparing.turn(&task.grant.image).await), engine.prepare(&task).await),
+        };
+        if ready.is_ok() || is_repaired || !engine.repair(&task, &storage).await? {
+            break (turn, ready?);
+        }
+        is_repaired = true;
     };
     let dirs = tokio::task::spawn_blocking(move || {
+        volumes.claim(task.task, &task.grant.dirs, &storage)?;
         let dirs = plan::dirs(&task, &volumes, &binds)?;
         volume_labels.into_iter().try_for_each(|(name, labels)| volumes.label(&name, labels))?;
         Ok::<_, Error>(dirs)

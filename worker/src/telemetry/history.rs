@@ -39,6 +39,7 @@ pub(crate) struct History {
     present: Arc<Present>,
     calls: Meters,
     tenants: Option<Tenants>,
+    volumes: Option<crate::Volumes>,
     hour: watch::Sender<Hour>,
 }
 
@@ -69,7 +70,22 @@ impl History {
         calls: Meters,
         tenants: Option<Tenants>,
     ) -> Self {
-        Self { node, present, calls, tenants, hour: watch::Sender::default() }
+        Self { node, present, calls, tenants, volumes: None, hour: watch::Sender::default() }
+    }
+
+    /// Also reports the disk space that tenants use in these volumes and in their stores.
+    pub(crate) fn with_disk(self, volumes: &crate::Volumes) -> Self {
+        Self { volumes: Some(volumes.clone()), ..self }
+    }
+
+    async fn add_disk(self, mut usage: Vec<pb::NodeUsage>) -> Vec<pb::NodeUsage> {
+        if let (Some(volumes), Some(node)) = (self.volumes, usage.last_mut()) {
+            let measured = tokio::task::spawn_blocking(move || volumes.tenant_bytes()).await;
+            for (tenant, bytes) in measured.unwrap_or_default() {
+                node.tenants.entry(tenant).or_default().disk_bytes = bytes;
+            }
+        }
+        usage
     }
 
     /// Keeps one minute after the other, for as long as it is polled.
@@ -101,7 +117,12 @@ impl History {
             };
             Some((vec![usage], (history, now)))
         });
-        told.take(if follows { usize::MAX } else { 1 })
+        let history = self.clone();
+        told.then(move |usage| history.clone().add_disk(usage)).take(if follows {
+            usize::MAX
+        } else {
+            1
+        })
     }
 
     /// The minutes of the last hour; who follows gets those that come, too.

@@ -161,7 +161,9 @@ fn compress(
     }
     let (mut prefix, mut used) = (Vec::new(), None);
     if let Some((blob, mut file)) = base.filter(|_| size <= DELTA_BYTES_MAX) {
-        let size = file.metadata()?.len().saturating_sub(base_tail).min(DELTA_BYTES_MAX);
+        // A much larger base would only cost time and memory.
+        let useful = (2 * size + 4096).min(DELTA_BYTES_MAX);
+        let size = file.metadata()?.len().saturating_sub(base_tail).min(useful);
         file.rewind()?;
         file.take(size).read_to_end(&mut prefix)?;
         let digest = digest_of(&prefix).0.to_vec();

@@ -45,5 +45,8 @@ pub(super) fn is_interruption(status: &Status) -> bool {
 
 /// Whether the manager predates the transfer service.
 pub(super) fn is_unsupported(status: &Status) -> bool {
-    status.code() == Code::Unimplemented || status.message().contains("there is no call")
+    // Its authorisation refuses unknown methods by name.
+    let is_unknown =
+        status.code() == Code::PermissionDenied && status.message().contains("/skep.v1.Transfers/");
+    is_unknown || status.code() == Code::Unimplemented
 }

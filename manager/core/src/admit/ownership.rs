@@ -98,6 +98,9 @@ impl Own<'_> {
     }
 
     fn check_object(&self, object: &Object) -> Result<()> {
+        if matches!(object, Object::Image(o) if self.view.is_in_scope(self.stack, &o.meta.stack)) {
+            return self.expect(object.key());
+        }
         let Some((name, labels)) = parts(object) else {
             return Err(self.refusal(&object.key().to_string()));
         };
@@ -144,7 +147,8 @@ impl Own<'_> {
                 _ => {}
             }
         }
-        self.check_image(&component.image)
+        // A tenant's access to an image is proved when the image is pinned.
+        if is_tenant { Ok(()) } else { self.check_image(&component.image) }
     }
 
     /// Images of registries are for those to give; one that was loaded is in none.

@@ -19,6 +19,7 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
     }
     extension.templates = super::templates::templates(view, task, spec).map(Box::new);
     extension.tenant = view.tenant_of_service(task.service).map(|of| Box::new(of.grant()));
+    *extension.storage = super::storage::grant(view, task, spec);
     let settings = view.settings();
     extension.strict_imports = settings.strict_imports;
     extension.deny_wasi_0_3 = view

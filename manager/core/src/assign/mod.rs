@@ -14,6 +14,7 @@ mod peer;
 mod policy;
 mod port_address;
 mod route;
+mod storage;
 mod templates;
 #[cfg(test)]
 mod tests;

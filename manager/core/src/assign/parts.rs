@@ -34,7 +34,9 @@ pub(super) fn of_service(view: &View, service: &Service) -> Vec<AssignmentItem> 
 
 /// The swarm's items for every node that reads extensions. Inputs: all services and nodes.
 pub(super) fn of_swarm(view: &View) -> Vec<AssignmentItem> {
-    crate::certificates::assignments(view)
+    let mut items = crate::certificates::assignments(view);
+    items.extend(super::storage::tombstones(view));
+    items
 }
 
 /// A node's items that belong to no single task. Inputs: those of [`own`].

@@ -20,7 +20,6 @@ impl View {
             clusters: all.clusters.clone(),
             authorities: all.authorities.clone(),
             nodes: all.nodes.clone(),
-            images: all.images.clone(),
             index: all.index.of_nodes(),
             ..Tables::default()
         };
@@ -29,6 +28,10 @@ impl View {
             if is_own(&network.meta) || network.spec.name == INGRESS_NETWORK {
                 part.networks.put(Arc::clone(network));
             }
+        }
+        let sees_all = self.tenant_of_stack(stack).is_none();
+        for image in all.images.iter().filter(|image| sees_all || is_own(&image.meta)) {
+            part.images.put(Arc::clone(image));
         }
         for secret in all.secrets.iter().filter(|secret| is_own(&secret.meta)) {
             part.secrets.put(Arc::clone(secret));

@@ -108,6 +108,8 @@ pub fn admit_remove_tenant(view: &View, tenant: &Tenant) -> Result<Vec<Change>> 
         }
     }
     let mut changes: Vec<_> = owned.into_iter().map(Change::Remove).collect();
+    // First, because a long removal takes several entries and this one reads the store records.
+    changes.insert(0, crate::tenant_data::tombstone(view, tenant));
     changes.extend(view.remove_record::<Tenant>(&tenant.name));
     Ok(changes)
 }

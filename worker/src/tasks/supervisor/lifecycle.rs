@@ -8,6 +8,7 @@ use skep_runtime::Plan;
 use skep_worker_core::{Pressure, Run};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::storage::report_progress;
 use super::{Event, Prepared, Supervisor, check_health, health_of, prepare, refused};
 use crate::tasks::engine::Engine;
 use crate::tasks::health::Patient;
@@ -35,8 +36,12 @@ impl<E: Engine> Supervisor<E> {
             self.wanted.extension(id).unwrap_or_default(),
         );
         let sender = self.sender.clone();
+        let (engine, image) = (self.parts.engine.clone(), task.grant.image.clone());
         entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            let result = work.await;
+            let result = tokio::select! {
+                result = work => result,
+                never = report_progress(&*engine, (id, &image), &sender) => match never {},
+            };
             // The loop is gone only when the node stops.
             let _ = sender.send(Event::Prepared(id, result)).await;
         })));
