@@ -9,6 +9,7 @@ use rustix::fs::Advice;
 use skep_tests::{Daemon, Setup, free_port, http};
 
 mod cluster;
+mod delta;
 pub(crate) mod edge;
 pub(crate) mod mesh;
 mod network;

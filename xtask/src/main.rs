@@ -42,6 +42,7 @@ cargo xtask TASK
   bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
+  soak signatures  images signed by cosign, which must be on PATH
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
   soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
@@ -82,6 +83,7 @@ fn main() -> ExitCode {
         ["bench", "cluster"] => bench::cluster(None),
         ["bench", "cluster", "--runs", runs] => bench::cluster(Some(runs)),
         ["bench", "--quick"] => bench::run(bench::Idle::Moment),
+        ["soak", "signatures"] => soak::signatures::run(),
         ["soak", "apps"] => soak::apps::run(),
         ["soak", "edge", parts @ ..] => soak::edge::run(parts),
         ["soak", "fuzz"] => soak::fuzz(),

@@ -3,6 +3,7 @@
 pub(crate) mod apps;
 pub(crate) mod edge;
 pub(crate) mod node;
+pub(crate) mod signatures;
 pub(crate) mod upgrade;
 
 use std::time::{SystemTime, UNIX_EPOCH};

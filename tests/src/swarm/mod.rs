@@ -7,6 +7,7 @@ mod delay;
 mod memory;
 mod network;
 pub mod record;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -24,6 +24,7 @@ mod readmission;
 mod rescue;
 mod routes;
 mod secrets;
+mod slow_link;
 mod staying;
 mod stores;
 mod strangers;

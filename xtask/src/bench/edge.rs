@@ -48,7 +48,8 @@ pub(crate) fn run() -> Result<()> {
     row("idle IP traffic per month, 60 s heartbeat", traffic?, 30);
     row("disk writes per day of a lone manager with a crash loop", writes?, 50);
     swarm["w1"].kill()?;
-    swarm["m1"].kill()
+    swarm["m1"].kill()?;
+    super::delta::run(&full, &small)
 }
 
 fn row(what: &str, bytes: f64, goal_mb: u32) {

@@ -3,13 +3,19 @@
 mod arm;
 mod nat;
 mod package;
+mod slow_link;
 
 use anyhow::{Context, Result};
 
 /// A part's name and the function that runs it.
 type Part = (&'static str, fn() -> Result<()>);
 
-const PARTS: &[Part] = &[("package", package::run), ("arm", arm::run), ("nat", nat::run)];
+const PARTS: &[Part] = &[
+    ("package", package::run),
+    ("arm", arm::run),
+    ("nat", nat::run),
+    ("slow-link", slow_link::run),
+];
 
 /// Runs the named parts, or all of them.
 pub(crate) fn run(names: &[&str]) -> Result<()> {
