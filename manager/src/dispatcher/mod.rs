@@ -249,7 +249,9 @@ impl Inner {
         }
         let id = self.ids.lock().unwrap_or_else(PoisonError::into_inner).next::<Session>();
         let (now, period) = (self.now(), self.period(node));
-        let ended = self.sessions().open(node, id, now, period)?;
+        // The first heartbeat follows the registration, which is slow while all nodes reconnect.
+        let from = now.after(timing::jitter(&self.group.board().view()));
+        let ended = self.sessions().open(node, id, from, period)?;
         self.moved.notify_one();
         // No port above these exists.
         let mesh_port = u16::try_from(request.mesh_port).unwrap_or_default();

@@ -19,7 +19,6 @@ use crate::store::{Difference, View, networks};
 pub(super) struct Stale {
     /// An input of every part changed.
     pub(super) everything: bool,
-    pub(super) swarm: bool,
     pub(super) services: BTreeSet<Id<Service>>,
     pub(super) networks: BTreeSet<Id<Network>>,
     pub(super) nodes: BTreeSet<Id<Node>>,
@@ -30,8 +29,7 @@ impl Stale {
     pub(super) fn new(view: &View, difference: &Difference<'_>) -> Self {
         let Difference { nodes, services, tasks, swarm, other } = difference;
         let everything = *swarm || *other;
-        let swarm = everything || !(nodes.is_empty() && services.is_empty());
-        let mut stale = Self { everything, swarm, all_nodes: everything, ..Self::default() };
+        let mut stale = Self { everything, all_nodes: everything, ..Self::default() };
         for service in services.iter().flatten().flatten() {
             stale.networks.extend(networks(&service.spec));
             if stale.services.insert(service.id) {

@@ -10,6 +10,7 @@ const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 const SERVICES: [&str; 3] = ["web", "api", "db"];
 const SETTINGS: &str = "replicas=0 replicas=2 replicas=5 image=web:2 net=back net=front:alias no-net=1 \
     port=90:80 host-port=90:80 no-port=1 secret=key config=file attempts=2 delay=0 \
+    label=skep.routes:example.com \
     update.order=start-first label=skep.egress:example.com:443 env=HOST={{.Node.Hostname}}";
 
 fn start() -> Cluster {
