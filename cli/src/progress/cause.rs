@@ -47,6 +47,12 @@ pub(super) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
         TaskState::Assigned | TaskState::Accepted => {
             "the node has not picked up the task".to_owned()
         }
+        TaskState::Preparing if task.status.message == "compiling" => {
+            "compiling the image for its first start on this node".to_owned()
+        }
+        TaskState::Preparing if task.status.message.starts_with("downloading") => {
+            "downloading the image".to_owned()
+        }
         TaskState::Preparing => "pulling and compiling the image".to_owned(),
         TaskState::Ready if !waits.dependencies.is_empty() => dependencies(waits),
         TaskState::Ready if is_retry(task) => {
