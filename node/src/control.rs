@@ -180,6 +180,8 @@ impl NodeControl for Service {
             self.swarm.images().load_with_files(&first.tag, first.files_size, source).await;
         let image = loaded.map_err(status)?;
         self.swarm.publish_image(&first.tag, &image, by).await.map_err(status)?;
+        #[cfg(feature = "compiler")]
+        images::precompile::start(self.swarm.machine(), image.digest);
         Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }))
     }
 
@@ -188,9 +190,12 @@ impl NodeControl for Service {
     async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Answer<ProgressStream> {
         let pb::PullImageRequest { image, registry_auth } = request.into_inner();
         let auth = images::auth(registry_auth).map_err(status)?;
-        let store = self.swarm.images().clone();
+        let swarm = self.swarm.clone();
         Ok(Response::new(images::with_progress(move |progress| async move {
-            store.pull(&image, &auth, &progress).await
+            let pulled = swarm.images().pull(&image, &auth, &progress).await?;
+            #[cfg(feature = "compiler")]
+            images::precompile::start(swarm.machine(), pulled.digest);
+            Ok(pulled)
         })))
     }
 

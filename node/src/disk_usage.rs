@@ -151,6 +151,8 @@ pub(crate) async fn load_images(
         for name in &image.tags {
             swarm.publish_image(name, image, by).await?;
         }
+        #[cfg(feature = "compiler")]
+        crate::images::precompile::start(swarm.machine(), image.digest);
     }
     Ok(pb::LoadImagesResponse { images: images.iter().map(Into::into).collect() })
 }

@@ -1,5 +1,7 @@
 //! Between the image store and those who ask for images: clients, and managers who pin tags.
 
+#[cfg(feature = "compiler")]
+pub(crate) mod precompile;
 mod tenant;
 
 use std::collections::BTreeMap;

@@ -32,7 +32,7 @@ pub(super) fn of_service(view: &View, service: &Service) -> Vec<AssignmentItem> 
     peer::with_places(view, items)
 }
 
-/// The swarm's items for every node that reads extensions. Inputs: all services and nodes.
+/// The swarm's items for every node that reads extensions. It reads no service, task or node.
 pub(super) fn of_swarm(view: &View) -> Vec<AssignmentItem> {
     let mut items = crate::certificates::assignments(view);
     items.extend(super::storage::tombstones(view));
