@@ -52,6 +52,9 @@ fn calls() -> Vec<(&'static str, &'static str)> {
         include_str!("../../../api/wire/proto/logs.proto"),
         include_str!("../../../api/wire/proto/node.proto"),
         include_str!("../../../api/wire/proto/raft.proto"),
+        include_str!("../../../api/wire/proto/readmission.proto"),
+        include_str!("../../../api/wire/proto/relay.proto"),
+        include_str!("../../../api/wire/proto/routes.proto"),
         include_str!("../../../api/wire/proto/stores.proto"),
     ];
     let mut calls = Vec::new();
@@ -88,6 +91,10 @@ fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
             ("Certificates", _) => &[User],
             ("StoreBroker", _) => &[Manager, Worker],
             ("Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],
+            ("Readmission", "ReadmitNode") => &[User],
+            ("Readmission", "Reissue") => &[Stranger],
+            ("Relay", _) => &[Manager, Worker],
+            ("Routes", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),
         };
         for (who, caller) in callers {

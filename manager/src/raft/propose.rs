@@ -48,7 +48,7 @@ pub(crate) enum ProposeError {
     #[error("{NO_LEADER}")]
     NoLeader,
     /// This manager stops leading. Nothing was written.
-    #[error("this manager just hands the lead over to another one")]
+    #[error("a leadership transfer is in progress")]
     HandedOver,
     /// Nobody knows whether it was made.
     #[error(
