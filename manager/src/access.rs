@@ -68,6 +68,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Routes/", &[User]),
     rule("/skep.v1.Certificates/", &[User]),
     rule("/skep.v1.Stores/", &[User]),
+    rule("/skep.v1.Tenants/", &[User]),
     rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Hold", &[Manager]),
@@ -86,6 +87,8 @@ const RULES: &[Rule] = &[
 enum Reach {
     /// Those who are let at one stack alone too. The service shows them nothing else.
     Stack,
+    /// Tenants, whose images and volumes have a recorded owner, but no other stack credentials.
+    Tenant,
     /// Those who are let at all of the swarm.
     Swarm,
 }
@@ -109,7 +112,8 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
         "DeployStack", "RemoveStack",
     ]),
-    (Operator, Reach::Swarm, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
+    (Operator, Reach::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
+    (Viewer, Reach::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
     (Viewer, Reach::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
     (Operator, Reach::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
     (Viewer, Reach::Stack, "/skep.v1.Certificates/", &["GetLocalCa"]),
@@ -125,13 +129,14 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     // Docker's client asks what a tag stands for before it deploys.
     (Operator, Reach::Stack, "/skep.v1.NodeControl/", &["ResolveImage", "CheckLogin"]),
     (Viewer, Reach::Swarm, "/skep.v1.NodeControl/", &[
-        "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage", "ListImages", "GetImage",
-        "ListVolumes", "GetVolume",
+        "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
     ]),
+    (Viewer, Reach::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume"]),
+    (Operator, Reach::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
     // A task's folder has its volumes in it, which an operator's services could mount too.
     (Operator, Reach::Swarm, "/skep.v1.NodeControl/", &[
-        "LoadImage", "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages", "RemoveImage",
-        "PruneImages", "CreateVolume", "RemoveVolume", "PruneVolumes", "PutFile", "GetFile",
+        "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages",
+        "PruneImages", "CreateVolume", "PruneVolumes", "PutFile", "GetFile",
     ]),
     (Operator, Reach::Swarm, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
 ];
@@ -158,7 +163,7 @@ pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> R
     };
     match caller {
         Caller::Local | Caller::User(_) => {
-            authorize_user(rule, rights_of(view, now, caller)?, path)
+            authorize_user(view, rule, rights_of(view, now, caller)?, path)
         }
         Caller::Node(peer) => authorize_node(view, rule, peer, path),
         Caller::Stranger if rule.stranger => Ok(()),
@@ -196,6 +201,22 @@ pub(crate) fn stack_of(view: &View, now: Time, caller: Option<&Caller>) -> Resul
     }
 }
 
+/// The tenant that a caller's credential belongs to.
+pub(crate) fn tenant_of(view: &View, caller: Caller) -> Option<&skep_api::Tenant> {
+    let Caller::User(proof) = caller else { return None };
+    view.tenant_of_stack(view.access_of(proof)?.spec.stack.as_ref()?)
+}
+
+fn expect_active(tenant: &skep_api::Tenant, now: Time) -> Result<()> {
+    let state = match (tenant.is_expired(now), tenant.suspended) {
+        (true, _) => "has expired and is suspended",
+        (_, true) => "is suspended",
+        _ => return Ok(()),
+    };
+    Err(denied(format!("tenant {} {state}", tenant.name))
+        .hint("an administrator can resume it with `skep tenant resume`"))
+}
+
 /// What the audit log calls somebody.
 pub(crate) fn name_of(view: &View, caller: Option<&Caller>) -> String {
     match caller {
@@ -214,6 +235,7 @@ fn access_of(view: &View, now: Time, proof: Digest) -> Result<&Access> {
         denied("the token or certificate is unknown or was revoked".to_owned())
             .hint("ask an administrator for a new one: skep access create")
     })?;
+    tenant_of(view, Caller::User(proof)).map_or(Ok(()), |tenant| expect_active(tenant, now))?;
     match access.is_good_at(now) {
         true => Ok(access),
         false => Err(denied(format!("the credential {} has expired", access.spec.name))
@@ -221,7 +243,12 @@ fn access_of(view: &View, now: Time, proof: Digest) -> Result<&Access> {
     }
 }
 
-fn authorize_user(rule: &Rule, (role, stack): (Role, Option<&str>), path: &str) -> Result<()> {
+fn authorize_user(
+    view: &View,
+    rule: &Rule,
+    (role, stack): (Role, Option<&str>),
+    path: &str,
+) -> Result<()> {
     if !rule.user {
         return Err(denied(format!("{path} is for nodes")));
     }
@@ -232,8 +259,11 @@ fn authorize_user(rule: &Rule, (role, stack): (Role, Option<&str>), path: &str) 
         ))
         .hint("ask an administrator for another role: skep access create --role"));
     }
+    let reaches = |stack: &str| {
+        reach == Reach::Stack || (reach == Reach::Tenant && view.tenant_of_stack(stack).is_some())
+    };
     match stack {
-        Some(stack) if reach == Reach::Swarm => Err(denied(format!(
+        Some(stack) if !reaches(stack) => Err(denied(format!(
             "{path} is not available to credentials limited to the stack {stack}"
         ))),
         _ => Ok(()),

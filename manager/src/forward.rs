@@ -5,6 +5,7 @@
 //! leader and is not says so. Nothing is queued; what is in flight is bounded by HTTP/2's windows.
 
 mod bodies;
+mod throttle;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use tokio::sync::watch;
 use tower::ServiceExt;
 
 use self::bodies::{Ending, Unread};
-use crate::access::{authorize, end_of, expect_manager, is_managers};
+pub(crate) use self::throttle::Throttle;
+use crate::access::{authorize, end_of, expect_manager, is_managers, tenant_of};
 use crate::dispatcher::Heartbeats;
 use crate::raft::{Group, Leader, Standing, no_leader};
 use crate::storage::Board;
@@ -47,6 +49,7 @@ pub(crate) struct Forward {
     pub(crate) group: Arc<Group>,
     /// The term whose duties have begun here.
     pub(crate) begun: watch::Receiver<Option<u64>>,
+    pub(crate) throttle: Throttle,
 }
 
 /// The call came from another manager, for somebody else.
@@ -69,6 +72,15 @@ pub(crate) async fn admit(
         return refuse(&error);
     }
     let is_direct = passed_on_by(request.extensions()).is_none();
+    let admit = |tenant: &_| state.throttle.admit(tenant, std::time::Instant::now());
+    let permit = match tenant_of(&board.view(), caller).filter(|_| is_direct).map(admit).transpose()
+    {
+        Ok(permit) => permit,
+        Err(error) => return refuse(&error),
+    };
+    if let Some(permit) = permit.as_ref().filter(|permit| !permit.delay.is_zero()) {
+        tokio::time::sleep(permit.delay).await;
+    }
     let mut answer = next.run(request).await;
     match caller {
         Caller::Node(peer) if is_direct && path.starts_with("/skep.v1.Dispatcher/") => {
@@ -78,7 +90,8 @@ pub(crate) async fn admit(
         // What is followed ends with the right to see it.
         Caller::User(_) => answer.map(|body| {
             let body = tonic::body::Body::new(body);
-            Body::new(Ending::new(body, let_no_more(board, caller, path)))
+            let end = let_no_more(board, caller, path).inspect(move |_| drop(permit));
+            Body::new(Ending::new(body, end))
         }),
         _ => answer,
     }

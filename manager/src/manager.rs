@@ -32,7 +32,7 @@ pub use self::join::has_interrupted_join;
 use crate::access::rights_of;
 use crate::ca::{self, Ca};
 use crate::clock;
-use crate::control::{Called, Control, ResolveImage, StoreService};
+use crate::control::{Called, Control, ResolveImage, StoreService, TenantService};
 use crate::crypt::{NodeSeal, random, sync_dir};
 use crate::dispatcher::Dispatcher;
 use crate::forward::{Forward, admit, forward};
@@ -89,6 +89,7 @@ pub struct Manager {
     begun: watch::Receiver<Option<u64>>,
     ca: Ca,
     pub(crate) logs: Logs,
+    throttle: crate::forward::Throttle,
     transfers: Transfers,
     node: Id<Node>,
     followed: watch::Receiver<Followed>,
@@ -181,6 +182,7 @@ impl Manager {
             begun,
             ca,
             logs,
+            throttle: Default::default(),
             transfers: Transfers::new(blobs),
             node,
             followed,
@@ -206,11 +208,13 @@ impl Manager {
         let state = self.forward();
         let membership = Membership(self.group.clone());
         let stores = StoreService { control: self.control.clone(), jobs: self.logs.store_jobs() };
+        let tenants = TenantService { control: self.control.clone(), logs: self.logs.clone() };
         let led = Routes::new(Called(self.control.clone()))
             .add_service(pb::stores_server::StoresServer::new(stores.clone()))
             .add_service(pb::store_broker_server::StoreBrokerServer::new(stores))
             .add_service(pb::routes_server::RoutesServer::new(self.control.clone()))
             .add_service(self.stacks_server())
+            .add_service(pb::tenants_server::TenantsServer::new(tenants))
             .add_service(self.dispatcher_server())
             .add_service(self.ca_server())
             .add_service(self.control.readmission_server())
@@ -257,7 +261,11 @@ impl Manager {
     }
 
     fn forward(&self) -> Forward {
-        Forward { group: self.group.clone(), begun: self.begun.clone() }
+        Forward {
+            group: self.group.clone(),
+            begun: self.begun.clone(),
+            throttle: self.throttle.clone(),
+        }
     }
 
     /// The control service to who may do everything, for any tonic server or router.

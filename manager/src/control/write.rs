@@ -7,8 +7,9 @@ use skep_api::{
 use skep_manager_core::{
     Action, Admitted, Change, Content, Prune, RollbackStep, ServiceWrite, StackRequest, Verb, View,
     admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
-    admit_rollback_stack, admit_routes, admit_stack, admit_update_service, closed_ports,
-    missing_imports_warning, note_deed, route_warnings, unapplied_network_changes,
+    admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits, admit_update_service,
+    closed_ports, conceal_names, missing_imports_warning, note_scoped_deed, route_warnings,
+    unapplied_network_changes,
 };
 use skep_wire::pb;
 
@@ -29,11 +30,20 @@ impl Inner {
     ) -> Result<T> {
         let mut refused = None;
         for _ in 0..ADMISSIONS_MAX {
+            let has_tenants = self.group.board().view().tenants().next().is_some();
+            let lock =
+                if has_tenants { Some(self.write_lock.clone().lock_owned().await) } else { None };
             let (changes, outcome) = self.admitted(&admit)?;
             if changes.is_empty() {
                 return Ok(outcome);
             }
-            match self.group.propose(changes).await {
+            // In a task of its own, so that a client that disconnects does not release the lock early.
+            let group = self.group.clone();
+            let proposal = tokio::spawn(async move {
+                let _lock = lock;
+                group.propose(changes).await
+            });
+            match proposal.await.map_err(|error| Error::internal(error.to_string()))? {
                 Ok(_) => return Ok(outcome),
                 Err(error @ ProposeError::Refused(_)) => refused = Some(error),
                 Err(error) => return Err(error.into()),
@@ -51,19 +61,44 @@ impl Inner {
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<(Vec<Change>, T)> {
         let view = self.group.board().view();
-        if self.stack.is_some() {
-            admit(&self.view(), &mut self.ids())?;
-        }
-        let (mut changes, outcome) = admit(&view, &mut self.ids())?;
+        let (mut changes, outcome) = match &self.stack {
+            None => admit(&view, &mut self.ids())?,
+            Some(stack) => {
+                // Its tenant may have been removed or suspended since the request began.
+                crate::access::stack_of(
+                    &view,
+                    self.group.board().clock.now(),
+                    self.caller.as_ref(),
+                )?;
+                // These refusals come first, because they do not depend on what others own.
+                let (mut own, _) = admit(&view.of_stack(stack), &mut self.ids())?;
+                admit_owner(&view, Some(stack), &mut own)?;
+                admit(&view, &mut self.ids()).map_err(|error| conceal_names(&view, stack, error))?
+            }
+        };
         if changes.is_empty() {
             return Ok((changes, outcome));
         }
         admit_owner(&view, self.stack.as_deref(), &mut changes)?;
+        admit_tenant_limits(&view, &changes)?;
         admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
         admit_routes(&view, &self.view(), &changes)?;
         crate::certificates::admit(&view, self.stack.as_deref(), &changes)?;
         check_imports(&view, &*self.images, self.stack.as_deref(), &changes)?;
-        note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
+        let on_behalf_of = match (self.caller, &changes[0]) {
+            // A node creates a store because a task asks for it.
+            (Some(skep_api::Caller::Node(_)), Change::Create(store)) => {
+                Some(store.meta().stack.clone())
+            }
+            _ => self.stack.clone(),
+        };
+        note_scoped_deed(
+            &view,
+            on_behalf_of.as_deref(),
+            self.by.clone(),
+            &mut self.ids(),
+            &mut changes,
+        );
         Ok((changes, outcome))
     }
 
@@ -126,7 +161,8 @@ impl Inner {
         let lookup = Lookup::parse(&request.resolve_image)?;
         let mut spec = service_spec(request.spec)?;
         if spec.name.is_empty() {
-            spec.name = names::random();
+            let prefix = self.stack.as_ref().map(|stack| format!("{stack}_")).unwrap_or_default();
+            spec.name = prefix + &names::random();
         }
         // Refused before its image is looked up: that may take a while.
         admit_create_service(&self.view(), spec.clone(), &mut self.ids())?;
