@@ -3,6 +3,7 @@
 //! Tokens and certificates are made here, and managers are told their digests alone.
 
 mod certificate;
+mod tenant;
 
 use std::time::Duration;
 
@@ -31,7 +32,11 @@ const COLUMNS: &[Column] = &[
     ("CreatedAt", "CREATED"),
 ];
 
-pub(crate) async fn run(client: &Client, verb: args::Access) -> CliResult<()> {
+pub(crate) async fn run(client: &Client, verb: args::AccessVerb) -> CliResult<()> {
+    let verb = match verb {
+        args::AccessVerb::Access(verb) => verb,
+        args::AccessVerb::Tenant(verb) => return Box::pin(tenant::run(client, verb)).await,
+    };
     match verb {
         args::Access::Create(create) => make(client, create).await,
         args::Access::Ls(args) => ls(client, &args).await,

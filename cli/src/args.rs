@@ -16,12 +16,13 @@ mod stack;
 mod store;
 mod swarm;
 mod system;
+mod tenant;
 
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use access::{Access, AccessCreate};
+pub(crate) use access::{Access, AccessCreate, AccessVerb};
 pub(crate) use context::{Context, ContextSettings};
 pub(crate) use local::{Build, Cp, Language, New, Run, Up};
 pub(crate) use network::{Network, NetworkCreate};
@@ -36,6 +37,7 @@ pub(crate) use stack::{ComposeFiles, Dialect, Stack, StackDeploy};
 pub(crate) use store::Store;
 pub(crate) use swarm::{Backup, Ca, Place, Settings, Swarm, SwarmInit, SwarmJoin, SwarmUpdate};
 pub(crate) use system::{Events, InspectAny, System, Task};
+pub(crate) use tenant::{Tenant, TenantApply, TenantSettings};
 
 /// Run WebAssembly components across a swarm of nodes
 #[derive(Debug, Parser)]
@@ -115,9 +117,8 @@ pub(crate) enum Verb {
     /// Manage the swarm
     #[command(subcommand, arg_required_else_help = true)]
     Swarm(Box<Swarm>),
-    /// Manage access tokens and client certificates
-    #[command(subcommand, arg_required_else_help = true)]
-    Access(Access),
+    #[command(flatten)]
+    Access(AccessVerb),
     /// Manage contexts (named daemon addresses)
     #[command(subcommand, arg_required_else_help = true)]
     Context(Context),

@@ -19,6 +19,7 @@ use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::stacks_client::StacksClient;
 use skep_wire::pb::stores_client::StoresClient;
+use skep_wire::pb::tenants_client::TenantsClient;
 use tokio::net::{TcpStream, UnixStream};
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
@@ -172,6 +173,14 @@ impl Client {
 
     pub(crate) fn readmission(&self) -> ReadmissionClient<Way> {
         ReadmissionClient::new(self.way())
+    }
+
+    pub(crate) fn tenants(&self) -> TenantsClient<Way> {
+        TenantsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn address(&self) -> &Address {
+        &self.address
     }
 
     fn way(&self) -> Way {

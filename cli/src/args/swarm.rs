@@ -166,6 +166,9 @@ pub(crate) struct SwarmUpdate {
     /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)
     #[arg(long = "wasi-0-3", value_name = "POLICY", value_parser = ["off", "admins", "everyone"])]
     pub(crate) wasi_0_3: Option<String>,
+    /// Domain under which each tenant may route NAME.DOMAIN (empty for none)
+    #[arg(long, value_name = "DOMAIN")]
+    pub(crate) tenant_domain: Option<String>,
     /// Require new images to have a cosign signature by one of these public keys ("" for none)
     #[arg(long, value_name = "FILE")]
     pub(crate) signing_key: Vec<String>,
