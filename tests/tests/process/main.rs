@@ -45,5 +45,6 @@ mod stack;
 mod stores;
 mod templates;
 mod tenant_data;
+mod tenants;
 mod todo;
 mod transcripts;
