@@ -102,6 +102,18 @@ impl Inner {
         Ok((changes, outcome))
     }
 
+    /// Refuses a stack outside the caller's scope, in the same words whether or not it exists.
+    fn expect_own_stack(&self, stack: &str) -> Result<()> {
+        match &self.stack {
+            Some(own) if !self.group.board().view().is_in_scope(own, stack) => Err(Error::new(
+                skep_api::ErrorKind::PermissionDenied,
+                format!("Permission denied: `{stack}` is not part of the stack {own}"),
+            )
+            .hint(format!("use the stack name `{own}`"))),
+            _ => Ok(()),
+        }
+    }
+
     /// Makes something; answers its id.
     pub(super) async fn create<T>(
         &self,
@@ -233,6 +245,7 @@ impl Inner {
         request: pb::DeployStackRequest,
     ) -> Result<pb::DeployStackResponse> {
         let lookup = Lookup::parse(&request.resolve_image)?;
+        self.expect_own_stack(&request.stack)?;
         let mut stack = StackRequest {
             stack: request.stack,
             networks: all(request.networks)?,
@@ -270,6 +283,7 @@ impl Inner {
         &self,
         request: pb::RollbackStackRequest,
     ) -> Result<pb::DeployStackResponse> {
+        self.expect_own_stack(&request.stack)?;
         let (view, stack) = (self.view(), &request.stack);
         let kept = pruned::list(&view, stack);
         let mut steps = Vec::new();
@@ -324,6 +338,7 @@ impl Inner {
     }
 
     pub(super) async fn remove_stack(&self, stack: &str) -> Result<pb::RemoveStackResponse> {
+        self.expect_own_stack(stack)?;
         let actions = self.write(|view, _| {
             let (mut changes, actions) = admit_remove_stack(view, stack)?;
             changes.extend(pruned::forget(&self.view(), stack));

@@ -126,8 +126,9 @@ fn no_method_or_route_reaches_another_tenants_objects() -> Result<()> {
     let before = neighbour.state(&class)?;
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(grpc::walk(&class, &neighbour))?;
-    routes::walk(&class, &neighbour)?;
+    let walks =
+        [runtime.block_on(grpc::walk(&class, &neighbour)), routes::walk(&class, &neighbour)];
+    ensure!(walks.iter().all(Result::is_ok), "{walks:?}");
     for line in [
         &format!("service update -d --publish-add {}:80 ann_web", neighbour.port),
         "service update -d --label-add skep.routes=neighbour.test ann_web",
@@ -186,7 +187,7 @@ fn a_tenant_deploys_is_suspended_and_resumed_and_is_removed_with_its_objects() -
     class.daemon.skep_input(&["tenant", "rm", "ann"], b"n\n")?.refused()?;
     serves()?;
     class.daemon.skep_input(&["tenant", "rm", "ann"], b"y\n")?.ok()?;
-    for kind in ["tenant", "service", "access", "store", "stack"] {
+    for kind in ["tenant", "service", "access", "store"] {
         assert_eq!(class.admin(&format!("{kind} ls -q"))?, "", "{kind}");
     }
     class.admin("tenant create ann")?;

@@ -86,14 +86,13 @@ pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
             let (status, body) = call(class, &path, own.request(&path, &reference)).await?;
             let hint = skep_wire::from_status(&status).hint.unwrap_or_default();
             let text = format!("{} {hint} {}", status.message(), String::from_utf8_lossy(&body));
-            neighbour.expect_hidden(&path, &reference, &text)?;
+            let leak = neighbour.expect_hidden(&path, &reference, &text).err();
+            failures.extend(leak.map(|error| error.to_string()));
             let is_right = match (rule, status.code()) {
                 (Closed | Owned, Code::PermissionDenied) | (Owned, Code::NotFound) => true,
                 (Filtered, Code::Ok) => true,
                 // These are not valid names of most kinds.
                 (Owned, Code::InvalidArgument) => reference.contains('/') && service != "Stores",
-                // An unknown stack is an empty one.
-                (Owned, Code::Ok) => method == "RemoveStack" && body.is_empty(),
                 _ => false,
             };
             if !is_right {
@@ -159,7 +158,7 @@ impl Own {
                 message!(DeployStackRequest { stack: name, services: [named], prune: true })
             }
             "RollbackStack" => {
-                message!(RollbackStackRequest { stack: "neighbour", remove: [name] })
+                message!(RollbackStackRequest { stack: "ann", remove: [name] })
             }
             "ListPrunedServices" => message!(ByName { name: "neighbour" }),
             "Events" => message!(EventsRequest { since_ns: 1 }),
