@@ -52,7 +52,7 @@ fn a_tenant_runs_only_images_that_it_loaded_or_that_a_registry_serves_it() -> Re
     let ann = Tenant::create(&daemon, &format!("ann --registries {host}"))?;
     let bob = Tenant::create(&daemon, "bob")?;
     ann.run("image load exit-code.wasm -t ann/app:1")?.ok()?;
-    let digest = ann.run("image ls -q --no-trunc")?.ok()?.trim().to_owned();
+    let digest = ann.run("image ls --format {{.Digest}}")?.ok()?.trim().to_owned();
     for image in ["ann/app:1", &format!("bob/app@{digest}"), &digest, &digest[7..19]] {
         for command in
             ["service create -d --name bob_a --no-resolve-image", "image rm", "image inspect"]
@@ -103,13 +103,13 @@ fn volumes_and_stores_share_a_quota_and_are_deleted_from_a_node_that_was_off() -
     let output = ann.files("ann_a", "ann_a", "write /d/x secret")?;
     ensure!(output.contains("6 bytes"), "{output}");
     let insert = || sql("insert into t values(zeroblob(1000000))");
-    ensure!(!insert()?.body.contains("limit"));
+    ensure!(!insert()?.body.contains("Error"));
     // The new volume has the quota measured again.
     fs::write(worker.data().join("worker/volumes/ann_a/_data/large"), vec![1; 4 << 20])?;
     let output = ann.files("ann_b", "ann_b", "write /d/x y")?;
     ensure!(output.contains("error"), "{output}");
     let full = insert()?.body;
-    ensure!(full.contains("limit"), "{full}");
+    ensure!(full.contains("DatabaseFull"), "{full}");
 
     ann.run("service create -d --name ann_c --mount src=ann_older,dst=/d ann/files")?.ok()?;
     let tasks = || admin(&manager, "service ps --no-trunc ann_c");
