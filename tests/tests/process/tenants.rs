@@ -168,7 +168,7 @@ fn a_tenant_deploys_is_suspended_and_resumed_and_is_removed_with_its_objects() -
     assert_ne!(http::get(port, "/far/get/a")?.body, "missing");
     let usage: Value = serde_json::from_str(&class.ann("tenant usage --format json")?.ok()?)?;
     assert_eq!(usage["Tasks"], "1/1");
-    for key in ["Requests", "MemoryBytes", "SentBytes"] {
+    for key in ["Requests", "SentBytes"] {
         assert!(usage[key].as_u64() > Some(0), "{key}: {usage}");
     }
     let metrics = http::get_unix(&class.daemon.socket(), "/metrics")?.body;

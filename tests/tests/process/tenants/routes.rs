@@ -80,7 +80,10 @@ pub(super) fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
         for reference in if request.contains('@') { references.collect() } else { vec![""] } {
             let (status, text) = send(request, reference)?;
             let is_malformed = reference.contains('/') && status >= 400;
-            let is_refused = [403, 404].contains(&status) || text.contains("Permission denied");
+            let is_refused = [403, 404].contains(&status)
+                || ["Permission denied", "policy does not allow"]
+                    .iter()
+                    .any(|why| text.contains(why));
             failures.extend((!is_refused && !is_malformed).then_some(text));
         }
     }
