@@ -189,7 +189,6 @@ impl Worker {
         };
         let (engine, identity) = (Arc::new(engine), (node, Place { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
-        let history = history.with_disk(&volumes);
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
         let publisher = publisher.routing(options.route_ports, options.access_log);

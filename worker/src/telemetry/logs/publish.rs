@@ -44,7 +44,8 @@ impl Kept {
         history: &History,
         stores: &Arc<NodeStores>,
     ) -> Self {
-        let (logs, volumes, history) = (logs.clone(), volumes.clone(), history.clone());
+        let history = history.clone().with_disk(volumes);
+        let (logs, volumes) = (logs.clone(), volumes.clone());
         Self { logs, volumes, links: links.cloned(), history, stores: stores.clone() }
     }
 }
