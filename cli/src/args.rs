@@ -293,6 +293,9 @@ pub(crate) struct Daemon {
     /// Disk space that tasks cannot use: a size, or a percentage with a 256 MB minimum (default 5%)
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub(crate) disk_reserve: Option<String>,
+    /// Exit successfully: tells a restarting daemon that this binary adopts its sockets
+    #[arg(long, hide = true)]
+    pub(crate) check_socket_handover: bool,
     /// Feature level to announce, for upgrade tests
     #[arg(long, value_name = "LEVEL", hide = true)]
     pub(crate) feature_level: Option<u32>,

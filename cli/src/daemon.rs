@@ -65,6 +65,9 @@ struct Settings {
 
 /// Runs a node until SIGTERM or SIGINT.
 pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
+    if args.check_socket_handover {
+        return Ok(());
+    }
     let file: Settings =
         args.config.as_deref().map(config_file::read).transpose()?.unwrap_or_default();
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
@@ -112,10 +115,12 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
     let limit = Instant::now() + RESTART_MAX;
     loop {
         tokio::time::sleep(RESTART_PAUSE).await;
-        let now = match client.node().info(pb::InfoRequest {}).await {
-            Ok(info) => info.into_inner(),
-            Err(_) if Instant::now() < limit => continue,
-            Err(_) => {
+        // The socket stays open, so a call waits for the new daemon.
+        let info = async { client.node().info(pb::InfoRequest {}).await };
+        let now = match tokio::time::timeout_at(limit.into(), info).await {
+            Ok(Ok(info)) => info.into_inner(),
+            _ if Instant::now() < limit => continue,
+            _ => {
                 let message = "timed out waiting for the daemon to restart";
                 return Err(CliError::new(message).hint(
                     "check the daemon's log: tasks may still be stopping, or startup may have failed",
@@ -153,20 +158,7 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
 
 fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<NodeConfig> {
     let hosts = if connect.hosts.is_empty() { &file.host } else { &connect.hosts };
-    let mut listen = Vec::new();
-    for host in hosts {
-        listen.push(match Address::parse(host)? {
-            Address::Unix(path) => Listen::Unix(path),
-            Address::Tcp(address) => Listen::Tcp(address),
-            Address::Ssh(_) => {
-                return Err(CliError::new(format!("the daemon cannot listen on {host}"))
-                    .hint("use a unix:// or tcp:// address in -H and SKEP_HOST"));
-            }
-        });
-    }
-    if listen.is_empty() {
-        listen.push(Listen::Unix(skep_node::default_socket()));
-    }
+    let listen = api_sockets(hosts)?;
     let log_max = size("--log-max", args.log_max.or(file.log_max))?;
     let task_memory = args.default_task_memory.or(file.default_task_memory);
     let task_memory = size("--default-task-memory", task_memory)?;
@@ -217,6 +209,38 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
         image_cache_max: image_cache_max.unwrap_or(NodeConfig::IMAGE_CACHE_MAX_DEFAULT),
         feature_level: args.feature_level.unwrap_or(NodeConfig::FEATURE_LEVEL),
     })
+}
+
+fn api_sockets(hosts: &[String]) -> CliResult<Vec<Listen>> {
+    let mut listen = Vec::new();
+    for host in hosts {
+        if host == "fd://" {
+            listen.extend(activated()?);
+            continue;
+        }
+        listen.push(match Address::parse(host)? {
+            Address::Unix(path) => Listen::Unix(path),
+            Address::Tcp(address) => Listen::Tcp(address),
+            Address::Ssh(_) => {
+                return Err(CliError::new(format!("the daemon cannot listen on {host}"))
+                    .hint("use a unix:// or tcp:// address in -H and SKEP_HOST"));
+            }
+        });
+    }
+    if listen.is_empty() {
+        listen.push(Listen::Unix(skep_node::default_socket()));
+    }
+    Ok(listen)
+}
+
+/// The API sockets that systemd opened.
+fn activated() -> CliResult<Vec<Listen>> {
+    let sockets = Listen::activated();
+    if sockets.is_empty() {
+        return Err(CliError::new("-H fd:// needs a Unix socket from systemd, and got none")
+            .hint("start the daemon through a socket unit, or use -H unix://PATH"));
+    }
+    Ok(sockets)
 }
 
 /// The size that a flag gives.

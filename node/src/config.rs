@@ -112,6 +112,14 @@ pub enum Listen {
     Tcp(String),
 }
 
+impl Listen {
+    /// The Unix sockets that systemd passed to this process.
+    pub fn activated() -> Vec<Self> {
+        skep_worker::sockets::inherit();
+        skep_worker::sockets::activated_paths().into_iter().map(Self::Unix).collect()
+    }
+}
+
 /// PEM files for `tcp://`.
 #[derive(Debug, Clone)]
 pub struct TlsFiles {

@@ -5,9 +5,9 @@
 //! started by, so that a link or a file that was exchanged leads to the new one.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -19,19 +19,9 @@ use tokio_util::sync::CancellationToken;
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after a request for it the node begins to stop: its answer has to get out first.
 const ANSWER_PAUSE: Duration = Duration::from_millis(100);
-/// A binary that adopts sockets prints this name if a variable of this name is set. Any other binary
-/// would find its ports taken by the sockets that it inherited.
-const PROBE: &str = "SKEP_ADOPTS_SOCKETS";
-
-/// Adopts the listening sockets from systemd, or from before a restart. Call it at the start of
-/// `main`; otherwise a restart closes the sockets and refuses connections for a moment.
-pub fn inherit_sockets() {
-    if std::env::var_os(PROBE).is_some() {
-        // If this fails, the restart only goes without a handover.
-        let _ = writeln!(io::stdout(), "{PROBE}");
-    }
-    sockets::inherit();
-}
+/// Succeeds only with a binary that adopts sockets. Any other would find its ports taken by the
+/// sockets that it inherited.
+const PROBE: [&str; 2] = ["daemon", "--check-socket-handover"];
 
 /// What a node does after it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,18 +72,9 @@ impl Restart {
     /// down.
     pub(crate) async fn ask(&self) -> Result<()> {
         let (program, _) = command_line();
-        let mut version = tokio::process::Command::new(&program);
-        version.arg("--version").stdin(Stdio::null()).env(PROBE, "1").kill_on_drop(true);
-        let ran = tokio::time::timeout(VERSION_TIMEOUT, version.output()).await;
-        let trouble = match ran {
-            Ok(Ok(output)) if output.status.success() => {
-                let adopts = String::from_utf8_lossy(&output.stdout).contains(PROBE);
-                self.hands_over.store(adopts, Ordering::Relaxed);
-                None
-            }
-            Ok(Ok(output)) => Some(output.status.to_string()),
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("it does not respond".to_owned()),
+        let trouble = match try_binary(&["--version"]).await {
+            Ok(status) => (!status.success()).then(|| status.to_string()),
+            Err(error) => Some(error.to_string()),
         };
         if let Some(trouble) = trouble {
             let program = program.to_string_lossy();
@@ -102,6 +83,8 @@ impl Restart {
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
                 .hint("install a binary that runs on this machine, then try again"));
         }
+        let adopts = try_binary(&PROBE).await.is_ok_and(|status| status.success());
+        self.hands_over.store(adopts, Ordering::Relaxed);
         let asked = self.asked.clone();
         tokio::spawn(async move {
             tokio::time::sleep(ANSWER_PAUSE).await;
@@ -118,6 +101,14 @@ pub fn start_anew() -> io::Error {
     let mut command = Command::new(program);
     sockets::pass_on(&mut command);
     command.args(args).exec()
+}
+
+/// Runs the binary that a restart would execute.
+async fn try_binary(args: &[&str]) -> io::Result<ExitStatus> {
+    let mut command = tokio::process::Command::new(command_line().0);
+    command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let ran = tokio::time::timeout(VERSION_TIMEOUT, command.kill_on_drop(true).status()).await;
+    ran.map_err(|_| io::Error::other("it does not respond"))?
 }
 
 fn command_line() -> (OsString, impl Iterator<Item = OsString>) {

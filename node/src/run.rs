@@ -43,6 +43,7 @@ pub async fn run_with(
     options: NodeOptions,
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
+    sockets::inherit();
     host_ports::check(&config, &options)?;
     auto_join::check(&options)?;
     metrics::panics::install_hook();

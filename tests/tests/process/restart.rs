@@ -74,7 +74,7 @@ fn a_binary_that_adopts_no_sockets_finds_its_ports_free() -> Result<()> {
     let mut daemon = serve(Setup { binary: Some(link.clone()), ..Setup::default() }, port)?;
     daemon.set_binary(binary()?);
     let script = format!(
-        "#!/bin/sh\nunset SKEP_ADOPTS_SOCKETS SKEP_SOCKETS\nexec '{}' \"$@\"\n",
+        "#!/bin/sh\n[ $2. = --check-socket-handover. ] && exit 125\nunset SKEP_SOCKETS\nexec '{}' \"$@\"\n",
         binary()?.display()
     );
     // A file that this process wrote could still be open in a forked child, and so not executable.

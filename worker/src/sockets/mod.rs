@@ -56,8 +56,8 @@ enum Address {
     Unix(PathBuf),
 }
 
-/// Adopts the sockets that systemd or the previous binary passed to this process. Call it at the
-/// start of `main`, so that no child process inherits them.
+/// Adopts the sockets that systemd or the previous binary passed to this process. Call it before
+/// starting a child process, which would inherit them. A second call adopts nothing.
 pub fn inherit() {
     let [handed_over, activated] = descriptors(std::process::id(), |name| std::env::var(name).ok());
     if !handed_over.is_empty() || !activated.is_empty() {
