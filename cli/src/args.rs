@@ -281,6 +281,8 @@ pub(crate) struct Daemon {
     /// TCP port of this machine that tasks may reach as host.docker.internal (default none)
     #[arg(long = "allow-host-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) allow_host_ports: Vec<u16>,
+    #[command(flatten)]
+    pub(crate) join: crate::daemon::join::JoinFlags,
     /// Port for routes over HTTP, opened once a route exists; 0 disables it (default 80)
     #[arg(long, value_name = "PORT")]
     pub(crate) http_port: Option<u16>,

@@ -1,6 +1,7 @@
 //! `skep daemon`: settings from flags and `--config FILE`, then the node.
 
 mod config_file;
+pub(crate) mod join;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -27,6 +28,11 @@ struct Settings {
     host: Vec<String>,
     data_root: Option<PathBuf>,
     node_name: Option<String>,
+    join: Option<join::Managers>,
+    join_token: Option<String>,
+    join_token_file: Option<PathBuf>,
+    advertise_addr: Option<String>,
+    listen_addr: Option<String>,
     ingress_addr: Option<std::net::IpAddr>,
     metrics_addr: Option<std::net::SocketAddr>,
     otlp: Option<String>,
@@ -143,6 +149,7 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
 
 fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     let mut options = NodeOptions::default();
+    args.join.clone().apply(file, &mut options);
     options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
     let ports = &mut options.route_ports;
