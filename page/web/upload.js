@@ -80,7 +80,7 @@ async function deploy(file, stack, tag, changed) {
   if (serviceNamed(service)) {
     done = await post("/api/act", { act: "image", service, image });
   } else {
-    const rest = kind === "http" || port ? await expose(name, Number(port)) : { deploy: { restart_policy: { condition: "on-failure" } } };
+    const rest = kind === "wasi:http/proxy" || port ? await expose(name, Number(port)) : { deploy: { restart_policy: { condition: "on-failure" } } };
     const compose = JSON.stringify({ services: { [name]: { image, ...rest } } });
     done = await post("/api/deploy", { stack, compose, then: "deploy" });
   }

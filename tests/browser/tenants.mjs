@@ -44,8 +44,8 @@ async function visit(page, name) {
   await site.close();
 }
 
-const [token] = /skep_\w{20,}/.exec(skep(`tenant create ann --ports ${PORT} --services 2`));
-skep("tenant create bob");
+const token = skep(`tenant create -q ann --ports ${PORT} --services 2`);
+skep("tenant create -q bob");
 const admin = await open(skep("ui"), { width: 1400, height: 800 });
 const { origin } = new URL(admin.url());
 
