@@ -44,8 +44,10 @@ fn tenant(tenant: &pb::Tenant) -> Value {
 
 fn quota(row: &pb::QuotaUse) -> Option<Value> {
     let quota = Quota::named(&row.name)?;
-    let text = match row.used {
-        Some(_) => format!("{} of {}", quota.format(row.used), quota.format(row.limit)),
+    let step = if matches!(quota, Quota::Cpus) { 1_000_000 } else { 1 };
+    let rounded = row.used.map(|used| used - used % step);
+    let text = match rounded {
+        Some(_) => format!("{} of {}", quota.format(rounded), quota.format(row.limit)),
         None => format!("limit {}", quota.format(row.limit)),
     };
     let (name, help) = (quota.name(), quota.help());

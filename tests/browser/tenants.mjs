@@ -40,6 +40,10 @@ async function visit(page, name) {
   const opened = page.context().waitForEvent("page");
   await page.getByRole("link", { name }).click();
   const site = await opened;
+  const url = await page.getByRole("link", { name }).getAttribute("href");
+  // The node may open the port a moment after the managers list it.
+  const deadline = Date.now() + 60_000;
+  while (!(await site.goto(url).catch(() => null))?.ok()) assert.ok(Date.now() < deadline, url);
   await site.getByText("Hello from").waitFor();
   await site.close();
 }

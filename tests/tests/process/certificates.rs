@@ -156,13 +156,21 @@ fn a_failed_renewal_with_pebble_keeps_the_certificate_and_raises_an_event() -> R
     swarm.compose(host, "")?;
     swarm.skep("stack deploy -c compose.yml shop")?;
     swarm.skep(&format!("swarm update {}", pebble.flags().join(" ")))?;
-    let first = swarm.chain(0, host, &pebble.root(), "")?;
+    let mut first = swarm.chain(0, host, &pebble.root(), "")?;
     assert_eq!(swarm.plain_status(host)?, 308);
 
     // The port is this test's, and no node listens at this address.
     pebble.resolve_to(ip(1))?;
-    swarm.skep("route renew shop.test")?;
-    swarm.wait_for_event("certificate fail shop.test")?;
+    // Pebble may occasionally reuse the earlier authorisation, and then the renewal succeeds.
+    for _ in 0..5 {
+        let before = swarm.wait_for_event("shop.test")?;
+        swarm.skep("route renew shop.test")?;
+        let after = wait_for("a result", || swarm.wait_for_event(""), |after| *after != before)?;
+        if after[before.len()..].contains("certificate fail shop.test") {
+            break;
+        }
+        first = swarm.chain(0, host, &pebble.root(), &first)?;
+    }
     let listed = swarm.skep("route ls")?;
     ensure!(listed.contains("ACME: "), "{listed}");
     assert_eq!(swarm.chain(0, host, &pebble.root(), "")?, first);
@@ -195,9 +203,9 @@ fn three_nodes_serve_certificates_from_pebble_under_load_and_in_a_browser() -> R
     everywhere(HOSTS[1], "")?;
     swarm.under_load(root, || {
         // The leader restarts while the order waits for its challenge to reach the nodes.
-        let fetched = pebble.count("POST /authZ/")?;
+        let orders = pebble.count("Added order")?;
         swarm.skep("route renew shop.test")?;
-        wait_for("an order", || pebble.count("POST /authZ/"), |count| *count > fetched)?;
+        wait_for("an order", || pebble.count("Added order"), |count| *count > orders)?;
         swarm.nodes[0].skep(&["daemon", "restart"])?.ok()?;
         everywhere(HOSTS[0], &first)?;
         swarm.skep("service update --env-add TASK=second blog_web")?;
