@@ -85,24 +85,9 @@ pub async fn run_with(
         error = place::follow_machine(&swarm) => return Err(error),
         never = garbage_collection::keep(&swarm) => match never {},
     };
-    match ending {
-        Ending::Stopped => {
-            tracing::info!("stopping");
-            system::notify("STOPPING=1");
-        }
-        Ending::Returns => {
-            tracing::info!("stopping for a restart");
-            system::notify_reloading();
-            swarm.restart().hand_over().await;
-        }
-    }
+    let parting = prepare_stop(&swarm, ending).await;
     serving.cancel();
-    swarm
-        .stop(match ending {
-            Ending::Stopped => Parting::Stops,
-            Ending::Returns => Parting::Returns,
-        })
-        .await;
+    swarm.stop(parting).await;
     if let Some(otlp) = &swarm.machine().otlp {
         otlp.finish().await;
     }
@@ -112,6 +97,23 @@ pub async fn run_with(
     }
     remove_sockets(&config, ending);
     Ok(ending)
+}
+
+/// Notifies the service manager, and hands the sockets over before a restart.
+async fn prepare_stop(swarm: &Swarm, ending: Ending) -> Parting {
+    match ending {
+        Ending::Stopped => {
+            tracing::info!("stopping");
+            system::notify("STOPPING=1");
+            Parting::Stops
+        }
+        Ending::Returns => {
+            tracing::info!("stopping for a restart");
+            system::notify_reloading();
+            swarm.restart().hand_over().await;
+            Parting::Returns
+        }
+    }
 }
 
 fn remove_sockets(config: &NodeConfig, ending: Ending) {
