@@ -5,6 +5,7 @@
 //! | a running task is replaced by one with another image digest | the new task is held beside it |
 //! | the new task is prepared | the old task is told to stop; the new one starts after that |
 //! | the new task is rejected | the old task keeps running |
+//! | the old task stays on a node that is down | the new one is held until the node returns |
 //! | no node has room for the new task beside the old one | the old task is told to stop |
 //! | `--compat=swarm` | the old task is told to stop at once |
 
@@ -15,7 +16,7 @@ use skep_api::{
 
 use super::filter::Filter;
 use super::place::verdicts;
-use super::{is_up_to_date, restart};
+use super::{disconnect, is_up_to_date, restart};
 use crate::store::View;
 
 /// The running task of `slot` that stays until a task of `spec` is prepared.
@@ -27,7 +28,7 @@ pub(super) fn kept<'a>(
 ) -> Option<&'a Task> {
     view.tasks_in(service.id, slot).find(|old| {
         (old.desired, old.status.state) == (TaskState::Running, TaskState::Running)
-            && restart::may_run(view, old)
+            && (restart::may_run(view, old) || disconnect::stays(view, old))
             && changes_image(view, old, spec)
             && !is_up_to_date(view, service, old)
     })
@@ -45,6 +46,9 @@ pub(crate) fn predecessor<'a>(view: &'a View, task: &Task) -> Option<&'a Task> {
 
 /// Whether `task` is prepared, or cannot be while `old` runs.
 pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
+    if disconnect::stays(view, old) {
+        return false;
+    }
     if task.node.is_some() || task.status.err.is_empty() {
         return task.status.state >= TaskState::Ready;
     }

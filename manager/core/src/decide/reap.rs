@@ -12,14 +12,14 @@
 //! - the newest task of a slot: it says that the slot was given up;
 //! - tasks that count as attempts of the slot's spec version, as many as there may be;
 //! - the task that the last update made: that one may be under way, and count its failures;
-//! - what a job completed in its current iteration.
+//! - what a job completed in the slot's latest iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails for ever must
 //! not fill the managers' memory. With `--compat=swarm`, they all stay until the next iteration.
 
 use skep_api::{Compat, Origin, Task, TaskState};
 
-use super::{SlotKey, job, restart};
+use super::{SlotKey, restart};
 use crate::change::{Change, Key};
 use crate::store::View;
 
@@ -114,7 +114,8 @@ impl<'a> Kept<'a> {
         let by_update = is_of_update(task)
             && !later.any(|t| is_of_update(t) && t.meta.created_at > task.meta.created_at);
         // Whatever was wanted of it in the end: its slot is done.
-        let is_current = self.view.service(task.service).is_some_and(|s| job::is_current(s, task));
+        let is_current = self.view.service(task.service).is_some_and(|s| s.job.is_some())
+            && task.job_iteration == self.newest.job_iteration;
         by_update || (is_current && task.status.state == TaskState::Complete)
     }
 }

@@ -80,6 +80,7 @@ fn may_move(view: &View, service: &Service) -> bool {
         // Nobody has more of it than any other could have: asked before its tasks are.
         && view.spread_of(service.id).any(|(_, count)| count > 1)
         && is_settled(view, service)
+        && super::disconnect::staying(view, service).next().is_none()
 }
 
 /// Whether every slot of a service has one task, of its current spec, that runs, and nothing else of

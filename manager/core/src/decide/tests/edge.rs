@@ -123,6 +123,16 @@ fn an_update_survives_disconnections_during_its_fetch() {
 }
 
 #[test]
+fn neither_an_interrupted_fetch_nor_rebalancing_displaces_a_staying_task() {
+    let mut swarm = running(&format!("svc web image=web@1 {STAYS}\nrun\nnode n2"));
+    let cut = "update web image=web@2\ndecide\nnode n1 down\nrun";
+    assert_eq!(desired(&mut swarm, "web.1", cut), [Running, Ready]);
+    let mut swarm = running(&format!("svc web replicas=4 label=skep.rebalance:true {STAYS}"));
+    swarm.run("node n1 down\nnode n2\nwait 999\nrun");
+    assert_eq!(swarm.view().tasks_len(), 4);
+}
+
+#[test]
 fn the_old_task_runs_until_the_new_image_is_prepared_on_its_node() {
     for more in ["", "host-port=80:80", "max-per-node=1"] {
         let mut swarm = running(&format!("node n2\nsvc web image=web@1 {more}"));
