@@ -32,10 +32,12 @@ pub(super) fn delay(view: &View, task: &Task, policy: &RestartPolicy) -> Duratio
 }
 
 /// Ends the back-off of a task that was prepared after its predecessor could not be.
-pub(super) fn cut_short(view: &View, service: &Service, task: &Task, now: Time) -> Option<Change> {
+pub(super) fn cut_short(view: &View, task: &Task, now: Time) -> Option<Change> {
     let is_cured = task.origin == Origin::Move && task.status.state == TaskState::Ready;
-    let start = now.after(service.spec.task.restart.delay);
-    (is_cured && held_until(task)? > start && applies(view, service, task))
+    // Its own spec decides, because a change of the service does not mark this slot.
+    let spec = view.spec_of(task)?;
+    let start = now.after(spec.task.restart.delay);
+    (is_cured && held_until(task)? > start && spec.backs_off() && view.compat() == Compat::Skep)
         .then(|| Change::Update(Object::Task(Task { start_after: Some(start), ..task.clone() })))
 }
 

@@ -68,7 +68,7 @@ pub(crate) fn reconcile(
 
     let mut changes: Vec<_> = lost.iter().map(|task| shut(task)).collect();
     // Before any other change to these tasks: it writes them whole.
-    changes.extend(live.iter().filter_map(|task| backoff::cut_short(view, service, task, now)));
+    changes.extend(live.iter().filter_map(|task| backoff::cut_short(view, task, now)));
     changes.extend(succeeded(view, service, &live, &lost).map(shut));
     let last = lost.iter().max_by_key(|task| (task.meta.created_at, task.id));
     if let Some(last) = last.filter(|last| {

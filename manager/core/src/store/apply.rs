@@ -238,7 +238,9 @@ impl Tables {
             Object::Deed(o) => update(&mut self.deeds, o, meta)?,
             Object::Service(o) => {
                 let stored = self.services.check_update(o)?;
+                // Any write wakes a sleeping service, which then needs tasks.
                 let same = stored.spec_version == o.spec_version
+                    && !stored.is_asleep()
                     && stored.job.map(|job| job.iteration) == o.job.map(|job| job.iteration);
                 let (meta, before) = (meta(&stored.meta), stored.job);
                 let demand = automation::kept_demand(stored, o);
