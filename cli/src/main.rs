@@ -66,6 +66,7 @@ fn main() -> ExitCode {
     if let Some(done) = skep_node::compile_if_asked() {
         return done;
     }
+    skep_node::configure_heap();
     skep_node::use_built_in_resolvers();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,

@@ -45,5 +45,5 @@ pub use restart::{Ending, start_anew};
 pub use run::{run, run_with, stop_signal};
 #[cfg(feature = "compiler")]
 pub use skep_runtime::compile_if_asked;
-pub use skep_runtime::{DiskReserve, use_built_in_resolvers};
+pub use skep_runtime::{DiskReserve, configure_heap, use_built_in_resolvers};
 pub use skep_worker::AccessLog;

@@ -84,7 +84,7 @@ pub use datagram::{DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, Inbo
 pub use files::{
     DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };
-pub use heap::give_back_memory;
+pub use heap::{configure_heap, give_back_memory};
 pub use http::{
     Forwarded, HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError,
     UploadWatch, Visit, http_server,
