@@ -5,12 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 use crate::Digest;
 
 /// An app. It has either HTTP routes or one command.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct App {
     /// The components that a trigger uses; never empty. A command app has exactly one.
@@ -24,7 +22,7 @@ pub struct App {
 }
 
 /// One component of an app.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AppComponent {
     /// Its name, unique in the app.
@@ -63,7 +61,7 @@ impl AppComponent {
 }
 
 /// An HTTP route.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppRoute {
     /// The pattern as written: `/exact`, `/users/:id` or `/prefix/...`.
     pub pattern: String,
@@ -72,7 +70,7 @@ pub struct AppRoute {
 }
 
 /// The handler of a route.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RouteHandler {
     /// The component at this index of [`App::components`].
     Component(usize),
@@ -88,7 +86,7 @@ pub enum RouteHandler {
 }
 
 /// A variable that an app declares.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AppVariable {
     /// The value if the service sets none. A variable without a default is required.
     pub default: Option<String>,

@@ -3,7 +3,6 @@
 //! Tokens and certificates are made here, and managers are told their digests alone.
 
 mod certificate;
-mod tenant;
 
 use std::time::Duration;
 
@@ -32,11 +31,7 @@ const COLUMNS: &[Column] = &[
     ("CreatedAt", "CREATED"),
 ];
 
-pub(crate) async fn run(client: &Client, verb: args::AccessVerb) -> CliResult<()> {
-    let verb = match verb {
-        args::AccessVerb::Access(verb) => verb,
-        args::AccessVerb::Tenant(verb) => return Box::pin(tenant::run(client, verb)).await,
-    };
+pub(crate) async fn run(client: &Client, verb: args::Access) -> CliResult<()> {
     match verb {
         args::Access::Create(create) => make(client, create).await,
         args::Access::Ls(args) => ls(client, &args).await,
@@ -89,7 +84,7 @@ fn token() -> CliResult<String> {
 }
 
 /// Reads `30d`, or what Go takes for a duration, in nanoseconds.
-pub(crate) fn lifetime(text: &str) -> CliResult<u64> {
+fn lifetime(text: &str) -> CliResult<u64> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
     let parsed = match days {
         Some(days) => Ok(Duration::from_secs(u64::from(days) * 24 * 3600)),

@@ -18,10 +18,6 @@ pub(crate) struct Waits {
     pub(crate) egress: String,
     /// The services that keep it from its first start.
     pub(crate) dependencies: Vec<String>,
-    /// The runs of a scheduled job.
-    pub(crate) schedule: Option<pb::ScheduleStatus>,
-    /// The nodes that are down and keep tasks of the service.
-    pub(crate) disconnected_nodes: Vec<String>,
 }
 
 impl Waits {
@@ -62,8 +58,6 @@ impl Waits {
         self.update.extend(told.update);
         self.egress = told.egress;
         self.dependencies = told.unmet_dependencies;
-        self.schedule = told.schedule;
-        self.disconnected_nodes = told.disconnected_nodes;
         Ok(())
     }
 

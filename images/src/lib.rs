@@ -20,7 +20,6 @@ mod artifact;
 mod auth;
 mod blobs;
 mod component;
-mod cosign;
 mod error;
 mod files;
 mod index;
@@ -39,6 +38,6 @@ pub use layout::ProcessDefaults;
 pub use progress::{Progress, ProgressStep, Silent, Transfer};
 pub use registry::RegistryOptions;
 pub use store::{
-    BlobSource, Downloader, Force, ImageStore, ImagesConfig, LocalComponent, Outbox, Pieces, Prune,
-    Pruned, Removed, Requirements, Resolved, RunnableImage, RunnablePart, Saved, Tidy,
+    BlobSource, Force, ImageStore, ImagesConfig, LocalComponent, Pieces, Prune, Pruned, Removed,
+    Requirements, Resolved, RunnableImage, RunnablePart, Saved, Tidy,
 };

@@ -68,9 +68,7 @@ pub trait Answerer: Send {
 }
 
 /// Why a network refused.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
     /// The name means nothing to this task.
     #[error("no such name")]

@@ -22,8 +22,6 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("npm", &["in_javascript", "in_a_browser"]),
     ("chromium", &["in_a_browser"]),
     ("docker-registry", &["registry"]),
-    ("pebble", &["pebble"]),
-    ("curl", &["certificates::"]),
     ("skopeo", &["registry"]),
     ("promtool", &["metrics::"]),
     ("redis-server", &["redis"]),

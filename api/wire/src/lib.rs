@@ -16,7 +16,6 @@ mod field;
 mod grant;
 mod image;
 mod object;
-mod packed;
 mod redact;
 mod request_limits;
 mod secrecy;
@@ -27,7 +26,6 @@ mod task;
 mod usage;
 
 pub use error::WireError;
-pub use packed::{SharedItem, Unpacker};
 pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};
 pub use status::{from_status, to_status};

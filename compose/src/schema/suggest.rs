@@ -20,7 +20,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("content", NEWER),
     ("environment", NEWER),
 ];
-const NEWER: &str = "this key is from the Compose Specification; omit --compat=swarm to use it";
+const NEWER: &str =
+    "it is of today's compose specification, which is read too unless --compat=swarm is given";
 
 /// For a key that the object does not have.
 pub(crate) fn for_unknown(key: &str, object: &Object, minor: u8) -> Option<String> {

@@ -109,7 +109,9 @@ fn import(model: Value, root: &mut Map<String, Value>) -> Result<(), ComposeErro
                     return Err(ComposeError::new(format!(
                         "{section}.{name} conflicts with imported resource"
                     ))
-                    .hint("rename one of them, or merge the file with another -c"));
+                    .hint(
+                        "give one of them another name, or put the file over with a further -c",
+                    ));
                 }
             }
         }

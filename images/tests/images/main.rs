@@ -11,7 +11,5 @@ mod protocol;
 mod published;
 mod registry;
 mod repair;
-mod signatures;
-mod tenants;
 mod tokens;
 mod wasm;

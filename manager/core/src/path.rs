@@ -14,7 +14,7 @@ pub(crate) enum PathError {
     Parent,
     #[error("must not contain a NUL character")]
     Nul,
-    #[error("is the root directory")]
+    #[error("names the root folder")]
     Root,
     #[error("is longer than 4095 bytes")]
     TooLong,

@@ -1,7 +1,5 @@
 //! The authority as nodes and strangers meet it.
 
-mod readmission;
-
 use std::sync::Arc;
 use std::time::Duration;
 

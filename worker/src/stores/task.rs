@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::redis::Redis;
 use super::remote::{exchange, from_wire};
-use super::sql::{INTERRUPTED, MEMORY_BYTES_MAX, Session, is_rollback};
+use super::sql::{MEMORY_BYTES_MAX, Session};
 use super::{
     KEY_BYTES_MAX, NodeStores, Request, Response, check_limits, check_size, failed, in_time, lock,
 };
@@ -269,7 +269,9 @@ impl KeyValueStore for Handle {
 
 impl SqlHandle {
     async fn call(&self, statement: pb::SqlStatement) -> StoreResult<Response> {
-        let is_rollback = is_rollback(&statement.text);
+        let command = statement.text.trim().trim_end_matches(';');
+        let is_rollback =
+            ["ROLLBACK", "ROLLBACK TRANSACTION"].iter().any(|it| it.eq_ignore_ascii_case(command));
         let request = Request::Sql(statement);
         check_limits(&request)?;
         let mut state = self.state.lock().await;
@@ -282,7 +284,7 @@ impl SqlHandle {
             }
             // A new connection would commit the rest of the transaction statement by statement.
             None if state.in_transaction => {
-                return Err(failed(INTERRUPTED));
+                return Err(failed("the transaction was interrupted; run ROLLBACK to continue"));
             }
             None => {
                 let permit = self.store.client.connections.clone().acquire_owned().await;

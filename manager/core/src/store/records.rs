@@ -29,15 +29,9 @@ impl View {
 
     /// All records of this kind with their keys, in no particular order.
     pub fn records<T: Record>(&self) -> impl Iterator<Item = (&str, T)> {
-        self.encoded_records::<T>().filter_map(|(key, stored)| {
-            Some((key, serde_json::from_slice(&stored.spec.data).ok()?))
-        })
-    }
-
-    /// Like [`Self::records`], without decoding them.
-    pub(crate) fn encoded_records<T: Record>(&self) -> impl Iterator<Item = (&str, &Config)> {
         self.tables().records.iter().filter_map(|stored| {
-            Some((stored.spec.name.strip_prefix(T::KIND)?.strip_prefix('/')?, &**stored))
+            let key = stored.spec.name.strip_prefix(T::KIND)?.strip_prefix('/')?;
+            Some((key, serde_json::from_slice(&stored.spec.data).ok()?))
         })
     }
 

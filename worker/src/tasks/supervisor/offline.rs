@@ -95,9 +95,7 @@ impl Keeper {
         let Some(writing) = &mut self.writing else { return };
         match writing.await {
             Ok(keep) => self.keep = Some(keep),
-            Err(panic) => {
-                tracing::error!(%panic, "assignments are not cached for an offline start")
-            }
+            Err(panic) => tracing::error!(%panic, "nothing is kept for a start without managers"),
         }
         self.writing = None;
         self.rest_until = Instant::now() + (self.began.elapsed() * REST_TIMES).max(REST_MIN);
@@ -111,7 +109,7 @@ impl Keeper {
         let Some(mut keep) = self.keep.take() else { return };
         self.writing = Some(tokio::task::spawn_blocking(move || {
             if let Err(error) = keep.write(&kept) {
-                tracing::warn!(%error, "cannot cache the assignments for an offline start");
+                tracing::warn!(%error, "this node can't keep what it would start by without managers");
             }
             keep
         }));
@@ -158,7 +156,7 @@ impl<E: Engine> Supervisor<E> {
         let Some(kept) = self.keeper.read().await else { return };
         tracing::warn!(
             heard_at = %kept.heard_at,
-            "no manager is reachable; running the cached assignments"
+            "no manager is in reach: this node goes by what it was told last"
         );
         self.keeper.judged.go_on_from(kept.stored_at);
         self.keeper.changed = true;

@@ -2,8 +2,6 @@
 
 mod addresses;
 mod amid;
-mod autoscaling;
-mod edge;
 mod enforcer;
 mod everywhere;
 mod faults;
@@ -24,7 +22,6 @@ mod restarts;
 mod rollback;
 mod rolling;
 mod rotations;
-mod schedules;
 mod sleeping;
 mod updates;
 mod waiting;
