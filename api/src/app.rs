@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::Digest;
 
 /// An app. It has either HTTP routes or one command.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct App {
     /// The components that a trigger uses; never empty. A command app has exactly one.
@@ -22,7 +24,7 @@ pub struct App {
 }
 
 /// One component of an app.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AppComponent {
     /// Its name, unique in the app.
@@ -61,7 +63,7 @@ impl AppComponent {
 }
 
 /// An HTTP route.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppRoute {
     /// The pattern as written: `/exact`, `/users/:id` or `/prefix/...`.
     pub pattern: String,
@@ -70,7 +72,7 @@ pub struct AppRoute {
 }
 
 /// The handler of a route.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RouteHandler {
     /// The component at this index of [`App::components`].
     Component(usize),
@@ -86,7 +88,7 @@ pub enum RouteHandler {
 }
 
 /// A variable that an app declares.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AppVariable {
     /// The value if the service sets none. A variable without a default is required.
     pub default: Option<String>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Mode, Service, ServiceOptions, Time, parse_duration};
+use crate::{Autoscale, Mode, Service, ServiceOptions, Time, parse_duration};
 
 /// `skep.scale_to_zero`: the service sleeps while nobody uses it, and grows with its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,35 +29,47 @@ impl ScaleToZero {
     /// Reads `idle=60s,max=4`, or `{"idle":"60s","max":4}`, which is what a map in a compose file
     /// becomes.
     pub fn parse(text: &str) -> Option<Self> {
+        Self::stated(text).map(|(idle, max)| Self { idle, max: max.unwrap_or(1) })
+    }
+
+    /// The idle time, and the maximum if `text` states one.
+    pub(crate) fn stated(text: &str) -> Option<(Duration, Option<u64>)> {
         let text = text.trim().trim_start_matches('{').trim_end_matches('}');
-        let (mut idle, mut max) = (None, 1);
+        let (mut idle, mut max) = (None, None);
         for field in text.split(',') {
             let (key, value) = field.split_once(['=', ':'])?;
             let [key, value] = [key, value].map(|word| word.trim().trim_matches('"'));
             match key {
                 "idle" => idle = parse_duration(value).ok().filter(|idle| *idle >= Self::IDLE_MIN),
-                "max" => max = value.parse().ok().filter(|max| *max > 0)?,
+                "max" => max = Some(value.parse().ok().filter(|max| *max > 0)?),
                 _ => return None,
             }
         }
-        Some(Self { idle: idle?, max })
+        Some((idle?, max))
     }
 }
 
 impl Service {
     /// When it sleeps, if it ever does.
     pub fn scale_to_zero(&self) -> Option<ScaleToZero> {
-        // Most services have no such label.
-        self.spec
-            .labels
-            .get(ServiceOptions::SCALE_TO_ZERO)
-            .and_then(|text| ScaleToZero::parse(text))
+        let label = self.spec.labels.get(ServiceOptions::SCALE_TO_ZERO);
+        let stated = label.and_then(|text| ScaleToZero::parse(text));
+        let Some(policy) = self.spec.autoscale() else { return stated };
+        let implied = (policy.min == 0).then_some(Autoscale::IDLE_DEFAULT);
+        let idle = stated.map(|stated| stated.idle).or(implied)?;
+        Some(ScaleToZero { idle, max: policy.max })
     }
 
     /// How many tasks a replicated service is to have now: its replicas, unless it sleeps or its clients
     /// have use for more. Whoever writes a service wakes it, so that it is seen whether it runs.
     pub fn replicas(&self) -> Option<u64> {
         let Mode::Replicated { replicas } = self.spec.mode else { return None };
+        if let Some(policy) = self.spec.autoscale() {
+            let tasks = self.demand.map_or(replicas, |demand| demand.tasks);
+            let is_written = self.demand.is_some_and(|demand| demand.at < self.meta.updated_at);
+            let sleeps = tasks == 0 && !is_written && self.scale_to_zero().is_some();
+            return Some(if sleeps { 0 } else { tasks.clamp(policy.floor(), policy.max) });
+        }
         let (Some(scale), Some(demand)) = (self.scale_to_zero(), self.demand) else {
             return Some(replicas);
         };

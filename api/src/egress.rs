@@ -47,7 +47,7 @@ impl Destination {
                 Self::LIST_MAX,
                 list.len()
             ))
-            .hint("name them together: `*.example.com:443`"));
+            .hint("combine them with a wildcard, such as `*.example.com:443`"));
         }
         Ok(list)
     }
@@ -62,6 +62,18 @@ impl Destination {
             }
             Host::Addr(_) => false,
         }
+    }
+
+    /// The places that both destinations allow, if there are any.
+    pub fn intersect(&self, other: &Self) -> Option<Self> {
+        let covers = |wide: &Self, narrow: &Self| match (&wide.host, &narrow.host) {
+            (Host::Any, _) => true,
+            (Host::Below(_), Host::Name(name) | Host::Below(name)) if wide.names(name) => true,
+            (wide, narrow) => wide == narrow,
+        };
+        let (_, narrow) = [(self, other), (other, self)].into_iter().find(|(a, b)| covers(a, b))?;
+        let ports_agree = self.port.zip(other.port).is_none_or(|(a, b)| a == b);
+        ports_agree.then(|| Self { host: narrow.host.clone(), port: self.port.or(other.port) })
     }
 
     /// Whether a connection may go there: to an address in its canonical form, which `name` led to
@@ -99,14 +111,14 @@ impl FromStr for Destination {
         let host = match (host.as_str(), v6) {
             ("*", _) => Host::Any,
             (_, Some(v6)) => {
-                let addr: Ipv6Addr = v6.parse().map_err(|_| refused("that is no IPv6 address"))?;
+                let addr: Ipv6Addr = v6.parse().map_err(|_| refused("invalid IPv6 address"))?;
                 Host::Addr(IpAddr::V6(addr).to_canonical())
             }
             (name, None) => match (name.parse::<Ipv4Addr>(), name.strip_prefix("*.")) {
                 (Ok(addr), _) => Host::Addr(addr.into()),
                 (_, Some(parent)) if is_name(parent) => Host::Below(parent.to_owned()),
                 (_, None) if is_name(name) => Host::Name(name.to_owned()),
-                _ => return Err(refused("that is no name of a host")),
+                _ => return Err(refused("invalid host name")),
             },
         };
         Ok(Self { host, port })
@@ -115,7 +127,7 @@ impl FromStr for Destination {
 
 /// Whether that may be a name of DNS. One that ends with a number is an address that somebody got
 /// wrong, `10.0.0` or `0x7f000001`.
-fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     let is_part = |part: &str| {
         let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         !part.is_empty() && part.len() <= 63 && part.chars().all(known)
@@ -171,15 +183,15 @@ mod tests {
             ("example.com", "there is no port"),
             ("example.com:0", "a port is a number"),
             ("example.com:http", "a port is a number"),
-            ("https://example.com:443", "no name of a host"),
-            ("exa mple.com:443", "no name of a host"),
-            ("*example.com:443", "no name of a host"),
-            ("a.*.com:443", "no name of a host"),
-            ("10.0.0:443", "no name of a host"),
-            ("0x7f000001:443", "no name of a host"),
-            ("2001:db8::7:443", "no name of a host"),
-            ("[example.com]:443", "no IPv6 address"),
-            (":443", "no name of a host"),
+            ("https://example.com:443", "invalid host name"),
+            ("exa mple.com:443", "invalid host name"),
+            ("*example.com:443", "invalid host name"),
+            ("a.*.com:443", "invalid host name"),
+            ("10.0.0:443", "invalid host name"),
+            ("0x7f000001:443", "invalid host name"),
+            ("2001:db8::7:443", "invalid host name"),
+            ("[example.com]:443", "invalid IPv6 address"),
+            (":443", "invalid host name"),
         ] {
             let error = text.parse::<Destination>().expect_err(text);
             assert!(error.message.contains(rule) && error.message.contains(text), "{error:?}");

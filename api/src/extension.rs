@@ -33,6 +33,14 @@ pub struct GrantExtension {
     pub stores: BTreeMap<String, StoreSpec>,
     /// The method, headers and body of the task's HTTP health check.
     pub health_request: Box<HealthRequest>,
+    /// The owners of the task's image and volumes, and the service's earlier images.
+    pub storage: Box<crate::StorageGrant>,
+    /// The tenant that owns the task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Box<crate::TenantGrant>>,
+    /// If the service autoscales on CPU, its target per task in billionths of a CPU.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale_nano_cpus: Option<u64>,
 }
 
 impl GrantExtension {
@@ -74,6 +82,8 @@ impl FileTemplates {
 pub struct NodeExtension {
     /// The published ports that listen on one address only.
     pub port_addresses: Vec<PortAddress>,
+    /// The proxies whose forwarding headers the node believes.
+    pub trusted_proxies: crate::TrustedProxies,
 }
 
 /// The host address of a published port.

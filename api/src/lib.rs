@@ -12,7 +12,9 @@ mod access;
 mod app;
 mod assignment;
 mod authority;
+mod autoscale;
 mod caller;
+mod certificate;
 mod component;
 mod demand;
 mod depends;
@@ -28,17 +30,25 @@ mod host;
 mod id;
 mod logging;
 mod object;
+mod option_fields;
 mod options;
 mod record;
+mod recovery;
 mod reference;
+mod route;
+mod schedule;
 mod secret;
+mod signing_key;
 mod spec;
+mod storage;
 mod store;
 mod subnet;
 mod swarm_settings;
 mod task;
+mod tenant;
 mod text;
 mod time;
+mod trusted_proxies;
 mod units;
 
 pub use abort::{AbortOnPanic, abort_on_panic};
@@ -50,7 +60,11 @@ pub use assignment::{
     TaskReport,
 };
 pub use authority::{Authority, RootCa, RootRotation};
+pub use autoscale::{Autoscale, LoadMetric};
 pub use caller::{Caller, Peer, Remote};
+pub use certificate::{
+    AcmeSettings, CertificateSource, CertificateStatus, KeyText, RouteCertificate,
+};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use demand::{Demand, ScaleToZero};
 pub use depends::{Dependency, DependencyCondition};
@@ -76,21 +90,29 @@ pub use object::{
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
 pub use record::Record;
 pub use reference::Reference;
+pub use route::{
+    RateLimit, RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,
+};
+pub use schedule::{Overlap, RunState, Schedule, ScheduleStatus, ScheduledRun};
 pub use secret::SecretBytes;
+pub use signing_key::SigningKey;
 pub use spec::{
     ComponentSpec, ConfigRef, EndpointMode, EndpointSpec, FileTarget, Healthcheck, LogDriver, Mode,
     Mount, MountKind, NetworkAttachment, Placement, PortConfig, Preference, Protocol, PublishMode,
     Resources, RestartCondition, RestartPolicy, SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
     UpdateFailureAction, UpdateOrder,
 };
+pub use storage::{StorageGrant, TenantStorage, Tombstone, Tombstones};
 pub use store::{
     HostedStore, RedisServer, STORES_MAX, StoreLocation, StoreRecord, StoreSpec, StoreTable,
 };
 pub use subnet::Subnet;
 pub use swarm_settings::{SwarmSettings, Wasi03Policy};
 pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
+pub use tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use text::{decode_text, excerpt};
 pub use time::{Skew, Time};
+pub use trusted_proxies::TrustedProxies;
 pub use units::{Bytes, NanoCpus, ParseUnitError};
 
 /// The label that makes an object part of a stack, as Docker's client writes it.

@@ -124,6 +124,17 @@ impl ServiceOptions {
         }
         Ok(options)
     }
+
+    /// Reads the options of an admitted service. It skips validation, which is costly for long lists.
+    pub fn of_admitted(labels: &BTreeMap<String, String>) -> Self {
+        let mut options = Self::default();
+        for (label, value) in labels {
+            if let Some(option) = ServiceOption::of_label(label) {
+                (option.store)(&mut options, value);
+            }
+        }
+        options
+    }
 }
 
 /// Parses `72h`, `max_age=72h`, `{max_age: 72h}` or `{"max_age":"72h"}`.

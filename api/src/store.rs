@@ -163,6 +163,8 @@ pub struct StoreTable {
     pub locations: BTreeMap<Id<Service>, BTreeMap<String, StoreLocation>>,
     /// The stores whose home is the node.
     pub hosted: BTreeMap<Id<StoreRecord>, HostedStore>,
+    /// The owners of the hosted stores that belong to tenants.
+    pub quotas: BTreeMap<Id<StoreRecord>, crate::TenantStorage>,
 }
 
 impl StoreTable {
@@ -186,6 +188,9 @@ pub struct HostedStore {
     pub size_bytes: u64,
     /// The nodes that run a task of the store's owner.
     pub clients: BTreeSet<Id<Node>>,
+    /// The tenant in whose confined process the store is opened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<crate::TenantGrant>,
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Record, Result};
+use crate::{AcmeSettings, Error, Record, Result};
 
 /// Skep's own settings of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -17,6 +17,18 @@ pub struct SwarmSettings {
     pub wasi_0_3: Wasi03Policy,
     /// Numbers of Docker's swarm spec that have no effect but are read back, by setting name.
     pub docker_fields: BTreeMap<String, u64>,
+    /// Public keys in PEM. If there are any, a new image needs a cosign signature by one of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub signing_keys: Vec<String>,
+    /// The domain under which each tenant may route `NAME.DOMAIN`; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub tenant_domain: String,
+    /// How the certificates of routes are ordered.
+    #[serde(skip_serializing_if = "AcmeSettings::is_empty")]
+    pub acme: AcmeSettings,
+    /// The proxies whose forwarding headers nodes believe.
+    #[serde(skip_serializing_if = "crate::TrustedProxies::is_empty")]
+    pub trusted_proxies: crate::TrustedProxies,
 }
 
 /// Which credentials may deploy WASI 0.3 components.
@@ -60,10 +72,21 @@ impl SwarmSettings {
             "strict-imports" => {
                 self.strict_imports = value.parse().map_err(|_| invalid("`true` or `false`"))?;
             }
+            "trusted-proxy" => self.trusted_proxies = value.to_owned().try_into()?,
             "wasi-0-3" => {
                 let all = [Wasi03Policy::Off, Wasi03Policy::Admins, Wasi03Policy::Everyone];
                 let policy = all.into_iter().find(|policy| policy.name() == value);
                 self.wasi_0_3 = policy.ok_or_else(|| invalid("`off`, `admins` or `everyone`"))?;
+            }
+            "acme-directory" | "acme-email" | "acme-ca" => self.acme.set(name, value)?,
+            "tenant-domain" if value.is_empty() => self.tenant_domain.clear(),
+            "tenant-domain" => {
+                let domain = crate::tenant::domain(value);
+                self.tenant_domain = domain.ok_or_else(|| invalid("a domain like example.com"))?;
+            }
+            "signing-keys" => {
+                let keys = crate::SigningKey::parse_all(value)?;
+                self.signing_keys = keys.iter().map(crate::SigningKey::to_pem).collect();
             }
             _ if name.starts_with(Self::DOCKER_PREFIX) => {
                 let number = value.parse().map_err(|_| invalid("a number"))?;
@@ -82,8 +105,14 @@ impl SwarmSettings {
     pub fn values(&self) -> BTreeMap<String, String> {
         let mut values = BTreeMap::from([
             ("strict-imports".to_owned(), self.strict_imports.to_string()),
+            ("trusted-proxy".to_owned(), self.trusted_proxies.clone().into()),
+            ("tenant-domain".to_owned(), self.tenant_domain.clone()),
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
         ]);
+        values.extend(self.acme.values());
+        if !self.signing_keys.is_empty() {
+            values.insert("signing-keys".to_owned(), self.signing_keys.concat());
+        }
         values.extend(self.docker_fields.iter().map(|(name, n)| (name.clone(), n.to_string())));
         values
     }

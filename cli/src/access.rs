@@ -3,6 +3,7 @@
 //! Tokens and certificates are made here, and managers are told their digests alone.
 
 mod certificate;
+mod tenant;
 
 use std::time::Duration;
 
@@ -31,7 +32,11 @@ const COLUMNS: &[Column] = &[
     ("CreatedAt", "CREATED"),
 ];
 
-pub(crate) async fn run(client: &Client, verb: args::Access) -> CliResult<()> {
+pub(crate) async fn run(client: &Client, verb: args::AccessVerb) -> CliResult<()> {
+    let verb = match verb {
+        args::AccessVerb::Access(verb) => verb,
+        args::AccessVerb::Tenant(verb) => return Box::pin(tenant::run(client, verb)).await,
+    };
     match verb {
         args::Access::Create(create) => make(client, create).await,
         args::Access::Ls(args) => ls(client, &args).await,
@@ -84,7 +89,7 @@ fn token() -> CliResult<String> {
 }
 
 /// Reads `30d`, or what Go takes for a duration, in nanoseconds.
-fn lifetime(text: &str) -> CliResult<u64> {
+pub(crate) fn lifetime(text: &str) -> CliResult<u64> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
     let parsed = match days {
         Some(days) => Ok(Duration::from_secs(u64::from(days) * 24 * 3600)),

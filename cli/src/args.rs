@@ -10,22 +10,25 @@ mod local;
 mod network;
 mod node;
 mod rollout;
+mod route;
 mod service;
 mod stack;
 mod store;
 mod swarm;
 mod system;
+mod tenant;
 
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use access::{Access, AccessCreate};
+pub(crate) use access::{Access, AccessCreate, AccessVerb};
 pub(crate) use context::{Context, ContextSettings};
 pub(crate) use local::{Build, Cp, Language, New, Run, Up};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};
 pub(crate) use rollout::Rollout;
+pub(crate) use route::Route;
 pub(crate) use service::{
     Counts, Health, Logs, Options, Restart, Service, ServiceCreate, ServiceScalars, ServiceUpdate,
     Waiting,
@@ -34,6 +37,7 @@ pub(crate) use stack::{ComposeFiles, Dialect, Stack, StackDeploy};
 pub(crate) use store::Store;
 pub(crate) use swarm::{Backup, Ca, Place, Settings, Swarm, SwarmInit, SwarmJoin, SwarmUpdate};
 pub(crate) use system::{Events, InspectAny, System, Task};
+pub(crate) use tenant::{Tenant, TenantApply, TenantSettings};
 
 /// Run WebAssembly components across a swarm of nodes
 #[derive(Debug, Parser)]
@@ -43,6 +47,16 @@ pub(crate) struct Cli {
     pub(crate) connect: Connect,
     #[command(subcommand)]
     pub(crate) verb: Verb,
+}
+
+impl Cli {
+    /// Parses the command line, unless the daemon started this process for a tenant.
+    pub(crate) fn try_parse() -> Result<Self, clap::Error> {
+        if skep_worker::run_tenant_if_asked().is_some() {
+            std::process::exit(1);
+        }
+        <Self as Parser>::try_parse()
+    }
 }
 
 /// How to reach the daemon.
@@ -103,9 +117,8 @@ pub(crate) enum Verb {
     /// Manage the swarm
     #[command(subcommand, arg_required_else_help = true)]
     Swarm(Box<Swarm>),
-    /// Manage access tokens and client certificates
-    #[command(subcommand, arg_required_else_help = true)]
-    Access(Access),
+    #[command(flatten)]
+    Access(AccessVerb),
     /// Manage contexts (named daemon addresses)
     #[command(subcommand, arg_required_else_help = true)]
     Context(Context),
@@ -154,6 +167,9 @@ pub(crate) enum Verb {
     /// Manage volumes
     #[command(subcommand, arg_required_else_help = true)]
     Volume(Volume),
+    /// Show routes and their certificates
+    #[command(subcommand, arg_required_else_help = true)]
+    Route(Route),
     /// Manage key-value and SQLite stores
     #[command(subcommand, arg_required_else_help = true)]
     Store(Store),
@@ -180,6 +196,11 @@ pub(crate) enum Verb {
     Info(FormatOnly),
     /// Show the client and daemon versions
     Version(FormatOnly),
+    /// Write a man page for each command
+    Man {
+        /// Directory to write the pages to
+        directory: PathBuf,
+    },
     /// Print a shell completion script
     Completion {
         /// Target shell
@@ -260,9 +281,23 @@ pub(crate) struct Daemon {
     /// TCP port of this machine that tasks may reach as host.docker.internal (default none)
     #[arg(long = "allow-host-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) allow_host_ports: Vec<u16>,
+    #[command(flatten)]
+    pub(crate) join: crate::daemon::join::JoinFlags,
+    /// Port for routes over HTTP, opened once a route exists; 0 disables it (default 80)
+    #[arg(long, value_name = "PORT")]
+    pub(crate) http_port: Option<u16>,
+    /// Port for routes over HTTPS, opened once a route exists; 0 disables it (default 443)
+    #[arg(long, value_name = "PORT")]
+    pub(crate) https_port: Option<u16>,
+    /// Log requests to routes as JSON lines to this file, or `-` for standard output
+    #[arg(long, value_name = "FILE")]
+    pub(crate) access_log: Option<PathBuf>,
     /// Disk space that tasks cannot use: a size, or a percentage with a 256 MB minimum (default 5%)
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub(crate) disk_reserve: Option<String>,
+    /// Exit successfully: tells a restarting daemon that this binary adopts its sockets
+    #[arg(long, hide = true)]
+    pub(crate) check_socket_handover: bool,
     /// Feature level to announce, for upgrade tests
     #[arg(long, value_name = "LEVEL", hide = true)]
     pub(crate) feature_level: Option<u32>,

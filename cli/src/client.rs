@@ -11,11 +11,15 @@ use serde_json::Value;
 use skep_node::Connection;
 use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::archives_client::ArchivesClient;
+use skep_wire::pb::certificates_client::CertificatesClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::readmission_client::ReadmissionClient;
+use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::stacks_client::StacksClient;
 use skep_wire::pb::stores_client::StoresClient;
+use skep_wire::pb::tenants_client::TenantsClient;
 use tokio::net::{TcpStream, UnixStream};
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
@@ -157,6 +161,26 @@ impl Client {
 
     pub(crate) fn stores(&self) -> StoresClient<Way> {
         StoresClient::new(self.way())
+    }
+
+    pub(crate) fn certificates(&self) -> CertificatesClient<Way> {
+        CertificatesClient::new(self.way())
+    }
+
+    pub(crate) fn routes(&self) -> RoutesClient<Way> {
+        RoutesClient::new(self.way())
+    }
+
+    pub(crate) fn readmission(&self) -> ReadmissionClient<Way> {
+        ReadmissionClient::new(self.way())
+    }
+
+    pub(crate) fn tenants(&self) -> TenantsClient<Way> {
+        TenantsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn address(&self) -> &Address {
+        &self.address
     }
 
     fn way(&self) -> Way {

@@ -26,7 +26,7 @@ const COLUMNS: &[Column] = &[("Name", "NAME"), ("Description", "DESCRIPTION"), (
 pub(crate) fn resolve(connect: Connect) -> CliResult<Connect> {
     let name = selected(&connect)?;
     if name == DEFAULT {
-        return Ok(connect);
+        return Ok(local(connect));
     }
     let context = Store::read()?.get(&name)?;
     let choose = |id, given, saved: Option<_>| if is_flag(id) { given } else { saved.or(given) };
@@ -39,11 +39,13 @@ pub(crate) fn resolve(connect: Connect) -> CliResult<Connect> {
     })
 }
 
-/// Selects this host's daemon for an ssh relay, whatever the remote user's current context is: the
-/// user's own daemon if there is one, otherwise root's.
+/// Selects this host's daemon, unless `connect` names one: the user's own if it runs, otherwise the
+/// system's.
 pub(crate) fn local(mut connect: Connect) -> Connect {
-    if connect.hosts.is_empty() && !skep_node::default_socket().exists() {
-        connect.hosts.push("unix:///run/skep/skep.sock".to_owned());
+    const SYSTEM_SOCKET: &str = "/run/skep/skep.sock";
+    let has_own = !connect.hosts.is_empty() || skep_node::default_socket().exists();
+    if !has_own && std::path::Path::new(SYSTEM_SOCKET).exists() {
+        connect.hosts.push(format!("unix://{SYSTEM_SOCKET}"));
     }
     connect
 }

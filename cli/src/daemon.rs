@@ -1,6 +1,7 @@
 //! `skep daemon`: settings from flags and `--config FILE`, then the node.
 
 mod config_file;
+pub(crate) mod join;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -27,6 +28,11 @@ struct Settings {
     host: Vec<String>,
     data_root: Option<PathBuf>,
     node_name: Option<String>,
+    join: Option<join::Managers>,
+    join_token: Option<String>,
+    join_token_file: Option<PathBuf>,
+    advertise_addr: Option<String>,
+    listen_addr: Option<String>,
     ingress_addr: Option<std::net::IpAddr>,
     metrics_addr: Option<std::net::SocketAddr>,
     otlp: Option<String>,
@@ -52,6 +58,9 @@ struct Settings {
     allow_bind: Vec<PathBuf>,
     #[serde(default)]
     allow_host_port: Vec<u16>,
+    http_port: Option<u16>,
+    https_port: Option<u16>,
+    access_log: Option<PathBuf>,
     disk_reserve: Option<String>,
     seal_key_file: Option<PathBuf>,
     image_cache_max: Option<String>,
@@ -62,12 +71,15 @@ struct Settings {
 
 /// Runs a node until SIGTERM or SIGINT.
 pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
+    if args.check_socket_handover {
+        return Ok(());
+    }
     let file: Settings =
         args.config.as_deref().map(config_file::read).transpose()?.unwrap_or_default();
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
     // openraft tells of a member that can't be reached fifty times a second: the manager tells it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
-    let options = node_options(&args, &file);
+    let options = node_options(&args, &file)?;
     let config = node_config(connect, args, file)?;
     run_until(config, options, skep_node::stop_signal)
 }
@@ -109,10 +121,12 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
     let limit = Instant::now() + RESTART_MAX;
     loop {
         tokio::time::sleep(RESTART_PAUSE).await;
-        let now = match client.node().info(pb::InfoRequest {}).await {
-            Ok(info) => info.into_inner(),
-            Err(_) if Instant::now() < limit => continue,
-            Err(_) => {
+        // The socket stays open, so a call waits for the new daemon.
+        let info = async { client.node().info(pb::InfoRequest {}).await };
+        let now = match tokio::time::timeout_at(limit.into(), info).await {
+            Ok(Ok(info)) => info.into_inner(),
+            _ if Instant::now() < limit => continue,
+            _ => {
                 let message = "timed out waiting for the daemon to restart";
                 return Err(CliError::new(message).hint(
                     "check the daemon's log: tasks may still be stopping, or startup may have failed",
@@ -133,29 +147,25 @@ pub(crate) async fn restart(client: &Client) -> CliResult<()> {
     }
 }
 
-fn node_options(args: &Daemon, file: &Settings) -> NodeOptions {
+fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     let mut options = NodeOptions::default();
+    args.join.clone().apply(file, &mut options);
     options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
-    options
+    let ports = &mut options.route_ports;
+    ports.http = args.http_port.or(file.http_port).unwrap_or(ports.http);
+    ports.https = args.https_port.or(file.https_port).unwrap_or(ports.https);
+    if let Some(path) = args.access_log.as_ref().or(file.access_log.as_ref()) {
+        let invalid =
+            |error: std::io::Error| CliError::flag("--access-log", &path.to_string_lossy(), &error);
+        options.access_log = Some(skep_node::AccessLog::open(path.clone()).map_err(invalid)?);
+    }
+    Ok(options)
 }
 
 fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<NodeConfig> {
     let hosts = if connect.hosts.is_empty() { &file.host } else { &connect.hosts };
-    let mut listen = Vec::new();
-    for host in hosts {
-        listen.push(match Address::parse(host)? {
-            Address::Unix(path) => Listen::Unix(path),
-            Address::Tcp(address) => Listen::Tcp(address),
-            Address::Ssh(_) => {
-                return Err(CliError::new(format!("the daemon cannot listen on {host}"))
-                    .hint("use a unix:// or tcp:// address in -H and SKEP_HOST"));
-            }
-        });
-    }
-    if listen.is_empty() {
-        listen.push(Listen::Unix(skep_node::default_socket()));
-    }
+    let listen = api_sockets(hosts)?;
     let log_max = size("--log-max", args.log_max.or(file.log_max))?;
     let task_memory = args.default_task_memory.or(file.default_task_memory);
     let task_memory = size("--default-task-memory", task_memory)?;
@@ -206,6 +216,38 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
         image_cache_max: image_cache_max.unwrap_or(NodeConfig::IMAGE_CACHE_MAX_DEFAULT),
         feature_level: args.feature_level.unwrap_or(NodeConfig::FEATURE_LEVEL),
     })
+}
+
+fn api_sockets(hosts: &[String]) -> CliResult<Vec<Listen>> {
+    let mut listen = Vec::new();
+    for host in hosts {
+        if host == "fd://" {
+            listen.extend(activated()?);
+            continue;
+        }
+        listen.push(match Address::parse(host)? {
+            Address::Unix(path) => Listen::Unix(path),
+            Address::Tcp(address) => Listen::Tcp(address),
+            Address::Ssh(_) => {
+                return Err(CliError::new(format!("the daemon cannot listen on {host}"))
+                    .hint("use a unix:// or tcp:// address in -H and SKEP_HOST"));
+            }
+        });
+    }
+    if listen.is_empty() {
+        listen.push(Listen::Unix(skep_node::default_socket()));
+    }
+    Ok(listen)
+}
+
+/// The API sockets that systemd opened.
+fn activated() -> CliResult<Vec<Listen>> {
+    let sockets = Listen::activated();
+    if sockets.is_empty() {
+        return Err(CliError::new("-H fd:// needs a Unix socket from systemd, and got none")
+            .hint("start the daemon through a socket unit, or use -H unix://PATH"));
+    }
+    Ok(sockets)
 }
 
 /// The size that a flag gives.

@@ -24,6 +24,9 @@ pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
         format!(" Server Version: {}", text(&info, "/ServerVersion")),
     ];
     swarm(&mut lines, &info["Swarm"]);
+    if info["Swarm"]["Cluster"].is_object() && text(&info, "/Swarm/Error").is_empty() {
+        lines.extend(trusted_proxies(client).await.map(|list| format!(" Trusted Proxies: {list}")));
+    }
     for (name, key) in [
         ("Kernel Version", "/KernelVersion"),
         ("OSType", "/OSType"),
@@ -33,6 +36,9 @@ pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
         lines.push(format!(" {name}: {}", text(&info, key)));
     }
     lines.push(format!(" Total Memory: {}", Bytes(info["MemTotal"].as_u64().unwrap_or_default())));
+    let mechanisms = info["SkepConfinement"].as_array().into_iter().flatten();
+    let mechanisms = mechanisms.map(|name| text(name, "")).reduce(|all, name| all + ", " + &name);
+    lines.push(format!(" Tenant Confinement: {}", mechanisms.as_deref().unwrap_or("none")));
     lines.push(format!(" Name: {}", text(&info, "/Name")));
     lines.push(format!(" Skep Root Dir: {}", text(&info, "/DockerRootDir")));
     lines.push(" Listening:".to_owned());
@@ -79,6 +85,18 @@ fn swarm(lines: &mut Vec<String>, swarm: &Value) {
 /// Zero is left out of the JSON.
 fn count(swarm: &Value, key: &str) -> u64 {
     swarm[key].as_u64().unwrap_or_default()
+}
+
+/// `None` if there are none, or the caller may not read the swarm's settings.
+async fn trusted_proxies(client: &Client) -> Option<String> {
+    let response = client.control().get_cluster(skep_wire::pb::GetClusterRequest {}).await.ok()?;
+    response
+        .into_inner()
+        .cluster?
+        .spec?
+        .settings
+        .remove("trusted-proxy")
+        .filter(|list| list != "none")
 }
 
 fn cluster(lines: &mut Vec<String>, cluster: &Value) {

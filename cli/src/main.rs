@@ -30,6 +30,7 @@ mod out;
 mod pretty;
 mod progress;
 mod registry_auth;
+mod route;
 mod run;
 mod service;
 mod spec;
@@ -65,6 +66,8 @@ fn main() -> ExitCode {
     if let Some(done) = skep_node::compile_if_asked() {
         return done;
     }
+    skep_node::configure_heap();
+    skep_node::use_built_in_resolvers();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return usage(&error),
@@ -102,6 +105,11 @@ fn run(cli: Cli) -> CliResult<()> {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "skep", &mut script);
             return out::raw(&script);
+        }
+        Verb::Man { directory } => {
+            return std::fs::create_dir_all(&directory)
+                .and_then(|()| clap_mangen::generate_to(Cli::command(), &directory))
+                .map_err(|error| CliError::io("write", &directory, &error));
         }
         Verb::Login { username, registry, .. } => {
             return registry_auth::login(&username, &registry);
@@ -150,6 +158,7 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Top => top::run(client).await,
         Verb::Events(args) => events::run(client, &args).await,
         Verb::Inspect(args) => inspect::any(client, &args).await,
+        Verb::Route(verb) => route::run(client, verb).await,
         Verb::Store(verb) => store::run(client, verb).await,
         Verb::Volume(verb) => volume::run(client, verb).await,
         Verb::Image(verb) => image::run(client, verb).await,
@@ -162,6 +171,7 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         | Verb::New(_)
         | Verb::Context(_)
         | Verb::Completion { .. }
+        | Verb::Man { .. }
         | Verb::Login { .. }
         | Verb::Logout { .. } => Err(CliError::new("this command needs no daemon")),
     }

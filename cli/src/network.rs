@@ -162,9 +162,11 @@ async fn check(client: &Client) -> CliResult<()> {
     if ways.is_empty() {
         return out::line(&format!("{tried} node-to-node paths are reachable"));
     }
-    let closed = ways.iter().filter(|(.., way)| way.kind() == pb::WayKind::WayNone).count();
+    let closed =
+        ways.iter().filter(|(.., way)| way.kind() == pb::WayKind::WayNone && !way.indirect).count();
     let rows = ways.into_iter().map(|(from, to, way)| {
         let what = match way.kind() {
+            _ if way.indirect => "indirect: the node connects back, or a manager relays",
             pb::WayKind::WayNone => "closed",
             _ => "over TCP: UDP is blocked",
         };

@@ -1,6 +1,7 @@
 //! `skep node`.
 
 mod list;
+mod readmit;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -21,6 +22,9 @@ pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
         args::Node::Update(args) => update(client, &args).await,
         args::Node::Promote(names) => change_roles(client, &names.names, NodeRole::Manager).await,
         args::Node::Demote(names) => change_roles(client, &names.names, NodeRole::Worker).await,
+        args::Node::Readmit { expires, names } => {
+            readmit::run(client, &expires, &names.names).await
+        }
         args::Node::Rm { force, names } => rm(client, force, &names.names).await,
     }
 }

@@ -98,6 +98,12 @@ impl List {
         }
     }
 
+    /// Fails if [`Self::print`] would, without printing.
+    pub(crate) fn check_format(self, format: &str) -> CliResult<()> {
+        let template = parse(format)?;
+        self.rows.into_iter().try_for_each(|row| render(&template, &Value::Object(row)).map(drop))
+    }
+
     fn print_lines(&self, source: &str) -> CliResult<()> {
         let template = parse(source)?;
         for row in &self.rows {

@@ -117,6 +117,7 @@ pub(crate) fn print_list(services: Vec<pb::ServiceRow>, args: &ListArgs) -> CliR
 fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> String {
     let max = service.spec.task.placement.max_replicas;
     match service.spec.mode {
+        _ if service.spec.is_scheduled() && desired == 0 => format!("{running}/0 (scheduled)"),
         Mode::ReplicatedJob { total_completions, .. } => {
             format!("{running}/{desired} ({completed}/{total_completions} completed)")
         }
@@ -178,8 +179,26 @@ async fn ps(client: &Client, args: &TaskListArgs, services: &[String]) -> CliRes
         if let Some(asleep) = asleep(&service) {
             out::note(&format!("{} is {asleep}", service.spec.name));
         }
+        if service.spec.is_scheduled() || service.spec.stays_on_disconnect() {
+            let waits = Waits::of_service(client, &service.id.to_string()).await?;
+            print_notes(&service.spec.name, &waits);
+        }
     }
     errors.into_result()
+}
+
+/// Prints what a table of tasks does not show: scheduled runs, and nodes that are down.
+fn print_notes(name: &str, waits: &Waits) {
+    if let Some(pb::ScheduleStatus { cron, timezone, next, runs }) = &waits.schedule {
+        out::note(&format!("{name}: next run at {next} ({cron}, {timezone})"));
+        for run in runs {
+            out::note(&format!("  {}  {}", run.due, run.state));
+        }
+    }
+    for node in &waits.disconnected_nodes {
+        let node = crate::escape::field(node);
+        out::note(&format!("{name} stays on {node}, which is down; its last known state is shown"));
+    }
 }
 
 /// Why a service has no task, if that is because nobody uses it.
@@ -297,7 +316,11 @@ async fn update(client: &Client, args: &ServiceUpdate) -> CliResult<()> {
         }
     }
     let apply = |spec: &mut ServiceSpec| {
+        let (mode, was_autoscaled) = (spec.mode, spec.autoscale().is_some());
         spec::updated(spec, args)?;
+        if was_autoscaled && spec.mode != mode {
+            scale::refuse_autoscaled(spec)?;
+        }
         if args.scalars.with_registry_auth {
             spec.task.component.registry_auth =
                 registry_auth::for_image(&spec.task.component.image)?;

@@ -2,10 +2,12 @@
 //!
 //! What is printed is Docker's, line for line; what Docker does not say goes to standard error.
 
+mod acme;
 mod backup;
 mod ca;
 mod keys;
 mod settings;
+mod signing_keys;
 #[cfg(test)]
 mod tests;
 
@@ -156,18 +158,23 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     let cluster = cluster(client).await?;
     let mut spec = cluster.spec.clone();
     settings::change(&mut spec, &args.settings, args.autolock)?;
-    let settings = settings::own(args);
+    let mut settings = settings::own(args);
+    settings.extend(acme::settings(args)?);
+    settings.extend(signing_keys::setting(&args.signing_key)?);
     let message = pb::ClusterSpec { settings: settings.clone(), ..(&spec).into() };
     let request = pb::UpdateClusterRequest { version: cluster.meta.version, spec: Some(message) };
     let stored = client.control().update_cluster(request).await?.into_inner();
     let stored = stored.spec.unwrap_or_default().settings;
-    if let Some(name) = settings.keys().find(|name| !stored.contains_key(*name)) {
+    if let Some(name) =
+        settings.keys().find(|name| !settings[*name].is_empty() && !stored.contains_key(*name))
+    {
         return Err(CliError::new(format!(
             "--{name} was not applied: the leader does not support it"
         ))
         .hint("upgrade every manager, then repeat the command"));
     }
     out::line("Swarm updated.")?;
+    acme::note_if_off(args, &stored);
     if spec.autolock && !cluster.spec.autolock {
         out::line(&keys::unlock_command(&keys::fetch(client).await?))?;
     }

@@ -150,18 +150,21 @@ impl Shown {
             (true, Some(node)) => node.to_string(),
             _ => self.node.clone(),
         };
-        let since = task.status.at;
+        let (state, message) = (task.status.state, &task.status.message);
+        let current = match state == TaskState::Preparing
+            && task.is_active()
+            && message.starts_with("downloading")
+        {
+            true => format!("Preparing ({message})"),
+            false => format!("{} {}", capital(state.name()), ago(task.status.at).to_lowercase()),
+        };
         let mut row = row([
             ("ID", id.into()),
             ("Name", name.into()),
             ("Image", image.into()),
             ("Node", node.into()),
             ("DesiredState", capital(task.desired.name()).into()),
-            (
-                "CurrentState",
-                format!("{} {}", capital(task.status.state.name()), ago(since).to_lowercase())
-                    .into(),
-            ),
+            ("CurrentState", current.into()),
             ("Error", error_text(&self.reason(waits, args.no_trunc), args.no_trunc).into()),
             ("Ports", host_ports(task).into()),
         ]);

@@ -18,6 +18,10 @@ pub(crate) struct Waits {
     pub(crate) egress: String,
     /// The services that keep it from its first start.
     pub(crate) dependencies: Vec<String>,
+    /// The runs of a scheduled job.
+    pub(crate) schedule: Option<pb::ScheduleStatus>,
+    /// The nodes that are down and keep tasks of the service.
+    pub(crate) disconnected_nodes: Vec<String>,
 }
 
 impl Waits {
@@ -58,6 +62,8 @@ impl Waits {
         self.update.extend(told.update);
         self.egress = told.egress;
         self.dependencies = told.unmet_dependencies;
+        self.schedule = told.schedule;
+        self.disconnected_nodes = told.disconnected_nodes;
         Ok(())
     }
 

@@ -66,7 +66,7 @@ pub(crate) fn read_env_file(
         }
         (Dialect::Spec, format) => {
             Err(ComposeError::new(format!("unsupported env_file format {format:?}"))
-                .hint("it is `raw`, or left out"))
+                .hint("use `raw`, or omit it"))
         }
     }
 }

@@ -116,6 +116,7 @@ fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
             VERSION_OF_LABEL,
             TEMPLATE_DRIVER_LABEL,
             DOCKER_FIELDS_LABEL,
+            skep_api::RestartPolicy::FIXED_DELAY_LABEL,
         ]
         .contains(&key)
     };
@@ -366,7 +367,7 @@ fn deploy(spec: &ServiceSpec) -> Deploy {
                 generic_resources: generic(&task.reservations),
             }),
         },
-        restart_policy: restart(&task.restart),
+        restart_policy: restart(spec),
         placement: model::Placement {
             constraints: task.placement.constraints.clone(),
             preferences: preferences
@@ -398,8 +399,9 @@ fn generic(resources: &Resources) -> Vec<GenericResource> {
     resources.generic.iter().map(one).collect()
 }
 
-fn restart(policy: &skep_api::RestartPolicy) -> Option<model::RestartPolicy> {
-    if *policy == skep_api::RestartPolicy::default() {
+fn restart(spec: &ServiceSpec) -> Option<model::RestartPolicy> {
+    let policy = &spec.task.restart;
+    if *policy == skep_api::RestartPolicy::default() && spec.backs_off() {
         return None;
     }
     let condition = match policy.condition {
@@ -409,7 +411,7 @@ fn restart(policy: &skep_api::RestartPolicy) -> Option<model::RestartPolicy> {
     };
     Some(model::RestartPolicy {
         condition: condition.to_owned(),
-        delay: Some(go(policy.delay)),
+        delay: (!spec.backs_off()).then(|| go(policy.delay)),
         max_attempts: Some(policy.max_attempts),
         window: Some(go(policy.window)),
     })

@@ -48,12 +48,12 @@ async fn collect(body: Body) -> Result<Vec<u8>, Failure> {
         Ok(Ok(read)) => Ok(read.to_bytes().to_vec()),
         Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => Err(Failure::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the body of a request may have {BODY_BYTES_MAX} bytes at most"),
+            format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes"),
         )),
         Ok(Err(error)) => Err(Failure::invalid(format!("the body can't be read: {error}"))),
         Err(_) => Err(Failure::new(
             StatusCode::REQUEST_TIMEOUT,
-            format!("the body did not come within {} s", BODY_WAIT_MAX.as_secs()),
+            format!("the request body did not arrive within {} s", BODY_WAIT_MAX.as_secs()),
         )),
     }
 }

@@ -46,7 +46,7 @@ fn lines(events: Streaming<pb::EventsMessage>) -> impl Stream<Item = Vec<u8>> + 
             }
             Ok(None) => None,
             Err(status) => {
-                tracing::debug!(%status, "a client's events ended");
+                tracing::debug!(%status, "an event stream closed");
                 None
             }
         }

@@ -23,7 +23,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
                 ([(header::CONTENT_TYPE, "application/json")], body).into_response()
             }
             Err(error) => {
-                tracing::error!(%error, "an answer could not be written as JSON");
+                tracing::error!(%error, "cannot encode the response as JSON");
                 StatusCode::INTERNAL_SERVER_ERROR.into_response()
             }
         }

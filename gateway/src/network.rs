@@ -126,7 +126,7 @@ pub(crate) async fn prune(
         match api.control().remove_network(pb::ByName { name: id }).await {
             Ok(_) => deleted.push(network.spec.name),
             // A task is still on its way out of it.
-            Err(status) => tracing::debug!(%status, "a network is not pruned"),
+            Err(status) => tracing::debug!(%status, "cannot prune a network"),
         }
     }
     Ok(Json(Pruned { networks_deleted: (!deleted.is_empty()).then_some(deleted) }))
@@ -204,26 +204,23 @@ impl Given {
             Err(Failure::invalid(format!("{field} of a network is not supported: {instead}")))
         };
         if !["", SWARM].contains(&self.scope.as_str()) {
-            return refuse("Scope", "all networks are the swarm's, leave it out");
+            return refuse("Scope", "all networks have swarm scope; omit it");
         }
         if self.ipam.config.len() > 1 {
-            return refuse("IPAM with several subnets", "name one that is large enough");
+            return refuse("IPAM with several subnets", "use one that is large enough");
         }
         let aux = self.ipam.config.iter().filter_map(|pool| pool.aux_addresses.as_ref());
         if aux.into_iter().any(|addresses| !addresses.is_empty()) {
-            return refuse("IPAM.AuxiliaryAddresses", "name an IPRange that leaves them out");
+            return refuse("IPAM.AuxiliaryAddresses", "use an IPRange that excludes them");
         }
         if !["", "default"].contains(&self.ipam.driver.as_str()) {
             return refuse("IPAM.Driver", "leave it out");
         }
         if self.ingress {
-            return refuse(
-                "Ingress",
-                "the swarm has its network of published ports from the start",
-            );
+            return refuse("Ingress", "the ingress network is created with the swarm");
         }
         if self.config_only {
-            return refuse("ConfigOnly", "name the network that services are to be on");
+            return refuse("ConfigOnly", "specify the network that services should use");
         }
         if self.config_from.values().any(|network| !network.is_empty()) {
             return refuse("ConfigFrom", "give the settings directly");

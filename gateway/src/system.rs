@@ -181,6 +181,9 @@ struct Info {
     cdi_spec_dirs: Vec<String>,
     warnings: Vec<String>,
     skep_listening: Vec<String>,
+    /// The kernel mechanisms that confine tenants.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skep_confinement: Vec<String>,
     /// What the swarm's managers may write, on a manager.
     #[serde(skip_serializing_if = "is_zero")]
     skep_feature_level: u32,
@@ -292,6 +295,7 @@ impl Info {
             cdi_spec_dirs: Vec::new(),
             warnings: [info.warnings, warnings].concat(),
             skep_listening: info.listening,
+            skep_confinement: info.confinement,
             skep_feature_level: info.feature_level,
         }
     }

@@ -59,7 +59,7 @@ pub(crate) async fn create(
         Err(Failure::invalid(format!("{field} of a volume is not supported: {instead}")))
     };
     if !["", LOCAL].contains(&given.driver.as_str()) || !given.driver_opts.is_empty() {
-        return refuse("Driver", "volumes are folders of the node, leave it and its options out");
+        return refuse("Driver", "volumes are directories on the node; omit it and its options");
     }
     if given.cluster_volume_spec.is_some() {
         return refuse("ClusterVolumeSpec", "volumes belong to the node that made them");

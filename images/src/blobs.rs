@@ -3,9 +3,10 @@
 //! A blob is written to `partial/`, hashed on the way, synced, and only then renamed to its
 //! digest; the rename itself is synced before anybody is told. A crash at any moment leaves a file
 //! in `partial/`, which the next start removes, never a wrong one under a digest.
+//! Downloads are written to `incoming/` instead, where they stay until they can be resumed.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,10 +23,11 @@ pub(crate) const READ_SIZE: usize = 64 << 10;
 pub(crate) struct Blobs {
     finished: PathBuf,
     partial: PathBuf,
+    pub(crate) incoming: PathBuf,
     next: AtomicU64,
 }
 
-/// A blob on its way in. Dropped, it leaves nothing behind.
+/// A blob on its way in. Dropped, it leaves nothing behind, unless it is resumable.
 pub(crate) struct Partial {
     file: tokio::fs::File,
     hasher: Sha256,
@@ -57,7 +59,7 @@ impl Blobs {
         for entry in read_dir(&partial)? {
             std::fs::remove_file(&entry).map_err(ImageError::io("remove", &entry))?;
         }
-        Ok(Self { finished, partial, next: AtomicU64::new(0) })
+        Ok(Self { finished, partial, incoming: root.join("incoming"), next: AtomicU64::new(0) })
     }
 
     pub(crate) fn path(&self, digest: &Digest) -> PathBuf {
@@ -141,8 +143,33 @@ impl Blobs {
         let path = self.partial.join(number.to_string());
         let file =
             tokio::fs::File::create(&path).await.map_err(ImageError::io("make the file", &path))?;
-        let guard = RemoveOnDrop { path };
+        let guard = RemoveOnDrop { path, is_resumable: false };
         Ok(Partial { file, hasher: Sha256::new(), written: 0, max, guard })
+    }
+
+    /// Continues or begins the download `name`. The caller must be its only writer.
+    pub(crate) async fn resume(&self, name: &str, max: Bytes) -> Result<Partial, ImageError> {
+        let (directory, path) = (self.incoming.clone(), self.incoming.join(name));
+        let failed = ImageError::io("open", path.clone());
+        let open = move || -> std::io::Result<Partial> {
+            std::fs::create_dir_all(directory)?;
+            let file =
+                File::options().create(true).truncate(false).read(true).write(true).open(&path)?;
+            if file.metadata()?.len() > max.0 {
+                file.set_len(0)?;
+            }
+            let (hasher, written) = hash_all(&file)?;
+            let guard = RemoveOnDrop { path, is_resumable: true };
+            Ok(Partial { file: file.into(), hasher, written, max, guard })
+        };
+        blocking(open).await.map_err(failed)
+    }
+
+    /// A file that is deleted when it is closed.
+    pub(crate) fn scratch_file(&self) -> std::io::Result<File> {
+        let path = self.partial.join(self.next.fetch_add(1, Ordering::Relaxed).to_string());
+        let file = File::create_new(&path)?;
+        std::fs::remove_file(path).map(|()| file)
     }
 
     /// Makes a finished blob visible under its digest. When this returns it survives a power cut.
@@ -178,8 +205,14 @@ impl Partial {
         }
         self.written += bytes.len() as u64;
         self.hasher.update(bytes);
-        let failed = ImageError::io("write", &self.guard.path);
-        self.file.write_all(bytes).await.map_err(failed).map(Ok)
+        let mut written = self.file.write_all(bytes).await;
+        if written.is_ok() && self.guard.is_resumable {
+            // The next attempt may open the file as soon as this one is dropped.
+            written = self.file.flush().await;
+        }
+        // A download must not keep a disk full.
+        self.guard.is_resumable &= written.is_ok();
+        written.map_err(ImageError::io("write", &self.guard.path)).map(Ok)
     }
 
     pub(crate) fn written(&self) -> u64 {
@@ -188,6 +221,7 @@ impl Partial {
 
     /// No more comes: syncs it and says what it is.
     pub(crate) async fn finish(mut self) -> Result<Finished, ImageError> {
+        self.guard.is_resumable = false;
         self.file.flush().await.map_err(ImageError::io("write", &self.guard.path))?;
         self.file.sync_all().await.map_err(ImageError::io("sync", &self.guard.path))?;
         let digest = Digest(self.hasher.finalize().into());
@@ -209,11 +243,21 @@ pub(crate) fn digest_of(bytes: &[u8]) -> Digest {
 
 /// The digest and the size of a file. Blocks.
 pub(crate) fn hash_file(path: &Path) -> std::io::Result<(Digest, u64)> {
-    let (mut file, mut hasher) = (File::open(path)?, Sha256::new());
+    hash_open_file(&File::open(path)?)
+}
+
+/// Like [`hash_file`], from the start of an open file.
+pub(crate) fn hash_open_file(file: &File) -> std::io::Result<(Digest, u64)> {
+    hash_all(file).map(|(hasher, size)| (Digest(hasher.finalize().into()), size))
+}
+
+fn hash_all(mut file: &File) -> std::io::Result<(Sha256, u64)> {
+    file.rewind()?;
+    let mut hasher = Sha256::new();
     let mut buffer = vec![0; READ_SIZE];
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok((Digest(hasher.finalize().into()), file.metadata()?.len())),
+            0 => return Ok((hasher, file.stream_position()?)),
             read => hasher.update(&buffer[..read]),
         }
     }
@@ -254,12 +298,15 @@ fn read_dir(dir: &Path) -> Result<Vec<PathBuf>, ImageError> {
 
 struct RemoveOnDrop {
     path: PathBuf,
+    is_resumable: bool,
 }
 
 impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
         // Gone if it was renamed. If removing fails, the next start tries again.
-        let _ = std::fs::remove_file(&self.path);
+        if !self.is_resumable {
+            let _ = std::fs::remove_file(&self.path);
+        }
     }
 }
 

@@ -407,7 +407,7 @@ mod tests {
             "(module (func))",
         ] {
             let error = read(library).expect_err(library);
-            assert!(error.contains("without a `_start` function"), "{error}");
+            assert!(error.contains("with a `_start` function"), "{error}");
         }
     }
 
@@ -459,7 +459,10 @@ mod tests {
             (b"\x1f\x8b12345678".to_vec(), "compressed with gzip"),
             (b"(component)".to_vec(), "WebAssembly text"),
             (b"\0asm".to_vec(), "version is unknown"),
-            (b"\0asm\x01\0\0\0".to_vec(), "is a module without a `_start` function"),
+            (
+                b"\0asm\x01\0\0\0".to_vec(),
+                "is neither a component nor a module with a `_start` function",
+            ),
             (b"\0asm\x0d\0\x01\0".to_vec(), "it exports nothing"),
             (b"\0asm\x0d\0\x01\0\x01\x50".to_vec(), "ends inside a nested module"),
             (b"\0asm\x0d\0\x01\0\x63\x01\x00".to_vec(), "not a valid component"),

@@ -99,7 +99,7 @@ pub enum ImageError {
         max: Bytes,
     },
     /// No other node of the swarm gave it.
-    #[error("`{name}` can't be had from the managers: {reason}")]
+    #[error("cannot fetch `{name}` from the managers: {reason}")]
     Peer {
         /// The image.
         name: String,
@@ -121,7 +121,7 @@ pub enum ImageError {
         names: String,
     },
     /// The beginning of a digest that several images share.
-    #[error("`{0}` is the beginning of several images' digests")]
+    #[error("the digest prefix `{0}` matches several images")]
     Ambiguous(String),
     /// The store holds as much as its index may.
     #[error("the store has {0} images or names already, which is the limit")]
@@ -178,7 +178,7 @@ pub enum NotRunnable {
     #[error("is not WebAssembly: {0}")]
     NotWasm(String),
     /// A module, and no program of WASI preview1.
-    #[error("is a module without a `_start` function, and no component")]
+    #[error("is neither a component nor a module with a `_start` function")]
     NoStart,
     /// Wasm that cannot be read.
     #[error("is not a valid component: {0}")]
@@ -277,7 +277,7 @@ impl ImageError {
             ),
             Self::Unauthorised { hint, .. } => hint.clone(),
             Self::DigestMismatch { .. } | Self::Truncated { .. } => {
-                "try again; if it stays, push the image again".to_owned()
+                "try again; if the error persists, push the image again".to_owned()
             }
             Self::Archive(_) => {
                 "give an archive that `skep image save` wrote, or a `.wasm` file".to_owned()
@@ -291,11 +291,11 @@ impl ImageError {
                 "load or pull the image again".to_owned()
             }
             Self::Damaged { .. } => {
-                "nothing was changed; move the folder away and load or pull the images again"
+                "nothing was changed; move the directory away and load or pull the images again"
                     .to_owned()
             }
             Self::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => {
-                "make room on the disk, or remove images with `skep image rm`".to_owned()
+                "free disk space, or remove images with `skep image rm`".to_owned()
             }
             _ => return None,
         })

@@ -246,7 +246,7 @@ mod kind_text {
         [WorkloadKind::Command, WorkloadKind::Http]
             .into_iter()
             .find(|kind| kind.to_string() == text)
-            .ok_or_else(|| D::Error::custom(format!("`{text}` is no kind of workload")))
+            .ok_or_else(|| D::Error::custom(format!("unknown workload kind `{text}`")))
     }
 }
 

@@ -20,6 +20,7 @@ mod artifact;
 mod auth;
 mod blobs;
 mod component;
+mod cosign;
 mod error;
 mod files;
 mod index;
@@ -38,6 +39,6 @@ pub use layout::ProcessDefaults;
 pub use progress::{Progress, ProgressStep, Silent, Transfer};
 pub use registry::RegistryOptions;
 pub use store::{
-    BlobSource, Force, ImageStore, ImagesConfig, LocalComponent, Pieces, Prune, Pruned, Removed,
-    Requirements, Resolved, RunnableImage, RunnablePart, Saved, Tidy,
+    BlobSource, Downloader, Force, ImageStore, ImagesConfig, LocalComponent, Outbox, Pieces, Prune,
+    Pruned, Removed, Requirements, Resolved, RunnableImage, RunnablePart, Saved, Tidy,
 };

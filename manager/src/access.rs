@@ -65,10 +65,19 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Archives/", &[User]),
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
+    rule("/skep.v1.Routes/", &[User]),
+    rule("/skep.v1.Certificates/", &[User]),
     rule("/skep.v1.Stores/", &[User]),
+    rule("/skep.v1.Tenants/", &[User]),
     rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Get", &[Manager, Worker]),
     rule("/skep.v1.Blobs/Hold", &[Manager]),
+    rule("/skep.v1.Transfers/GetLoaded", &[Manager]),
+    rule("/skep.v1.Transfers/", &[Manager, Worker]),
+    rule("/skep.v1.Relay/", &[Manager, Worker]),
+    rule("/skep.v1.Readmission/ReadmitNode", &[User]),
+    // The request proves the expired certificate's key, and needs an admin's approval.
+    rule("/skep.v1.Readmission/Reissue", &[Stranger]),
     rule("/skep.v1.Raft/", &[Manager]),
     rule("/skep.v1.RaftMembership/", &[Manager]),
 ];
@@ -78,6 +87,8 @@ const RULES: &[Rule] = &[
 enum Reach {
     /// Those who are let at one stack alone too. The service shows them nothing else.
     Stack,
+    /// Tenants, whose images and volumes have a recorded owner, but no other stack credentials.
+    Tenant,
     /// Those who are let at all of the swarm.
     Swarm,
 }
@@ -101,10 +112,15 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
         "DeployStack", "RemoveStack",
     ]),
-    (Operator, Reach::Swarm, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
+    (Operator, Reach::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
+    (Viewer, Reach::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
     (Viewer, Reach::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
     (Operator, Reach::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
+    (Viewer, Reach::Stack, "/skep.v1.Certificates/", &["GetLocalCa"]),
+    // Renewals count against the rate limits of the whole swarm.
+    (Operator, Reach::Swarm, "/skep.v1.Certificates/", &["RenewCertificate"]),
     (Viewer, Reach::Stack, "/skep.v1.Logs/", &["Read"]),
+    (Viewer, Reach::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
     (Viewer, Reach::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
     // An operator could deploy a service that reads and writes the same data.
     (Operator, Reach::Stack, "/skep.v1.Stores/", &["ExportStore", "ImportStore", "RemoveStore"]),
@@ -113,13 +129,14 @@ const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
     // Docker's client asks what a tag stands for before it deploys.
     (Operator, Reach::Stack, "/skep.v1.NodeControl/", &["ResolveImage", "CheckLogin"]),
     (Viewer, Reach::Swarm, "/skep.v1.NodeControl/", &[
-        "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage", "ListImages", "GetImage",
-        "ListVolumes", "GetVolume",
+        "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
     ]),
+    (Viewer, Reach::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume"]),
+    (Operator, Reach::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
     // A task's folder has its volumes in it, which an operator's services could mount too.
     (Operator, Reach::Swarm, "/skep.v1.NodeControl/", &[
-        "LoadImage", "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages", "RemoveImage",
-        "PruneImages", "CreateVolume", "RemoveVolume", "PruneVolumes", "PutFile", "GetFile",
+        "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages",
+        "PruneImages", "CreateVolume", "PruneVolumes", "PutFile", "GetFile",
     ]),
     (Operator, Reach::Swarm, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
 ];
@@ -142,11 +159,11 @@ pub fn proof_of(shown: &[u8]) -> Digest {
 pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> Result<()> {
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
-        return Err(denied(format!("there is no call {path}")));
+        return Err(denied(format!("unknown method {path}")));
     };
     match caller {
         Caller::Local | Caller::User(_) => {
-            authorize_user(rule, rights_of(view, now, caller)?, path)
+            authorize_user(view, rule, rights_of(view, now, caller)?, path)
         }
         Caller::Node(peer) => authorize_node(view, rule, peer, path),
         Caller::Stranger if rule.stranger => Ok(()),
@@ -162,7 +179,9 @@ pub(crate) fn rights_of(view: &View, now: Time, caller: Caller) -> Result<(Role,
             let AccessSpec { role, stack, .. } = &access_of(view, now, proof)?.spec;
             Ok((*role, stack.as_deref()))
         }
-        Caller::Node(_) | Caller::Stranger => Err(denied("this is for people".to_owned())),
+        Caller::Node(_) | Caller::Stranger => {
+            Err(denied("this method is not available to nodes".to_owned()))
+        }
     }
 }
 
@@ -182,6 +201,22 @@ pub(crate) fn stack_of(view: &View, now: Time, caller: Option<&Caller>) -> Resul
     }
 }
 
+/// The tenant that a caller's credential belongs to.
+pub(crate) fn tenant_of(view: &View, caller: Caller) -> Option<&skep_api::Tenant> {
+    let Caller::User(proof) = caller else { return None };
+    view.tenant_of_stack(view.access_of(proof)?.spec.stack.as_ref()?)
+}
+
+fn expect_active(tenant: &skep_api::Tenant, now: Time) -> Result<()> {
+    let state = match (tenant.is_expired(now), tenant.suspended) {
+        (true, _) => "has expired and is suspended",
+        (_, true) => "is suspended",
+        _ => return Ok(()),
+    };
+    Err(denied(format!("tenant {} {state}", tenant.name))
+        .hint("an administrator can resume it with `skep tenant resume`"))
+}
+
 /// What the audit log calls somebody.
 pub(crate) fn name_of(view: &View, caller: Option<&Caller>) -> String {
     match caller {
@@ -197,29 +232,40 @@ pub(crate) fn name_of(view: &View, caller: Option<&Caller>) -> String {
 /// What the holder of a token or certificate was given.
 fn access_of(view: &View, now: Time, proof: Digest) -> Result<&Access> {
     let access = view.access_of(proof).ok_or_else(|| {
-        denied("the token or certificate is none of this swarm's, or was removed".to_owned())
-            .hint("an admin makes another one: skep access create")
+        denied("the token or certificate is unknown or was revoked".to_owned())
+            .hint("ask an administrator for a new one: skep access create")
     })?;
+    tenant_of(view, Caller::User(proof)).map_or(Ok(()), |tenant| expect_active(tenant, now))?;
     match access.is_good_at(now) {
         true => Ok(access),
-        false => Err(denied(format!("the access {} has run out", access.spec.name))
-            .hint("an admin makes another one: skep access create")),
+        false => Err(denied(format!("the credential {} has expired", access.spec.name))
+            .hint("ask an administrator for a new one: skep access create")),
     }
 }
 
-fn authorize_user(rule: &Rule, (role, stack): (Role, Option<&str>), path: &str) -> Result<()> {
+fn authorize_user(
+    view: &View,
+    rule: &Rule,
+    (role, stack): (Role, Option<&str>),
+    path: &str,
+) -> Result<()> {
     if !rule.user {
         return Err(denied(format!("{path} is for nodes")));
     }
     let (least, reach) = needed(path);
     if role < least {
-        return Err(denied(format!("{path} takes the role {least}, and this access has {role}"))
-            .hint("an admin gives another one: skep access create --role"));
+        return Err(denied(format!(
+            "{path} requires the role {least}, but this credential has {role}"
+        ))
+        .hint("ask an administrator for another role: skep access create --role"));
     }
+    let reaches = |stack: &str| {
+        reach == Reach::Stack || (reach == Reach::Tenant && view.tenant_of_stack(stack).is_some())
+    };
     match stack {
-        Some(stack) if reach == Reach::Swarm => {
-            Err(denied(format!("{path} is not for who is let at the stack {stack} alone")))
-        }
+        Some(stack) if !reaches(stack) => Err(denied(format!(
+            "{path} is not available to credentials limited to the stack {stack}"
+        ))),
         _ => Ok(()),
     }
 }
@@ -248,7 +294,7 @@ fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()
 pub(crate) fn expect_manager(view: &View, peer: Peer) -> Result<()> {
     match view.node(peer.node) {
         Some(node) if peer.role == NodeRole::Manager && node.role == NodeRole::Worker => {
-            Err(denied(format!("node {} is no manager any more", peer.node)))
+            Err(denied(format!("node {} is no longer a manager", peer.node)))
         }
         _ => Ok(()),
     }

@@ -50,7 +50,8 @@ pub(crate) struct BackupKey(Zeroizing<[u8; KEY_LEN]>);
 impl BackupKey {
     /// A new one.
     pub(crate) fn fresh() -> Result<Self> {
-        let bytes = random().map_err(|e| Error::internal(format!("no random numbers: {e}")))?;
+        let bytes = random()
+            .map_err(|e| Error::internal(format!("cannot generate random numbers: {e}")))?;
         Ok(Self(Zeroizing::new(bytes)))
     }
 
@@ -61,7 +62,7 @@ impl BackupKey {
             Some(Self(Zeroizing::new(Zeroizing::new(key).as_slice().try_into().ok()?)))
         };
         read().ok_or_else(|| {
-            Error::invalid("this is no key of a backup").hint(
+            Error::invalid("invalid backup key").hint(
                 "a key looks like SKEPBACKUP-1-<43 characters>; `skep swarm backup` printed it",
             )
         })
@@ -253,8 +254,10 @@ impl Backup {
     /// The manager that had that address: whoever has it now takes its place, tasks and all.
     pub fn manager_at(&self, ip: IpAddr) -> Option<Id<Node>> {
         let is_there = |node: &&Node| {
-            let addr = node.seat.as_ref().and_then(|seat| seat.addr.parse::<SocketAddr>().ok());
-            addr.is_some_and(|addr| addr.ip() == ip)
+            node.seat.as_ref().is_some_and(|seat| {
+                let advertised = seat.addr.parse::<SocketAddr>().map(|addr| addr.ip());
+                advertised.or_else(|_| node.status.addr.parse()) == Ok(ip)
+            })
         };
         self.view.nodes().find(is_there).map(|node| node.id)
     }
@@ -276,25 +279,25 @@ fn foreign(file: &[u8]) -> Error {
     match version.map(String::from_utf8_lossy) {
         Some(version) if version.len() < 10 => Error::new(
             ErrorKind::FailedPrecondition,
-            format!("the backup has form {version}, this Skep reads form 2"),
+            format!("the backup has format {version}, but this version of Skep reads format 2"),
         )
         .hint("restore it with the version of Skep that wrote it"),
-        _ => Error::invalid("this is no backup of a swarm")
+        _ => Error::invalid("the file is not a swarm backup")
             .hint("`skep swarm backup FILE` writes one"),
     }
 }
 
 fn wrong_key() -> Error {
     Error::new(ErrorKind::PermissionDenied, "the key does not open this backup").hint(
-        "each backup has the key that `skep swarm backup` printed when it wrote it, or took \
-         (--key-file)",
+        "use the key that `skep swarm backup` printed for this backup, or that was given with \
+         --key-file",
     )
 }
 
 fn damaged(what: &str) -> Error {
     let message = format!("the backup is damaged or cut off: {what} can't be read");
     Error::new(ErrorKind::FailedPrecondition, message)
-        .hint("no swarm was made of it; take another copy of the file, or an older backup")
+        .hint("nothing was restored; use another copy of the file, or an older backup")
 }
 
 #[cfg(test)]
@@ -378,9 +381,9 @@ mod tests {
         let (key, other) = (BackupKey::fresh().expect("a key"), BackupKey::fresh().expect("a key"));
         let (file, text) = (written(&key), key.reveal());
         assert_eq!(refused(&file, &other.reveal()).await, "the key does not open this backup");
-        assert_eq!(refused(&file, "SWMKEY-1-x").await, "this is no key of a backup");
+        assert_eq!(refused(&file, "SWMKEY-1-x").await, "invalid backup key");
         for other in [&b"photo"[..], b"", &[0xff; 99]] {
-            assert_eq!(refused(other, &text).await, "this is no backup of a swarm");
+            assert_eq!(refused(other, &text).await, "the file is not a swarm backup");
         }
         assert!(refused(b"skep backup 3\nabc", &text).await.starts_with("the backup has form 3"));
         let mut changed = file.clone();

@@ -24,7 +24,7 @@ pub(crate) const SEAL_LEN: usize = NONCE_LEN + TAG_LEN;
 
 /// A record does not open: another key sealed it, or somebody changed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{0} does not open with this key: the key is another's, or the record was changed")]
+#[error("cannot decrypt {0}: the key is wrong, or the record was modified")]
 pub(crate) struct Unsealable(pub(crate) Place);
 
 /// What a record is and where it belongs; sealed in, so that records can't be swapped.
@@ -106,7 +106,7 @@ impl Sealer {
         let tag = self
             .current
             .encrypt_inout_detached(&XNonce::from(nonce), &place.bytes(), body.into())
-            .map_err(|_| io::Error::other(format!("{place} is too long to be sealed")))?;
+            .map_err(|_| io::Error::other(format!("{place} is too large to encrypt")))?;
         record.extend_from_slice(&tag);
         Ok(record)
     }

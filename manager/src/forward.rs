@@ -5,6 +5,7 @@
 //! leader and is not says so. Nothing is queued; what is in flight is bounded by HTTP/2's windows.
 
 mod bodies;
+mod throttle;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,9 @@ use tokio::sync::watch;
 use tower::ServiceExt;
 
 use self::bodies::{Ending, Unread};
-use crate::access::{authorize, end_of, expect_manager, is_managers};
+pub(crate) use self::throttle::Throttle;
+use crate::access::{authorize, end_of, expect_manager, is_managers, tenant_of};
+use crate::dispatcher::Heartbeats;
 use crate::raft::{Group, Leader, Standing, no_leader};
 use crate::storage::Board;
 
@@ -46,6 +49,7 @@ pub(crate) struct Forward {
     pub(crate) group: Arc<Group>,
     /// The term whose duties have begun here.
     pub(crate) begun: watch::Receiver<Option<u64>>,
+    pub(crate) throttle: Throttle,
 }
 
 /// The call came from another manager, for somebody else.
@@ -67,12 +71,27 @@ pub(crate) async fn admit(
     if let Err(error) = authorize(&board.view(), board.clock.now(), caller, &path) {
         return refuse(&error);
     }
-    let answer = next.run(request).await;
+    let is_direct = passed_on_by(request.extensions()).is_none();
+    let admit = |tenant: &_| state.throttle.admit(tenant, std::time::Instant::now());
+    let permit = match tenant_of(&board.view(), caller).filter(|_| is_direct).map(admit).transpose()
+    {
+        Ok(permit) => permit,
+        Err(error) => return refuse(&error),
+    };
+    if let Some(permit) = permit.as_ref().filter(|permit| !permit.delay.is_zero()) {
+        tokio::time::sleep(permit.delay).await;
+    }
+    let mut answer = next.run(request).await;
     match caller {
+        Caller::Node(peer) if is_direct && path.starts_with("/skep.v1.Dispatcher/") => {
+            answer.extensions_mut().insert(Heartbeats { board, node: peer.node });
+            answer
+        }
         // What is followed ends with the right to see it.
         Caller::User(_) => answer.map(|body| {
             let body = tonic::body::Body::new(body);
-            Body::new(Ending::new(body, let_no_more(board, caller, path)))
+            let end = let_no_more(board, caller, path).inspect(move |_| drop(permit));
+            Body::new(Ending::new(body, end))
         }),
         _ => answer,
     }
@@ -176,7 +195,9 @@ impl Forward {
     async fn pass_on(&self, leader: &Leader, request: Request) -> Passed {
         let caller = request.extensions().get::<Caller>().copied().unwrap_or(Caller::Stranger);
         let Ok(header) = HeaderValue::from_str(&written(caller)) else {
-            return Passed::Answered(refuse(&Error::internal("a caller has no written form")));
+            return Passed::Answered(refuse(&Error::internal(
+                "cannot encode the caller's identity",
+            )));
         };
         let (parts, body) = request.into_parts();
         let (mut passed, unread) = (http::Request::new(()), Unread::new(body));
@@ -194,7 +215,7 @@ impl Forward {
         let answer = tokio::select! {
             answer = channel.oneshot(passed) => answer.map_err(|error| error.to_string()),
             () = leads_no_more(self.group.watch_standing(), leader.clone()) => {
-                Err("it leads no more".to_owned())
+                Err("it is no longer the leader".to_owned())
             }
         };
         let error = match answer {
@@ -207,7 +228,7 @@ impl Forward {
             }
             Err(error) => error,
         };
-        tracing::debug!(error, leader = leader.addr, "a call was not answered");
+        tracing::debug!(error, leader = leader.addr, "a forwarded request got no response");
         match unread.take_back() {
             Some(body) => Passed::NotTaken(Request::from_parts(parts, body)),
             None => Passed::Answered(refuse(&lost())),
@@ -252,9 +273,9 @@ async fn leads_no_more(mut standing: watch::Receiver<Standing>, leader: Leader) 
 fn lost() -> Error {
     Error::new(
         ErrorKind::Unavailable,
-        "the manager that leads the swarm was lost with this call: nobody knows whether it was done",
+        "the connection to the leader was lost: the outcome of the request is unknown",
     )
-    .hint("look whether it was done before you ask again")
+    .hint("check whether it took effect before you retry")
 }
 
 /// Puts the caller in the place where everybody looks for it.
@@ -268,7 +289,7 @@ fn identify(request: &mut Request) -> skep_api::Result<()> {
         return Ok(());
     };
     let caller = header.to_str().ok().and_then(read).ok_or_else(|| {
-        Error::invalid("the header `skep-caller` names nobody: the managers' versions differ")
+        Error::invalid("the header `skep-caller` is invalid: the managers' versions differ")
     })?;
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(PassedOn(by));

@@ -41,7 +41,7 @@ pub(crate) enum KeyError {
     #[error("the key `{0}` is missing")]
     Missing(PathBuf),
     /// It is something else.
-    #[error("`{0}` is not a key of Skep")]
+    #[error("`{0}` is not a Skep key file")]
     Foreign(PathBuf),
     /// It is sealed, and no unlock key was given.
     #[error("the key `{0}` is sealed")]

@@ -72,7 +72,7 @@ impl Duties {
             Ok(ids) => ids,
             Err(error) => {
                 // Another leader, most likely, which the next look shows.
-                tracing::warn!(%error, "a leader's duties did not begin, trying again");
+                tracing::warn!(%error, "cannot start the leader's work; retrying");
                 tokio::time::sleep(RETRY_AFTER).await;
                 return;
             }
@@ -80,6 +80,9 @@ impl Duties {
         tasks.spawn(abort_on_panic(lead(self.group.clone(), ids, end.clone())));
         tasks.spawn(abort_on_panic(roles::keep(self.group.clone(), end.clone())));
         tasks.spawn(abort_on_panic(self.dispatcher.clone().watch_beats(end.clone())));
+        tasks.spawn(abort_on_panic(self.dispatcher.clone().follow_store(end.clone())));
+        tasks.spawn(abort_on_panic(crate::certificates::run(self.group.clone(), end.clone())));
+        tasks.spawn(abort_on_panic(self.group.clone().follow_addresses(end.clone())));
         self.begun.send_replace(term);
         end.cancelled().await;
     }
@@ -103,7 +106,7 @@ async fn lead(group: Arc<Group>, mut ids: IdGen, stop: CancellationToken) {
         match if changes.is_empty() { Ok(0) } else { group.propose(changes).await } {
             Ok(_) => dirty = decision.left,
             Err(ProposeError::Refused(reason)) => {
-                tracing::debug!(%reason, "a decision was overtaken");
+                tracing::debug!(%reason, "a decision conflicted with a concurrent write");
                 wait = Some(RETRY_AFTER);
             }
             // The compaction loop logs a full disk once.

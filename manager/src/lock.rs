@@ -59,7 +59,7 @@ impl Lock {
     pub(crate) async fn run(self, group: Arc<Group>, stop: CancellationToken) {
         let mut moved = group.board().watch();
         if let Err(error) = self.finish().await {
-            tracing::error!(%error, "what another key sealed stays so for now");
+            tracing::error!(%error, "cannot re-encrypt data under the new key yet");
         }
         loop {
             let wanted = wanted(&moved.borrow_and_update().view);
@@ -70,7 +70,7 @@ impl Lock {
                 _ => None,
             };
             if let Some(error) = &failed {
-                tracing::error!(%error, "this manager's keys don't follow the swarm's unlock key");
+                tracing::error!(%error, "cannot apply the swarm's unlock key to this manager's keys");
             }
             let retry = async {
                 match failed {

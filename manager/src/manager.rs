@@ -1,5 +1,6 @@
 //! A manager: its data folder, its seat in the raft group, its services and its loop.
 
+mod address;
 mod join;
 mod recovery;
 
@@ -31,11 +32,11 @@ pub use self::join::has_interrupted_join;
 use crate::access::rights_of;
 use crate::ca::{self, Ca};
 use crate::clock;
-use crate::control::{Called, Control, ResolveImage, StoreService};
+use crate::control::{Called, Control, ResolveImage, StoreService, TenantService};
 use crate::crypt::{NodeSeal, random, sync_dir};
 use crate::dispatcher::Dispatcher;
 use crate::forward::{Forward, admit, forward};
-use crate::images::{self, Blobs};
+use crate::images::{self, Blobs, Transfers};
 use crate::keys::{KEY_FILE, KeyError, KeyRing};
 use crate::lead::Duties;
 use crate::level::too_old;
@@ -88,7 +89,8 @@ pub struct Manager {
     begun: watch::Receiver<Option<u64>>,
     ca: Ca,
     pub(crate) logs: Logs,
-    blobs: Blobs,
+    throttle: crate::forward::Throttle,
+    transfers: Transfers,
     node: Id<Node>,
     followed: watch::Receiver<Followed>,
     stop: CancellationToken,
@@ -135,7 +137,11 @@ impl Manager {
     ///
     /// Answers [`crate::locked`] if its keys are sealed and no unlock key was given.
     pub async fn open(config: ManagerConfig) -> Result<Self> {
-        let founded = found(open_db(&config)?, &config, Seat::Taken).await?;
+        Self::resume(open_db(&config)?, config).await
+    }
+
+    async fn resume(opened: (Db, KeyRing), config: ManagerConfig) -> Result<Self> {
+        let founded = found(opened, &config, Seat::Taken).await?;
         founded.finish_recovery().await;
         let manager = Self::start(config, founded)?;
         if manager.group.is_alone() {
@@ -176,7 +182,8 @@ impl Manager {
             begun,
             ca,
             logs,
-            blobs,
+            throttle: Default::default(),
+            transfers: Transfers::new(blobs),
             node,
             followed,
             stop,
@@ -190,7 +197,7 @@ impl Manager {
         let mut begun = self.begun.clone();
         match tokio::time::timeout(BEGIN_LIMIT, begun.wait_for(Option::is_some)).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(Error::internal("the manager does not begin to lead")),
+            _ => Err(Error::internal("the manager did not become the leader")),
         }
     }
 
@@ -201,12 +208,18 @@ impl Manager {
         let state = self.forward();
         let membership = Membership(self.group.clone());
         let stores = StoreService { control: self.control.clone(), jobs: self.logs.store_jobs() };
+        let tenants = TenantService { control: self.control.clone(), logs: self.logs.clone() };
         let led = Routes::new(Called(self.control.clone()))
             .add_service(pb::stores_server::StoresServer::new(stores.clone()))
             .add_service(pb::store_broker_server::StoreBrokerServer::new(stores))
+            .add_service(pb::routes_server::RoutesServer::new(self.control.clone()))
             .add_service(self.stacks_server())
+            .add_service(pb::tenants_server::TenantsServer::new(tenants))
             .add_service(self.dispatcher_server())
             .add_service(self.ca_server())
+            .add_service(self.control.readmission_server())
+            .add_service(self.dispatcher.relay().server())
+            .add_service(pb::certificates_server::CertificatesServer::new(self.control.clone()))
             .add_service(pb::logs_server::LogsServer::new(self.logs.clone()))
             .add_service(
                 pb::log_broker_server::LogBrokerServer::new(self.logs.clone())
@@ -214,11 +227,13 @@ impl Manager {
             )
             .add_service(pb::raft_membership_server::RaftMembershipServer::new(membership))
             .into_axum_router()
+            .merge(self.dispatcher.assign_route())
             .layer(from_fn(crate::request_limits::enforce))
             .layer(from_fn_with_state(state.clone(), forward));
         let raft = RaftService(self.group.clone());
         let own = Routes::new(pb::raft_server::RaftServer::new(raft))
-            .add_service(pb::blobs_server::BlobsServer::new(self.blobs.clone()))
+            .add_service(pb::blobs_server::BlobsServer::new(self.transfers.blobs.clone()))
+            .add_service(pb::transfers_server::TransfersServer::new(self.transfers.clone()))
             .into_axum_router();
         self.guard(led.merge(own.reset_fallback()))
     }
@@ -237,8 +252,20 @@ impl Manager {
         Ok((role, stack.map(str::to_owned)))
     }
 
+    /// The tenant that a caller belongs to.
+    pub fn tenant_of(&self, caller: Caller) -> Result<Option<skep_api::Tenant>> {
+        let board = self.group.board();
+        let view = board.view();
+        let (_, stack) = rights_of(&view, board.clock.now(), caller)?;
+        Ok(stack.and_then(|stack| view.tenant_of_stack(stack)).cloned())
+    }
+
     fn forward(&self) -> Forward {
-        Forward { group: self.group.clone(), begun: self.begun.clone() }
+        Forward {
+            group: self.group.clone(),
+            begun: self.begun.clone(),
+            throttle: self.throttle.clone(),
+        }
     }
 
     /// The control service to who may do everything, for any tonic server or router.
@@ -499,22 +526,20 @@ pub(crate) fn key_error(error: KeyError) -> Error {
 /// A database that can't be opened, with the way out.
 fn start_error(error: DbError) -> Error {
     let hint = match &error {
-        DbError::Missing(_) => {
-            "start a swarm with `skep swarm init`, or name the right data folder"
-        }
+        DbError::Missing(_) => "create a swarm with `skep swarm init`, or correct --data-root",
         DbError::Exists(_) => {
-            "this node is in a swarm already; a new one needs an empty data folder"
+            "this node is already in a swarm; a new one needs an empty data directory"
         }
-        DbError::InUse(_) => "another skep daemon runs on this data folder: stop it first",
-        DbError::Foreign(_) => "name a data folder of Skep; this one was not touched",
+        DbError::InUse(_) => "another daemon is using this data directory: stop it first",
+        DbError::Foreign(_) => "specify a Skep data directory; this one was not touched",
         DbError::Format { .. } => "use the Skep that wrote it, or a newer one; it was not touched",
         DbError::Damaged { .. } | DbError::Content(..) | DbError::Snapshot(_) => {
-            "restore the data folder from a backup; it was not touched"
+            "restore the data directory from a backup; it was not touched"
         }
         DbError::Key(_) | DbError::Sealed(_) => {
             "the data can't be read without its own key: restore `raft.key` beside `raft.redb`"
         }
-        DbError::Io { .. } | DbError::Redb(_) => "look at the disk: is it full, or read-only?",
+        DbError::Io { .. } | DbError::Redb(_) => "check whether the disk is full or read-only",
     };
     let mut message = error.to_string();
     let mut source = std::error::Error::source(&error);

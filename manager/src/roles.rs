@@ -25,7 +25,7 @@ pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
                 unseat(&group, node).await
             };
             if let Err(error) = taken.await {
-                tracing::warn!(%node, %error, "a manager was not taken out of the group");
+                tracing::warn!(%node, %error, "cannot remove a manager from the Raft group");
                 failed = true;
             }
         }

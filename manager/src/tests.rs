@@ -464,7 +464,7 @@ async fn a_folder_is_founded_once_and_opened_by_one() {
     let world = World::new().await;
     let founded = Manager::bootstrap(config(world.dir.path()), Genesis::default()).await;
     let error = founded.err().expect("refused");
-    assert!(error.message.contains("holds a manager's data"), "{error}");
+    assert!(error.message.contains("has manager data"), "{error}");
     let opened = Manager::open(config(world.dir.path())).await.err().expect("in use");
     assert!(opened.message.contains("in use by another process"), "{opened}");
     assert!(opened.hint.is_some());

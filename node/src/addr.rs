@@ -1,11 +1,15 @@
 //! The addresses of the swarm's port: where it listens, and what it tells the others.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Once;
+use std::time::Duration;
 
 use skep_api::{Error, Result};
 
 /// The port that nodes of a swarm speak to managers on, Swarm's.
 pub(crate) const SWARM_PORT: u16 = 2377;
+/// How long the node waits for its own name to resolve.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads `--advertise-addr` and `--listen-addr`: an IP address or an interface, with a port or
 /// without; nothing for the default.
@@ -39,11 +43,8 @@ pub(crate) fn everywhere() -> IpAddr {
 
 /// See [`listen`].
 pub(crate) fn advertised(text: &str) -> Result<(IpAddr, Option<u16>)> {
-    let read = if text.is_empty() {
-        Some((own_addr(), None))
-    } else {
-        read(text, &interface_addrs()).filter(|(ip, port)| !ip.is_unspecified() && *port != Some(0))
-    };
+    let read = read(text, &interface_addrs())
+        .filter(|(ip, port)| !ip.is_unspecified() && *port != Some(0));
     read.ok_or_else(|| {
         Error::invalid(
             "advertise address must be a non-zero IP address or network interface (with optional \
@@ -55,7 +56,34 @@ pub(crate) fn advertised(text: &str) -> Result<(IpAddr, Option<u16>)> {
 
 /// The host of an address, for people.
 pub(crate) fn host_of(address: &str) -> String {
-    address.parse::<SocketAddr>().map_or_else(|_| address.to_owned(), |a| a.ip().to_string())
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']).to_owned()
+}
+
+/// Reads `NAME` or `NAME:PORT`. Resolvers accept `10.1` as an address, so a name must end in a word.
+pub(crate) fn host_name(text: &str) -> Option<(&str, Option<u16>)> {
+    let (name, port) = match text.split_once(':') {
+        Some((name, port)) => (name, Some(port.parse().ok().filter(|port| *port != 0)?)),
+        None => (text, None),
+    };
+    let is_label = |label: &str| {
+        !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+    };
+    let mut labels = name.strip_suffix('.').unwrap_or(name).rsplit('.');
+    (labels.clone().all(is_label) && labels.next()?.contains(char::is_alphabetic))
+        .then_some((name, port))
+}
+
+/// The address that this node's name stands for. Of several, `current` is preferred, then IPv4.
+pub(crate) async fn resolve(name: &str, listen: IpAddr, current: Option<IpAddr>) -> Option<IpAddr> {
+    let found = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((name, 0)));
+    let found = found.await.ok()?.ok()?.map(|at| at.ip()).filter(|ip| !ip.is_unspecified());
+    let ip = found.min_by_key(|ip| (ip.is_loopback(), Some(*ip) != current, ip.is_ipv6()))?;
+    // Debian maps a machine's own name to 127.0.1.1, which no other node can use.
+    Some(match ip.is_loopback() {
+        true if listen.is_unspecified() => own_addr(),
+        true => listen,
+        false => ip,
+    })
 }
 
 /// `IP`, `IP:PORT`, `IF` or `IF:PORT`. An interface stands for its first IPv4 address, else for its
@@ -77,20 +105,21 @@ fn read(text: &str, interfaces: &[(String, IpAddr)]) -> Option<(IpAddr, Option<u
 }
 
 /// The machine's interfaces and their addresses.
-fn interface_addrs() -> Vec<(String, IpAddr)> {
+pub(crate) fn interface_addrs() -> Vec<(String, IpAddr)> {
     match if_addrs::get_if_addrs() {
         Ok(all) => {
             all.into_iter().map(|interface| (interface.name.clone(), interface.ip())).collect()
         }
         Err(error) => {
-            tracing::warn!(%error, "the network interfaces can't be listed");
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| tracing::warn!(%error, "the network interfaces can't be listed"));
             Vec::new()
         }
     }
 }
 
 /// Connecting a UDP socket sends nothing: it only asks the routing table which address would be used.
-fn own_addr() -> IpAddr {
+pub(crate) fn own_addr() -> IpAddr {
     let ask = || -> std::io::Result<IpAddr> {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
         socket.connect((Ipv4Addr::new(192, 0, 2, 1), SWARM_PORT))?;
@@ -126,6 +155,16 @@ mod tests {
         for bad in ["nosuchif", "eth0:http", "10.0.0.1:99999", ":99", ""] {
             assert_eq!(read(bad), None, "{bad}");
         }
+    }
+
+    #[test]
+    fn a_mistyped_address_is_not_a_name() {
+        assert_eq!(host_name("m-1.example.:99"), Some(("m-1.example.", Some(99))));
+        assert_eq!(host_name("pi"), Some(("pi", None)));
+        for bad in ["", "10.1", "0.0.0.0", "10.0.0.256", "::", "a..b", "a b", "pi:0", "tcp://pi"] {
+            assert_eq!(host_name(bad), None, "{bad}");
+        }
+        assert_eq!(["pi:99", "[::1]:99", "10.0.0.1:99"].map(host_of), ["pi", "::1", "10.0.0.1"]);
     }
 
     #[test]

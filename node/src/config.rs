@@ -85,8 +85,22 @@ impl NodeConfig {
 pub struct NodeOptions {
     /// The TCP ports of this machine that tasks may connect to.
     pub allow_host_ports: Vec<u16>,
+    /// The ports on which routes are served.
+    pub route_ports: skep_api::RoutePorts,
+    /// Where requests to routes are logged.
+    pub access_log: Option<skep_worker::AccessLog>,
     /// Mirrors that are tried before their registry, each `[REGISTRY=]URL`.
     pub registry_mirrors: Vec<String>,
+    /// Managers to join if the node starts outside a swarm. A member tries them when others do not respond.
+    pub join: Vec<String>,
+    /// The token for `join`.
+    pub join_token: Option<skep_api::SecretBytes>,
+    /// A file that contains it instead.
+    pub join_token_file: Option<PathBuf>,
+    /// The default for `--advertise-addr` of `swarm init` and `swarm join`. A member adopts a changed value.
+    pub advertise_addr: Option<String>,
+    /// The same for `--listen-addr`.
+    pub listen_addr: Option<String>,
 }
 
 /// Where clients reach a node.
@@ -96,6 +110,14 @@ pub enum Listen {
     Unix(PathBuf),
     /// `host:port`, with TLS and client certificates unless `insecure_loopback` allows otherwise.
     Tcp(String),
+}
+
+impl Listen {
+    /// The Unix sockets that systemd passed to this process.
+    pub fn activated() -> Vec<Self> {
+        skep_worker::sockets::inherit();
+        skep_worker::sockets::activated_paths().into_iter().map(Self::Unix).collect()
+    }
 }
 
 /// PEM files for `tcp://`.

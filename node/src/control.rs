@@ -52,13 +52,13 @@ where
 
 fn availability(number: i32) -> std::result::Result<Availability, Status> {
     let known = pb::Availability::try_from(number).map(Availability::from);
-    known.map_err(|_| status(Error::invalid(format!("there is no availability {number}"))))
+    known.map_err(|_| status(Error::invalid(format!("unknown availability {number}"))))
 }
 
 #[tonic::async_trait]
 impl NodeControl for Service {
-    async fn info(&self, _: Request<pb::InfoRequest>) -> Answer<pb::InfoResponse> {
-        Ok(Response::new(self.swarm.info().await))
+    async fn info(&self, request: Request<pb::InfoRequest>) -> Answer<pb::InfoResponse> {
+        Ok(Response::new(self.swarm.info(caller(&request)).await))
     }
 
     async fn init_swarm(
@@ -67,7 +67,7 @@ impl NodeControl for Service {
     ) -> Answer<pb::InitSwarmResponse> {
         let request = request.into_inner();
         let node_id = if request.force_new_cluster {
-            self.swarm.force_new_cluster().await
+            self.swarm.force_new_cluster(&request.advertise_addr, &request.listen_addr).await
         } else {
             let spec = request.spec.map(ClusterSpec::try_from).transpose()?;
             let init = Init {
@@ -172,10 +172,16 @@ impl NodeControl for Service {
         let mut stream = request.into_inner();
         let first = stream.message().await?.unwrap_or_default();
         let source = sent(first.data, stream.map_ok(|message| message.data));
+        if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
+            let image = tenant.load(&first.tag, first.files_size, source).await.map_err(status)?;
+            return Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }));
+        }
         let loaded =
             self.swarm.images().load_with_files(&first.tag, first.files_size, source).await;
         let image = loaded.map_err(status)?;
         self.swarm.publish_image(&first.tag, &image, by).await.map_err(status)?;
+        #[cfg(feature = "compiler")]
+        images::precompile::start(self.swarm.machine(), image.digest);
         Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }))
     }
 
@@ -184,9 +190,12 @@ impl NodeControl for Service {
     async fn pull_image(&self, request: Request<pb::PullImageRequest>) -> Answer<ProgressStream> {
         let pb::PullImageRequest { image, registry_auth } = request.into_inner();
         let auth = images::auth(registry_auth).map_err(status)?;
-        let store = self.swarm.images().clone();
+        let swarm = self.swarm.clone();
         Ok(Response::new(images::with_progress(move |progress| async move {
-            store.pull(&image, &auth, &progress).await
+            let pulled = swarm.images().pull(&image, &auth, &progress).await?;
+            #[cfg(feature = "compiler")]
+            images::precompile::start(swarm.machine(), pulled.digest);
+            Ok(pulled)
         })))
     }
 
@@ -206,14 +215,19 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::ListImagesRequest>,
     ) -> Answer<pb::ListImagesResponse> {
+        let tenant = self.swarm.tenant_call(caller(&request)).await.map_err(status)?;
         let references = request.into_inner().references;
-        let images = self.swarm.images().list();
+        let images = tenant.map_or_else(|| self.swarm.images().list(), |tenant| tenant.images());
         let wanted = images.iter().filter(|image| images::matches(image, &references));
         Ok(Response::new(pb::ListImagesResponse { images: wanted.map(Into::into).collect() }))
     }
 
     async fn get_image(&self, request: Request<pb::ImageByName>) -> Answer<pb::Image> {
-        let image = self.swarm.images().inspect(&request.into_inner().name).map_err(status)?;
+        let name = &request.get_ref().name;
+        let image = match self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
+            Some(tenant) => tenant.image(name).map_err(status)?,
+            None => self.swarm.images().inspect(name).map_err(status)?,
+        };
         Ok(Response::new((&image).into()))
     }
 
@@ -223,6 +237,10 @@ impl NodeControl for Service {
     ) -> Answer<pb::RemoveImageResponse> {
         let by = caller(&request);
         let pb::ImageByName { name, force } = request.into_inner();
+        if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
+            let untagged = vec![tenant.remove_image(&name).await.map_err(status)?];
+            return Ok(Response::new(pb::RemoveImageResponse { untagged, deleted: Vec::new() }));
+        }
         self.swarm.refuse_used_image(&name).await.map_err(status)?;
         let force = if force { Force::Yes } else { Force::No };
         let removed = self.swarm.images().remove(&name, force).await.map_err(status)?;
@@ -238,8 +256,9 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::ListVolumesRequest>,
     ) -> Answer<pb::ListVolumesResponse> {
+        let by = caller(&request);
         let pb::ListVolumesRequest { name_parts, labels } = request.into_inner();
-        let mut volumes = self.swarm.volumes().await.map_err(status)?;
+        let mut volumes = self.swarm.volumes_of(by).await.map_err(status)?;
         volumes.retain(|volume| {
             let named =
                 name_parts.is_empty() || name_parts.iter().any(|part| volume.name.contains(part));
@@ -253,8 +272,8 @@ impl NodeControl for Service {
     }
 
     async fn get_volume(&self, request: Request<pb::VolumeByName>) -> Answer<pb::Volume> {
-        let name = request.into_inner().name;
-        let volumes = self.swarm.volumes().await.map_err(status)?;
+        let (by, name) = (caller(&request), request.into_inner().name);
+        let volumes = self.swarm.volumes_of(by).await.map_err(status)?;
         let found = volumes.into_iter().find(|volume| volume.name == name);
         let missing = || status(Error::not_found(format!("get {name}: no such volume")));
         found.map(Response::new).ok_or_else(missing)
@@ -264,8 +283,9 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::VolumeByName>,
     ) -> Answer<pb::RemoveVolumeResponse> {
+        let by = caller(&request);
         let pb::VolumeByName { name, force } = request.into_inner();
-        match self.swarm.remove_volume(&name).await {
+        match self.swarm.remove_volume_of(by, &name).await {
             Err(error) if force && error.kind == skep_api::ErrorKind::NotFound => {}
             other => other.map_err(status)?,
         }
@@ -302,9 +322,13 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::PullImageRequest>,
     ) -> Answer<pb::ResolveImageResponse> {
+        let tenant = self.swarm.tenant_call(caller(&request)).await.map_err(status)?;
         let pb::PullImageRequest { image, registry_auth } = request.into_inner();
         let auth = images::auth(registry_auth).map_err(status)?;
-        let found = self.swarm.images().resolve(&image, &auth).await.map_err(status)?;
+        let found = match tenant {
+            Some(tenant) => tenant.resolve(&image, &auth).await.map_err(status)?,
+            None => self.swarm.images().resolve(&image, &auth).await.map_err(status)?,
+        };
         let size = self.swarm.images().inspect(&found.digest.to_string());
         Ok(Response::new(pb::ResolveImageResponse {
             pinned: found.pinned,
@@ -347,9 +371,13 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::CheckLoginRequest>,
     ) -> Answer<pb::CheckLoginResponse> {
+        let store = match self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
+            Some(tenant) => tenant.store().await.map_err(status)?,
+            None => self.swarm.images().clone(),
+        };
         let pb::CheckLoginRequest { registry, registry_auth } = request.into_inner();
         let auth = images::auth(Some(registry_auth)).map_err(status)?;
-        self.swarm.images().check_login(&registry, &auth).await.map_err(status)?;
+        store.check_login(&registry, &auth).await.map_err(status)?;
         Ok(Response::new(pb::CheckLoginResponse {}))
     }
 

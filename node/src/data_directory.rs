@@ -5,13 +5,14 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
-use skep_api::{Error, ErrorKind, Id, Node, Result};
+use skep_api::{Error, ErrorKind, Result};
+
+use crate::swarm::place::{Addressing, Place};
 
 /// The layout this version writes and reads. Raised when an older version must not touch it.
 const FORMAT: u32 = 1;
@@ -30,24 +31,16 @@ struct Marker {
     /// Where its port for the swarm's nodes is, while it is a manager.
     #[serde(default)]
     listen_addr: String,
+    /// Absent in the data of release 0.1.0.
+    addressing: Option<Addressing>,
 }
 
 impl Marker {
     /// That of a node that is in no swarm.
     fn outside() -> Self {
         let (advertise_addr, listen_addr) = (String::new(), String::new());
-        Self { format: FORMAT, node_id: None, advertise_addr, listen_addr }
+        Self { format: FORMAT, node_id: None, advertise_addr, listen_addr, addressing: None }
     }
-}
-
-/// The node's place in its swarm.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
-    pub(crate) node_id: Id<Node>,
-    /// Where the others reach it, `192.0.2.7:2377`.
-    pub(crate) advertise_addr: String,
-    /// Where its port for the swarm's nodes is, while it is a manager.
-    pub(crate) listen_addr: SocketAddr,
 }
 
 /// A data folder that is ours, and locked.
@@ -65,17 +58,18 @@ impl Folder {
         };
         let builder = || fs::DirBuilder::new().recursive(true).mode(0o700).create(root);
         builder().map_err(|error| {
-            failed("can't make the data folder", &error).hint("choose another one with --data-root")
+            failed("cannot create the data directory", &error)
+                .hint("choose another one with --data-root")
         })?;
         let marker = read_marker(root)?;
         if marker.is_none()
-            && !is_empty(root).map_err(|e| failed("can't read the data folder", &e))?
+            && !is_empty(root).map_err(|e| failed("cannot read the data directory", &e))?
         {
             return Err(Error::new(
                 ErrorKind::FailedPrecondition,
                 format!("{} holds files that are not Skep's", root.display()),
             )
-            .hint("it was not touched; give an empty or new folder with --data-root"));
+            .hint("it was not touched; specify an empty or new directory with --data-root"));
         }
         let lock = OpenOptions::new()
             .create(true)
@@ -83,13 +77,13 @@ impl Folder {
             .write(true)
             .mode(0o600)
             .open(root.join(LOCK))
-            .map_err(|error| failed("can't lock the data folder", &error))?;
+            .map_err(|error| failed("cannot lock the data directory", &error))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
             Error::new(
                 ErrorKind::FailedPrecondition,
-                format!("another node uses the data folder {}", root.display()),
+                format!("another node uses the data directory {}", root.display()),
             )
-            .hint("stop it, or give this one a folder of its own with --data-root")
+            .hint("stop it, or specify another directory with --data-root")
         })?;
         let folder = Self { root: root.to_owned(), _lock: lock };
         if marker.is_none() {
@@ -100,14 +94,17 @@ impl Folder {
 
     /// The node's place in its swarm, if it is in one.
     pub(crate) fn place(&self) -> Result<Option<Place>> {
-        let Some(Marker { node_id: Some(id), advertise_addr, listen_addr, .. }) =
+        let Some(Marker { node_id: Some(id), advertise_addr, listen_addr, addressing, .. }) =
             read_marker(&self.root)?
         else {
             return Ok(None);
         };
         let node_id = id.parse().map_err(|error| damaged(&self.root, &error))?;
         let listen_addr = listen_addr.parse().map_err(|error| damaged(&self.root, &error))?;
-        Ok(Some(Place { node_id, advertise_addr, listen_addr }))
+        let fixed = || advertise_addr.parse().map(|addr| Addressing::fixed(addr, listen_addr));
+        let addressing =
+            addressing.map_or_else(fixed, Ok).map_err(|error| damaged(&self.root, &error))?;
+        Ok(Some(Place { node_id, advertise_addr, listen_addr, addressing }))
     }
 
     /// Makes the node who it is from now on, durably.
@@ -117,6 +114,7 @@ impl Folder {
             node_id: Some(place.node_id.to_string()),
             advertise_addr: place.advertise_addr.clone(),
             listen_addr: place.listen_addr.to_string(),
+            addressing: Some(place.addressing.clone()),
         })
     }
 
@@ -259,7 +257,7 @@ fn damaged(root: &Path, why: &dyn std::fmt::Display) -> Error {
         ErrorKind::FailedPrecondition,
         format!("{} is damaged: {why}", root.join(MARKER).display()),
     )
-    .hint("nothing was touched; restore the folder from a copy, or give a new one with --data-root")
+    .hint("nothing was touched; restore the directory from a copy, or specify a new one with --data-root")
 }
 
 #[cfg(test)]
@@ -273,9 +271,10 @@ mod tests {
         let folder = Folder::open(&root)?;
         assert_eq!(folder.place()?, None);
         let place = Place {
-            node_id: Id::from_u128(7),
+            node_id: skep_api::Id::from_u128(7),
             advertise_addr: "1.2.3.4:2377".into(),
-            listen_addr: SocketAddr::from(([0, 0, 0, 0], 2377)),
+            listen_addr: ([0, 0, 0, 0], 2377).into(),
+            addressing: Addressing::fixed(([1, 2, 3, 4], 2377).into(), ([0; 4], 2377).into()),
         };
         folder.remember(&place)?;
         drop(folder);

@@ -58,7 +58,7 @@ pub(crate) async fn prune_volumes(
             // A task has come to use it.
             Err(error) => {
                 let error = Error::from(error);
-                tracing::debug!(volume = volume.name, %error, "a volume is not pruned");
+                tracing::debug!(volume = volume.name, %error, "cannot prune a volume");
             }
         }
     }
@@ -74,7 +74,7 @@ pub(crate) async fn create_volume(
     if name.is_empty() {
         let mut random = [0; 32];
         getrandom::fill(&mut random)
-            .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
+            .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
         name = Digest(random).hex();
     }
     let volumes = swarm.volume_store().await?;
@@ -127,7 +127,7 @@ pub(crate) type Archive = BoxStream<'static, std::result::Result<pb::Chunk, Stat
 /// Images as an archive, written while it is read.
 pub(crate) fn save_images(store: &ImageStore, names: Vec<String>) -> Result<Archive> {
     if names.is_empty() {
-        return Err(Error::invalid("no image is named").hint("say which: `skep image save IMAGE`"));
+        return Err(Error::invalid("no image specified").hint("use `skep image save IMAGE`"));
     }
     let pieces = store.save(names)?.map(|piece| match piece {
         Ok(data) => Ok(pb::Chunk { data: data.into() }),
@@ -151,6 +151,8 @@ pub(crate) async fn load_images(
         for name in &image.tags {
             swarm.publish_image(name, image, by).await?;
         }
+        #[cfg(feature = "compiler")]
+        crate::images::precompile::start(swarm.machine(), image.digest);
     }
     Ok(pb::LoadImagesResponse { images: images.iter().map(Into::into).collect() })
 }

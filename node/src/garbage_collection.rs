@@ -15,31 +15,51 @@ const UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const STARTED_AFTER: Duration = Duration::from_secs(20);
 /// How long after that it is looked for unused images the first time: the node has its tasks by then.
 const FIRST_AFTER: Duration = Duration::from_secs(40);
-/// How often from then on; for so long there may be more than there should be.
-const EVERY: Duration = Duration::from_secs(1800);
-/// How often freed memory is returned. Tasks that come and go fragment the heap.
-const TRIM_EVERY: Duration = Duration::from_secs(60);
+/// How often images are checked and freed memory is returned. Tasks fragment the heap.
+const EVERY: Duration = Duration::from_secs(60);
+/// How often the node checks for the images of removed tenants.
+const ABANDONED_EVERY: Duration = Duration::from_secs(5);
 
 /// Clears up from time to time, for as long as it is polled.
 pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
-    tokio::time::sleep(STARTED_AFTER).await;
+    pause(swarm, STARTED_AFTER).await;
     skep_runtime::give_back_memory();
-    tokio::time::sleep(FIRST_AFTER).await;
+    pause(swarm, FIRST_AFTER).await;
     loop {
         match once(swarm).await {
             Ok(pruned) if pruned.deleted.is_empty() => {}
             Ok(pruned) => tracing::info!(
                 images = pruned.deleted.len(),
                 freed = %pruned.freed,
-                "images that nothing used were removed"
+                "removed unused images"
             ),
             Err(error) => tracing::warn!(%error, "unused images could not be removed"),
         }
-        for _ in 0..EVERY.as_secs() / TRIM_EVERY.as_secs() {
-            skep_runtime::give_back_memory();
-            tokio::time::sleep(TRIM_EVERY).await;
+        skep_runtime::give_back_memory();
+        pause(swarm, EVERY).await;
+    }
+}
+
+/// Waits, but deletes the images of removed tenants meanwhile.
+async fn pause(swarm: &Swarm, duration: Duration) {
+    for _ in 0..duration.as_secs() / ABANDONED_EVERY.as_secs() {
+        tokio::time::sleep(ABANDONED_EVERY).await;
+        if swarm.images().has_abandoned() {
+            match swarm.images().remove_abandoned(used_images(swarm).await).await {
+                Ok(_) => remove_unused_code(swarm).await,
+                Err(error) => tracing::warn!(%error, "cannot delete a removed tenant's images"),
+            }
         }
     }
+}
+
+/// The images of this node's tasks and, on a manager, those of all services and their rollbacks.
+async fn used_images(swarm: &Swarm) -> BTreeSet<Digest> {
+    let mut used =
+        swarm.manager_view().await.map(|view| view.images_needed(None)).unwrap_or_default();
+    let names = BTreeSet::from_iter(swarm.images_in_use().await);
+    used.extend(names.iter().filter_map(|name| Some(swarm.images().inspect(name).ok()?.digest)));
+    used
 }
 
 async fn once(swarm: &Swarm) -> Result<Pruned> {
@@ -49,21 +69,24 @@ async fn once(swarm: &Swarm) -> Result<Pruned> {
         _ => return Ok(Pruned::default()),
     }
     let store = swarm.images().clone();
-    let used = swarm.images_in_use().await;
-    let used: BTreeSet<Digest> =
-        used.iter().filter_map(|name| Some(store.inspect(name).ok()?.digest)).collect();
+    let used = used_images(swarm).await;
     let machine = swarm.machine();
     let rule = Tidy { unused_max: UNUSED_MAX, bytes_max: machine.config.image_cache_max };
-    let (runtime, sizes) = (machine.runtime.clone(), machine.runtime.clone());
+    let sizes = machine.runtime.clone();
     let sizes = tokio::task::spawn_blocking(move || sizes.code_sizes()).await.unwrap_or_default();
     let is_used = move |image| used.contains(&image);
     let code_bytes = move |component| sizes.get(&component).copied().unwrap_or_default();
     let pruned = store.tidy(rule, is_used, code_bytes).await?;
+    remove_unused_code(swarm).await;
+    Ok(pruned)
+}
+
+async fn remove_unused_code(swarm: &Swarm) {
+    let (store, runtime) = (swarm.images(), swarm.machine().runtime.clone());
     let components: BTreeSet<Digest> =
         store.list().iter().flat_map(|image| store.components(&image.digest)).collect();
     let retain = move || runtime.retain_code(|component| components.contains(component));
     if let Err(panic) = tokio::task::spawn_blocking(retain).await {
-        tracing::error!(%panic, "compiled code that nothing needs is still there");
+        tracing::error!(%panic, "cannot remove unused compiled code");
     }
-    Ok(pruned)
 }

@@ -38,7 +38,7 @@ fn one(kind: &str, values: &[&str]) -> Result<Generic> {
             "could not parse GenericResource: mixed discrete and named resources in expression \
              '{kind}=[{values}]'"
         ))
-        .hint("give a kind one number, or names that are no numbers"));
+        .hint("give each kind either one count or non-numeric names"));
     }
     Ok(Generic::Names(values.iter().map(|value| (*value).to_owned()).collect::<BTreeSet<_>>()))
 }

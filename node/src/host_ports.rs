@@ -9,9 +9,17 @@ use skep_worker::WorkerOptions;
 use crate::config::{Listen, NodeConfig, NodeOptions};
 use crate::ui;
 
-/// Refuses an `--allow-host-port` that would open the daemon itself to tasks.
+/// Refuses an `--allow-host-port` that would open the daemon itself to tasks, and route ports that
+/// could never be bound.
 pub(crate) fn check(config: &NodeConfig, options: &NodeOptions) -> Result<()> {
     let own = own_ports(config);
+    let routes = options.route_ports;
+    let is_taken =
+        |port| routes.http == routes.https || SWARM_PORTS.iter().any(|own| own.1 == port);
+    if let Some((port, flag)) = routes.enabled().find(|(port, _)| is_taken(*port)) {
+        return Err(Error::invalid(format!("{flag} {port}: the daemon already uses this port"))
+            .hint("choose another port, or 0 to disable the listener"));
+    }
     let Some(port) = options.allow_host_ports.iter().find(|port| own.contains(port)) else {
         return Ok(());
     };
@@ -25,6 +33,8 @@ pub(crate) fn check(config: &NodeConfig, options: &NodeOptions) -> Result<()> {
 pub(crate) fn worker_options(options: &NodeOptions, swarm_port: u16) -> WorkerOptions {
     let mut worker = WorkerOptions::default();
     worker.host_ports = options.allow_host_ports.iter().copied().collect();
+    worker.route_ports = options.route_ports;
+    worker.access_log.clone_from(&options.access_log);
     worker.swarm_ports.insert(swarm_port);
     worker
 }

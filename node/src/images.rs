@@ -1,5 +1,9 @@
 //! Between the image store and those who ask for images: clients, and managers who pin tags.
 
+#[cfg(feature = "compiler")]
+pub(crate) mod precompile;
+mod tenant;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -139,6 +143,11 @@ impl ResolveImage for Resolver {
 
     fn loaded(&self, image: &str) -> Option<(String, ImageInfo)> {
         self.images.loaded(image)
+    }
+
+    #[cfg(feature = "compiler")]
+    fn cached_code(&self, component: Digest, engine: &str) -> Option<std::fs::File> {
+        self.runtime.code_for(engine, &component)
     }
 
     #[cfg(feature = "compiler")]

@@ -11,7 +11,6 @@ use skep_wire::{from_status, pb};
 use skep_worker::{TaskHere, Volumes};
 use tonic::transport::Channel;
 
-use crate::addr::host_of;
 use crate::memory;
 use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
@@ -19,7 +18,7 @@ use crate::system;
 
 impl Swarm {
     /// What the node is and does.
-    pub(crate) async fn info(&self) -> pb::InfoResponse {
+    pub(crate) async fn info(&self, caller: Caller) -> pb::InfoResponse {
         let machine = self.machine();
         let mut info = pb::InfoResponse {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -31,6 +30,7 @@ impl Swarm {
             os: self.description().os.clone(),
             arch: self.description().arch.clone(),
             kernel: system::kernel(),
+            confinement: skep_runtime::Confinement::available().names(),
             images: machine.images.list().len() as u64,
             warnings: system::warnings(),
             insecure_registries: machine.config.insecure_registries.clone(),
@@ -46,19 +46,28 @@ impl Swarm {
             State::Member(_) => "active",
         }
         .to_owned();
-        let State::Member(member) = &*state else { return info };
+        let State::Member(member) = &*state else {
+            info.warnings
+                .extend(self.join_warning.borrow().iter().map(|text| format!("WARNING: {text}")));
+            return info;
+        };
         let place = member.place();
         info.error = member.trouble().map(|error| error.to_string()).unwrap_or_default();
         info.node_id = Some(place.node_id.to_string());
         info.cluster_id = Some(member.peer().cluster.to_string());
-        info.node_addr = host_of(&place.advertise_addr);
+        info.node_addr = place.ip().to_string();
+        info.warnings.extend(member.expiry_hint().map(|text| format!("WARNING: {text}")));
         info.managers = member.managers();
         info.tasks_running = member.worker().running() as u64;
         let Some(manager) = member.manager().await else { return info };
         info.manager = true;
         info.warnings.extend(manager.disk_warning().map(|text| format!("WARNING: {text}")));
         info.listening.push(format!("tcp://{} (the swarm's nodes)", place.listen_addr));
-        let view = manager.view();
+        let view = match manager.rights_of(caller) {
+            Ok((_, None)) => manager.view(),
+            Ok((_, Some(stack))) => manager.view().of_stack(&stack),
+            Err(_) => return info,
+        };
         info.feature_level = view.level();
         info.listening.extend(view.services().flat_map(|service| {
             service.endpoint.ports.iter().map(move |port| {
@@ -84,7 +93,7 @@ impl Swarm {
         let Some(mut control) = self.control(by).await else { return Ok(()) };
         let name = self.images().loaded(tag).map_or_else(|| tag.to_owned(), |(name, _)| name);
         let from = match &*self.state().await {
-            State::Member(member) => member.place().advertise_addr.clone(),
+            State::Member(member) => member.place().advertise_addr,
             _ => return Ok(()),
         };
         let request = pb::PutImageRequest { name, image: Some(image.into()), from };
@@ -142,7 +151,7 @@ impl Swarm {
         match tasks.iter().find(runs) {
             None => Ok(()),
             Some(here) => {
-                let hint = "it can go when its service runs elsewhere, or no more".to_owned();
+                let hint = "move or remove its service first".to_owned();
                 conflict(format!("task {}", here.task.name), hint)
             }
         }

@@ -43,6 +43,7 @@ pub use connection::{Connection, channel};
 pub use generic::generic_resources;
 pub use restart::{Ending, start_anew};
 pub use run::{run, run_with, stop_signal};
-pub use skep_runtime::DiskReserve;
 #[cfg(feature = "compiler")]
 pub use skep_runtime::compile_if_asked;
+pub use skep_runtime::{DiskReserve, configure_heap, use_built_in_resolvers};
+pub use skep_worker::AccessLog;

@@ -9,7 +9,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use http::{HeaderMap, Uri, header};
@@ -17,9 +17,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use skep_api::{Caller, Error, ErrorKind, Result};
-use tokio::net::{TcpListener, UnixListener};
+use skep_worker::sockets::{self, Listener};
+use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::config::{Listen, NodeConfig};
 use crate::connection::Connection;
@@ -32,6 +34,18 @@ const CONNECTIONS_MAX: usize = 1024;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait when no more files can be opened, before trying again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long a restart waits for API calls. Published ports accept nothing meanwhile.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
+
+/// Counts the requests without a response, and the connections without a first request.
+static UNANSWERED: LazyLock<TaskTracker> = LazyLock::new(TaskTracker::new);
+
+/// Waits for the responses to the clients that were accepted before a handover.
+pub(crate) async fn finish_requests() {
+    UNANSWERED.close();
+    // Longer calls are cut off.
+    let _ = tokio::time::timeout(DRAIN_MAX, UNANSWERED.wait()).await;
+}
 
 /// Who a socket lets in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +94,7 @@ async fn open_tcp(
         Error::new(ErrorKind::Unavailable, format!("can't listen on tcp://{address}: {error}"))
             .hint("give -H an address of this machine and a port that is free")
     };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let listener = Listener::bind_host(address).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     let acceptor = match &config.tls {
         Some(files) => Some(Tls::for_clients(files)?),
@@ -109,7 +123,7 @@ pub(crate) async fn open_metrics(
     routes: &Routes,
     stop: &CancellationToken,
 ) -> Result<String> {
-    let listener = TcpListener::bind(address).await.map_err(|error| {
+    let listener = Listener::bind(address).map_err(|error| {
         Error::new(ErrorKind::Unavailable, format!("can't listen on {address}: {error}"))
             .hint("give --metrics-addr an address of this machine and a port that is free")
     })?;
@@ -125,37 +139,40 @@ pub(crate) async fn open_metrics(
 
 /// Binds the socket for its owner alone, or for a group as well. A dead node's socket is replaced; one
 /// that somebody listens on is not.
-fn bind_unix(path: &Path, group: Option<&str>) -> Result<UnixListener> {
+fn bind_unix(path: &Path, group: Option<&str>) -> Result<Arc<UnixListener>> {
     let failed = |error: io::Error| {
         Error::new(
             ErrorKind::Unavailable,
             format!("can't listen on unix://{}: {error}", path.display()),
         )
-        .hint("give -H a path in a folder that you may write to")
+        .hint("give -H a path in a writable directory")
     };
+    let listener = sockets::bind_unix(path, || create_unix(path)).map_err(failed)?;
+    // The socket unit sets the permissions of systemd's sockets.
+    if !sockets::is_activated(path) {
+        let gid = group.map(group_id).transpose()?;
+        let mode = if gid.is_some() { 0o660 } else { 0o600 };
+        std::os::unix::fs::chown(path, None, gid).map_err(failed)?;
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(failed)?;
+    }
+    Ok(listener)
+}
+
+fn create_unix(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).map_err(failed)?;
+        std::fs::create_dir_all(dir)?;
     }
     if path.exists() {
         if std::os::unix::net::UnixStream::connect(path).is_ok() {
-            return Err(failed(io::Error::new(
-                io::ErrorKind::AddrInUse,
-                "another daemon listens there",
-            )));
+            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another daemon listens there"));
         }
-        std::fs::remove_file(path).map_err(failed)?;
+        std::fs::remove_file(path)?;
     }
     // Nobody may connect in the moment between making the socket and setting its mode.
     let mask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
-    let bound = UnixListener::bind(path);
+    let bound = std::os::unix::net::UnixListener::bind(path);
     rustix::process::umask(mask);
-    let listener = bound.map_err(failed)?;
-    if let Some(group) = group {
-        let gid = group_id(group)?;
-        std::os::unix::fs::chown(path, None, Some(gid)).map_err(failed)?;
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660)).map_err(failed)?;
-    }
-    Ok(listener)
+    bound
 }
 
 fn group_id(group: &str) -> Result<u32> {
@@ -169,18 +186,19 @@ fn group_id(group: &str) -> Result<u32> {
         .find_map(|fields| (fields.first() == Some(&group)).then(|| fields.get(2)?.parse().ok())?)
         .ok_or_else(|| {
             Error::invalid(format!("there is no group `{group}` on this machine"))
-                .hint(format!("make it with `groupadd {group}`, or leave --group out"))
+                .hint(format!("create it with `groupadd {group}`, or omit --group"))
         })
 }
 
-async fn serve_unix(listener: UnixListener, routes: Routes, stop: CancellationToken) {
+async fn serve_unix(listener: Arc<UnixListener>, routes: Routes, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok(permit) = room.clone().acquire_owned().await else { return };
-        let accepted = tokio::select! {
-            () = stop.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
+        let accept = std::future::poll_fn(|context| match sockets::is_draining() {
+            true => std::task::Poll::Pending,
+            false => listener.poll_accept(context),
+        });
+        let Some(accepted) = stop.run_until_cancelled(accept).await else { return };
         match accepted {
             Ok((stream, _)) => {
                 // Whoever could not be asked for is let in by the socket's mode like the others.
@@ -201,7 +219,7 @@ async fn serve_unix(listener: UnixListener, routes: Routes, stop: CancellationTo
 
 /// Serves a TCP socket until `stop`.
 pub(crate) async fn serve_tcp(
-    listener: TcpListener,
+    listener: Listener,
     acceptor: Option<Tls>,
     guard: Guard,
     routes: Routes,
@@ -229,15 +247,15 @@ pub(crate) async fn serve_tcp(
                     serve(Box::new(stream), client, routes, stop).await;
                 }
                 Some(acceptor) => {
-                    let shaken =
-                        tokio::time::timeout(HEADER_TIMEOUT, acceptor.accept(stream)).await;
+                    let handshake = UNANSWERED.track_future(acceptor.accept(stream));
+                    let shaken = tokio::time::timeout(HEADER_TIMEOUT, handshake).await;
                     match shaken {
                         Ok(Ok((stream, caller, name))) => {
                             let from = format!("{name}{}", from.ip());
                             let client = Client::new(guard, caller, from);
                             serve(Box::new(stream), client, routes, stop).await;
                         }
-                        Ok(Err(error)) => tracing::debug!(%error, "a client was not let in"),
+                        Ok(Err(error)) => tracing::debug!(%error, "rejected a client"),
                         Err(_) => tracing::debug!("a client did not finish its TLS handshake"),
                     }
                 }
@@ -254,9 +272,17 @@ async fn pause(error: &io::Error) {
 
 async fn serve(stream: Connection, client: Client, routes: Routes, stop: CancellationToken) {
     let client = Arc::new(client);
+    let silent = Arc::new(Mutex::new(Some(UNANSWERED.token())));
     let service = tower::service_fn(move |request: http::Request<hyper::body::Incoming>| {
         let (routes, client) = (routes.clone(), client.clone());
-        async move { Ok::<_, std::convert::Infallible>(routes.answer(request, &client).await) }
+        let response = UNANSWERED.track_future(async move {
+            let version = request.version();
+            let mut response = routes.answer(request, &client).await;
+            sockets::close_if_draining(version, &mut response);
+            Ok::<_, std::convert::Infallible>(response)
+        });
+        drop(silent.lock().map(|mut token| token.take()));
+        response
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
@@ -267,7 +293,10 @@ async fn serve(stream: Connection, client: Client, routes: Routes, stop: Cancell
         result = connection.as_mut() => result,
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            return;
+            if !sockets::is_draining() {
+                return;
+            }
+            tokio::time::timeout(DRAIN_MAX, connection).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = result {

@@ -11,6 +11,8 @@
 //! | that nodes are lost, and its own manager leads | tells those nodes where it is |
 //! | it is no member any more | ends its tasks, and says so until it leaves |
 
+mod reconnect;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,15 +26,14 @@ use skep_api::{
 };
 use skep_manager::{Manager, NodeSeal};
 use skep_worker::{
-    Clock, MESH_PORT, Membership, MeshConfig, Parting, Standing, Worker, WorkerConfig,
+    Clock, MESH_PORT, Membership, MeshConfig, Parting, RelayDialer, Standing, Worker, WorkerConfig,
 };
 use tokio::sync::{Mutex, Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes as Services;
+use tonic::transport::Channel;
 
-use crate::addr::host_of;
-use crate::data_directory::Place;
 use crate::dialer::Dialer;
 use crate::identity::{Identity, Told, keep_renewed};
 use crate::port::{Bound, Port};
@@ -40,12 +41,11 @@ use crate::remotes::{self, Remotes};
 use crate::routes::Part;
 use crate::seal_key;
 use crate::swarm::Machine;
+use crate::swarm::place::Place;
 
 /// How long to wait before what managers said is tried again, at first and at most.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How often nodes that are lost are told where the leader is. Those that are off cost a packet.
-const CALL_EVERY: Duration = Duration::from_secs(5);
 /// How long a join waits until the node takes part; Swarm's number.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -56,12 +56,14 @@ pub(crate) type Show = Box<dyn Fn(Part) + Send + Sync>;
 pub(crate) struct Member {
     common: Arc<Common>,
     /// Renews the certificate, and heeds what managers say.
-    following: [AbortOnDropHandle<()>; 4],
+    following: [AbortOnDropHandle<()>; 5],
 }
 
 struct Common {
     machine: Arc<Machine>,
-    place: Place,
+    place: watch::Sender<Place>,
+    /// The IP address that the worker registers.
+    addr: watch::Sender<String>,
     identity: Arc<Identity>,
     remotes: Arc<Remotes>,
     description: watch::Sender<NodeDescription>,
@@ -98,6 +100,10 @@ fn load_seal_key(machine: &Machine) -> Result<skep_worker::SealKey> {
     seal_key::load(machine.config.seal_key_file.as_deref(), &machine.folder.seal_key())
 }
 
+fn relay_dialer(remotes: Arc<Remotes>, identity: Arc<Identity>) -> RelayDialer {
+    RelayDialer::new(move || remotes::separate_channel(remotes.clone(), identity.clone()))
+}
+
 impl Member {
     /// Starts to work. With a manager, its port is opened first: it is what the worker asks.
     pub(crate) async fn start(parts: Parts, manager: Option<(Manager, Bound)>) -> Result<Self> {
@@ -112,11 +118,16 @@ impl Member {
         let seal_key = load_seal_key(&machine)?;
         let (judge, known) = (identity.clone(), remotes.clone());
         let unserved = Arc::new(Notify::new());
+        let addr = watch::Sender::new(place.ip().to_string());
+        let mut options =
+            crate::host_ports::worker_options(&machine.options, place.listen_addr.port());
+        options.addr = Some(addr.subscribe());
+        options.relay = Some(relay_dialer(remotes.clone(), identity.clone()));
         let worker = Worker::start_with(
             WorkerConfig {
                 root: machine.folder.worker(),
                 node_id: place.node_id,
-                addr: host_of(&place.advertise_addr),
+                addr: place.ip().to_string(),
                 description: description.subscribe(),
                 ingress_addr: machine.config.ingress_addr,
                 log_max: machine.config.log_max,
@@ -133,17 +144,17 @@ impl Member {
                 unserved: unserved.clone(),
                 otlp: machine.otlp.clone(),
             },
-            crate::host_ports::worker_options(&machine.options, place.listen_addr.port()),
+            options,
             machine.images.clone(),
             machine.runtime.clone(),
             channel.clone(),
         )?;
-        let standing = worker.standing();
         let (trouble, delayed) = (watch::Sender::new(None), watch::Sender::new(None));
         let (seat, seated) = (Mutex::new(seat), watch::Sender::new(false));
         let common = Arc::new(Common {
             machine,
-            place,
+            place: watch::Sender::new(place),
+            addr,
             identity,
             remotes,
             description,
@@ -156,6 +167,12 @@ impl Member {
             trouble,
         });
         common.show_part(common.seat.lock().await.as_ref());
+        Ok(Self::run(common, channel, unserved))
+    }
+
+    /// Starts the member's background tasks.
+    fn run(common: Arc<Common>, channel: Channel, unserved: Arc<Notify>) -> Self {
+        let standing = common.worker.standing();
         let told = watch::Sender::new(None);
         let renewing = tokio::spawn(abort_on_panic(keep_renewed(
             common.identity.clone(),
@@ -166,9 +183,11 @@ impl Member {
         let following = tokio::spawn(abort_on_panic(follow(common.clone(), standing, told)));
         let changing =
             tokio::spawn(abort_on_panic(change_managers(common.remotes.clone(), unserved)));
-        let calling = tokio::spawn(abort_on_panic(call_lost(common.clone())));
-        let following = [renewing, following, changing, calling].map(AbortOnDropHandle::new);
-        Ok(Self { common, following })
+        let calling = tokio::spawn(abort_on_panic(reconnect::contact_nodes(common.clone())));
+        let returning = tokio::spawn(abort_on_panic(reconnect::seek_readmission(common.clone())));
+        let following =
+            [renewing, following, changing, calling, returning].map(AbortOnDropHandle::new);
+        Self { common, following }
     }
 
     /// Provides the key that opens the database of an interrupted join.
@@ -177,8 +196,8 @@ impl Member {
     }
 
     /// Where it is in its swarm.
-    pub(crate) fn place(&self) -> &Place {
-        &self.common.place
+    pub(crate) fn place(&self) -> Place {
+        self.common.place()
     }
 
     /// What it does for tasks.
@@ -247,7 +266,7 @@ impl Member {
 
     /// Why it takes no part any more.
     pub(crate) fn trouble(&self) -> Option<Error> {
-        self.common.trouble.borrow().clone()
+        self.common.trouble.borrow().clone().or_else(|| self.common.identity.check_expiry().err())
     }
 
     /// The manager in this process.
@@ -259,7 +278,9 @@ impl Member {
     pub(crate) async fn stop(&self, parting: Parting) {
         self.following.iter().for_each(AbortOnDropHandle::abort);
         let seat = self.common.seat.lock().await.take();
-        let alone = seat.is_some() && self.common.remotes.list().len() < 2;
+        let alone = seat.as_ref().is_some_and(|seat| {
+            seat.manager.view().nodes().filter(|node| node.seat.is_some()).count() < 2
+        });
         self.common.worker.stop(if alone { Parting::Silent } else { parting }).await;
         if let Some(seat) = seat {
             seat.give_up(&self.common.remotes).await;
@@ -295,19 +316,6 @@ async fn change_managers(remotes: Arc<Remotes>, unserved: Arc<Notify>) {
     }
 }
 
-/// While this node's manager leads: tells the nodes that it lost where it is. They may know no manager that is
-/// left. The first are told at once, before managers give them and their tasks up.
-async fn call_lost(common: Arc<Common>) {
-    let mut seated = common.seated.subscribe();
-    while seated.wait_for(|seated| *seated).await.is_ok() {
-        let manager = common.seat.lock().await.as_ref().map(|seat| seat.manager.clone());
-        if let (Some(manager), Ok(own)) = (manager, common.place.advertise_addr.parse()) {
-            common.worker.tell_manager(manager.lost_nodes(), own).await;
-        }
-        tokio::time::sleep(CALL_EVERY).await;
-    }
-}
-
 /// Seals the node's key on the disk as the manager says, while managers are autolocked.
 async fn keep_sealed(seals: impl Stream<Item = Option<NodeSeal>>, identity: Arc<Identity>) {
     tokio::pin!(seals);
@@ -328,6 +336,10 @@ fn as_peer(router: Router, identity: Arc<Identity>) -> Router {
 }
 
 impl Common {
+    fn place(&self) -> Place {
+        self.place.borrow().clone()
+    }
+
     fn show_part(&self, seat: Option<&Seat>) {
         self.seated.send_replace(seat.is_some());
         (self.show)(match seat {
@@ -358,7 +370,7 @@ impl Common {
                 if let Some(seat) = seat.take() {
                     self.show_part(None);
                     seat.give_up(&self.remotes).await;
-                    tracing::info!("this node is no manager any more");
+                    tracing::info!("this node is no longer a manager");
                 }
                 self.machine.folder.erase_manager()?;
             }
@@ -371,7 +383,7 @@ impl Common {
 
     /// Becomes a manager.
     async fn sit(&self) -> Result<Seat> {
-        let bound = Bound::new(self.place.listen_addr)?;
+        let bound = Bound::new(self.place().listen_addr)?;
         let remote = self.remotes.list().into_iter().next().ok_or_else(|| {
             Error::new(ErrorKind::Unavailable, "this node knows no manager that it could join")
         })?;
@@ -385,12 +397,13 @@ impl Common {
         };
         self.unlock_key.lock().await.clone_from(&unlock_key);
         let dialer = Dialer::to(&self.identity);
-        let config = self.machine.manager_config(self.place.node_id, &dialer, unlock_key.as_ref());
+        let config =
+            self.machine.manager_config(self.place().node_id, &dialer, unlock_key.as_ref());
         let (identity, mut port) = (self.identity.clone(), None);
         let serve = |router| port = Some(bound.serve(identity, router));
-        let manager = Manager::join(config, &self.place.advertise_addr, &remote, serve).await?;
+        let manager = Manager::join(config, &self.place().advertise_addr, &remote, serve).await?;
         *self.unlock_key.lock().await = None;
-        let port = port.ok_or_else(|| Error::internal("the manager was never served"))?;
+        let port = port.ok_or_else(|| Error::internal("the manager did not start"))?;
         Ok(Seat::take(manager, port, &self.identity, &self.remotes))
     }
 }
@@ -425,7 +438,7 @@ async fn follow(
                 None
             }
             Err(error) => {
-                tracing::warn!(%error, ?retry, "this node's role was not followed");
+                tracing::warn!(%error, ?retry, "cannot apply this node's new role");
                 common.delayed.send_replace(Some(error));
                 retry = retry.saturating_mul(2).min(RETRY_MAX);
                 Some(retry)
@@ -460,7 +473,7 @@ impl Common {
     /// The manager takes no part in the swarm any more, for that reason. Its worker goes on with other
     /// managers, who may say that the node is to be a worker: then all is well.
     async fn lose_seat(&self, error: Error) {
-        tracing::error!(%error, "this node's manager takes no part in its swarm any more");
+        tracing::error!(%error, "this node's manager no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         let seat = self.seat.lock().await.take();
         self.show_part(None);
@@ -471,11 +484,11 @@ impl Common {
 
     /// The node is no member any more; what it runs ends.
     async fn end(&self, error: Error) {
-        tracing::error!(%error, "this node takes no part in its swarm any more");
+        tracing::error!(%error, "this node no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         self.worker.stop(Parting::Silent).await;
         if let Err(error) = self.machine.folder.erase_kept() {
-            tracing::error!(%error, "what this node would start by without managers is still there");
+            tracing::error!(%error, "cannot delete the cached assignments");
         }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) fn channel(routes: Router) -> Channel {
             let server: Connection = Box::new(server);
             tokio::spawn(async move {
                 let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+                    .max_concurrent_streams(None)
                     .serve_connection(TokioIo::new(server), TowerToHyperService::new(routes));
                 if let Err(error) = serving.await {
                     tracing::debug!(%error, "an in-memory connection ended");

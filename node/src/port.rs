@@ -5,18 +5,15 @@
 //! limit, and so many may be under way at once. Where there are more, the first to come have to go: those
 //! who connect and say nothing keep nobody out.
 
+mod serve;
+
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
-use hyper::server::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use skep_api::{Caller, Error, ErrorKind, Result};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
@@ -24,6 +21,7 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+pub(crate) use self::serve::serve;
 use crate::connection::Connection;
 use crate::identity::Identity;
 
@@ -34,14 +32,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDSHAKES_MAX: usize = 128;
 /// Connections of those who have shown a certificate, and of those who have not: a join needs one
 /// for a moment.
-const NODES_MAX: usize = 10_000;
+const NODES_MAX: usize = 20_000;
 const STRANGERS_MAX: usize = 128;
 /// How long a stranger may stay: a join asks twice.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often an idle connection is tried, and how long for an answer: a peer whose link was cut is
-/// noticed, and its streams end.
-const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(2);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Connections that wait in the kernel to be accepted.
 const BACKLOG: u32 = 1024;
 /// How long to wait when no more files can be opened.
@@ -130,7 +124,7 @@ impl Door {
                         match tokio::time::timeout(HANDSHAKE_TIMEOUT, door.meet(stream)).await {
                             Ok(Ok((stream, caller))) => door.lead_in(stream, caller),
                             Ok(Err(error)) => tracing::debug!(%peer, %error, "not let in"),
-                            Err(_) => tracing::debug!(%peer, "no handshake in time"),
+                            Err(_) => tracing::debug!(%peer, "the handshake timed out"),
                         }
                     });
                 }
@@ -188,26 +182,6 @@ impl Guests {
             first.abort();
         }
         here.push_back(tokio::spawn(guest).abort_handle());
-    }
-}
-
-/// Serves gRPC on a connection, all of whose requests come from `caller`.
-pub(crate) async fn serve(stream: Connection, router: Router, caller: Caller) {
-    let service = tower::service_fn(move |request: http::Request<hyper::body::Incoming>| {
-        let router = router.clone();
-        async move {
-            let mut request = request.map(Body::new);
-            request.extensions_mut().insert(caller);
-            Ok::<_, Infallible>(crate::catch_panic::call(router, request).await)
-        }
-    });
-    let serving = http2::Builder::new(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .keep_alive_interval(KEEP_ALIVE_PERIOD)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
-    if let Err(error) = serving.await {
-        tracing::debug!(%error, "a node's connection ended");
     }
 }
 

@@ -26,9 +26,6 @@ use crate::port;
 const MANAGERS_MAX: usize = 64;
 /// Bytes that may wait in each direction inside the process; gRPC's own flow control is finer.
 const PIPE_BYTES: usize = 64 << 10;
-/// How often an idle connection is tried, and how long for an answer.
-const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(2);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a manager has to answer before the next one is tried beside it.
 const HEAD_START: Duration = Duration::from_millis(500);
@@ -42,6 +39,8 @@ pub(crate) struct Remotes {
 struct State {
     /// The one to ask first comes first.
     managers: Vec<String>,
+    /// Addresses from the user, tried last. Behind NAT they may be the only ones that work.
+    fallbacks: Vec<String>,
     own: Option<Own>,
     /// The connection to the first of them.
     line: Option<std::net::TcpStream>,
@@ -68,7 +67,10 @@ impl Remotes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
-        Ok(Self { file, state: Mutex::new(State { managers, own: None, line: None }) })
+        Ok(Self {
+            file,
+            state: Mutex::new(State { managers, fallbacks: Vec::new(), own: None, line: None }),
+        })
     }
 
     /// These are the managers now. The one that was spoken to last stays the first to be asked.
@@ -85,7 +87,7 @@ impl Remotes {
         }
         state.managers = managers;
         if let Err(error) = write(&self.file, &state.managers) {
-            tracing::warn!(%error, file = %self.file.display(), "the managers are not kept");
+            tracing::warn!(%error, file = %self.file.display(), "cannot save the list of managers");
         }
     }
 
@@ -94,7 +96,7 @@ impl Remotes {
     pub(crate) fn hear_of(&self, manager: String) {
         let managers = &mut self.state().managers;
         if managers.len() < MANAGERS_MAX && !managers.contains(&manager) {
-            tracing::info!(manager, "another node says where a manager is");
+            tracing::info!(manager, "another node announced a manager's address");
             managers.push(manager);
         }
     }
@@ -102,6 +104,17 @@ impl Remotes {
     /// The managers.
     pub(crate) fn list(&self) -> Vec<String> {
         self.state().managers.clone()
+    }
+
+    pub(crate) fn set_fallbacks(&self, fallbacks: Vec<String>) {
+        self.state().fallbacks = fallbacks;
+    }
+
+    /// Every address at which a manager may be, in the order to try.
+    pub(crate) fn candidates(&self) -> Vec<String> {
+        let state = self.state();
+        let fallbacks = state.fallbacks.iter().filter(|addr| !state.managers.contains(addr));
+        state.managers.iter().chain(fallbacks).cloned().collect()
     }
 
     /// From now on the manager in this process is asked, or no longer.
@@ -115,7 +128,7 @@ impl Remotes {
         let mut state = self.state();
         let Some(line) = state.line.take() else { return };
         state.managers.rotate_left(1);
-        tracing::info!(next = state.managers.first(), "another manager is asked");
+        tracing::info!(next = state.managers.first(), "trying another manager");
         // It fails where the connection has ended already.
         let _ = line.shutdown(Shutdown::Both);
     }
@@ -152,7 +165,7 @@ impl Remotes {
         connect: impl Fn(String) -> C,
     ) -> io::Result<T> {
         let mut failure = io::Error::other("no manager is known");
-        let mut untried = self.list().into_iter();
+        let mut untried = self.candidates().into_iter();
         let mut tries = FuturesUnordered::new();
         loop {
             match untried.next() {
@@ -195,9 +208,24 @@ fn write(file: &Path, managers: &[String]) -> io::Result<()> {
 /// A channel to whichever manager can be reached. Connects when it is first used, and again when a
 /// connection ends.
 pub(crate) fn channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> Channel {
-    let endpoint = Endpoint::from_static("http://managers")
-        .http2_keep_alive_interval(KEEP_ALIVE_PERIOD)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    open(remotes, identity, Purpose::Session)
+}
+
+/// A channel with a connection of its own, whose traffic does not delay the session's.
+pub(crate) fn separate_channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> Channel {
+    open(remotes, identity, Purpose::Data)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// [`Remotes::look_elsewhere`] closes this connection.
+    Session,
+    Data,
+}
+
+fn open(remotes: Arc<Remotes>, identity: Arc<Identity>, purpose: Purpose) -> Channel {
+    // No pings: the agent closes the connection when a heartbeat gets no response.
+    let endpoint = Endpoint::from_static("http://managers");
     connection::channel(endpoint, move || {
         let (remotes, identity) = (remotes.clone(), identity.clone());
         async move {
@@ -214,6 +242,9 @@ pub(crate) fn channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> Channel
                 let identity = identity.clone();
                 async move { identity.connect(&manager).await }
             };
+            if purpose == Purpose::Data {
+                return Ok(Box::new(remotes.reach(HEAD_START, connect).await?) as Connection);
+            }
             remotes.state().line = None;
             let stream = remotes.reach(HEAD_START, connect).await?;
             remotes.hold(stream.get_ref().0)?;

@@ -7,16 +7,21 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use skep_api::{Error, ErrorKind, Result};
+use skep_worker::sockets;
 use tokio_util::sync::CancellationToken;
 
 /// How long a program has to say which version it is.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after a request for it the node begins to stop: its answer has to get out first.
 const ANSWER_PAUSE: Duration = Duration::from_millis(100);
+/// Succeeds only with a binary that adopts sockets. Any other would find its ports taken by the
+/// sockets that it inherited.
+const PROBE: [&str; 2] = ["daemon", "--check-socket-handover"];
 
 /// What a node does after it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +36,8 @@ pub enum Ending {
 #[derive(Debug)]
 pub(crate) struct Restart {
     asked: CancellationToken,
+    /// Whether the next binary adopts sockets.
+    hands_over: AtomicBool,
     /// Another one with each start: who asked knows by it that the node is back.
     pub(crate) start: String,
 }
@@ -39,9 +46,9 @@ impl Restart {
     pub(crate) fn new() -> Result<Self> {
         let mut random = [0; 8];
         getrandom::fill(&mut random)
-            .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
+            .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
         let start = format!("{:016x}", u64::from_le_bytes(random));
-        Ok(Self { asked: CancellationToken::new(), start })
+        Ok(Self { asked: CancellationToken::new(), hands_over: AtomicBool::new(false), start })
     }
 
     /// Comes back when somebody wants it.
@@ -49,26 +56,35 @@ impl Restart {
         self.asked.cancelled().await;
     }
 
+    /// Stops accepting connections and keeps the sockets open, if the next binary adopts them.
+    pub(crate) async fn hand_over(&self) {
+        if self.hands_over.load(Ordering::Relaxed) {
+            sockets::begin_handover();
+            tokio::join!(sockets::finish_connections(), crate::listen::finish_requests());
+        } else {
+            tracing::warn!(
+                "the next binary cannot adopt sockets: ports close until it has started"
+            );
+        }
+    }
+
     /// Asks for it, if there is a program that could be started: one that can't run would take the node
     /// down.
     pub(crate) async fn ask(&self) -> Result<()> {
         let (program, _) = command_line();
-        let mut version = tokio::process::Command::new(&program);
-        version.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
-        let ran = tokio::time::timeout(VERSION_TIMEOUT, version.status()).await;
-        let trouble = match ran {
-            Ok(Ok(status)) if status.success() => None,
-            Ok(Ok(status)) => Some(status.to_string()),
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("it does not answer".to_owned()),
+        let trouble = match try_binary(&["--version"]).await {
+            Ok(status) => (!status.success()).then(|| status.to_string()),
+            Err(error) => Some(error.to_string()),
         };
         if let Some(trouble) = trouble {
             let program = program.to_string_lossy();
             let message =
-                format!("`{program} --version` fails, the node goes on as it is: {trouble}");
+                format!("`{program} --version` fails, so the node was not restarted: {trouble}");
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
-                .hint("put a program there that runs on this machine, then try again"));
+                .hint("install a binary that runs on this machine, then try again"));
         }
+        let adopts = try_binary(&PROBE).await.is_ok_and(|status| status.success());
+        self.hands_over.store(adopts, Ordering::Relaxed);
         let asked = self.asked.clone();
         tokio::spawn(async move {
             tokio::time::sleep(ANSWER_PAUSE).await;
@@ -82,7 +98,17 @@ impl Restart {
 /// fails.
 pub fn start_anew() -> io::Error {
     let (program, args) = command_line();
-    Command::new(program).args(args).exec()
+    let mut command = Command::new(program);
+    sockets::pass_on(&mut command);
+    command.args(args).exec()
+}
+
+/// Runs the binary that a restart would execute.
+async fn try_binary(args: &[&str]) -> io::Result<ExitStatus> {
+    let mut command = tokio::process::Command::new(command_line().0);
+    command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let ran = tokio::time::timeout(VERSION_TIMEOUT, command.kill_on_drop(true).status()).await;
+    ran.map_err(|_| io::Error::other("it does not respond"))?
 }
 
 fn command_line() -> (OsString, impl Iterator<Item = OsString>) {

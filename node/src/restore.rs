@@ -1,7 +1,6 @@
 //! A swarm out of a backup: this node is its only manager. The others find it where a manager was that they
 //! knew, or are told where it is.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,8 @@ use tokio::io::AsyncRead;
 
 use crate::dialer::Dialer;
 use crate::identity::Identity;
-use crate::swarm::{Swarm, place};
+use crate::swarm::Swarm;
+use crate::swarm::place::Place;
 
 /// How long managers of the swarm as it was have to say that they are there still. They are as near as
 /// those of any swarm; most are gone, and answer nothing.
@@ -36,14 +36,14 @@ impl Swarm {
     ) -> Result<Id<Node>> {
         let mut state = self.change_state().await;
         state.refuse_member()?;
-        let (bound, mut place) = place(&restore.advertise_addr, &restore.listen_addr)?;
+        let (bound, mut place) =
+            Place::new(&restore.advertise_addr, &restore.listen_addr, &self.machine().options)
+                .await?;
         let machine = self.machine();
         let level = machine.config.feature_level;
         let mut backup = Backup::open(restore.file, &restore.key, level).await?;
         backup.load_images(&machine.images).await?;
-        if let Ok(own) = place.advertise_addr.parse::<SocketAddr>()
-            && let Some(node) = backup.manager_at(own.ip())
-        {
+        if let Some(node) = backup.manager_at(place.ip()) {
             place.node_id = node;
         }
         let mut others = backup.managers();
@@ -88,11 +88,11 @@ async fn refuse_living(identity: &Identity, managers: Vec<String>) -> Result<()>
     while let Some(answer) = answers.next().await {
         let Some(manager) = answer else { continue };
         let message =
-            format!("the swarm of this backup is still there: its manager at {manager} answers");
+            format!("the swarm of this backup is still running: its manager at {manager} responds");
         return Err(Error::new(ErrorKind::FailedPrecondition, message).hint(
-            "join it (`skep swarm join`); if most of its managers are lost, `skep swarm init \
-             --force-new-cluster` on one that is left keeps more than a backup has; to restore the \
-             backup all the same, stop what is left of the swarm first",
+            "join it with `skep swarm join`. If it lost its quorum, `skep swarm init \
+             --force-new-cluster` on a remaining manager keeps newer state than a backup. To \
+             restore anyway, stop its managers first",
         ));
     }
     Ok(())

@@ -160,8 +160,8 @@ impl Routes {
     }
 }
 
-const NOBODY: &str = "Permission denied: show a client certificate or a token (`SKEP_TOKEN`), which an \
-                      admin makes with `skep access create`";
+const NOBODY: &str = "Permission denied: a client certificate or a token (`SKEP_TOKEN`) is required; an administrator \
+ creates one with `skep access create`";
 
 /// Whom a request names by its token. Then it is theirs, whoever the connection's is: a token is never
 /// shown to have more rights than it gives. One that can't be read is nobody's.
@@ -176,7 +176,7 @@ async fn local(request: extract::Request, next: Next) -> Response<Body> {
     match request.extensions().get() {
         Some(Caller::Local) => next.run(request).await,
         _ => {
-            let message = "Permission denied: this node is no manager, and knows no tokens";
+            let message = "Permission denied: only managers accept tokens";
             refuse(Error::new(ErrorKind::PermissionDenied, message).hint("ask a manager")).await
         }
     }

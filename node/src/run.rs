@@ -3,10 +3,10 @@
 use std::future::Future;
 
 use futures_util::FutureExt;
-use skep_api::{Error, Result};
+use skep_api::Result;
 use skep_images::{ImageStore, ImagesConfig, RegistryOptions, default_docker_config};
 use skep_runtime::{Runtime, RuntimeConfig};
-use skep_worker::{Binds, Exporter, Parting};
+use skep_worker::{Binds, Exporter, Parting, sockets};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -14,7 +14,7 @@ use crate::config::{NodeConfig, NodeOptions};
 use crate::data_directory::Folder;
 use crate::restart::Ending;
 use crate::routes::Routes;
-use crate::swarm::{Machine, Swarm};
+use crate::swarm::{Machine, Swarm, auto_join, place};
 use crate::ui::Ui;
 use crate::{garbage_collection, host_ports, listen, metrics, system};
 
@@ -43,7 +43,9 @@ pub async fn run_with(
     options: NodeOptions,
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
+    sockets::inherit();
     host_ports::check(&config, &options)?;
+    auto_join::check(&options)?;
     metrics::panics::install_hook();
     system::set_limits();
     for warning in system::warnings() {
@@ -72,31 +74,20 @@ pub async fn run_with(
     }
     swarm.set_listening(places);
     system::notify("READY=1");
+    tokio::spawn(sockets::expire_unclaimed());
     // It is asked for again after it came.
     let stop = stop.fuse();
     tokio::pin!(stop);
     let mut ending = tokio::select! {
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,
+        never = auto_join::run(&swarm) => match never {},
+        error = place::follow_machine(&swarm) => return Err(error),
         never = garbage_collection::keep(&swarm) => match never {},
     };
-    match ending {
-        Ending::Stopped => {
-            tracing::info!("stopping");
-            system::notify("STOPPING=1");
-        }
-        Ending::Returns => {
-            tracing::info!("stopping to start anew");
-            system::notify_reloading();
-        }
-    }
+    let parting = prepare_stop(&swarm, ending).await;
     serving.cancel();
-    swarm
-        .stop(match ending {
-            Ending::Stopped => Parting::Stops,
-            Ending::Returns => Parting::Returns,
-        })
-        .await;
+    swarm.stop(parting).await;
     if let Some(otlp) = &swarm.machine().otlp {
         otlp.finish().await;
     }
@@ -104,13 +95,35 @@ pub async fn run_with(
     if stop.now_or_never().is_some() {
         ending = Ending::Stopped;
     }
-    remove_sockets(&config);
+    remove_sockets(&config, ending);
     Ok(ending)
 }
 
-fn remove_sockets(config: &NodeConfig) {
+/// Notifies the service manager, and hands the sockets over before a restart.
+async fn prepare_stop(swarm: &Swarm, ending: Ending) -> Parting {
+    match ending {
+        Ending::Stopped => {
+            tracing::info!("stopping");
+            system::notify("STOPPING=1");
+            Parting::Stops
+        }
+        Ending::Returns => {
+            tracing::info!("stopping for a restart");
+            system::notify_reloading();
+            swarm.restart().hand_over().await;
+            Parting::Returns
+        }
+    }
+}
+
+fn remove_sockets(config: &NodeConfig, ending: Ending) {
+    if ending == Ending::Returns && sockets::is_draining() {
+        return;
+    }
     for listen in &config.listen {
-        if let crate::config::Listen::Unix(path) = listen {
+        if let crate::config::Listen::Unix(path) = listen
+            && !sockets::is_activated(path)
+        {
             // Gone already, or somebody else's by now: either way not ours to worry about.
             let _ = std::fs::remove_file(path);
         }
@@ -130,7 +143,11 @@ fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> R
     registries.certificate_dirs = vec!["/etc/skep/certs.d".into(), "/etc/docker/certs.d".into()];
     let of_user = default_docker_config().map(|file| file.with_file_name("certs.d"));
     registries.certificate_dirs.extend(of_user);
-    ImageStore::open_with(&folder.images(), images, &registries).map_err(Error::from)
+    let store = ImageStore::open_with(&folder.images(), images, &registries)?;
+    let disk = rustix::fs::statvfs(folder.images());
+    let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+    store.set_disk_reserve(skep_api::Bytes(config.disk_reserve.of(disk_bytes)));
+    Ok(store)
 }
 
 fn runtime(config: &NodeConfig, folder: &Folder) -> Runtime {

@@ -33,7 +33,7 @@ pub(crate) fn load(file: Option<&Path>, own: &Path) -> Result<SealKey> {
             }
             // Without it a node has only forgotten what it would start by.
             Err(error) => {
-                tracing::warn!(%error, file = %own.display(), "the sealing key is made anew");
+                tracing::warn!(%error, file = %own.display(), "generating a new sealing key");
                 make(own).map_err(|error| refused(own, &error))?
             }
             Ok(key) => key,
@@ -52,7 +52,7 @@ fn refused(file: &Path, error: &io::Error) -> Error {
 fn read(path: &Path) -> io::Result<Bytes> {
     let mut file = File::open(path)?;
     if file.metadata()?.permissions().mode() & 0o077 != 0 {
-        tracing::warn!(file = %path.display(), "others than its owner may read the sealing key");
+        tracing::warn!(file = %path.display(), "the sealing key is readable by other users");
     }
     // One byte more than it may have.
     let mut text = Zeroizing::new([0; SealKey::LEN + 1]);

@@ -1,6 +1,8 @@
 //! The node's part in its swarm: none, that of a member, or that of a manager which waits for its key.
 
-use std::net::SocketAddr;
+pub(crate) mod auto_join;
+pub(crate) mod place;
+
 use std::sync::{Arc, OnceLock};
 
 use skep_api::{
@@ -11,13 +13,13 @@ use skep_images::ImageStore;
 use skep_manager::{Genesis, JoinToken, Manager, ManagerConfig};
 use skep_runtime::Runtime;
 use skep_worker::{Binds, Exporter, Parting};
-use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
 use tonic::service::Routes as Services;
 
-use crate::addr;
+use self::place::Place;
 use crate::config::NodeConfig;
 use crate::control::Service;
-use crate::data_directory::{Folder, Place};
+use crate::data_directory::Folder;
 use crate::dialer::Dialer;
 use crate::identity::{Identity, NodeKey, download_root, remote_address, request_certificate};
 use crate::images::Resolver;
@@ -71,6 +73,8 @@ pub(crate) struct Swarm {
     listening: OnceLock<Vec<String>>,
     state: RwLock<State>,
     restart: Restart,
+    /// Why the join from the daemon's settings has not succeeded yet.
+    pub(crate) join_warning: watch::Sender<Option<String>>,
 }
 
 /// See [`Swarm`].
@@ -95,6 +99,7 @@ impl Swarm {
             listening: OnceLock::new(),
             state: RwLock::new(State::Outside),
             restart: Restart::new()?,
+            join_warning: watch::Sender::default(),
         });
         swarm.show(Part::None);
         if let Some(place) = place {
@@ -127,7 +132,8 @@ impl Swarm {
     pub(crate) async fn init(self: &Arc<Self>, init: Init) -> Result<Id<Node>> {
         let mut state = self.state.write().await;
         state.refuse_member()?;
-        let (bound, place) = place(&init.advertise_addr, &init.listen_addr)?;
+        let (bound, place) =
+            Place::new(&init.advertise_addr, &init.listen_addr, &self.machine.options).await?;
         // The rest of an init that was cut short: nobody was told of that swarm.
         self.machine.folder.forget()?;
         let genesis = Genesis {
@@ -174,7 +180,8 @@ impl Swarm {
         state.refuse_member()?;
         let token: JoinToken = join.token.parse()?;
         let remote = remote_address(&join.remote_addr)?;
-        let (bound, place) = place(&join.advertise_addr, &join.listen_addr)?;
+        let (bound, place) =
+            Place::new(&join.advertise_addr, &join.listen_addr, &self.machine.options).await?;
         // Taken again when the node takes its seat as a manager.
         drop(bound);
         self.machine.folder.forget()?;
@@ -189,7 +196,8 @@ impl Swarm {
                 identity.seal_to_join(identity.channel(&remote)).await?;
             }
         }
-        let place = Place { node_id: peer.node, ..place };
+        let mut place = Place { node_id: peer.node, ..place };
+        place.addressing.joined_at = Some(remote.clone());
         // The marker is written last: a member that knows no manager could never connect.
         self.remotes()?.set(vec![remote]);
         self.machine.folder.remember(&place)?;
@@ -199,26 +207,40 @@ impl Swarm {
         ready.map(|()| (peer.node, peer.role))
     }
 
-    /// Goes on as the only manager of the swarm, with what this one has.
-    pub(crate) async fn force_new_cluster(self: &Arc<Self>) -> Result<Id<Node>> {
+    /// Goes on as the only manager of the swarm, with what this one has. Empty addresses stay as they are.
+    pub(crate) async fn force_new_cluster(
+        self: &Arc<Self>,
+        advertise: &str,
+        listen: &str,
+    ) -> Result<Id<Node>> {
         let mut state = self.state.write().await;
         let State::Member(member) = &*state else {
-            return Err(no_swarm().hint("there is no swarm here whose state could be gone on with"));
+            return Err(no_swarm().hint("this node has no swarm state to recover"));
         };
-        let place = member.place().clone();
+        let old = member.place();
+        let mut place = old.amended(advertise, listen).await?;
         let Some(manager) = member.manager().await else {
-            return Err(Error::new(ErrorKind::Unavailable, "this node is no manager of its swarm")
-                .hint("say it on a node that was one: `skep info` tells"));
+            return Err(Error::new(ErrorKind::Unavailable, "this node is not a manager")
+                .hint("run the command on a node that `skep info` shows as a manager"));
         };
         let unlock_key = manager.unlock_key();
         drop(manager);
         member.stop(Parting::Silent).await;
         *state = State::Outside;
         let identity = self.known(unlock_key.as_ref())?;
-        let bound = Bound::new(place.listen_addr)?;
+        let bound = match place
+            .bind()
+            .and_then(|bound| self.machine.folder.remember(&place).map(|()| bound))
+        {
+            Ok(bound) => bound,
+            Err(error) => {
+                *state = self.go_on(old, unlock_key.as_ref()).await?;
+                return Err(error);
+            }
+        };
         let dialer = Dialer::to(&identity);
         let config = self.machine.manager_config(place.node_id, &dialer, unlock_key.as_ref());
-        let manager = Manager::open_alone(config).await?;
+        let manager = Manager::open_alone_at(config, &place.advertise_addr).await?;
         self.remotes()?.set(vec![place.advertise_addr.clone()]);
         let node_id = place.node_id;
         *state = State::Member(self.member(place, identity, Some((manager, bound))).await?);
@@ -266,22 +288,24 @@ impl Swarm {
         }
     }
 
-    async fn go_on(
+    /// Resumes the membership that is on disk.
+    pub(crate) async fn go_on(
         self: &Arc<Self>,
-        place: Place,
+        stored: Place,
         unlock_key: Option<&SecretBytes>,
     ) -> Result<State> {
+        let place = stored.at_start(&self.machine.options).await?;
+        self.store_move(&stored, &place);
         let identity = match self.known(unlock_key) {
             Err(error) if is_locked(&error) => return Ok(self.locked(place)),
             known => known?,
         };
-        identity.check_expiry()?;
         let mut manager = None;
         if identity.current().peer.role == NodeRole::Manager && self.machine.folder.has_manager() {
             let bound = Bound::new(place.listen_addr)?;
             let dialer = Dialer::to(&identity);
             let config = self.machine.manager_config(place.node_id, &dialer, unlock_key);
-            match Manager::open(config).await {
+            match Manager::open_at(config, &place.advertise_addr).await {
                 Err(error) if is_locked(&error) => return Ok(self.locked(place)),
                 opened => manager = Some((opened?, bound)),
             }
@@ -312,7 +336,10 @@ impl Swarm {
             }
         });
         let (machine, description) = (self.machine.clone(), self.description.clone());
-        let parts = Parts { machine, place, identity, remotes: self.remotes()?, description, show };
+        let remotes = self.remotes()?;
+        let configured = machine.options.join.iter().filter_map(|addr| remote_address(addr).ok());
+        remotes.set_fallbacks(configured.chain(place.addressing.joined_at.clone()).collect());
+        let parts = Parts { machine, place, identity, remotes, description, show };
         Member::start(parts, manager).await
     }
 
@@ -462,24 +489,4 @@ pub(crate) enum Force {
 /// Whether an error is that keys are sealed.
 fn is_locked(error: &Error) -> bool {
     error.message == locked().message
-}
-
-/// The addresses of a new member, and its port, taken now: whoever can't have it is told at once.
-pub(crate) fn place(advertise: &str, listen: &str) -> Result<(Bound, Place)> {
-    let (ip, port) = addr::advertised(advertise)?;
-    let bound = Bound::new(addr::listen(listen)?)?;
-    let advertise = SocketAddr::new(ip, port.unwrap_or(bound.addr().port()));
-    let place = Place {
-        node_id: Id::from_u128(random()?),
-        advertise_addr: advertise.to_string(),
-        listen_addr: bound.addr(),
-    };
-    Ok((bound, place))
-}
-
-fn random() -> Result<u128> {
-    let mut seed = [0; 16];
-    getrandom::fill(&mut seed)
-        .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
-    Ok(u128::from_le_bytes(seed))
 }

@@ -143,7 +143,7 @@ pub(crate) fn set_limits() {
     let files = getrlimit(Resource::Nofile);
     let all = Rlimit { current: files.maximum, maximum: files.maximum };
     if let Err(error) = setrlimit(Resource::Nofile, all) {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "cannot raise the limit on open files");
     }
     let none = Rlimit { current: Some(0), maximum: Some(0) };
     if let Err(error) = setrlimit(Resource::Core, none) {
@@ -193,7 +193,7 @@ pub(crate) fn notify(state: &str) {
         Ok(())
     };
     if let Err(error) = send() {
-        tracing::warn!(%error, "the service manager was not told: {state}");
+        tracing::warn!(%error, "cannot notify the service manager: {state}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use skep_api::{Caller, Error, ErrorKind, Remote, Result};
 use skep_page::{Door, Guest, Place, Transport};
 use skep_wire::pb;
-use tokio::net::TcpListener;
+use skep_worker::sockets::Listener;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
@@ -63,8 +63,8 @@ impl Ui {
         let bound = self.open().await?;
         if self.acceptor.is_none() && !bound.ip().is_loopback() {
             tracing::warn!(
-                "the page is served in clear on {bound}: who listens on the way can see and do what \
-                 its users do; give --tlscert and --tlskey"
+                "the web UI on {bound} is not encrypted, so its sessions can be intercepted; set \
+                 --tlscert and --tlskey"
             );
         }
         Ok(())
@@ -86,14 +86,12 @@ impl Ui {
         })
     }
 
-    async fn bind(&self) -> io::Result<TcpListener> {
+    async fn bind(&self) -> io::Result<Listener> {
         if let Some(stated) = &self.stated {
-            return TcpListener::bind(stated).await;
+            return Listener::bind_host(stated).await;
         }
-        match TcpListener::bind((Ipv4Addr::LOCALHOST, PORT)).await {
-            Ok(listener) => Ok(listener),
-            Err(_) => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await,
-        }
+        let bind = |port| Listener::bind((Ipv4Addr::LOCALHOST, port).into());
+        bind(PORT).or_else(|_| bind(0))
     }
 
     /// What browsers reach it by. Where it listens on all addresses, `node` is that which others know.
@@ -126,10 +124,10 @@ impl Swarm {
             State::Member(member) => member,
         };
         let manager = member.manager().await.ok_or_else(no_manager)?;
-        let (role, _) = manager.rights_of(caller)?;
+        let (role, stack) = manager.rights_of(caller)?;
         let ui = &self.machine().ui;
         let bound = ui.open().await?;
         let url = ui.url(bound, &host_of(&member.place().advertise_addr));
-        Ok(pb::OpenPageResponse { url, code: ui.door.code(Guest { caller, role })? })
+        Ok(pb::OpenPageResponse { url, code: ui.door.scoped_code(Guest { caller, role }, stack)? })
     }
 }

@@ -91,7 +91,7 @@ fn scale(mode: &mut Mode, count: u64) -> Result<()> {
         Mode::ReplicatedJob { total_completions, .. } => *total_completions = count,
         Mode::Global | Mode::GlobalJob => {
             let error = Error::invalid("a global service can't be scaled");
-            return Err(error.hint("it has a task on every node that its constraints let in"));
+            return Err(error.hint("it runs one task on every node that meets its constraints"));
         }
     }
     Ok(())

@@ -4,6 +4,8 @@ use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::routes_client::RoutesClient;
+use skep_wire::pb::tenants_client::TenantsClient;
 use tonic::transport::Channel;
 
 /// Clients of the node's services. Cheap to clone: they share one connection.
@@ -23,6 +25,14 @@ impl Api {
     /// This node's service.
     pub(crate) fn node(&self) -> NodeControlClient<Channel> {
         NodeControlClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn routes(&self) -> RoutesClient<Channel> {
+        RoutesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn tenants(&self) -> TenantsClient<Channel> {
+        TenantsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// What tasks wrote.

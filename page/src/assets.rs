@@ -25,6 +25,11 @@ const ASSETS: &[Asset] = &[
     ("/things.js", SCRIPT, include_str!("../web/things.js")),
     ("/graph.js", SCRIPT, include_str!("../web/graph.js")),
     ("/usage.js", SCRIPT, include_str!("../web/usage.js")),
+    ("/session.js", SCRIPT, include_str!("../web/session.js")),
+    ("/poll.js", SCRIPT, include_str!("../web/poll.js")),
+    ("/routes.js", SCRIPT, include_str!("../web/routes.js")),
+    ("/tenants.js", SCRIPT, include_str!("../web/tenants.js")),
+    ("/upload.js", SCRIPT, include_str!("../web/upload.js")),
     ("/logs.js", SCRIPT, include_str!("../web/logs.js")),
 ];
 

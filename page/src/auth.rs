@@ -2,6 +2,9 @@
 //!
 //! Who comes in may do what they may who had the code made, and managers decide that with each call.
 //!
+//! An access token signs in as well. Browsers send a cookie to every port of a host, including those of
+//! tenants' services, so a session is also bound to the `key` query parameter that it was opened with.
+//!
 //! Codes and cookies are in memory alone, as their hashes: nothing that can be read here lets anybody in,
 //! and no comparison tells how much of a guess was right. A daemon that starts anew knows none any more.
 
@@ -11,15 +14,17 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_api::{Caller, Error, ErrorKind, Result, Role};
+use skep_wire::pb;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
-use crate::failure::Failure;
+use crate::api::Api;
+use crate::failure::{Failure, refused};
 use crate::guard::{Transport, port};
 use crate::session::{Brush, Room};
 
@@ -29,8 +34,11 @@ const CODE_LETTERS: usize = 10;
 /// A browser that did not ask for so long has to come in again.
 const COOKIE_LIFE: Duration = Duration::from_secs(12 * 3600);
 const COOKIE_LETTERS: usize = 26;
-/// Codes and cookies at once, of each; the oldest go first. More browsers than a team has.
+/// Codes and cookies at once, of each, per credential: one tenant cannot sign out another. The oldest
+/// go first.
 const KEYS_MAX: usize = 256;
+/// Keeps a client certificate, which is public and is hashed like a token, from passing for one.
+const TOKEN_PREFIX: &str = "skep_";
 /// Letters and digits that nobody takes for each other; 32, so that each is five bits.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
@@ -43,8 +51,15 @@ pub struct Guest {
     pub role: Role,
 }
 
+/// A guest, and the stack that its credential is limited to.
+#[derive(Clone)]
+struct User {
+    guest: Guest,
+    stack: Option<String>,
+}
+
 /// What a code or a cookie is good for, by its hash, and until when.
-type Keys<T> = BTreeMap<[u8; 32], (T, Instant)>;
+type Keys<T> = BTreeMap<[u8; 32], ((User, T), Instant)>;
 
 /// The services as a caller may use them.
 type Services = Box<dyn Fn(Caller) -> Channel + Send + Sync>;
@@ -58,8 +73,8 @@ pub struct Door {
 
 #[derive(Default)]
 struct Inner {
-    codes: Keys<Guest>,
-    cookies: Keys<(Guest, Room)>,
+    codes: Keys<()>,
+    cookies: Keys<Room>,
 }
 
 impl Door {
@@ -70,32 +85,39 @@ impl Door {
 
     /// A code that lets `guest` in once, within ten minutes.
     pub fn code(&self, guest: Guest) -> Result<String> {
+        self.scoped_code(guest, None)
+    }
+
+    /// Like [`Self::code`], for a guest that may be limited to `stack`.
+    pub fn scoped_code(&self, guest: Guest, stack: Option<String>) -> Result<String> {
         let code = random(CODE_LETTERS)?;
-        add(&mut self.inner().codes, &code, guest, CODE_LIFE);
+        add(&mut self.inner().codes, &code, (User { guest, stack }, ()), CODE_LIFE);
         Ok(code)
     }
 
     /// Takes a code, and gives what to show from now on.
-    fn enter(&self, code: &str) -> Result<Option<String>> {
+    fn enter(&self, code: &str, key: &str) -> Result<Option<String>> {
         let mut inner = self.inner();
         let now = Instant::now();
-        let Some((guest, _)) = inner.codes.remove(&hash(code)).filter(|(_, until)| *until > now)
+        let Some(((user, ()), _)) =
+            inner.codes.remove(&hash(code)).filter(|(_, until)| *until > now)
         else {
             return Ok(None);
         };
-        let cookie = random(COOKIE_LETTERS)?;
+        let (cookie, guest) = (random(COOKIE_LETTERS)?, user.guest);
         // Browsers of one access share what is painted for them.
-        let known = inner.cookies.values().find(|((other, _), _)| other.caller == guest.caller);
+        let known =
+            inner.cookies.values().find(|((other, _), _)| other.guest.caller == guest.caller);
         let room = match known {
             Some(((_, room), _)) if room.is_open() => room.clone(),
             _ => Room::new((self.services)(guest.caller), self.brush.clone()),
         };
-        add(&mut inner.cookies, &cookie, (guest, room), COOKIE_LIFE);
+        add(&mut inner.cookies, &format!("{cookie}{key}"), (user, room), COOKIE_LIFE);
         Ok(Some(cookie))
     }
 
     /// Who was given that when they came in, if it was not too long ago, and where they are.
-    fn find(&self, cookie: &str) -> Option<(Guest, Room)> {
+    fn find(&self, cookie: &str) -> Option<(User, Room)> {
         let now = Instant::now();
         let mut inner = self.inner();
         let (inside, until) = inner.cookies.get_mut(&hash(cookie))?;
@@ -115,11 +137,13 @@ impl Door {
     }
 }
 
-fn add<T>(keys: &mut Keys<T>, key: &str, good_for: T, life: Duration) {
+fn add<T>(keys: &mut Keys<T>, key: &str, good_for: (User, T), life: Duration) {
     let now = Instant::now();
     keys.retain(|_, (_, until)| *until > now);
-    if keys.len() >= KEYS_MAX
-        && let Some(oldest) = keys.iter().min_by_key(|(_, (_, until))| *until).map(|(key, _)| *key)
+    let caller = good_for.0.guest.caller;
+    let own = keys.iter().filter(|(_, ((user, _), _))| user.guest.caller == caller);
+    if own.clone().count() >= KEYS_MAX
+        && let Some(oldest) = own.min_by_key(|(_, (_, until))| *until).map(|(key, _)| *key)
     {
         keys.remove(&oldest);
     }
@@ -133,7 +157,7 @@ fn hash(key: &str) -> [u8; 32] {
 fn random(letters: usize) -> Result<String> {
     let mut bytes = vec![0; letters];
     getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
     Ok(bytes.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect())
 }
 
@@ -148,12 +172,21 @@ pub(crate) struct Entering {
 pub(crate) async fn enter(
     State((door, transport)): State<(Arc<Door>, Transport)>,
     headers: HeaderMap,
-    Json(Entering { code }): Json<Entering>,
+    uri: Uri,
+    Json(Entering { mut code }): Json<Entering>,
 ) -> Answer {
+    if code.trim().starts_with(TOKEN_PREFIX) {
+        let api = Api::new((door.services)(Caller::User(skep_api::Digest(hash(code.trim())))));
+        let opened = api.node().open_page(pb::OpenPageRequest::default()).await;
+        code = opened.map_err(refused)?.into_inner().code;
+    }
     let code: String = code.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-    let Some(cookie) = door.enter(&code)? else {
-        let error = Error::new(ErrorKind::PermissionDenied, "this code is not good any more");
-        return Err(error.hint("each opens the page once: `skep ui` makes another").into());
+    let Some(cookie) = door.enter(&code, key(&uri))? else {
+        let error = Error::new(
+            ErrorKind::PermissionDenied,
+            "this sign-in code has expired or was already used",
+        );
+        return Err(error.hint("run `skep ui` for a new one").into());
     };
     let secure = if transport == Transport::Tls { "; Secure" } else { "" };
     let name = cookie_name(&headers);
@@ -165,6 +198,8 @@ pub(crate) async fn enter(
 #[derive(Serialize)]
 pub(crate) struct Known {
     role: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stack: Option<String>,
 }
 
 /// `GET /api/session`: who the browser came in as, or null. No refusal, which browsers would write down as
@@ -172,25 +207,29 @@ pub(crate) struct Known {
 pub(crate) async fn who(
     State((door, _)): State<(Arc<Door>, Transport)>,
     headers: HeaderMap,
+    uri: Uri,
 ) -> Json<Option<Known>> {
-    let guest = shown(&headers).and_then(|cookie| door.find(cookie));
-    Json(guest.map(|(Guest { role, .. }, _)| Known { role: role.name() }))
+    let guest = shown(&headers, &uri).and_then(|cookie| door.find(&cookie));
+    Json(guest.map(|(User { guest, stack }, _)| Known { role: guest.role.name(), stack }))
 }
 
 /// `DELETE /api/session`: the cookie is good for nothing any more.
 pub(crate) async fn leave(
     State((door, _)): State<(Arc<Door>, Transport)>,
     headers: HeaderMap,
+    uri: Uri,
 ) -> StatusCode {
-    if let Some(cookie) = shown(&headers) {
-        door.leave(cookie);
+    if let Some(cookie) = shown(&headers, &uri) {
+        door.leave(&cookie);
     }
     StatusCode::NO_CONTENT
 }
 
 /// Everything else: lets who came in by the door do it as who they are, and nobody else.
 pub(crate) async fn pass(State(door): State<Arc<Door>>, request: Request) -> Response {
-    if let Some((_, room)) = shown(request.headers()).and_then(|cookie| door.find(cookie)) {
+    if let Some((_, room)) =
+        shown(request.headers(), request.uri()).and_then(|cookie| door.find(&cookie))
+    {
         return room.router().oneshot(request).await.into_response();
     }
     let mut response = Failure::from(
@@ -202,14 +241,20 @@ pub(crate) async fn pass(State(door): State<Arc<Door>>, request: Request) -> Res
     response
 }
 
-/// The cookie that a browser shows.
-fn shown(headers: &HeaderMap) -> Option<&str> {
+/// The cookie that a browser shows, followed by its key.
+fn shown(headers: &HeaderMap, uri: &Uri) -> Option<String> {
     let name = cookie_name(headers);
     let mut all = headers.get_all(header::COOKIE).iter().filter_map(|value: &HeaderValue| {
         let pairs = value.to_str().ok()?.split(';').filter_map(|pair| pair.trim().split_once('='));
         pairs.filter(|(found, _)| *found == name).map(|(_, value)| value).next()
     });
-    all.next()
+    Some(format!("{}{}", all.next()?, key(uri)))
+}
+
+/// Clients other than browsers need no key.
+fn key(uri: &Uri) -> &str {
+    let mut pairs = uri.query().unwrap_or_default().split('&');
+    pairs.find_map(|pair| pair.strip_prefix("key=")).unwrap_or_default()
 }
 
 /// Browsers keep one set of cookies for all ports of a host: several nodes of one machine would sign each
@@ -233,7 +278,7 @@ mod tests {
     }
 
     fn enter(door: &Door, code: &str) -> Option<String> {
-        door.enter(code).expect("random numbers")
+        door.enter(code, "").expect("random numbers")
     }
 
     #[tokio::test]
@@ -255,16 +300,19 @@ mod tests {
         let ann = Guest { caller: Caller::User(Digest([1; 32])), role: Role::Viewer };
         let codes = [ann, ADMIN, ann].map(|guest| door.code(guest).expect("a code"));
         let cookies = codes.map(|code| enter(&door, &code).expect("let in"));
-        let guests = cookies.map(|cookie| door.find(&cookie).expect("known").0);
+        let guests = cookies.map(|cookie| door.find(&cookie).expect("known").0.guest);
         assert_eq!(guests, [ann, ADMIN, ann]);
     }
 
     #[tokio::test]
     async fn old_codes_and_codes_beyond_the_limit_open_nothing() {
         let door = door();
+        let other = Guest { caller: Caller::User(Digest([1; 32])), ..ADMIN };
+        let other = door.code(other).expect("a code");
         let first = door.code(ADMIN).expect("a code");
         let last = (0..KEYS_MAX).map(|_| door.code(ADMIN).expect("a code")).last().expect("some");
         assert_eq!(enter(&door, &first), None);
+        assert!(enter(&door, &other).is_some(), "the limit is per credential");
         door.inner().codes.values_mut().for_each(|(_, until)| *until = Instant::now());
         assert_eq!(enter(&door, &last), None);
     }

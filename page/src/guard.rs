@@ -77,7 +77,7 @@ fn refused(place: &Place, method: &Method, headers: &HeaderMap) -> Option<String
         || place.name.as_ref().is_some_and(|stated| stated.eq_ignore_ascii_case(name));
     if !known {
         return Some(format!(
-            "the page is asked for by an address or by the name that --ui-addr has, got {name:?}"
+            "the Host must be an IP address or the name in --ui-addr, got {name:?}"
         ));
     }
     let origin = headers.get(header::ORIGIN);
@@ -86,7 +86,7 @@ fn refused(place: &Place, method: &Method, headers: &HeaderMap) -> Option<String
     }
     let from = origin.and_then(|origin| origin.to_str().ok()).unwrap_or("nowhere");
     let own = from.split_once("://").is_some_and(|(_, from)| from == host.as_str());
-    (!own).then(|| format!("requests of other pages are refused, this one came from {from:?}"))
+    (!own).then(|| format!("cross-origin requests are refused, this one came from {from:?}"))
 }
 
 /// The port that a request was sent to, as its sender names it.

@@ -21,9 +21,12 @@ mod live;
 mod logs;
 mod resources;
 mod rotate;
+mod routes;
 mod rows;
 mod scene;
 mod session;
+mod tenants;
+mod upload;
 mod usage;
 
 use std::sync::Arc;

@@ -104,7 +104,7 @@ impl Stage {
     async fn paint(&self, show: &Show) {
         loop {
             let Err(status) = self.follow(show).await;
-            tracing::debug!(%status, "the page's view of the swarm ended");
+            tracing::debug!(%status, "the web UI's update stream ended");
             if status.code() == Code::PermissionDenied {
                 return;
             }
@@ -168,7 +168,7 @@ async fn usage(api: &Api) -> BoxStream<'static, Result<Told, Status>> {
             told.map(|message| Ok(Told { usage: message.usage, ..Told::default() })).boxed()
         }
         Err(status) => {
-            tracing::debug!(%status, "nobody tells the page what nodes use");
+            tracing::debug!(%status, "the web UI cannot read the nodes' resource usage");
             stream::empty().boxed()
         }
     }

@@ -68,23 +68,30 @@ pub(crate) async fn images(State(api): State<Api>) -> Answer {
     Ok(Json(answer.into_inner().images.into_iter().map(show).collect()))
 }
 
-/// Those of all nodes that answer.
+/// The volumes of all nodes that respond. A tenant may only list its own, on this node.
 pub(crate) async fn volumes(State(api): State<Api>) -> Answer {
     let request = pb::LogsRequest { volumes: true, ..Default::default() };
-    let mut answers = api.logs().read(request).await.map_err(refused)?.into_inner();
     let mut volumes = Vec::new();
-    while let Some(message) = answers.message().await.map_err(refused)? {
-        volumes.extend(message.volumes.into_iter().map(|volume| {
-            json!({
-                "name": volume.name,
-                "node": volume.node,
-                "tasks": volume.used_by,
-                "anonymous": volume.anonymous,
-                "created": volume.created_secs * 1000,
-            })
-        }));
+    let all = api.logs().read(request).await;
+    if all.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound) {
+        let own = api.node().list_volumes(pb::ListVolumesRequest::default()).await;
+        volumes = own.map_err(refused)?.into_inner().volumes;
+    } else {
+        let mut answers = all.map_err(refused)?.into_inner();
+        while let Some(message) = answers.message().await.map_err(refused)? {
+            volumes.extend(message.volumes);
+        }
     }
-    Ok(Json(volumes))
+    let show = |volume: pb::Volume| {
+        json!({
+            "name": volume.name,
+            "node": volume.node,
+            "tasks": volume.used_by,
+            "anonymous": volume.anonymous,
+            "created": volume.created_secs * 1000,
+        })
+    };
+    Ok(Json(volumes.into_iter().map(show).collect()))
 }
 
 /// Milliseconds since 1970.

@@ -46,6 +46,11 @@ pub(crate) async fn paint(
         let service = Service::try_from(service.unwrap_or_default())?;
         // A job is as far as it has completed, whatever runs of it.
         let numbers = match service.spec.mode {
+            _ if service.spec.is_scheduled()
+                && service.job.is_some_and(|job| job.iteration == 0) =>
+            {
+                [0, 0]
+            }
             Mode::ReplicatedJob { total_completions, .. } => [completed, total_completions],
             Mode::GlobalJob => [completed, completed + desired],
             Mode::Replicated { .. } | Mode::Global => {

@@ -1,4 +1,7 @@
+// @ts-nocheck
 // What the page asks of the manager, and how it says what became of it.
+
+import { api } from "./session.js";
 
 const said = document.getElementById("said");
 let hiding;
@@ -16,7 +19,7 @@ export function say(text, is = "good") {
  * in words. */
 export async function post(path, body) {
   const sent = body instanceof Blob ? { body } : { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
-  const answer = await fetch(path, { method: "POST", ...sent });
+  const answer = await fetch(api(path), { method: "POST", ...sent });
   if (answer.status === 204) return null;
   const got = await answer.json().catch(() => ({ message: `the manager answered with ${answer.status}` }));
   if (!answer.ok) throw new Error([got.message, got.hint].filter(Boolean).join(" – "));

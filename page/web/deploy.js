@@ -2,6 +2,7 @@
 
 import { post, say } from "./ask.js";
 import { h } from "./dom.js";
+import { link } from "./swarm.js";
 
 const SAMPLE = `services:
   web:
@@ -18,10 +19,10 @@ export function deploy(show) {
   changed = show;
   const { stack, compose, files, told, refused, busy } = form;
   const others = Object.keys(files);
-  const name = stack || told?.stack || "NAME";
+  const name = stack || link.stack || told?.stack || "NAME";
   return ["Deploy a stack", [
     h("form", { key: "deploy", class: "deploy", onsubmit: submit },
-      h("label", null, "Name", h("input", { value: stack, oninput: set("stack"), autocapitalize: "none", spellcheck: "false", placeholder: "as in the file" })),
+      h("label", null, "Name", h("input", { value: stack, oninput: set("stack"), autocapitalize: "none", spellcheck: "false", placeholder: link.stack ?? "as in the file" })),
       h("label", { class: "file" }, "Compose file",
         h("textarea", { value: compose, oninput: set("compose"), rows: 14, spellcheck: "false", placeholder: SAMPLE, required: true })),
       h("label", { class: "choose" }, "Paste it, drop it anywhere on this page with the files that it names, or choose them:",
@@ -58,7 +59,7 @@ async function submit(event) {
   form.refused = null;
   changed();
   try {
-    const done = await post("/api/deploy", { stack, compose, files, then: told ? "deploy" : "tell" });
+    const done = await post("/api/deploy", { stack: stack || (link.stack ?? ""), compose, files, then: told ? "deploy" : "tell" });
     if (told) {
       Object.assign(form, { stack: "", compose: "", files: {}, told: null });
       say([`${done.stack} is deployed`, ...done.warnings].join("\n"));
@@ -100,6 +101,10 @@ window.addEventListener("drop", (event) => {
   if (event.target.type === "file") return;
   event.preventDefault();
   if (event.dataTransfer.files.length === 0) return;
+  if (event.dataTransfer.files[0].name.endsWith(".wasm")) {
+    location.hash = "#/upload";
+    return say("Choose the component in this form, or drop it on the file field");
+  }
   location.hash = "#/deploy";
   take(event.dataTransfer.files);
 });

@@ -3,6 +3,7 @@
 import { nodeActs, serviceActs } from "./acts.js";
 import { h } from "./dom.js";
 import { logs } from "./logs.js";
+import { links } from "./routes.js";
 import { swarm } from "./swarm.js";
 import { lastHour } from "./usage.js";
 import { ago, bytes, count, health, hue, image, isOld, isThere, plural, taskIs, taskName } from "./words.js";
@@ -24,6 +25,7 @@ function ofService(service, changed) {
     h("p", { class: "lead" }, h("span", { class: "state", "data-is": state.is }, state.word),
       ` ${count(service)}`),
     why(state),
+    links(service, changed),
     serviceActs(service, changed),
     lastHour(service.id),
     taskTable(tasks),

@@ -1,7 +1,7 @@
 // The swarm at a glance: is all well, why not, where is what, and what happened.
 
 import { h } from "./dom.js";
-import { may, sorted, swarm, tasksBy } from "./swarm.js";
+import { link, may, sorted, swarm, tasksBy } from "./swarm.js";
 import { ago, bytes, count, health, hue, image, isOld, isThere, plural, taskIs, taskName, told, verdict } from "./words.js";
 
 /** From so many tasks a node on, a task is a square with its number. */
@@ -36,8 +36,9 @@ function welcome() {
   return h("section", { class: "card welcome" },
     h("h2", null, "Nothing runs here yet"),
     h("p", null, "Drop a compose file anywhere on this page, or deploy it from a terminal:"),
-    h("pre", { tabindex: 0 }, "skep stack deploy -c compose.yml hello"),
-    h("a", { class: "button", href: "#/deploy" }, "Deploy your first stack"));
+    h("pre", { tabindex: 0 }, `skep stack deploy -c compose.yml ${link.stack ?? "hello"}`),
+    h("a", { class: "button", href: "#/deploy" }, "Deploy your first stack"),
+    h("p", { class: "links" }, "Have a .wasm file? ", h("a", { href: "#/upload" }, "Upload a component")));
 }
 
 function reasons(services) {

@@ -1,5 +1,6 @@
 // What tasks write, as they write it.
 
+import { api } from "./session.js";
 import { h } from "./dom.js";
 import { swarm } from "./swarm.js";
 import { hue, taskName } from "./words.js";
@@ -18,7 +19,7 @@ export function logs(query, command) {
 }
 
 function follow(box, query) {
-  const source = new EventSource(`/api/logs?${query}`);
+  const source = new EventSource(api(`/api/logs?${query}`));
   const add = (...elements) => {
     const atEnd = box.scrollHeight - box.scrollTop - box.clientHeight < 40;
     box.append(...elements);

@@ -6,8 +6,13 @@ import { detail } from "./detail.js";
 import { h, render } from "./dom.js";
 import { home } from "./home.js";
 import { graph } from "./graph.js";
+import { forget } from "./poll.js";
+import { routes } from "./routes.js";
+import { api } from "./session.js";
 import { connect, disconnect, isSignedIn, link, may } from "./swarm.js";
+import { ownTenant, tenants } from "./tenants.js";
 import { things } from "./things.js";
+import { resetUpload, upload } from "./upload.js";
 
 const app = document.getElementById("app");
 let refusal = null;
@@ -18,6 +23,8 @@ const place = () => location.hash.split("/").slice(1);
 /** What the address can ask for besides an object. */
 const sheets = {
   deploy: () => deploy(soon),
+  upload: () => upload(soon),
+  routes: () => routes(soon),
   networks: graph,
   configs: () => things("configs", soon),
   secrets: () => things("secrets", soon),
@@ -28,16 +35,19 @@ const sheets = {
 function show() {
   if (link.state === "refused") return render(app, door());
   const [kind, id] = place();
-  const sheet = id ? detail(kind, id, soon) : kind ? sheets[kind]?.() : null;
+  const sheet = link.state === "opening" ? null : kind === "tenants" ? tenants(id, soon) : id ? detail(kind, id, soon) : kind ? sheets[kind]?.() : null;
   document.title = sheet ? `${sheet[0]} · Skep` : "Skep";
   render(app,
     h("a", { class: "skip", href: "#main", onclick: skip }, "Skip to the swarm"),
     h("header", { class: "bar" },
       h("a", { class: "brand", href: "#/" }, h("img", { src: "/skep.svg", alt: "", width: 28, height: 28 }), "Skep"),
-      h("nav", { "aria-label": "More of the swarm" }, ["networks", "configs", "secrets", "images", "volumes"].map((name) =>
-        h("a", { href: `#/${name}`, "aria-current": kind === name && "page" }, name[0].toUpperCase() + name.slice(1)))),
+      h("nav", { "aria-label": "More of the swarm" }, ["routes", "networks", "configs", "secrets", "images", "volumes"].map((name) =>
+        h("a", { href: `#/${name}`, "aria-current": kind === name && "page" }, name[0].toUpperCase() + name.slice(1))),
+        link.state !== "opening" && (!link.stack || ownTenant(soon)) &&
+          h("a", { href: "#/tenants", "aria-current": kind === "tenants" && "page" }, link.stack ? "Quotas" : "Tenants")),
       h("span", { class: "live", "data-is": link.state === "live" && !link.trouble ? "good" : "bad" },
         { opening: "connecting", live: link.trouble ? "no answer" : "live", lost: "connecting again" }[link.state]),
+      may("operator") && h("a", { class: "button", href: "#/upload" }, "Upload"),
       may("operator") && h("a", { class: "button", href: "#/deploy" }, "Deploy"),
       h("button", { type: "button", class: "quiet", onclick: leave }, "Sign out")),
     link.trouble && h("p", { class: "trouble", role: "alert" }, link.trouble.message,
@@ -61,9 +71,9 @@ function door() {
   return h("main", { class: "door" },
     h("img", { src: "/skep.svg", alt: "", width: 72, height: 72 }),
     h("h1", null, "Skep"),
-    h("p", null, "Type the code that ", h("code", null, "skep ui"), " prints on a manager."),
+    h("p", null, "Type the code that ", h("code", null, "skep ui"), " prints on a manager", isSecureContext && ", or your access token", "."),
     h("form", { onsubmit: submit },
-      h("label", null, "Code", h("input", { name: "code", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true })),
+      h("label", null, isSecureContext ? "Code or token" : "Code", h("input", { name: "code", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true })),
       h("button", null, "Come in")),
     refusal && h("p", { role: "alert", class: "trouble" }, refusal));
 }
@@ -75,6 +85,7 @@ function submit(event) {
 
 async function enter(code) {
   try {
+    if (code.trim().startsWith("skep_") && !isSecureContext) throw new Error("a token is sent only over HTTPS – use the code from `skep ui`");
     await post("/api/session", { code });
     refusal = null;
   } catch (error) {
@@ -85,12 +96,14 @@ async function enter(code) {
 
 async function leave() {
   disconnect();
-  await fetch("/api/session", { method: "DELETE" });
+  await fetch(api("/api/session"), { method: "DELETE" });
   link.state = "refused";
   show();
 }
 
 async function start() {
+  forget();
+  resetUpload();
   link.state = "opening";
   show();
   if (await isSignedIn()) return connect(soon);

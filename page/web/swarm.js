@@ -1,10 +1,13 @@
+// @ts-nocheck
 // The swarm as the manager tells it: rows by kind and id, kept up by one stream.
+
+import { api } from "./session.js";
 
 /** `swarm.task.get(id)`; each row has its `id`. A row that changes is another object. */
 export const swarm = { node: new Map(), service: new Map(), task: new Map(), network: new Map(), event: new Map(), usage: new Map() };
 
 /** How the stream is, "opening", "live", "lost" or "refused", and the role of who looks. */
-export const link = { state: "opening", trouble: null, role: null };
+export const link = { state: "opening", trouble: null, role: null, stack: /** @type {string | null} */ (null) };
 
 const ROLES = ["viewer", "config", "operator", "admin"];
 
@@ -16,7 +19,7 @@ let source;
 /** Opens the stream; `changed` is called after whatever it brings. */
 export function connect(changed) {
   source?.close();
-  source = new EventSource("/api/live");
+  source = new EventSource(api("/api/live"));
   source.onopen = () => {
     // What comes now is everything, whatever was known before.
     for (const rows of Object.values(swarm)) rows.clear();
@@ -46,9 +49,11 @@ export function connect(changed) {
 
 /** Whether this browser may look; nothing if nobody answers. */
 export async function isSignedIn() {
-  const answer = await fetch("/api/session").catch(() => null);
+  const answer = await fetch(api("/api/session")).catch(() => null);
   if (!answer) return undefined;
-  link.role = (await answer.json())?.role ?? null;
+  const session = await answer.json();
+  link.role = session?.role ?? null;
+  link.stack = session?.stack ?? null;
   return link.role !== null;
 }
 

@@ -2,6 +2,7 @@
 
 import { rotateAct } from "./acts.js";
 import { h } from "./dom.js";
+import { api } from "./session.js";
 import { byName, may, sorted, swarm } from "./swarm.js";
 import { ago, bytes } from "./words.js";
 
@@ -33,7 +34,7 @@ export function things(kind, changed) {
 }
 
 async function load(kind, changed) {
-  const answer = await fetch(`/api/${kind}`).catch(() => null);
+  const answer = await fetch(api(`/api/${kind}`)).catch(() => null);
   const got = await answer?.json().catch(() => null);
   if (read.kind !== kind) return;
   read.trouble = answer?.ok ? null : (got?.message ?? "the manager does not answer");

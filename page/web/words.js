@@ -1,3 +1,4 @@
+// @ts-nocheck
 // What the rows mean, in words: whether a service is well, and why it is not.
 
 import { swarm } from "./swarm.js";
@@ -105,6 +106,9 @@ export function told(event) {
     const words = { create: `is placed${on}`, start: `runs${on}`, kill: "was killed", destroy: "is forgotten" };
     if (action === "die") return [task, error ? `failed: ${error}` : "ended"];
     return [task, words[action] ?? action];
+  }
+  if (kind === "certificate") {
+    return [`certificate of ${name}`, { issue: "was issued", renew: "was renewed" }[action] ?? `failed: ${error}`];
   }
   const parts = Object.keys(changed).filter((key) => key.endsWith(".new")).map((key) => {
     const what = key.slice(0, -4);

@@ -124,7 +124,7 @@ impl CodeCache {
         let _ = fs::remove_file(self.path(component));
     }
 
-    fn path(&self, component: &Digest) -> PathBuf {
+    pub(crate) fn path(&self, component: &Digest) -> PathBuf {
         entry_path(&self.dir, component)
     }
 
@@ -218,7 +218,7 @@ pub(crate) fn read_entry(mut file: &File, fingerprint: u64) -> io::Result<Sound>
     file.rewind()?;
     let code = Digest(sha256(file.take(len))?);
     if written[..] != trailer(fingerprint, len, &code.0) {
-        return Err(damaged("its bytes are not those that were written"));
+        return Err(damaged("its checksum does not match"));
     }
     file.read_exact(&mut proof)?;
     Ok(Sound { code, len, proof })

@@ -10,14 +10,12 @@ use wasmtime_wasi_http::p2::bindings::ProxyPre;
 
 use crate::cache::{CodeCache, Entry};
 use crate::compiler::{CompileElsewhere, CompileLimit, Compiled};
-use crate::engine::{Engines, Host};
+use crate::engine::{Engines, GUEST_STACK_MAX, Host, INSTANCE_METADATA_MAX, POOL_METADATA_MAX};
 #[cfg(feature = "wasi-0-3")]
 use crate::entry::EntryPoint;
 use crate::host::link_with_traps;
-#[cfg(feature = "wasi-0-3")]
-use crate::interfaces::Line;
-use crate::interfaces::{entry, is_wasi_0_3};
-use crate::target::Target;
+use crate::interfaces::{Line, entry, is_wasi_0_3};
+use crate::target::{OWN, Target};
 use crate::{command, http};
 
 /// A component that is ready to run. Cheap to clone; its code stays loaded while a clone lives.
@@ -31,6 +29,10 @@ pub(crate) struct Prepared {
     /// The imported interfaces and functions that trap, because the host lacks them.
     missing: Vec<String>,
     pub(crate) workload: Workload,
+    /// The same outside the pool, where a pooled memory can be smaller than a task's limit.
+    unpooled: Option<Workload>,
+    /// The most that the stack and metadata of one instance can take.
+    pub(crate) instance_overhead: u64,
 }
 
 /// What a component is, linked with the host.
@@ -50,6 +52,15 @@ impl Component {
         match self.0.workload {
             Workload::Command(_) => WorkloadKind::Command,
             Workload::Http(_) => WorkloadKind::Http,
+        }
+    }
+
+    /// Its HTTP handler, in the engine that suits a task with this memory limit.
+    pub(crate) fn handler(&self, memory_limit: u64) -> Option<&http::Linked> {
+        let unpooled = self.0.unpooled.as_ref().filter(|_| !OWN.fits_pool(memory_limit));
+        match unpooled.unwrap_or(&self.0.workload) {
+            Workload::Http(linked) => Some(linked),
+            Workload::Command(_) => None,
         }
     }
 
@@ -103,7 +114,7 @@ pub enum PrepareError {
     #[error("compiling it takes more than {0}")]
     Limit(CompileLimit),
     /// The compiler did not get to its end.
-    #[error("the compiler broke down: {0}")]
+    #[error("the compiler crashed: {0}")]
     Compiler(String),
     /// Others were to compile it.
     #[error("{0}")]
@@ -144,8 +155,9 @@ impl From<PrepareError> for skep_api::Error {
             | PrepareError::Engine(_)
             | PrepareError::Compiler(_)
             | PrepareError::Keep(_) => Self::internal(text),
-            PrepareError::Limit(CompileLimit::Memory(_)) => Self::invalid(text)
-                .hint("`skep daemon --compile-memory` is how much a node gives its compiler"),
+            PrepareError::Limit(CompileLimit::Memory(_)) => {
+                Self::invalid(text).hint("raise the limit with `skep daemon --compile-memory`")
+            }
             PrepareError::Module(_) => Self::invalid(text)
                 .hint("build it for wasm32-wasip2, or as a command for wasm32-wasip1"),
             PrepareError::Imports(_) | PrepareError::NotRunnable => {
@@ -195,6 +207,28 @@ pub(crate) fn load_compiled(
     link(engines, digest, code, |host| load_file(host, &entry.path))
 }
 
+/// Code that the daemon has verified for a confined process.
+pub(crate) enum Received<'a> {
+    File(&'a Path),
+    Bytes(Vec<u8>),
+}
+
+/// Blocks.
+pub(crate) fn load_received(
+    engines: &Engines,
+    code: &Received<'_>,
+    digest: Digest,
+) -> Result<Component, PrepareError> {
+    let load = |host: &Host| match code {
+        Received::File(path) => load_file(host, path),
+        // SAFETY: the bytes are a cache entry, as in `load_file`.
+        #[expect(unsafe_code, reason = "compiled code is trusted: the cache checked its digest")]
+        Received::Bytes(bytes) => unsafe { Code::deserialize(&host.engine, bytes) },
+    };
+    let code = load(engines.on_demand().map_err(PrepareError::Engine)?);
+    link(engines, digest, code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?, load)
+}
+
 /// Checks what the component wants and is, and links it in the engine for its kind.
 fn link(
     engines: &Engines,
@@ -212,10 +246,33 @@ fn link(
     let (kind, line) = entry.ok_or(PrepareError::NotRunnable)?;
     // An HTTP component that does not fit the pool runs without it.
     let pool = (kind == WorkloadKind::Http).then(|| engines.pooled().ok()).flatten();
-    let (host, code) =
-        pool.and_then(|pool| Some((pool, reload(pool).ok()?))).unwrap_or((host, code));
+    let pooled = pool.and_then(|pool| Some((pool, reload(pool).ok()?)));
+    let is_oversized = pool.is_some() && pooled.is_none();
+    let metadata = if is_oversized { INSTANCE_METADATA_MAX } else { POOL_METADATA_MAX };
+    let needs_both = pooled.is_some() && OWN.memories_can_move();
+    let unpooled = needs_both.then(|| link_in(host, &code, kind, line)).transpose()?;
+    let (host, code) = pooled.unwrap_or((host, code));
+    let (workload, missing) = link_in(host, &code, kind, line)?;
+    Ok(Component(Arc::new(Prepared {
+        digest,
+        imports,
+        exports,
+        missing,
+        workload,
+        unpooled: unpooled.map(|(workload, _)| workload),
+        instance_overhead: GUEST_STACK_MAX + metadata,
+    })))
+}
+
+/// Links a component in one engine. Also returns the imports that trap.
+fn link_in(
+    host: &Host,
+    code: &Code,
+    kind: WorkloadKind,
+    line: Line,
+) -> Result<(Workload, Vec<String>), PrepareError> {
     let link_error = |error| PrepareError::Link(format!("{error:#}"));
-    let (pre, missing) = link_with_traps(&host.linker, &code).map_err(link_error)?;
+    let (pre, missing) = link_with_traps(&host.linker, code).map_err(link_error)?;
     let workload = match kind {
         WorkloadKind::Command => match line {
             #[cfg(feature = "wasi-0-3")]
@@ -232,8 +289,7 @@ fn link(
         }
         .map(Workload::Http),
     };
-    let workload = workload.map_err(link_error)?;
-    Ok(Component(Arc::new(Prepared { digest, imports, exports, missing, workload })))
+    Ok((workload.map_err(link_error)?, missing))
 }
 
 fn load_file(host: &Host, path: &Path) -> wasmtime::Result<Code> {

@@ -86,6 +86,11 @@ impl Inbox {
         self.0.addr
     }
 
+    /// Keeps `value` until the guest's side ends.
+    pub(crate) fn keep(&self, value: impl Send + 'static) {
+        self.0.lock().kept = Some(Box::new(value));
+    }
+
     /// The next datagram, if one waits; `None` once the network has ended it and all were taken.
     pub fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Option<Datagram>> {
         let mut state = self.0.lock();
@@ -115,6 +120,7 @@ impl Drop for Inbox {
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.end = End::Guest;
+        state.kept = None;
         state.bytes = 0;
         state.waiting = VecDeque::new();
     }
@@ -132,6 +138,7 @@ struct State {
     bytes: usize,
     end: End,
     waker: Option<Waker>,
+    kept: Option<Box<dyn std::any::Any + Send>>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

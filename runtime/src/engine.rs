@@ -18,11 +18,11 @@ use wasmtime::{
 
 use crate::executor::Executor;
 use crate::memory::{MemoryBudget, NodeMemory};
-use crate::process::{ProcessLimits, has_room_for_pool};
+use crate::process::{ProcessLimits, has_room_for_pool, pool_divisor};
 use crate::runtime::RuntimeConfig;
 use crate::slots::SlotPool;
 use crate::state::{State, linker};
-use crate::target::{COMPACT_RESERVATION, Generation, OWN, Target};
+use crate::target::{Generation, OWN, Target};
 use crate::ticker::Ticker;
 
 /// How many requests' instances can live at once on this node.
@@ -46,6 +46,13 @@ const POOL_MODULES_PER_INSTANCE: u32 = 6;
 const POOL_TABLES_PER_INSTANCE: u32 = 4;
 /// The address space of a stack. A guest may use a quarter; the rest is for host calls.
 pub(crate) const STACK_SIZE: u64 = 2 << 20;
+/// The part of it that a guest may use.
+pub(crate) const GUEST_STACK_MAX: u64 = STACK_SIZE / 4;
+/// An instance's globals, function references and element segments: room for a quarter of a million
+/// function references.
+pub(crate) const INSTANCE_METADATA_MAX: u64 = 8 << 20;
+/// The same for a pooled instance: enough for a JavaScript engine.
+pub(crate) const POOL_METADATA_MAX: u64 = 512 << 10;
 /// How many frames a trap records: enough to get past a language's panic handling.
 const BACKTRACE_FRAMES_MAX: usize = 64;
 /// The largest table of a pooled component; larger ones are served without the pool.
@@ -90,9 +97,9 @@ impl Engines {
                 config.guest_memory.min(ProcessLimits::memory_within_rlimits()),
             ),
             config,
-            request_slots: SlotPool::new(REQUESTS_MAX as usize, REQUESTS_FLOOR),
-            check_slots: SlotPool::new(CHECKS_MAX as usize, 1),
-            warm_slots: Arc::new(Semaphore::new(WARM_MAX as usize)),
+            request_slots: SlotPool::new((REQUESTS_MAX / pool_divisor()) as usize, REQUESTS_FLOOR),
+            check_slots: SlotPool::new((CHECKS_MAX / pool_divisor()) as usize, 1),
+            warm_slots: Arc::new(Semaphore::new((WARM_MAX / pool_divisor()) as usize)),
             on_demand: OnceLock::new(),
             pooled: OnceLock::new(),
             compiles: Durations::default(),
@@ -178,6 +185,7 @@ fn config(target: &Target) -> Config {
         .memory_reservation(target.memory_reservation())
         .memory_guard_size(target.memory_guard())
         .concurrency_support(target.is_async)
+        .max_wasm_stack(GUEST_STACK_MAX as usize)
         .async_stack_size(STACK_SIZE as usize)
         // Off in wasmtime by default too: a shared memory grows without asking the limiter.
         .shared_memory(false)
@@ -191,8 +199,8 @@ fn config(target: &Target) -> Config {
         let later = WasmFeatures::GC_TYPES | WasmFeatures::EXCEPTIONS | WasmFeatures::THREADS;
         config.wasm_features(later, false);
     }
-    if target.is_compact {
-        config.memory_reservation_for_growth(COMPACT_RESERVATION);
+    if target.generation != Generation::First && target.memories_can_move() {
+        config.memory_reservation_for_growth(target.memory_reservation());
     }
     #[cfg(feature = "compiler")]
     for feature in target.cpu_levels().iter().flat_map(|level| level.features) {
@@ -215,15 +223,16 @@ fn pool() -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
     // Without `pagemap_scan`, though it makes a request a quarter cheaper: a page that is swapped out or being
     // moved when it looks keeps what the guest before wrote (wasmtime's pull request 14357).
-    pool.total_component_instances(POOL_INSTANCES_MAX)
+    pool.total_component_instances(POOL_INSTANCES_MAX / pool_divisor())
         .max_core_instances_per_component(POOL_MODULES_PER_INSTANCE)
-        .total_core_instances(POOL_INSTANCES_MAX * POOL_MODULES_PER_INSTANCE)
+        .total_core_instances(POOL_INSTANCES_MAX * POOL_MODULES_PER_INSTANCE / pool_divisor())
+        .max_component_instance_size(POOL_METADATA_MAX as usize)
         .max_memories_per_component(1)
-        .total_memories(POOL_MEMORIES_MAX)
-        .total_gc_heaps(POOL_INSTANCES_MAX)
+        .total_memories(POOL_MEMORIES_MAX / pool_divisor())
+        .total_gc_heaps(POOL_INSTANCES_MAX / pool_divisor())
         .max_tables_per_component(POOL_TABLES_PER_INSTANCE)
-        .total_tables(POOL_INSTANCES_MAX * POOL_TABLES_PER_INSTANCE)
-        .total_stacks(POOL_STACKS_MAX)
+        .total_tables(POOL_INSTANCES_MAX * POOL_TABLES_PER_INSTANCE / pool_divisor())
+        .total_stacks(POOL_STACKS_MAX / pool_divisor())
         .max_memory_size(OWN.memory_reservation() as usize)
         .table_elements(POOL_TABLE_ELEMENTS_MAX)
         .max_unused_warm_slots(POOL_WARM_SLOTS_MAX)

@@ -1,28 +1,36 @@
-//! The program's heap.
+//! Settings of glibc's allocator. Other allocators need none, or have none.
 
-/// Gives memory that nobody uses back to the system: the allocator keeps what thousands of tasks had
-/// for the next ones. Takes some milliseconds.
-#[cfg(target_env = "gnu")]
-#[expect(unsafe_code, reason = "the allocator is C's")]
-pub fn give_back_memory() {
-    unsafe extern "C" {
-        fn malloc_trim(pad: usize) -> std::ffi::c_int;
-        fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
+/// Bounds the free memory that the allocator retains. Call it before starting threads.
+pub fn configure_heap() {
+    #[cfg(target_env = "gnu")]
+    {
+        /// Above the largest buffer of an HTTP connection, so that requests need no system call.
+        const RETAINED_BYTES_MAX: i32 = 512 << 10;
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        for (setting, value) in [
+            // Unless they are set, glibc raises both thresholds after each large allocation. Every
+            // arena then retains up to 64 MiB at its top, where `malloc_trim` does not reach.
+            (libc::M_TRIM_THRESHOLD, RETAINED_BYTES_MAX),
+            (libc::M_MMAP_THRESHOLD, RETAINED_BYTES_MAX),
+            // As many as there are threads on the request path. Blocking work moves between threads,
+            // and would in time leave its working set in eight arenas per core.
+            (libc::M_ARENA_MAX, 2 * cores as i32 + 1),
+        ] {
+            // SAFETY: the call takes no pointers, and any value is valid for existing allocations.
+            #[expect(unsafe_code, reason = "the allocator is C's")]
+            unsafe {
+                libc::mallopt(setting, value)
+            };
+        }
     }
-    const M_TRIM_THRESHOLD: std::ffi::c_int = -1;
-    const M_MMAP_THRESHOLD: std::ffi::c_int = -3;
-    /// Above the largest buffer of an HTTP connection, so that requests need no system call.
-    const RETAINED_BYTES_MAX: std::ffi::c_int = 512 << 10;
-    // Unless they are set, glibc raises both thresholds after each large allocation. Every thread's
-    // arena then retains up to 64 MiB at its top, where `malloc_trim` does not reach.
-    for threshold in [M_TRIM_THRESHOLD, M_MMAP_THRESHOLD] {
-        // SAFETY: the call takes no pointers, and any threshold is valid for existing allocations.
-        unsafe { mallopt(threshold, RETAINED_BYTES_MAX) };
-    }
-    // SAFETY: it may be called at any time, by any thread, and touches only what is free.
-    unsafe { malloc_trim(0) };
 }
 
-/// Other allocators give back by themselves, or can't.
-#[cfg(not(target_env = "gnu"))]
-pub fn give_back_memory() {}
+/// Returns free memory to the system. Takes some milliseconds.
+pub fn give_back_memory() {
+    // SAFETY: any thread may call it at any time, and it touches only free memory.
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "the allocator is C's")]
+    unsafe {
+        libc::malloc_trim(0)
+    };
+}

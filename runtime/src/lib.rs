@@ -27,6 +27,7 @@ mod code;
 mod command;
 mod compiler;
 mod component;
+mod confined;
 mod cpu;
 mod datagram;
 mod engine;
@@ -52,6 +53,7 @@ mod plan;
 mod preview1;
 mod process;
 mod rate;
+mod resolver;
 mod runtime;
 mod sandbox;
 mod secret;
@@ -74,14 +76,18 @@ pub use compiler::{CompileElsewhere, CompileLimit, Compiled};
 #[cfg(feature = "compiler")]
 pub use compiler::{CompileLimits, Compiler, compile_if_asked};
 pub use component::{Component, PrepareError};
+pub use confined::{
+    ConfinedImage, ConfinedPart, ConfinedSandbox, ConfinedVisit, Confinement, DirectoryAccess,
+    TenantLoad, TenantRuntime, Tenants, run_confined_if_asked,
+};
 pub use datagram::{DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox};
 pub use files::{
     DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };
-pub use heap::give_back_memory;
+pub use heap::{configure_heap, give_back_memory};
 pub use http::{
-    HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError, Visit,
-    http_server,
+    Forwarded, HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError,
+    UploadWatch, Visit, http_server,
 };
 #[cfg(feature = "wasi-0-3")]
 pub use interfaces::HOST_INTERFACES_0_3;
@@ -97,8 +103,9 @@ pub use plan::{
 };
 pub use process::ProcessLimits;
 pub use rate::{LOG_BURST_MAX, LOG_RATE_MAX};
+pub use resolver::use_built_in_resolvers;
 pub use runtime::{Load, Runtime, RuntimeConfig};
-pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, StartError};
+pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats, StartError};
 pub use secret::lock_secret;
 pub use sql_memory::SqlMemory;
 pub use stdio::LINE_MAX;

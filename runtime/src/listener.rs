@@ -95,6 +95,11 @@ impl Listener {
         self.0.lock().backlog = backlog.clamp(1, BACKLOG_MAX);
     }
 
+    /// Keeps `value` until the guest's side ends.
+    pub(crate) fn keep(&self, value: impl Send + 'static) {
+        self.0.lock().kept = Some(Box::new(value));
+    }
+
     /// What ends this listener from elsewhere.
     pub(crate) fn closer(&self) -> ListenerCloser {
         ListenerCloser(Arc::downgrade(&self.0))
@@ -137,6 +142,7 @@ struct State {
     backlog: usize,
     closed: bool,
     waker: Option<Waker>,
+    kept: Option<Box<dyn std::any::Any + Send>>,
 }
 
 impl Queue {
@@ -149,6 +155,7 @@ impl Queue {
     fn end(&self) {
         let mut state = self.lock();
         state.closed = true;
+        state.kept = None;
         if let Some(waker) = state.waker.take() {
             waker.wake();
         }

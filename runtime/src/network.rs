@@ -68,7 +68,9 @@ pub trait Answerer: Send {
 }
 
 /// Why a network refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize,
+)]
 pub enum NetworkError {
     /// The name means nothing to this task.
     #[error("no such name")]

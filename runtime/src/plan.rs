@@ -108,7 +108,7 @@ pub trait Tracer: Send + Sync {
 pub type Answered = Box<dyn FnOnce(StatusCode) + Send>;
 
 /// Which of its two outputs a guest wrote to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum OutputStream {
     /// Standard output.
     Stdout,

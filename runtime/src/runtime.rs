@@ -1,5 +1,7 @@
 //! The door: components are prepared here, and started.
 
+mod unloaded;
+
 use std::collections::BTreeMap;
 #[cfg(feature = "compiler")]
 use std::fs::File;
@@ -11,10 +13,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
 use skep_api::{Bytes, Digest, DurationCounts, ErrorKind};
-use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
+use tokio::sync::OnceCell;
 
 use crate::cache::{CodeCache, Draft};
-use crate::compiler::{CompileElsewhere, CompileLimit, compile_elsewhere};
+use crate::compiler::{CompileElsewhere, CompileLimit, CompileQueue, compile_elsewhere};
 use crate::component::{Component, PrepareError, Prepared, load_cached, load_compiled};
 use crate::engine::Engines;
 use crate::memory::MEMORY_DEFAULT;
@@ -23,12 +25,9 @@ use crate::sandbox::{Sandbox, StartError};
 use crate::target::{OWN, Target};
 #[cfg(feature = "compiler")]
 use crate::{
-    compiler::{Compiled, Compiler, compile, compile_aside},
+    compiler::{Compiled, Compiler, compile, compile_aside, read_component},
     engine::compiling_engine,
 };
-
-/// How many components compile at once: the compiler uses all cores for one already, and so do others'.
-const COMPILES_MAX: usize = 1;
 
 /// How many components are remembered that took too much to compile.
 const REFUSED_MAX: usize = 1000;
@@ -74,7 +73,9 @@ struct Inner {
     config: RuntimeConfig,
     engines: Arc<Engines>,
     cache: OnceLock<CodeCache>,
-    compiles: Semaphore,
+    compiles: CompileQueue,
+    /// Chosen by digest, so that two downloads never share a draft.
+    downloads: [tokio::sync::Mutex<()>; 32],
     /// The components that are being prepared, and those that are in use.
     components: Mutex<BTreeMap<Digest, Slot>>,
 }
@@ -108,7 +109,7 @@ enum Slot {
 
 /// Who compiles a component.
 #[derive(Clone)]
-enum Maker {
+pub(crate) enum Maker {
     /// This node, of this file.
     #[cfg(feature = "compiler")]
     Own(PathBuf),
@@ -139,7 +140,8 @@ impl Runtime {
             config,
             engines,
             cache: OnceLock::new(),
-            compiles: Semaphore::new(COMPILES_MAX),
+            compiles: CompileQueue::new(),
+            downloads: Default::default(),
             components: Mutex::default(),
         }))
     }
@@ -176,6 +178,17 @@ impl Runtime {
     /// loaded. Makes no engine: before the first component nobody needs one.
     pub fn has_code(&self, component: &Digest) -> bool {
         self.0.cache().has(component)
+    }
+
+    /// Where the compiled code of a component is cached, if [`Self::has_code`].
+    pub fn code_path(&self, component: &Digest) -> std::path::PathBuf {
+        self.0.cache().path(component)
+    }
+
+    /// The cached result of [`Self::compile_for`], unverified.
+    #[cfg(feature = "compiler")]
+    pub fn code_for(&self, engine: &str, component: &Digest) -> Option<std::fs::File> {
+        std::fs::File::open(self.0.cache_of(&Target::of_engine(engine)?).path(component)).ok()
     }
 
     /// How much compiled code is kept of each component. Blocks.
@@ -218,6 +231,14 @@ impl Runtime {
         extension: PlanExtension,
     ) -> Result<Sandbox, StartError> {
         Sandbox::start(self.0.engines.clone(), component.clone(), plan, extension)
+    }
+
+    pub(crate) fn config(&self) -> &RuntimeConfig {
+        &self.0.config
+    }
+
+    pub(crate) fn engines(&self) -> &Engines {
+        &self.0.engines
     }
 
     /// The component if it is in use, else the preparation to join.
@@ -288,7 +309,7 @@ impl Runtime {
             }
         }
         // Only compiling has to wait its turn.
-        let _turn = self.0.turn().await;
+        let _turn = self.0.turn(digest, &by).await;
         match (self.compile_and_load(&OWN, digest, &by).await, fallback) {
             (Err(PrepareError::Elsewhere(error)), Some(target))
                 if error.kind == ErrorKind::Unavailable =>
@@ -367,7 +388,7 @@ impl Runtime {
                 let (target, wasm) = (*target, wasm.to_owned());
                 return blocking(move || {
                     let engine = compiling_engine(&target).map_err(PrepareError::Engine)?;
-                    compile(&engine, &target, digest, &wasm, &file)
+                    compile(&engine, &target, digest, read_component(&wasm)?, &file)
                 })
                 .await;
             }
@@ -388,20 +409,26 @@ impl Runtime {
             asked: engine.to_owned(),
             own: OWN.engine(),
         })?;
-        let _turn = self.0.turn().await;
         let cache = Arc::new(self.0.cache_of(&target));
         let find = || {
             let cache = cache.clone();
             blocking(move || Ok(cache.find(&component)))
         };
+        // A lookup hashes the code, and a fleet asks for it all at once.
+        let lookup = self.0.compiles.turn(None).await;
         let mut found = find().await?;
+        drop(lookup);
         if found.is_none() {
-            let by = Maker::Own(wasm.to_owned());
-            let draft = self.compile(&cache, &target, component, &by).await?;
-            cache.keep(draft).map_err(not_kept)?;
+            let _turn = self.0.compiles.turn(Some(wasm)).await;
+            // An earlier turn may have compiled the same component.
+            if find().await?.is_none() {
+                let by = Maker::Own(wasm.to_owned());
+                let draft = self.compile(&cache, &target, component, &by).await?;
+                cache.keep(draft).map_err(not_kept)?;
+            }
             found = find().await?;
         }
-        let nowhere = || PrepareError::Keep("there is no room for it".to_owned());
+        let nowhere = || PrepareError::Keep("the disk is full".to_owned());
         let (path, kept) = found.ok_or_else(nowhere)?;
         let made = Compiled { component, engine: engine.to_owned(), code: kept.code };
         Ok((made, File::open(path).map_err(not_kept)?))
@@ -409,20 +436,24 @@ impl Runtime {
 }
 
 impl Inner {
+    /// Waits for the right to write a component's cache entry.
+    async fn turn(&self, component: Digest, by: &Maker) -> impl Send {
+        match by {
+            #[cfg(feature = "compiler")]
+            Maker::Own(wasm) => (None, self.compiles.turn(Some(wasm)).await),
+            Maker::Others(_) => {
+                let lock = &self.downloads[usize::from(component.0[0]) % self.downloads.len()];
+                (Some(lock.lock().await), self.compiles.turn(None).await)
+            }
+        }
+    }
+
     fn cache(&self) -> &CodeCache {
         self.cache.get_or_init(|| self.cache_of(&OWN))
     }
 
     fn cache_of(&self, target: &Target) -> CodeCache {
         CodeCache::open(&self.config.cache_dir, target)
-    }
-
-    /// The right to compile.
-    async fn turn(&self) -> SemaphorePermit<'_> {
-        let Ok(permit) = self.compiles.acquire().await else {
-            unreachable!("the semaphore is never closed")
-        };
-        permit
     }
 }
 

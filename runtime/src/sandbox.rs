@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use crate::component::Workload;
 use crate::engine::Engines;
 use crate::executor::{Account, Executor, Share};
-use crate::files::{Access, TaskFile};
+use crate::files::TaskFile;
 use crate::http::{Handler, RequestCounts, ServeError, Visit};
 use crate::lifecycle::Stops;
 use crate::panic::PANICKED;
@@ -32,6 +32,24 @@ pub struct Sandbox {
     outcome: watch::Receiver<Option<Outcome>>,
 }
 
+/// What a task has used, and holds now.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SandboxStats {
+    /// See [`Sandbox::cpu_time`].
+    pub cpu: Duration,
+    /// See [`Sandbox::throttled_time`].
+    pub throttled: Duration,
+    /// See [`Sandbox::memory`].
+    pub memory: Bytes,
+    /// See [`Sandbox::memory_limit`].
+    pub memory_limit: Bytes,
+    /// See [`Sandbox::requests`].
+    pub requests: RequestCounts,
+    /// See [`Sandbox::waits_to_write`].
+    pub waits_to_write: bool,
+}
+
 /// Why a plan can't be started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
@@ -39,7 +57,7 @@ pub enum StartError {
     #[error("`{0}` is not an absolute path")]
     Path(String),
     /// Two things of the plan want the same place.
-    #[error("two files or folders are meant for `{0}`")]
+    #[error("two files or directories have the target `{0}`")]
     Conflict(String),
     /// The threads that guests run on can't be had.
     #[error("the threads for components can't be started: {0}")]
@@ -76,9 +94,9 @@ impl Sandbox {
         let (sender, outcome) = watch::channel(None);
         let handler = match &component.0.workload {
             Workload::Command(_) => None,
-            Workload::Http(proxy) => Some(Arc::new(Handler::new(
+            Workload::Http(_) => Some(Arc::new(Handler::new(
                 engines.clone(),
-                proxy.clone(),
+                &component,
                 task.clone(),
                 stops.clone(),
             ))),
@@ -179,12 +197,12 @@ impl Sandbox {
 
     /// Opens a file in one of its folders, by the name that its guests have for it.
     pub async fn open_file(&self, path: &str) -> Result<TaskFile, skep_api::Error> {
-        self.task.tree.open_outside(path, Access::Read).await
+        self.files().open_file(path).await
     }
 
     /// Makes a file in one of its folders, or replaces it, as its guests could.
     pub async fn create_file(&self, path: &str) -> Result<TaskFile, skep_api::Error> {
-        self.task.tree.open_outside(path, Access::Write).await
+        self.files().create_file(path).await
     }
 
     /// The memory that its guests may hold.
@@ -219,6 +237,24 @@ impl Sandbox {
 }
 
 impl Sandbox {
+    /// All its counters.
+    pub fn stats(&self) -> SandboxStats {
+        SandboxStats {
+            cpu: self.cpu_time(),
+            throttled: self.throttled_time(),
+            memory: self.memory(),
+            memory_limit: self.memory_limit(),
+            requests: self.requests(),
+            waits_to_write: self.waits_to_write(),
+        }
+    }
+
+    /// Whether it is an HTTP task that a restart would cost only its cached instances.
+    pub(crate) fn is_stateless(&self) -> bool {
+        self.handler.as_ref().is_some_and(|handler| handler.is_idle())
+            && !self.task.tree.has_data_in_memory()
+    }
+
     /// Ends it now, whatever its guests do: no quota is waited for.
     fn cut(&self) {
         kill(&self.stops, &self.task.account);

@@ -22,7 +22,7 @@ pub fn lock_secret(secret: &SecretBytes) -> SecretBytes {
     match Pages::new(secret.expose()) {
         Ok(pages) => SecretBytes::held_in(pages),
         Err(error) => {
-            tracing::warn!(%error, "no pages for a secret: it stays in ordinary memory");
+            tracing::warn!(%error, "cannot allocate locked pages for a secret; using ordinary memory");
             secret.clone()
         }
     }

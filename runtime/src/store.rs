@@ -65,7 +65,7 @@ pub trait KeyValueStore: Send + Sync {
 }
 
 /// A page of keys.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct KeyPage {
     /// The keys, in no particular order. A page can be empty without being the last.
     pub keys: Vec<String>,
@@ -88,7 +88,7 @@ pub trait SqlConnection: Send + Sync {
 }
 
 /// A SQLite value.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum SqlValue {
     /// `NULL`.
     Null,
@@ -103,7 +103,7 @@ pub enum SqlValue {
 }
 
 /// The result of a statement.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
 pub struct SqlRows {
     /// The column names.
     pub columns: Vec<String>,
@@ -112,7 +112,7 @@ pub struct SqlRows {
 }
 
 /// Why a call to a store failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum StoreError {
     /// The task's service declares no store with that name.

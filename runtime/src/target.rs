@@ -19,7 +19,7 @@ use crate::cpu::{self, CpuLevel};
 use crate::process::has_address_limit;
 
 /// The address space of a compact memory. It moves when it outgrows this, and reserves as much again.
-pub(crate) const COMPACT_RESERVATION: u64 = 16 << 20;
+const COMPACT_RESERVATION: u64 = 16 << 20;
 
 /// The target of this process.
 pub(crate) static OWN: LazyLock<Target> = LazyLock::new(|| Target {
@@ -138,7 +138,9 @@ impl Target {
 
     /// The first-generation target whose code also runs in this target's engine.
     pub(crate) fn predecessor(&self) -> Option<Self> {
-        (!self.is_compact).then_some(Self { generation: Generation::First, cpu_level: 0, ..*self })
+        let first =
+            Self { generation: Generation::First, cpu_level: 0, is_compact: false, ..*self };
+        (first.memory_reservation() == self.memory_reservation()).then_some(first)
     }
 
     /// A number for [`Self::engine`].
@@ -153,7 +155,22 @@ impl Target {
 
     /// The address space that is reserved for each linear memory.
     pub(crate) fn memory_reservation(&self) -> u64 {
-        if self.is_compact { COMPACT_RESERVATION } else { self.machine.memory_reservation }
+        match self.generation {
+            _ if self.is_compact => COMPACT_RESERVATION,
+            // A pooled memory cannot outgrow its reservation, so this lets most tasks use the pool.
+            Generation::Second if self.machine.name == AARCH64.name => 256 << 20,
+            _ => self.machine.memory_reservation,
+        }
+    }
+
+    /// Whether a 32-bit memory can outgrow its reservation.
+    pub(crate) fn memories_can_move(&self) -> bool {
+        self.memory_reservation() < 4 << 30
+    }
+
+    /// Whether a task with this memory limit can use all of it in pooled instances.
+    pub(crate) fn fits_pool(&self, memory_limit: u64) -> bool {
+        !self.memories_can_move() || memory_limit <= self.memory_reservation()
     }
 
     /// The size of the guard region on either side of a linear memory.
@@ -205,6 +222,14 @@ mod tests {
         assert_eq!(Target::of_engine(&OWN.engine()), Some(*OWN));
         assert_eq!(Target::of_engine("wasmtime-47.0.0-1-x86_64"), None);
         assert_eq!(fingerprints().collect::<BTreeSet<_>>().len(), targets().count());
+    }
+
+    #[test]
+    fn the_pool_never_lowers_a_memory_limit() {
+        let target = |machine| Target { machine, is_compact: false, cpu_level: 0, ..*OWN };
+        assert!(target(AARCH64).fits_pool(crate::MEMORY_DEFAULT.0));
+        assert!(!target(AARCH64).fits_pool(crate::MEMORY_DEFAULT.0 + 1));
+        assert!(target(X86_64).fits_pool(u64::MAX));
     }
 
     /// Fails when wasmtime is upgraded: the release notes must then ask for a worker upgrade.

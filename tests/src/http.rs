@@ -78,6 +78,17 @@ pub fn follow(port: u16, path: &str, headers: &[(&str, &str)]) -> Result<(u16, F
 pub struct Following(TcpStream);
 
 impl Following {
+    /// Reads server-sent events up to the end of the first one that contains `text`.
+    pub fn events_until(mut self, text: &str) -> Result<String> {
+        let (start, mut events, mut buffer) = (Instant::now(), String::new(), [0; 4096]);
+        while !events.split_once(text).is_some_and(|(_, rest)| rest.contains("\n\n")) {
+            let length = self.0.read(&mut buffer)?;
+            ensure!(length > 0 && start.elapsed() < END_MAX, "no event has `{text}`: {events}");
+            events += &String::from_utf8_lossy(&buffer[..length]);
+        }
+        Ok(events)
+    }
+
     /// Waits until the other side ends it.
     pub fn wait_for_end(mut self) -> Result<()> {
         let (start, mut buffer) = (Instant::now(), [0; 4096]);

@@ -53,12 +53,23 @@ impl Load {
         addresses: &[SocketAddr],
         spawn: impl Fn(Work) -> Result<JoinHandle<Tally>>,
     ) -> Result<Self> {
+        Self::start_for(None, addresses, spawn)
+    }
+
+    /// Like [`Self::start`], with `host` instead of the address in the `Host` header.
+    pub fn start_for(
+        host: Option<&str>,
+        addresses: &[SocketAddr],
+        spawn: impl Fn(Work) -> Result<JoinHandle<Tally>>,
+    ) -> Result<Self> {
         let (over, answered) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
         let mut clients = Vec::new();
         for address in addresses {
             for habit in [Habit::New, Habit::Kept] {
                 let (address, over, answered) = (*address, over.clone(), answered.clone());
-                clients.push(spawn(Box::new(move || ask(address, habit, &over, &answered)))?);
+                let host = host.map_or_else(|| address.to_string(), str::to_owned);
+                clients
+                    .push(spawn(Box::new(move || ask(address, &host, habit, &over, &answered)))?);
             }
         }
         let load = Self { over, answered, clients };
@@ -94,12 +105,18 @@ impl Load {
     }
 }
 
-fn ask(address: SocketAddr, habit: Habit, over: &AtomicBool, answered: &AtomicUsize) -> Tally {
+fn ask(
+    address: SocketAddr,
+    host: &str,
+    habit: Habit,
+    over: &AtomicBool,
+    answered: &AtomicUsize,
+) -> Tally {
     let (mut tally, start) = (Tally::default(), Instant::now());
     let mut kept = None;
     while !over.load(Ordering::Relaxed) {
         let begin = Instant::now();
-        match ask_once(address, habit, &mut kept) {
+        match ask_once(address, host, habit, &mut kept) {
             Ok(()) => {
                 tally.answers += 1;
                 tally.slowest = tally.slowest.max(begin.elapsed());
@@ -118,17 +135,21 @@ fn ask(address: SocketAddr, habit: Habit, over: &AtomicBool, answered: &AtomicUs
     tally
 }
 
-fn ask_once(address: SocketAddr, habit: Habit, kept: &mut Option<TcpStream>) -> Result<()> {
-    let host = address.to_string();
+fn ask_once(
+    address: SocketAddr,
+    host: &str,
+    habit: Habit,
+    kept: &mut Option<TcpStream>,
+) -> Result<()> {
     let connect = || TcpStream::connect_timeout(&address, CONNECT_MAX).context("connecting");
     let answer = match habit {
-        Habit::New => http::get_over(connect()?, &host, "/")?,
+        Habit::New => http::get_over(connect()?, host, "/")?,
         Habit::Kept => {
             let mut stream = match kept.take() {
                 Some(stream) => stream,
                 None => connect()?,
             };
-            let answer = http::get_kept(&mut stream, &host, "/")?;
+            let answer = http::get_kept(&mut stream, host, "/")?;
             let ends = answer.header("connection") == Some("close");
             *kept = (!ends).then_some(stream);
             answer

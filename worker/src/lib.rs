@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `agent` | the session with the managers' dispatcher: assignments in, status reports out |
 //! | `tasks` | prepares, starts, checks and stops tasks, as `skep-worker-core` decides |
-//! | `ingress` | published ports, and load balancing across a service's tasks |
+//! | `ingress` | published ports, routes, and load balancing across a service's tasks |
+//! | `certificates` | the TLS certificates of routes, and pending ACME challenges |
+//! | `sockets` | listening sockets that outlive a restart, or that systemd opened |
 //! | `fabric` | the virtual networks between tasks: names, addresses, in-memory connections |
 //! | `mesh` | connections to the tasks of other nodes |
 //! | `egress` | connections that leave the swarm, and the rules that deny them |
@@ -25,11 +27,13 @@
 //! as cheaply as it can: an idle worker is three futures that wait, and no open file.
 
 mod agent;
+mod certificates;
 mod clock;
 mod egress;
 mod fabric;
 mod ingress;
 mod mesh;
+pub mod sockets;
 mod storage;
 mod stores;
 mod tasks;
@@ -41,11 +45,13 @@ mod worker;
 pub use agent::membership::{Membership, Parting, Standing};
 pub use clock::Clock;
 pub use egress::is_dual_stack;
-pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad};
-pub use skep_runtime::TaskFile;
+pub use ingress::routes::{AccessLog, RouteTraffic};
+pub use mesh::{MESH_ALPN, MESH_PORT, MeshConfig, Passport, PeerLoad, RelayDialer};
+pub use skep_runtime::{TaskFile, TenantLoad};
 pub use storage::assignment_cache::SealKey;
 pub use storage::binds::Binds;
 pub use storage::volumes::{VolumeError, VolumeInfo, Volumes};
+pub use tasks::confined::run_tenant_if_asked;
 pub use tasks::inventory::{ServiceLoad, Usage};
 pub use telemetry::history::process_use;
 pub use telemetry::logs::{

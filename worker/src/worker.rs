@@ -10,7 +10,7 @@ use skep_api::{
     TaskState, TaskStatus,
 };
 use skep_images::ImageStore;
-use skep_runtime::{DiskReserve, Runtime, TaskFile};
+use skep_runtime::{DiskReserve, Runtime, TaskFile, TenantLoad, Tenants};
 use skep_worker_core::Contact;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -23,12 +23,14 @@ use crate::agent::{Agent, Ends, Line, Place};
 use crate::clock::Clock;
 use crate::fabric::Fabric;
 use crate::ingress::Publisher;
-use crate::mesh::{Alone, Links, MeshConfig, PeerLoad};
+use crate::ingress::routes::{AccessLog, RouteTraffic, Router};
+use crate::mesh::{Alone, Links, MeshConfig, PeerLoad, RelayDialer};
 use crate::storage::assignment_cache::{Keep, SealKey};
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
 use crate::stores::NodeStores;
 use crate::tasks::engine::{Engine, Sandboxes};
+use crate::tasks::fetch::Fetcher;
 use crate::tasks::inventory::{Present, ServiceLoad, Usage};
 use crate::tasks::supervisor::{Parts, Supervisor};
 use crate::telemetry::history::History;
@@ -82,6 +84,14 @@ pub struct WorkerOptions {
     pub host_ports: BTreeSet<u16>,
     /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
     pub swarm_ports: BTreeSet<u16>,
+    /// Replaces [`WorkerConfig::addr`] for a node whose address may change.
+    pub addr: Option<watch::Receiver<String>>,
+    /// Without it, the mesh uses only direct connections.
+    pub relay: Option<RelayDialer>,
+    /// The ports on which routes are served.
+    pub route_ports: skep_api::RoutePorts,
+    /// Where requests to routes are logged.
+    pub access_log: Option<AccessLog>,
 }
 
 /// A task as its node sees it.
@@ -101,7 +111,9 @@ pub struct Worker {
     volumes: Volumes,
     logs: Logs,
     present: Arc<Present>,
+    tenants: Option<Tenants>,
     meters: Meters,
+    router: Arc<Router>,
     calls: Meters,
     links: Option<Links>,
     pulls: Arc<Durations>,
@@ -133,12 +145,13 @@ impl Worker {
         runtime: Runtime,
         channel: Channel,
     ) -> Result<Self, Error> {
-        let (managers, pulls) = (channel.clone(), Arc::<Durations>::default());
+        let pulls = Arc::<Durations>::default();
         let tracer = tracer(&config);
         let engine = Sandboxes {
+            tenants: Tenants::new(runtime.clone()),
+            fetcher: Arc::new(Fetcher::new(&images, &channel)),
             images,
             runtime,
-            managers,
             #[cfg(not(feature = "compiler"))]
             passport: config.mesh.as_ref().map(|mesh| mesh.passport.clone()),
             pulls: pulls.clone(),
@@ -157,18 +170,15 @@ impl Worker {
     ) -> Result<Self, Error> {
         let (node, tracer) = (config.node_id, tracer(&config));
         let volumes = Volumes::open(&config.root.join("volumes"), config.disk_reserve)?;
-        let logs = open_logs(&config)?;
+        let (logs, tenants) = (open_logs(&config)?, engine.tenants().cloned());
         let (present, reports) = (Arc::new(Present::default()), Arc::new(Reports::default()));
-        let (fabric, links) = fabric(node, config.mesh.clone());
-        let stores = NodeStores::new(&config, links.as_ref(), &channel);
-        let mesh_port = links.as_ref().map_or(0, Links::port);
+        let (contact, contacts) = watch::channel(Contact::default());
+        let (fabric, links, mesh_port) = open_network(&config, &options, &channel, &contacts);
+        let stores = NodeStores::new(&config, links.as_ref(), &channel, tenants.clone());
         let (sender, assignments) = mpsc::channel(ASSIGNMENTS_MAX);
         let (asker, asks) = mpsc::channel(ASKS_MAX);
-        let (contact, contacts) = watch::channel(Contact::default());
         let (standing, standings) = watch::channel(Standing::default());
-        fabric.outside().know(config.addr.parse().ok(), standings.clone());
-        fabric.outside().allow_host_ports(host_ports(&options, mesh_port));
-        let engine = Arc::new(engine);
+        let addr = follow_address(&config.addr, &options, &fabric, &standings);
         let ends = Ends {
             reports: reports.clone(),
             sleepers: fabric.loads().sleepers().clone(),
@@ -177,13 +187,14 @@ impl Worker {
             standing,
             unserved: config.unserved,
         };
-        let identity = (node, Place { addr: config.addr, mesh_port });
-        let history = History::new(node, present.clone(), fabric.calls().clone());
+        let (engine, identity) = (Arc::new(engine), (node, Place { addr, mesh_port }));
+        let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
-        let agent = Agent::new(channel, identity, config.description, engine.clone(), kept, ends);
-        let line = agent.line();
         let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
-        let (meters, calls) = (publisher.meters(), fabric.calls().clone());
+        let publisher = publisher.routing(options.route_ports, options.access_log);
+        let (description, router) = (publisher.describe(config.description), publisher.router());
+        let agent = Agent::new(channel, identity, description, engine.clone(), kept, ends);
+        let (line, meters, calls) = (agent.line(), publisher.meters(), fabric.calls().clone());
         let keep = Keep::new(config.root.join("kept"), config.seal_key);
         let parts = Parts {
             node,
@@ -207,7 +218,9 @@ impl Worker {
             volumes,
             logs,
             present,
+            tenants,
             meters,
+            router,
             calls,
             links,
             pulls: Arc::default(),
@@ -226,6 +239,14 @@ impl Worker {
         self.line.goodbye(parting).await;
         self.stop.cancel();
         self.tasks.wait().await;
+        if let Some(tenants) = &self.tenants {
+            tenants.shutdown().await;
+        }
+    }
+
+    /// What each tenant has used on this node, by tenant ID.
+    pub fn tenants(&self) -> BTreeMap<String, TenantLoad> {
+        self.tenants.as_ref().map(Tenants::loads).unwrap_or_default()
     }
 
     /// The node's volumes.
@@ -248,6 +269,11 @@ impl Worker {
         self.meters.read()
     }
 
+    /// The traffic of the routes that had any on this node, by route and service name.
+    pub fn route_traffic(&self) -> BTreeMap<(String, String), RouteTraffic> {
+        self.router.traffic()
+    }
+
     /// What the tasks here have to do with services on their networks, by the names of these.
     pub fn calls(&self) -> BTreeMap<String, Traffic> {
         self.calls.read()
@@ -263,6 +289,12 @@ impl Worker {
         if let Some(links) = &self.links {
             links.tell_manager(nodes, manager).await;
         }
+    }
+
+    /// Whether each of these nodes accepts mesh connections from this one.
+    pub async fn probe_mesh(&self, nodes: Vec<PeerNode>) -> Vec<(PeerNode, bool)> {
+        let Some(links) = &self.links else { return Vec::new() };
+        links.probe(nodes).await
     }
 
     /// What the tasks of this node use, by the names of their services.
@@ -301,30 +333,24 @@ impl Worker {
     /// What a task that runs here uses.
     pub fn usage(&self, task: Id<Task>) -> Result<Usage, Error> {
         let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        let sandbox = running.sandbox().ok_or_else(|| not_here(task))?;
-        Ok(Usage {
-            cpu: sandbox.cpu_time(),
-            memory: sandbox.memory(),
-            memory_limit: sandbox.memory_limit(),
-        })
+        let stats = running.stats().ok_or_else(|| not_here(task))?;
+        Ok(Usage { cpu: stats.cpu, memory: stats.memory, memory_limit: stats.memory_limit })
     }
 
     /// Opens a file in a folder of a task that runs here, by the task's name for it.
     pub async fn open_file(&self, task: Id<Task>, path: &str) -> Result<TaskFile, Error> {
-        let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        running.sandbox().ok_or_else(|| not_here(task))?.open_file(path).await
+        self.files(task)?.open_file(path).await
     }
 
     /// The files of a task that runs on this node.
     pub fn files(&self, task: Id<Task>) -> Result<skep_runtime::FileTree, Error> {
         let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        Ok(running.sandbox().ok_or_else(|| not_here(task))?.files())
+        running.files().ok_or_else(|| not_here(task))
     }
 
     /// Makes or replaces a file in a folder of a task that runs here.
     pub async fn create_file(&self, task: Id<Task>, path: &str) -> Result<TaskFile, Error> {
-        let running = self.present.get(task).ok_or_else(|| not_here(task))?;
-        running.sandbox().ok_or_else(|| not_here(task))?.create_file(path).await
+        self.files(task)?.create_file(path).await
     }
 }
 
@@ -334,9 +360,44 @@ fn tracer(config: &WorkerConfig) -> Option<Tracer> {
     Some(Tracer::new(exporter, config.node_id))
 }
 
+/// The fabric, the mesh and its port.
+fn open_network(
+    config: &WorkerConfig,
+    options: &WorkerOptions,
+    managers: &Channel,
+    contact: &watch::Receiver<Contact>,
+) -> (Arc<Fabric>, Option<Links>, u16) {
+    let (fabric, links) = fabric(config.node_id, config.mesh.clone());
+    if let (Some(links), Some(dialer)) = (&links, &options.relay) {
+        links.use_relay(managers.clone(), dialer.clone(), contact.clone());
+    }
+    let mesh_port = links.as_ref().map_or(0, Links::port);
+    fabric.outside().allow_host_ports(host_ports(options, mesh_port));
+    (fabric, links, mesh_port)
+}
+
+/// The node's current address. The egress rules follow it.
+fn follow_address(
+    fixed: &str,
+    options: &WorkerOptions,
+    fabric: &Arc<Fabric>,
+    standing: &watch::Receiver<Standing>,
+) -> watch::Receiver<String> {
+    let addr = options.addr.clone().unwrap_or_else(|| watch::channel(fixed.to_owned()).1);
+    let (mut changes, fabric, standing) = (addr.clone(), fabric.clone(), standing.clone());
+    let update = move |addr: &str| fabric.outside().know(addr.parse().ok(), standing.clone());
+    update(&addr.borrow());
+    tokio::spawn(async move {
+        while changes.changed().await.is_ok() {
+            update(&changes.borrow());
+        }
+    });
+    addr
+}
+
 fn not_here(task: Id<Task>) -> Error {
     Error::not_found(format!("task {task} does not run on this node"))
-        .hint("`skep service ps` tells on which node it runs: ask that one with `-H`")
+        .hint("find its node with `skep service ps`, and connect to that node with `-H`")
 }
 
 /// The network of the tasks, and the links to those of other nodes. Without a port for these the node

@@ -9,8 +9,14 @@ use rustix::fs::Advice;
 use skep_tests::{Daemon, Setup, free_port, http};
 
 mod cluster;
+mod delta;
+pub(crate) mod edge;
+pub(crate) mod mesh;
 mod network;
+pub(crate) mod peer;
+pub(crate) mod routes;
 pub(crate) mod stores;
+pub(crate) mod tenants;
 
 use crate::command::{cargo, run as run_command};
 use crate::{guests, install, release};
@@ -93,6 +99,11 @@ pub(crate) fn core() -> Result<()> {
 /// Measures how long refusals take, and how time and memory grow with the size of each input.
 pub(crate) fn limits() -> Result<()> {
     run_command(&mut release::ignored_tests("process", "limits::")?)
+}
+
+/// Measures what many nodes cost a real leader.
+pub(crate) fn fleet() -> Result<()> {
+    run_command(&mut release::ignored_tests("process", "fleet::")?)
 }
 
 /// Measures what the sandbox costs: the runtime alone, no node.

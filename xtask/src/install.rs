@@ -8,10 +8,13 @@ use anyhow::{Result, bail};
 use crate::command::{found, output, repository, run};
 
 /// A program, and the Debian package that has it.
-const NEEDED: [(&str, &str); 9] = [
+const NEEDED: [(&str, &str); 12] = [
+    ("shellcheck", "shellcheck"),
     ("redis-server", "redis-server"),
     ("sshd", "openssh-server"),
     ("docker-registry", "docker-registry"),
+    ("pebble", "pebble"),
+    ("curl", "curl"),
     ("skopeo", "skopeo"),
     ("promtool", "prometheus"),
     // Swarms of several nodes: namespaces, what is lost between them, clocks that are wrong.
@@ -81,8 +84,13 @@ fn npm_packages(folder: &str, packages: &[&str]) -> Result<()> {
 
 /// Installs what is missing, and says so.
 pub(crate) fn test_programs() -> Result<()> {
+    programs(&NEEDED)
+}
+
+/// Installs the Debian package of each program that is missing.
+pub(crate) fn programs(needed: &[(&str, &str)]) -> Result<()> {
     let mut missing: Vec<&str> =
-        NEEDED.iter().filter(|(program, _)| !found(program)).map(|(_, package)| *package).collect();
+        needed.iter().filter(|(program, _)| !found(program)).map(|(_, package)| *package).collect();
     // Under systemd, this package would open an SSH port on a developer's machine.
     if Path::new("/run/systemd/system").exists() && std::env::var_os("CI").is_none() {
         missing.retain(|package| *package != "openssh-server");
@@ -92,7 +100,7 @@ pub(crate) fn test_programs() -> Result<()> {
     }
     let packages = missing.join(" ");
     if !found("apt-get") {
-        bail!("the tests need these programs: {packages}; install them and run this again");
+        bail!("these packages are needed: {packages}; install them and run this again");
     }
     println!("installing: {packages} (apt-get install)");
     let mut update = as_root()?;

@@ -7,6 +7,7 @@
 mod bench;
 mod command;
 mod demo;
+mod dist;
 mod guests;
 mod install;
 mod release;
@@ -26,15 +27,24 @@ cargo xtask TASK
   test             everything: formatting, lints, guests, all tests with real processes
   demo             a node with the to-do sample on it, to look at and to play with
   demo --check     the same, talked to and taken down by itself
+  dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full or worker
   bench [--quick]  memory, times and size of the release binary, beside the goals
+  bench peer       requests, first start and guest loops, in turns with wasmtime; memory per task
   bench core       what decisions cost with 10,000 nodes and 1,000,000 tasks
   bench sandbox    what tasks cost, and what a service feels of its neighbours
   bench network    what the way to tasks costs, on the same node and on others; updates under load
   bench cluster    how long a lost worker's tasks and a lost leader's writes take (--runs N)
+  bench fleet      what 100, 1,000 and 2,000 nodes cost the leader
+  bench edge       size, memory, idle traffic and disk writes on a small device
+  bench routes     HTTPS against Caddy with wasmtime, and with 10,000 routes (--seconds N)
+  bench mesh       one stream between two nodes, against plain TLS
   bench stores     what one key-value read adds to a request
+  bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants
   bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
+  soak signatures  images signed by cosign, which must be on PATH
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
+  soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
   soak upgrade     a rolling upgrade of three nodes from the first release, under load
   soak sim         many more seeds of the simulator than `test` runs, until one fails
@@ -52,19 +62,30 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = match args.as_slice() {
         ["guests"] => guests::build().map(|_| ()),
+        ["dist", selection @ ..] => dist::run(selection),
+        ["bench", "peer", parts @ ..] => bench::peer::run(parts),
         ["test"] => test::run(),
         ["demo"] => demo::run(demo::Then::Stay),
         ["demo", "--check"] => demo::run(demo::Then::Check),
         ["bench"] => bench::run(bench::Idle::Minute),
         ["bench", "core"] => bench::core(),
         ["bench", "sandbox"] => bench::sandbox(),
+        ["bench", "routes"] => bench::routes::run("4"),
+        ["bench", "routes", "--seconds", seconds] => bench::routes::run(seconds),
         ["bench", "stores"] => bench::stores::run(),
+        ["bench", "fleet"] => bench::fleet(),
+        ["bench", "edge"] => bench::edge::run(),
+        ["bench", "mesh"] => bench::mesh::run(),
+        ["bench", "tenants"] => bench::tenants::run("200"),
+        ["bench", "tenants", count] => bench::tenants::run(count),
         ["bench", "page"] => bench::page(),
         ["bench", "network"] => bench::network(),
         ["bench", "cluster"] => bench::cluster(None),
         ["bench", "cluster", "--runs", runs] => bench::cluster(Some(runs)),
         ["bench", "--quick"] => bench::run(bench::Idle::Moment),
+        ["soak", "signatures"] => soak::signatures::run(),
         ["soak", "apps"] => soak::apps::run(),
+        ["soak", "edge", parts @ ..] => soak::edge::run(parts),
         ["soak", "fuzz"] => soak::fuzz(),
         ["bench", "limits"] => bench::limits(),
         ["soak", "node"] => soak::node::run(),

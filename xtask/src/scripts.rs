@@ -1,4 +1,4 @@
-//! Lints JavaScript and Python, and type-checks the files that are not tests.
+//! Lints shell scripts, JavaScript and Python, and type-checks the files that are not tests.
 
 use std::process::Command;
 
@@ -9,8 +9,14 @@ use crate::command::{found, output, repository, run};
 /// The files that predate these checks.
 const EXEMPT: &str = include_str!("../../tests/lint/exempt.txt");
 
-/// Runs ruff and mypy, then eslint and `tsc --checkJs`.
+/// Runs shellcheck, ruff and mypy, then eslint and `tsc --checkJs`.
 pub(crate) fn check() -> Result<()> {
+    if found("shellcheck") {
+        let shell = files(&["packaging/*.sh", "packaging/debian/p*"])?;
+        run(Command::new("shellcheck").current_dir(repository()).args(shell))?;
+    } else {
+        println!("skipped without shellcheck: the packaging scripts");
+    }
     let python = files(&["*.py"])?;
     run(tool("sdk/bin/ruff").args(["check", "--quiet", "--no-cache"]).args(&python))?;
     for file in sources(&python) {

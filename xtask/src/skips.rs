@@ -22,6 +22,8 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("npm", &["in_javascript", "in_a_browser"]),
     ("chromium", &["in_a_browser"]),
     ("docker-registry", &["registry"]),
+    ("pebble", &["pebble"]),
+    ("curl", &["certificates::"]),
     ("skopeo", &["registry"]),
     ("promtool", &["metrics::"]),
     ("redis-server", &["redis"]),

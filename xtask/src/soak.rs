@@ -1,7 +1,9 @@
 //! `cargo xtask soak`: what takes longer than anybody waits for.
 
 pub(crate) mod apps;
+pub(crate) mod edge;
 pub(crate) mod node;
+pub(crate) mod signatures;
 pub(crate) mod upgrade;
 
 use std::time::{SystemTime, UNIX_EPOCH};

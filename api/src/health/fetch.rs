@@ -75,7 +75,7 @@ fn of_url(url: &str) -> Result<Probe> {
         Some(("http", rest)) => rest,
         None => url,
         Some((scheme, _)) => {
-            let message = format!("`{url}` must be an http URL: a task speaks no {scheme} itself");
+            let message = format!("`{url}` must be an http URL: tasks do not serve {scheme}");
             return Err(refused(&message, FORMS));
         }
     };

@@ -56,7 +56,7 @@ fn what_can_not_be_done_is_refused_with_its_reason() {
         (&["CMD-SHELL", "curl localhost || restart"], "is more than one `curl` or `wget`"),
         (&["CMD-SHELL", "curl http://localhost:$PORT/"], "is more than one `curl` or `wget`"),
         (&["CMD-SHELL", "curl 'localhost"], "is more than one `curl` or `wget`"),
-        (&["CMD-SHELL", "curl -f https://localhost/"], "a task speaks no https itself"),
+        (&["CMD-SHELL", "curl -f https://localhost/"], "tasks do not serve https"),
         (&["CMD-SHELL", "curl -f http://example.com/"], "must name the task itself"),
         (&["CMD-SHELL", "curl -T a localhost"], "the flag `-T` of curl is not supported"),
         (&["CMD-SHELL", "curl -d @body localhost"], "`@body` names a file"),

@@ -51,6 +51,12 @@ pub(super) enum Kind {
     Choice(&'static [&'static str]),
     /// A list of strings, separated by commas in a label.
     List(fn(&str) -> Result<()>),
+    /// A list of strings and mappings, which is JSON in a label if it has a mapping. `item` is the
+    /// JSON Schema of an entry.
+    MixedList {
+        item: &'static str,
+        check: fn(&str) -> Result<()>,
+    },
     /// A mapping, which is JSON in a label. `schema` is its JSON Schema.
     Mapping {
         schema: &'static str,
@@ -126,7 +132,9 @@ impl ServiceOption {
             return Err(refused(self.name, value, &rule));
         }
         let is_valid = match self.kind {
-            Kind::List(check) | Kind::Mapping { check, .. } => return check(value),
+            Kind::List(check) | Kind::MixedList { check, .. } | Kind::Mapping { check, .. } => {
+                return check(value);
+            }
             Kind::Flag => value.parse::<bool>().is_ok(),
             Kind::Duration => parse_duration(value).is_ok(),
             Kind::Integer { min, max } => value
@@ -147,7 +155,7 @@ impl Kind {
             Self::Integer { min, max: None } => format!("a number from {min}"),
             Self::Integer { min, max: Some(max) } => format!("a number between {min} and {max}"),
             Self::Choice(choices) => format!("`{}`", choices.join("` or `")),
-            Self::List(_) => "a list".to_owned(),
+            Self::List(_) | Self::MixedList { .. } => "a list".to_owned(),
             Self::Mapping { .. } => "a mapping".to_owned(),
         }
     }

@@ -85,6 +85,9 @@ impl ServiceOption {
             }
             Kind::Choice(choices) => json!({"enum": choices}),
             Kind::List(_) => json!({"type": ["array", "string"], "items": {"type": "string"}}),
+            Kind::MixedList { item, .. } => {
+                json!({"type": ["array", "string"], "items": parse(item)})
+            }
             Kind::Mapping { schema, .. } => {
                 let mut schema = parse(schema);
                 if schema.get("type").is_none() {

@@ -8,6 +8,22 @@ use crate::{Dependency, Destination, ScaleToZero, format_duration, parse_duratio
 /// Sorted by name.
 pub(super) const TABLE: &[ServiceOption] = &[
     ServiceOption {
+        name: "autoscale",
+        kind: Kind::Mapping {
+            schema: r#"{"properties": {"min": {"type": ["integer", "string"], "minimum": 0},
+                                       "max": {"type": ["integer", "string"], "minimum": 1},
+                                       "requests": {"type": ["integer", "string"], "minimum": 1},
+                                       "cpu": {"type": ["number", "string"]},
+                                       "scale_down_delay": {"type": "string"}},
+                        "additionalProperties": false}"#,
+            check: crate::Autoscale::check,
+        },
+        example: r#"{"min": 1, "max": 10, "requests": 20}"#,
+        help: "Run between `min` and `max` tasks, so that each has at most `requests` requests in \
+               flight or uses at most `cpu`. See [Autoscaling](autoscaling.md).",
+        ..ROW
+    },
+    ServiceOption {
         name: "depends_on",
         kind: Kind::List(|value| Dependency::parse_list(value).map(drop)),
         example: r#"["shop_db:healthy"]"#,
@@ -118,6 +134,23 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "routes",
+        kind: Kind::MixedList {
+            item: r#"{"type": ["string", "object"], "required": ["host"], "properties": {
+                "host": {"type": "string"}, "path": {"type": "string"},
+                "port": {"type": ["integer", "string"]}, "weight": {"type": ["integer", "string"]},
+                "strip_prefix": {"type": ["boolean", "string"]},
+                "max_body": {"type": ["integer", "string"]},
+                "rate_limit": {"type": ["integer", "string"]},
+                "tls": {"type": ["string", "boolean", "object"]}}, "additionalProperties": false}"#,
+            check: |value| crate::RouteSpec::parse_list(value).map(drop),
+        },
+        example: r#"["shop.example.com", "example.com/api"]"#,
+        help: "The host names and path prefixes at which every node serves the service over HTTP \
+               and HTTPS. [Routes](routes.md) describes the long form.",
+        ..ROW
+    },
+    ServiceOption {
         name: "scale_to_zero",
         kind: Kind::Mapping {
             schema: r#"{"properties": {"idle": {"type": "string"},
@@ -137,6 +170,20 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "schedule",
+        kind: Kind::Mapping {
+            schema: r#"{"properties": {"cron": {"type": "string"}, "timezone": {"type": "string"},
+                                       "overlap": {"enum": ["skip", "queue", "replace"]},
+                                       "missed": {"enum": ["run", "skip"]}},
+                        "required": ["cron"], "additionalProperties": false}"#,
+            check: |value| crate::Schedule::parse(value).map(drop),
+        },
+        example: r#"{"cron": "0 3 * * *", "timezone": "Europe/Berlin"}"#,
+        help: "Run a job on a cron expression instead of at each deploy. A plain string is an \
+               expression in UTC. See [Schedules](schedules.md).",
+        ..ROW
+    },
+    ServiceOption {
         name: "start_deadline",
         kind: Kind::Duration,
         default: Some("10m"),
@@ -144,6 +191,15 @@ pub(super) const TABLE: &[ServiceOption] = &[
         help: "During an update, a new task that is not running after this time counts as failed. \
                `0s` disables the deadline.",
         store: |options, value| options.start_deadline = parse_duration(value).unwrap_or_default(),
+        ..ROW
+    },
+    ServiceOption {
+        name: "stay_on_disconnect",
+        kind: Kind::Flag,
+        default: Some("false"),
+        example: "true",
+        help: "Leave running tasks on a node that is down instead of replacing them, and adopt \
+               them without a restart when it returns. Draining or removing the node moves them.",
         ..ROW
     },
     ServiceOption {

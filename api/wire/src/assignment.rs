@@ -26,6 +26,7 @@ impl From<&Assignments> for pb::AssignmentsMessage {
             applies_to: 0,
             results_in: 0,
             secrets_key: Vec::new(),
+            packed: Vec::new(),
         }
     }
 }

@@ -231,7 +231,7 @@ fn destination(text: &str) -> Result<Destination, WireError> {
 }
 
 fn subnet(text: &str) -> Result<Subnet, WireError> {
-    let malformed = || WireError::malformed("NetworkGrant.subnet", "it is no subnet".to_owned());
+    let malformed = || WireError::malformed("NetworkGrant.subnet", "invalid subnet".to_owned());
     Subnet::parse(text).ok_or_else(malformed)
 }
 

@@ -16,6 +16,7 @@ mod field;
 mod grant;
 mod image;
 mod object;
+mod packed;
 mod redact;
 mod request_limits;
 mod secrecy;
@@ -26,6 +27,7 @@ mod task;
 mod usage;
 
 pub use error::WireError;
+pub use packed::{SharedItem, Unpacker};
 pub use request_limits::RequestSchema;
 pub use secrecy::{SecretOpener, SecretSealer};
 pub use status::{from_status, to_status};

@@ -119,7 +119,7 @@ impl Keys {
         field: &'static str,
     ) -> Result<Self, WireError> {
         let agreed = agree_ephemeral(private, &UnparsedPublicKey::new(&X25519, theirs), hash);
-        agreed.map(Self).map_err(|_| unusable(field, "is no X25519 key"))
+        agreed.map(Self).map_err(|_| unusable(field, "is not an X25519 key"))
     }
 
     fn next<T>(&mut self, act: impl FnOnce(&LessSafeKey, Nonce) -> Option<T>) -> Option<T> {

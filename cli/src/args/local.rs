@@ -59,6 +59,12 @@ pub(crate) struct Up {
     /// Address that published ports listen on
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     pub(crate) ingress_addr: IpAddr,
+    /// Port for routes over HTTP; 0 disables it
+    #[arg(long, value_name = "PORT", default_value_t = 80)]
+    pub(crate) http_port: u16,
+    /// Port for routes over HTTPS; 0 disables it
+    #[arg(long, value_name = "PORT", default_value_t = 443)]
+    pub(crate) https_port: u16,
     /// Stack name (default: `name:` in the compose file, or the directory name)
     pub(crate) stack: Option<String>,
 }

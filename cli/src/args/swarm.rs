@@ -56,8 +56,8 @@ pub(crate) enum Swarm {
 /// Where this node is in the swarm.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Place {
-    /// IP address or interface to advertise to other nodes
-    #[arg(long, value_name = "IP|IF[:PORT]")]
+    /// IP address, interface or DNS name to advertise to other nodes
+    #[arg(long, value_name = "IP|IF|NAME[:PORT]")]
     pub(crate) advertise_addr: Option<String>,
     /// Listen address for swarm traffic (default 0.0.0.0:2377)
     #[arg(long, value_name = "IP|IF[:PORT]")]
@@ -166,6 +166,25 @@ pub(crate) struct SwarmUpdate {
     /// Which credentials may deploy WASI 0.3 components (default admins: swarm-wide credentials)
     #[arg(long = "wasi-0-3", value_name = "POLICY", value_parser = ["off", "admins", "everyone"])]
     pub(crate) wasi_0_3: Option<String>,
+    /// Domain under which each tenant may route NAME.DOMAIN (empty for none)
+    #[arg(long, value_name = "DOMAIN")]
+    pub(crate) tenant_domain: Option<String>,
+    /// Require new images to have a cosign signature by one of these public keys ("" for none)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) signing_key: Vec<String>,
+    /// Order route certificates from this ACME server, accepting its terms of service: a directory
+    /// URL, letsencrypt, letsencrypt-staging or off (default off)
+    #[arg(long, value_name = "URL")]
+    pub(crate) acme_directory: Option<String>,
+    /// Contact address for the ACME account
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) acme_email: Option<String>,
+    /// Root certificates (PEM) to verify a private ACME server with; "" restores the system's
+    #[arg(long, value_name = "FILE")]
+    pub(crate) acme_ca: Option<String>,
+    /// Accept the client's address and scheme from these proxies (repeatable; replaces the list; `none` clears it)
+    #[arg(long, value_name = "CIDR")]
+    pub(crate) trusted_proxy: Option<Vec<String>>,
     #[command(flatten)]
     pub(crate) settings: Settings,
     /// Encrypt manager keys; a restarted manager then requires `skep swarm unlock`

@@ -6,7 +6,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Map, Value};
 use sha2::Digest as _;
-use skep_api::{Digest, Node};
+use skep_api::{Digest, Node, NodeState};
 use skep_wire::pb;
 
 use super::upgrade;
@@ -75,6 +75,12 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
     let columns = if wide { WIDE } else { COLUMNS };
     List { columns, further: FURTHER, quiet_key: "ID", rows: rows.collect() }
         .print(args.format.as_deref(), args.quiet)?;
+    // A ready node's message is about its mesh connections.
+    for node in nodes.iter().filter(|node| {
+        is_table && node.status.state == NodeState::Ready && !node.status.message.is_empty()
+    }) {
+        out::note(&format!("note: {}: {}", node.description.hostname, node.status.message));
+    }
     // A filter may have left out the managers.
     if args.filters.is_empty() && !args.quiet {
         let managers = nodes.iter().filter(|node| node.seat.is_some());

@@ -16,6 +16,8 @@ pub(crate) fn service(value: &Value) -> String {
     page.line(&format!("Name:\t\t{}", text(spec, "/Name")));
     page.pairs("Labels:", &spec["Labels"]);
     mode(&mut page, &spec["Mode"]);
+    autoscale(&mut page, &value["AutoscaleStatus"]);
+    schedule(&mut page, &value["ScheduleStatus"]);
     update_status(&mut page, &value["UpdateStatus"]);
     waits(&mut page, &value["Waits"]);
     let task = &spec["TaskTemplate"];
@@ -64,6 +66,24 @@ fn update_status(page: &mut Page, status: &Value) {
         }
     }
     page.line(&format!(" Message:\t{}", text(status, "/Message")));
+}
+
+fn autoscale(page: &mut Page, status: &Value) {
+    if !status.is_null() {
+        let [now, min, max] = ["Replicas", "Min", "Max"].map(|key| &status[key]);
+        page.line(&format!(" Autoscaled:\t{now} (between {min} and {max})"));
+    }
+}
+
+fn schedule(page: &mut Page, status: &Value) {
+    if status.is_null() {
+        return;
+    }
+    page.line(&format!("Schedule:\t{} ({})", text(status, "/Cron"), text(status, "/Timezone")));
+    page.line(&format!(" Next run:\t{}", text(status, "/NextRun")));
+    list(page, " Runs:", &status["Runs"], |page, run| {
+        page.line(&format!("  {}  {}", text(run, "/DueAt"), text(run, "/State")));
+    });
 }
 
 /// What Docker has no word for: what the update and the tasks wait for.

@@ -6,7 +6,7 @@ use skep_api::{Service, Task, TaskState, format_duration};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged, is_updating};
-use super::stall::{Obstacle, has_no_node, is_retry};
+use super::stall::{Obstacle, has_no_node, is_retry, restart_delay};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::escape;
@@ -47,10 +47,16 @@ pub(super) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
         TaskState::Assigned | TaskState::Accepted => {
             "the node has not picked up the task".to_owned()
         }
+        TaskState::Preparing if task.status.message == "compiling" => {
+            "compiling the image for its first start on this node".to_owned()
+        }
+        TaskState::Preparing if task.status.message.starts_with("downloading") => {
+            "downloading the image".to_owned()
+        }
         TaskState::Preparing => "pulling and compiling the image".to_owned(),
         TaskState::Ready if !waits.dependencies.is_empty() => dependencies(waits),
         TaskState::Ready if is_retry(task) => {
-            let delay = format_duration(service.spec.task.restart.delay);
+            let delay = format_duration(restart_delay(service, task));
             let after = last_failure(service, tasks).map_or("the task ended", failure_text);
             format!("restart delay of {delay} ({after})")
         }
@@ -76,6 +82,11 @@ pub(super) fn obstacle(obstacle: Obstacle, tasks: &[Task], waits: &Waits) -> Cli
         Obstacle::Dependency => {
             CliError::new(format!("the service {}, which makes no progress", dependencies(waits)))
                 .hint("deploy or repair that service, or remove it from `depends_on`")
+        }
+        Obstacle::Disconnected => {
+            let nodes = escape::field(&waits.disconnected_nodes.join(", "));
+            CliError::new(format!("tasks stay on nodes that are down: {nodes}"))
+                .hint("they are updated when their node returns; drain the node to move them")
         }
         Obstacle::NotRestarted => {
             CliError::new("a task ended, and the restart policy allows no further attempt")

@@ -127,6 +127,12 @@ impl Group<'_> {
         let around = self.surroundings(at);
         let member = &mut self.members[at];
         let (service, tasks) = observe::service(self.client, member.id).await?;
+        if service.spec.is_scheduled() {
+            let next =
+                Waits::of_service(self.client, member.id).await?.schedule.unwrap_or_default().next;
+            screen.show(&[Line::told(member.name, format!("scheduled, next run at {next}"))])?;
+            return Ok(true);
+        }
         let reason = member.explain(self.client, &service, &tasks).await?;
         if self.layout == Layout::Services || at == 0 {
             let (lines, end) = member.waiter.look(&service, &tasks, Instant::now());
@@ -159,6 +165,7 @@ impl Group<'_> {
         let mut others = self.members.iter().filter(|other| other.id != member.id);
         Surroundings {
             others_start: others.clone().any(|other| other.is_starting),
+            is_disconnected: !member.waits.disconnected_nodes.is_empty(),
             // A service of this group that depends on no other is judged by itself.
             dependencies_stall: member.dependencies_stall
                 && others.all(|other| !other.waits.dependencies.is_empty()),

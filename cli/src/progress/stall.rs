@@ -7,6 +7,8 @@
 //! | no node accepts a task, nodes reject it, or a global service has no node | after [`BLOCKED_MAX`] |
 //! | the update is over and left failed tasks (failure action `continue`) | after [`BLOCKED_MAX`] |
 //! | a slot keeps failing | at its first failure after [`FAILING_MAX`] |
+//! | a slot is already backing off for longer than [`BACKOFF_MAX`] | at once |
+//! | a replica stays on a node that is down | after [`BLOCKED_MAX`] |
 //! | `depends_on` names a service that makes no progress | after [`DEPENDENCY_MAX`] |
 //!
 //! Failures and a lack of resources are tolerated while another service of the same command is
@@ -21,8 +23,10 @@ use super::current::{by_slot, has_converged, is_updating};
 
 /// A stopping task keeps what it holds for ten seconds by default; then the obstacle may be gone.
 const BLOCKED_MAX: Duration = Duration::from_secs(15);
-/// About six attempts at the default restart delay.
+/// Four attempts with the default back-off.
 const FAILING_MAX: Duration = Duration::from_secs(25);
+/// A longer back-off follows at least five failures in a row.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Longer than the others, so that the dependency's own failure is the one reported.
 const DEPENDENCY_MAX: Duration = Duration::from_secs(40);
 /// Managers may write the end of a task and its successor in two entries.
@@ -38,6 +42,7 @@ pub(super) enum Obstacle {
     UpdateOver,
     Failing,
     Dependency,
+    Disconnected,
 }
 
 /// What other services mean for this one.
@@ -47,6 +52,8 @@ pub(super) struct Surroundings {
     pub(super) others_start: bool,
     /// It waits for other services, none of which makes progress.
     pub(super) dependencies_stall: bool,
+    /// Some of its tasks stay on nodes that are down.
+    pub(super) is_disconnected: bool,
 }
 
 /// Watches one service.
@@ -86,6 +93,10 @@ impl Stall {
         }
         let mut is_failing = false;
         for (slot, task) in &slots {
+            is_failing |= !self.slots.contains_key(slot)
+                && service.spec.backs_off()
+                && task.desired == TaskState::Ready
+                && restart_delay(service, task) > BACKOFF_MAX;
             is_failing |= self.slots.entry(*slot).or_default().look(task, around, now);
         }
         let mut present = obstacles(service, &slots, around);
@@ -153,9 +164,21 @@ fn obstacles(
             BLOCKED_MAX,
             is_over && any(&|t| is_retry(t) && t.desired == TaskState::Ready),
         ),
+        (
+            Obstacle::Disconnected,
+            BLOCKED_MAX,
+            around.is_disconnected && !is_global && !any(&is_under_way),
+        ),
         (Obstacle::Dependency, DEPENDENCY_MAX, around.dependencies_stall),
     ];
     all.into_iter().filter_map(|(obstacle, limit, present)| present.then_some((obstacle, limit)))
+}
+
+/// The delay before a retry starts, including any back-off.
+pub(super) fn restart_delay(service: &Service, task: &Task) -> Duration {
+    let stored = task.start_after.map_or(Duration::ZERO, |at| at.since(task.meta.created_at));
+    let stated = service.spec.task.restart.delay;
+    if stored > stated { Duration::from_secs_f64(stored.as_secs_f64().ceil()) } else { stated }
 }
 
 /// Whether a task follows one that ended.

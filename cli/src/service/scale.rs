@@ -1,6 +1,6 @@
 //! `service scale`.
 
-use skep_api::ServiceSpec;
+use skep_api::{Autoscale, ServiceSpec};
 
 use super::change;
 use crate::args::Waiting;
@@ -16,6 +16,7 @@ pub(super) async fn run(client: &Client, waiting: Waiting, scales: &[String]) ->
     let (mut errors, mut scaled) = (Errors::default(), Vec::new());
     for (name, replicas) in wanted {
         let set = |spec: &mut ServiceSpec| {
+            refuse_autoscaled(spec)?;
             if spec::set_replicas(&mut spec.mode, replicas) {
                 return Ok(());
             }
@@ -36,6 +37,13 @@ pub(super) async fn run(client: &Client, waiting: Waiting, scales: &[String]) ->
         errors.push(error);
     }
     errors.into_result()
+}
+
+/// Refuses to set a replica count that autoscaling would override.
+pub(super) fn refuse_autoscaled(spec: &ServiceSpec) -> CliResult<()> {
+    let Some(Autoscale { min, max, .. }) = spec.autoscale() else { return Ok(()) };
+    Err(CliError::new(format!("the service autoscales between {min} and {max} tasks"))
+        .hint("change `min` and `max` in its label skep.autoscale, or remove that label"))
 }
 
 fn parse(scale: &str) -> CliResult<(&str, u64)> {

@@ -28,6 +28,9 @@ pub(super) fn change(spec: &mut ServiceSpec, args: &ServiceScalars) -> CliResult
         spec.task.placement.max_replicas = max;
     }
     restart(&mut spec.task.restart, &args.restart)?;
+    if args.restart.restart_delay.is_some() {
+        spec.fix_restart_delay();
+    }
     rollout::change(&mut spec.update, &args.update.values())?;
     rollout::change(&mut spec.rollback, &args.rollback.values())?;
     if let Some(name) = args.log_driver.as_deref().filter(|name| !name.is_empty()) {

@@ -45,9 +45,11 @@ async fn serve(args: &args::Up, node: &mut Option<Node>) -> CliResult<()> {
         None => files::load(&args.files, Interpolation::On)?,
     };
     let stack = found.project_name(args.stack.as_deref())?;
-    let node = node.insert(Node::start(args.ingress_addr, PathBuf::from(&found.folder))?);
+    let route_ports = skep_api::RoutePorts { http: args.http_port, https: args.https_port };
+    let node =
+        node.insert(Node::start(args.ingress_addr, route_ports, PathBuf::from(&found.folder))?);
     let client = node.client().await?;
-    let output = show::run(&client, &stack, args.ingress_addr);
+    let output = show::run(&client, &stack, args.ingress_addr, route_ports);
     let Some(mut watcher) = watcher else {
         deploy(&client, &stack, found).await?;
         return output.await;

@@ -54,6 +54,8 @@ pub(super) fn change(
 pub(super) fn own(args: &SwarmUpdate) -> BTreeMap<String, String> {
     let flags = [
         ("strict-imports", args.strict_imports.map(|strict| strict.to_string())),
+        ("trusted-proxy", args.trusted_proxy.as_ref().map(|networks| networks.join(","))),
+        ("tenant-domain", args.tenant_domain.clone()),
         ("wasi-0-3", args.wasi_0_3.clone()),
     ];
     flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()

@@ -54,7 +54,7 @@ pub fn convert(
     let blank = |c: char| c.is_whitespace() || c == '"' || c == '\'';
     if stack.trim_matches(blank).is_empty() {
         return Err(ComposeError::new(format!("invalid stack name: {stack:?}"))
-            .hint("a stack's name is put before the names of all it consists of"));
+            .hint("the stack name is the prefix of all its objects' names"));
     }
     image::check(project)?;
     let budget = &Budget::new(read_file);

@@ -13,7 +13,7 @@ pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> 
         _ => {
             let mode = &service.deploy.endpoint_mode;
             return Err(ComposeError::new(format!("unknown endpoint mode: {mode}"))
-                .hint("it is `vip` or `dnsrr`"));
+                .hint("use `vip` or `dnsrr`"));
         }
     };
     let mut ports = service.ports.iter().map(port).collect::<Result<Vec<PortConfig>, _>>()?;
@@ -37,7 +37,7 @@ fn port(port: &Port) -> Result<PortConfig, ComposeError> {
         "udp" => Protocol::Udp,
         _ => {
             let text = format!("unsupported protocol {:?} of port {}", port.protocol, port.target);
-            return Err(ComposeError::new(text).hint("it is `tcp` or `udp`"));
+            return Err(ComposeError::new(text).hint("use `tcp` or `udp`"));
         }
     };
     let mode = match port.mode.as_str() {
@@ -45,7 +45,7 @@ fn port(port: &Port) -> Result<PortConfig, ComposeError> {
         "host" => PublishMode::Host,
         _ => {
             let text = format!("unknown publish mode {:?} of port {}", port.mode, port.target);
-            return Err(ComposeError::new(text).hint("it is `ingress` or `host`"));
+            return Err(ComposeError::new(text).hint("use `ingress` or `host`"));
         }
     };
     Ok(PortConfig {

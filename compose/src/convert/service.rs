@@ -78,7 +78,7 @@ pub(crate) fn convert(
         }),
         force_update: 0,
     };
-    Ok(ServiceSpec {
+    let mut spec = ServiceSpec {
         name: stack.scoped(key, ""),
         labels,
         task,
@@ -86,7 +86,11 @@ pub(crate) fn convert(
         update: deploy.update_config.as_ref().map(update).transpose()?,
         rollback: deploy.rollback_config.as_ref().map(update).transpose()?,
         endpoint: ports::endpoint(service)?,
-    })
+    };
+    if deploy.restart_policy.as_ref().is_some_and(|policy| policy.delay.is_some()) {
+        spec.fix_restart_delay();
+    }
+    Ok(spec)
 }
 
 /// Refuses what would be a promise that nobody keeps.
@@ -107,7 +111,7 @@ fn refuse_promises(service: &Service) -> Result<(), ComposeError> {
         ("models", stated(&service.models), "give the model's address with `environment`"),
         ("post_start", stated(&service.post_start), "let the component do it when it starts"),
         ("pre_stop", stated(&service.pre_stop), "let the component do it when it is asked to stop"),
-        ("use_api_socket", service.use_api_socket, "a component reaches no socket of its node"),
+        ("use_api_socket", service.use_api_socket, "components cannot access the node's sockets"),
     ];
     match refused.iter().find(|(_, stated, _)| *stated) {
         None => Ok(()),
@@ -166,7 +170,7 @@ fn mode(deploy: &model::Deploy) -> Result<Mode, ComposeError> {
         }
         ("replicated" | "", _) => Ok(Mode::Replicated { replicas }),
         (mode, _) => Err(ComposeError::new(format!("unknown mode: {mode}"))
-            .hint("it is `replicated`, `global`, `replicated-job` or `global-job`")),
+            .hint("use `replicated`, `global`, `replicated-job` or `global-job`")),
     }
 }
 
@@ -252,7 +256,7 @@ fn restart(service: &Service) -> Result<RestartPolicy, ComposeError> {
         "none" => RestartCondition::None,
         other => {
             return Err(ComposeError::new(format!("unknown restart condition: {other}"))
-                .hint("it is `any`, `on-failure` or `none`"));
+                .hint("use `any`, `on-failure` or `none`"));
         }
     };
     Ok(RestartPolicy {
@@ -315,7 +319,7 @@ fn update(source: &model::UpdateConfig) -> Result<UpdateConfig, ComposeError> {
         "rollback" => UpdateFailureAction::Rollback,
         other => {
             return Err(ComposeError::new(format!("unknown failure action: {other}"))
-                .hint("it is `pause`, `continue` or `rollback`"));
+                .hint("use `pause`, `continue` or `rollback`"));
         }
     };
     let order = match source.order.as_str() {

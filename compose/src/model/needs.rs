@@ -148,7 +148,7 @@ impl<'de> Deserialize<'de> for EnvFile {
                 required: value.get("required").and_then(Value::as_bool).unwrap_or(true),
                 format: text("format"),
             }),
-            _ => Err(D::Error::custom("an env_file is a text, or a mapping with `path`")),
+            _ => Err(D::Error::custom("an env_file must be a string, or a mapping with `path`")),
         }
     }
 }

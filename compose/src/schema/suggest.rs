@@ -20,8 +20,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("content", NEWER),
     ("environment", NEWER),
 ];
-const NEWER: &str =
-    "it is of today's compose specification, which is read too unless --compat=swarm is given";
+const NEWER: &str = "this key is from the Compose Specification; omit --compat=swarm to use it";
 
 /// For a key that the object does not have.
 pub(crate) fn for_unknown(key: &str, object: &Object, minor: u8) -> Option<String> {

@@ -109,9 +109,7 @@ fn import(model: Value, root: &mut Map<String, Value>) -> Result<(), ComposeErro
                     return Err(ComposeError::new(format!(
                         "{section}.{name} conflicts with imported resource"
                     ))
-                    .hint(
-                        "give one of them another name, or put the file over with a further -c",
-                    ));
+                    .hint("rename one of them, or merge the file with another -c"));
                 }
             }
         }

@@ -208,7 +208,7 @@ fn published(port: &mut Map<String, Value>) -> Result<(), ComposeError> {
     let Some(Value::String(text)) = port.get("published") else { return Ok(()) };
     let number: u16 = text.parse().map_err(|_| {
         ComposeError::new(format!("published: {text:?} is not a port"))
-            .hint("it is one number from 1 to 65535; leave it out to have one chosen")
+            .hint("use one number from 1 to 65535, or omit it for an automatic port")
     })?;
     port.insert("published".to_owned(), json!(number));
     Ok(())

@@ -88,9 +88,7 @@ pub(crate) fn check_cycles(project: &Project) -> Result<(), ComposeError> {
         if let Some(cycle) = cycle_from(name, project, &mut done) {
             let at = ["services".to_owned(), cycle[0].to_owned(), "depends_on".to_owned()];
             let text = format!("dependency cycle detected: {}", cycle.join(" -> "));
-            return Err(ComposeError::new(text)
-                .at(&at)
-                .hint("none of them could ever start first"));
+            return Err(ComposeError::new(text).at(&at).hint("remove one of these dependencies"));
         }
     }
     Ok(())

@@ -155,7 +155,7 @@ pub(crate) async fn save(
 /// Images as a tar archive.
 pub(crate) async fn archive(api: &Api, names: Vec<String>) -> Result<Response, Failure> {
     if names.is_empty() {
-        return Err(Failure::invalid("no image is named: say which with `names`"));
+        return Err(Failure::invalid("no image specified: set `names`"));
     }
     let mut chunks = api.node().save_images(pb::SaveImagesRequest { names }).await?.into_inner();
     let first = chunks.message().await?;

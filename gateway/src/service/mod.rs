@@ -1,5 +1,6 @@
 //! Services in Docker's JSON.
 
+mod automation;
 mod component;
 mod dropped;
 mod hosts;
@@ -72,7 +73,8 @@ pub(crate) async fn inspect(
         true => network::all(&api).await?,
         false => Networks::new(),
     };
-    Ok(Json(Service::new(&service, defaults, &networks)))
+    let schedule_status = automation::schedule(&api, &service).await?;
+    Ok(Json(Service { schedule_status, ..Service::new(&service, defaults, &networks) }))
 }
 
 fn has_address(service: &skep_api::Service) -> bool {
@@ -96,6 +98,10 @@ struct Service {
     service_status: Option<Status>,
     #[serde(skip_serializing_if = "Option::is_none")]
     job_status: Option<JobStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule_status: Option<serde_json::Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    autoscale_status: Option<serde_json::Value>,
 }
 
 #[derive(Serialize)]
@@ -155,6 +161,8 @@ impl Service {
             update_status: service.update_status.as_ref().map(UpdateStatus::from),
             service_status: None,
             job_status: service.job.as_ref().map(JobStatus::from),
+            schedule_status: None,
+            autoscale_status: automation::autoscale(service),
         }
     }
 }

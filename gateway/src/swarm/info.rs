@@ -128,9 +128,9 @@ fn clocks(nodes: &[skep_api::Node]) -> Option<String> {
     }
     (!off.is_empty()).then(|| {
         format!(
-            "WARNING: These nodes' clocks are more than 5 s from that of the manager that leads:\n\
+            "WARNING: These nodes' clocks are more than 5 s from the leader's:\n\
              \x20        {}.\n\
-             \x20        Certificates depend on the time: have all of them set theirs over the network.",
+             \x20        Certificates depend on the time: enable NTP on all nodes.",
             off.join(", ")
         )
     })

@@ -32,7 +32,7 @@ impl Init {
     pub(super) fn read(self) -> Result<pb::InitSwarmRequest, Failure> {
         if self.spec.ca_config.rotation().is_some_and(|rotation| rotation.cert.is_some()) {
             return Err(Failure::invalid(
-                "SigningCACert of a new swarm is not supported: make the swarm, then rotate its root",
+                "SigningCACert of a new swarm is not supported: create the swarm, then rotate its root CA",
             ));
         }
         let mut spec = self.spec.read()?;
@@ -384,7 +384,7 @@ mod tests {
             ),
             (
                 json!({ "Spec": { "CAConfig": { "SigningCACert": "c" } } }),
-                "SigningCACert of a new swarm is not supported: make the swarm, then rotate its root",
+                "SigningCACert of a new swarm is not supported: create the swarm, then rotate its root CA",
             ),
         ] {
             assert_eq!(init(value), Err(Failure::invalid(message)));

@@ -8,7 +8,7 @@ use skep_api::Bytes;
 
 pub(crate) use self::entries::{for_each_entry, open_layer};
 pub use self::pack::{FilesSource, pack_files};
-pub(crate) use self::unpack::{Budget, Unpacker};
+pub(crate) use self::unpack::{Budget, Unpacker, reserve_reached};
 
 /// The most that an image may unpack to: twice what its layers may have.
 const UNPACKED_MAX: Bytes = Bytes::mib(2048);

@@ -16,14 +16,23 @@ use crate::name::excerpt;
 /// The whiteout that deletes everything that lower layers have in its directory.
 const OPAQUE: &str = ".wh..wh..opq";
 
+/// What an entry takes on disk besides its content, at most: one block.
+const ENTRY_BYTES: u64 = 4096;
+
 /// What one image has unpacked so far.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Budget {
     pub(crate) bytes: u64,
     entries: u64,
+    /// The disk space that it may take.
+    room: Option<u64>,
 }
 
 impl Budget {
+    pub(crate) fn within(room: u64) -> Self {
+        Self { room: Some(room), ..Self::default() }
+    }
+
     /// Counts one entry, before it is read.
     pub(crate) fn charge(&mut self, bytes: u64) -> io::Result<()> {
         self.bytes = self.bytes.saturating_add(bytes);
@@ -34,8 +43,16 @@ impl Budget {
         if self.entries > ENTRIES_MAX {
             return Err(invalid(format!("there are more than {ENTRIES_MAX} files")));
         }
+        if self.room.is_some_and(|room| self.bytes + self.entries * ENTRY_BYTES > room) {
+            return Err(reserve_reached());
+        }
         Ok(())
     }
+}
+
+/// The error for content that does not fit on the disk.
+pub(crate) fn reserve_reached() -> io::Error {
+    io::Error::new(io::ErrorKind::StorageFull, "it would use the space kept by `--disk-reserve`")
 }
 
 /// Fills one directory.

@@ -72,7 +72,7 @@ impl Session<'_> {
         let reply = read_bounded(response, REPLY_MAX).await;
         let reply = reply.map_err(|error| self.failed(ACT, error.to_string()))?;
         let token: RegistryToken = serde_json::from_slice(&reply)
-            .map_err(|_| self.failed(ACT, "its answer has none".to_owned()))?;
+            .map_err(|_| self.failed(ACT, "its response contains no token".to_owned()))?;
         Ok(Auth::Token(SecretBytes::new(token.token().into())))
     }
 }

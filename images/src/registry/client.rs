@@ -11,6 +11,7 @@ use rustls::pki_types::CertificateDer;
 use skep_api::Bytes;
 
 use super::mirror::Mirror;
+use super::policy;
 use super::retry::Holds;
 use super::tls::{Trust, read_certificates};
 use crate::name::{ImageName, is_loopback};
@@ -24,12 +25,17 @@ const REDIRECTS_MAX: usize = 5;
 pub(crate) const REPLY_MAX: Bytes = Bytes::kib(64);
 
 /// What is the same for all sessions.
+#[derive(Clone)]
 pub(crate) struct Settings {
     insecure: Arc<Vec<String>>,
     authorities: Vec<CertificateDer<'static>>,
     certificate_dirs: Vec<PathBuf>,
     mirrors: Vec<Mirror>,
-    pub(super) holds: Holds,
+    pub(super) holds: Arc<Holds>,
+    /// The registries that the daemon's configuration names.
+    configured: Vec<String>,
+    /// The limits of a tenant's sessions.
+    pub(super) policy: Option<policy::Policy>,
     pub(crate) docker_config: Option<PathBuf>,
 }
 
@@ -47,6 +53,10 @@ impl Settings {
         }
         let mirrors = options.mirrors.iter().map(|text| Mirror::parse(text));
         let mirrors: Vec<_> = mirrors.collect::<Result<_, _>>()?;
+        let mut configured = config.insecure_registries.clone();
+        let default = config.default_registry.as_deref();
+        configured.extend(default.map(|prefix| prefix.trim_end_matches('/').to_owned()));
+        configured.extend(mirrors.iter().map(|mirror| mirror.registry.clone()));
         let mut insecure = config.insecure_registries.clone();
         insecure.extend(mirrors.iter().filter_map(|mirror| mirror.plain_host.clone()));
         Ok(Self {
@@ -54,9 +64,22 @@ impl Settings {
             authorities,
             certificate_dirs: options.certificate_dirs.clone(),
             mirrors,
-            holds: Holds::default(),
+            holds: Arc::default(),
+            configured,
+            policy: None,
             docker_config: config.docker_config.clone(),
         })
+    }
+
+    /// The settings for a tenant that may use `registries`, or else the configured ones.
+    pub(crate) fn restricted(&self, registries: &[String]) -> Self {
+        let allowed = if registries.is_empty() { &self.configured } else { registries };
+        Self { policy: Some(policy::Policy(allowed.to_vec())), docker_config: None, ..self.clone() }
+    }
+
+    /// Refuses a repository that the policy does not allow.
+    pub(crate) fn check(&self, name: &ImageName) -> Result<(), ImageError> {
+        self.policy.as_ref().map_or(Ok(()), |policy| policy.check(name))
     }
 
     /// The names of an image at the mirrors of its registry.
@@ -80,6 +103,7 @@ impl Settings {
     pub(crate) async fn client(&self, registry: &str) -> Result<Client, ImageError> {
         let tls = self.tls(registry).await?;
         let (insecure, name) = (self.insecure.clone(), registry.to_owned());
+        let policy = self.policy.clone();
         let redirects = Policy::custom(move |attempt: Attempt<'_>| {
             if attempt.previous().len() > REDIRECTS_MAX {
                 return attempt.error("too many redirects");
@@ -87,7 +111,10 @@ impl Settings {
             if !may_follow(&insecure, &name, attempt.url()) {
                 return attempt.error("it redirects to an address without encryption");
             }
-            attempt.follow()
+            match policy.as_ref().map(|policy| policy.check_url(&name, attempt.url())) {
+                Some(Err(reason)) => attempt.error(reason),
+                _ => attempt.follow(),
+            }
         });
         let builder = Client::builder()
             .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
@@ -97,7 +124,7 @@ impl Settings {
         // This machine is reached directly, whatever proxy the environment names.
         let builder = if is_loopback(registry) { builder.no_proxy() } else { builder };
         builder.build().map_err(|error| {
-            ImageError::Setting(format!("no encryption to registries: {}", innermost(&error)))
+            ImageError::Setting(format!("cannot set up TLS for registries: {}", innermost(&error)))
         })
     }
 

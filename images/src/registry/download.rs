@@ -37,6 +37,26 @@ impl Session<'_> {
         Ok(bytes)
     }
 
+    /// The index of the manifests that refer to `subject`; empty without the referrers API.
+    pub(crate) async fn referrers(&self, subject: Digest) -> Result<Vec<u8>, ImageError> {
+        let response =
+            self.ask(self.client.get(self.url(&format!("referrers/{subject}"))?)).await?;
+        if response.status() != StatusCode::OK {
+            return Ok(Vec::new());
+        }
+        let body = read_bounded(response, MANIFEST_MAX).await;
+        body.map_err(|error| self.read_error(&self.repository, "referrers", error))
+    }
+
+    /// Fails unless the repository serves this blob to this session.
+    pub(crate) async fn check_access(&self, blob: Digest) -> Result<(), ImageError> {
+        let response = self.ask(self.client.head(self.url(&format!("blobs/{blob}"))?)).await?;
+        match response.status().is_success() {
+            true => Ok(()),
+            false => Err(self.refusal("give a blob", response).await),
+        }
+    }
+
     /// Fetches a blob into memory, from the start again if the connection breaks.
     pub(crate) async fn small_blob(
         &self,

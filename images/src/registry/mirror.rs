@@ -4,8 +4,9 @@ use crate::ImageError;
 use crate::name::{ImageName, excerpt};
 
 /// A registry that has copies of another's images.
+#[derive(Clone)]
 pub(super) struct Mirror {
-    registry: String,
+    pub(super) registry: String,
     /// The mirror's host, and the path under which it keeps the repositories.
     prefix: String,
     /// The mirror's host, if its URL starts with `http://`.

@@ -8,6 +8,7 @@ mod challenge;
 pub(crate) mod client;
 mod download;
 mod mirror;
+mod policy;
 mod presence;
 mod retry;
 pub(crate) mod session;

@@ -166,7 +166,7 @@ impl<'a> Session<'a> {
         let url =
             at.join(location).ok().filter(|url| self.settings.may_follow(&self.registry, url));
         url.ok_or_else(|| {
-            self.failed("take the blob", format!("it sends us to `{}`", excerpt(location)))
+            self.failed("take the blob", format!("it redirects to `{}`", excerpt(location)))
         })
     }
 
@@ -266,12 +266,16 @@ impl<'a> Session<'a> {
     }
 
     async fn send(&self, request: Request) -> Result<Response, ImageError> {
+        if let Some(policy) = &self.settings.policy {
+            let allowed = policy.check_url(&self.registry, request.url());
+            allowed.map_err(|reason| self.failed("serve the request", reason))?;
+        }
         let response = tokio::time::timeout(ANSWER_MAX, self.client.execute(request)).await;
         response.map_err(|_| self.timed_out(ANSWER_MAX))?.map_err(|error| self.unreachable(&error))
     }
 
     pub(super) fn timed_out(&self, limit: Duration) -> ImageError {
-        let reason = format!("no answer within {} s", limit.as_secs());
+        let reason = format!("no response within {} s", limit.as_secs());
         ImageError::Unreachable { registry: self.registry.clone(), reason }
     }
 
@@ -301,11 +305,11 @@ impl<'a> Session<'a> {
     fn unauthorised(&self, said: Option<String>) -> ImageError {
         let login = format!("`skep login {}`, or give credentials with the request", self.registry);
         let reason = match &self.auth {
-            Auth::FromConfig => "it needs credentials, or is not there".to_owned(),
+            Auth::FromConfig => "it requires credentials, or does not exist".to_owned(),
             Auth::Password { user, .. } if self.auth.identity_token().is_none() => {
-                format!("wrong password for `{}`, or no right", excerpt(user))
+                format!("wrong password for `{}`, or insufficient permissions", excerpt(user))
             }
-            _ => "it does not take the token".to_owned(),
+            _ => "it rejects the token".to_owned(),
         };
         let hint = self.helper_failure.clone().unwrap_or(login);
         let reason = said.map_or(reason.clone(), |said| format!("{reason} ({said})"));
@@ -324,9 +328,9 @@ impl<'a> Session<'a> {
 /// Why an answer could not be read whole.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
-    #[error("its answer is larger than {} bytes", .0.0)]
+    #[error("its response is larger than {} bytes", .0.0)]
     TooLarge(Bytes),
-    #[error("its answer ended early: {0}")]
+    #[error("its response ended early: {0}")]
     Broken(String),
 }
 
@@ -376,6 +380,7 @@ async fn said_in(response: Response) -> Option<String> {
 }
 
 fn unreachable(registry: &str, error: &reqwest::Error) -> ImageError {
-    let reason = if error.is_timeout() { "no answer in time".to_owned() } else { innermost(error) };
+    let reason =
+        if error.is_timeout() { "the request timed out".to_owned() } else { innermost(error) };
     ImageError::Unreachable { registry: registry.to_owned(), reason }
 }

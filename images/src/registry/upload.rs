@@ -71,7 +71,7 @@ impl Session<'_> {
         }
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
         let location = location.ok_or_else(|| {
-            self.failed("begin an upload", "its answer has no `Location`".to_owned())
+            self.failed("begin an upload", "its response has no `Location`".to_owned())
         })?;
         let mut url = self.resolve(response.url(), location)?;
         url.query_pairs_mut().append_pair("digest", &blob.digest.to_string());

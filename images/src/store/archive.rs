@@ -101,7 +101,7 @@ impl Write for Sink {
             return Ok(());
         }
         let sent = self.sender.blocking_send(Ok(std::mem::take(&mut self.piece).into()));
-        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the reader went away"))
+        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the reader disconnected"))
     }
 }
 

@@ -11,7 +11,7 @@ use skep_api::Digest;
 
 use super::ingest::Offer;
 use super::local::not_runnable;
-use super::{Inner, Pins, RunnableImage, RunnablePart, on_files};
+use super::{Inner, Job, Pins, RunnableImage, RunnablePart, on_files};
 use crate::blobs::hash_file;
 use crate::files::{Budget, Unpacker, for_each_entry, open_layer};
 use crate::layout::spin::SpinApp;
@@ -27,7 +27,18 @@ impl Inner {
         pins: &mut Pins,
     ) -> Result<RunnableImage, ImageError> {
         let shared = offer.clone();
-        let unpacked = on_files(self, move |inner| inner.unpack(&shared)).await;
+        // One at a time, so that each sees the space that the others took.
+        let has_files = offer.layout.layers.iter().any(|(_, kind)| *kind != LayerKind::Wasm);
+        let turn = match has_files {
+            true => Some(self.flight(Job::WriteFiles).lock_owned().await),
+            false => None,
+        };
+        let unpacked = on_files(self, move |inner| (inner.unpack(&shared), turn).0).await;
+        if unpacked.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull)
+            && self.quota() < self.room()
+        {
+            self.check_quota(Some(offer.digest), self.quota() + offer.layout.size())?;
+        }
         let (mut image, program) = unpacked.map_err(|error| unpack_error(&offer.name, error))?;
         if let Some(program) = program {
             let program = tokio::fs::File::from_std(program);
@@ -43,9 +54,13 @@ impl Inner {
         RunnablePart { digest, path: self.blobs.path(&digest), files }
     }
 
+    fn budget(&self) -> Budget {
+        Budget::within(self.room().min(self.quota()))
+    }
+
     /// Also returns the entrypoint's file, if that is the program. Blocks.
     fn unpack(&self, offer: &Offer) -> io::Result<(RunnableImage, Option<File>)> {
-        let (root, mut budget) = (self.unpacked.fresh_path(), Budget::default());
+        let (root, mut budget) = (self.unpacked.fresh_path(), self.budget());
         let mut image = RunnableImage::new(offer.digest);
         image.directory = Some(root.clone());
         image.defaults = offer.defaults.clone();
@@ -95,6 +110,7 @@ impl Inner {
     ) -> io::Result<Vec<RunnablePart>> {
         let bundled = root.join("bundled");
         let contents = self.contents(layout, &bundled)?;
+        *budget = self.budget();
         let mut parts = Vec::new();
         for (number, component) in spin.app.components.iter().enumerate() {
             let mut wasm = layout.layers.iter().filter(|(_, kind)| *kind == LayerKind::Wasm);
@@ -122,7 +138,7 @@ impl Inner {
     /// The layers and the files inside tar layers, by digest. The latter are written to `bundled`.
     fn contents(&self, layout: &Layout, bundled: &Path) -> io::Result<BTreeMap<Digest, PathBuf>> {
         fs::create_dir_all(bundled)?;
-        let (mut contents, mut budget) = (BTreeMap::new(), Budget::default());
+        let (mut contents, mut budget) = (BTreeMap::new(), self.budget());
         for (blob, kind) in &layout.layers {
             let layer = self.blobs.path(&blob.digest);
             if *kind != LayerKind::Archive {
@@ -158,7 +174,7 @@ fn missing(what: &str, name: &str) -> io::Error {
 /// Tells a fault of the image from one of this machine.
 fn unpack_error(name: &str, error: io::Error) -> ImageError {
     let is_bad_name = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidFilename);
-    if error.raw_os_error().is_some() && !is_bad_name {
+    if error.kind() == ErrorKind::StorageFull || (error.raw_os_error().is_some() && !is_bad_name) {
         return ImageError::io("unpack", name)(error);
     }
     let reason = format!("unpacking failed: {}", excerpt(&error.to_string()));

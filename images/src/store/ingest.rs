@@ -54,6 +54,11 @@ pub(super) trait Source: Sync {
         to: &mut Partial,
     ) -> Result<(), ImageError>;
 
+    /// Whether [`Self::copy`] continues after the bytes that `to` already has.
+    fn resumes(&self) -> bool {
+        false
+    }
+
     /// Reports that a blob is complete.
     fn completed(&self, _blob: Blob, _how: Transfer) {}
 }
@@ -116,6 +121,7 @@ impl Inner {
         offer: &Arc<Offer>,
         pins: &mut Pins,
     ) -> Result<Image, ImageError> {
+        self.check_quota(Some(offer.digest), offer.layout.size())?;
         for document in &offer.documents {
             pins.add(digest_of(document));
             self.blobs.put(document).await?;
@@ -130,6 +136,7 @@ impl Inner {
         let components: Vec<_> = runnable.parts.iter().map(|part| Key(part.digest)).collect();
         let unpacked_size = Some(runnable.unpacked_size).filter(|size| *size > 0);
         crate::blobs::blocking(move || drop(runnable)).await;
+        self.check_quota(Some(offer.digest), offer.layout.size() + unpacked_size.unwrap_or(0))?;
         let findings = match &offer.spin {
             Some(spin) => self.examine_app(&offer.name, &spin.app).await?,
             None => self.examine(&offer.name, components[0].0).await?,
@@ -159,6 +166,7 @@ impl Inner {
     ) -> Result<ImageInfo, ImageError> {
         // Read from the index as it was written: the image may be removed right afterwards.
         on_files(self, move |inner| {
+            inner.claim(digest)?;
             inner.change(|index| {
                 index.add(digest, image, name)?;
                 index.info(digest).ok_or_else(|| no_such_image(&digest.to_string()))
@@ -179,13 +187,23 @@ impl Inner {
             source.completed(blob, Transfer::Exists);
             return Ok(());
         }
-        let mut partial = self.blobs.create(Bytes(blob.size)).await?;
-        source.copy(what, blob, &mut partial).await?;
-        if partial.written() < blob.size {
-            let (name, got) = (source.name().to_owned(), partial.written());
-            return Err(ImageError::Truncated { name, what, got, expected: blob.size });
-        }
-        let finished = partial.finish().await?;
+        let finished = loop {
+            let mut partial = match source.resumes() {
+                true => self.blobs.resume(&blob.digest.hex(), Bytes(blob.size)).await?,
+                false => self.blobs.create(Bytes(blob.size)).await?,
+            };
+            let is_resumed = partial.written() > 0;
+            source.copy(what, blob, &mut partial).await?;
+            if partial.written() < blob.size {
+                let (name, got) = (source.name().to_owned(), partial.written());
+                return Err(ImageError::Truncated { name, what, got, expected: blob.size });
+            }
+            let finished = partial.finish().await?;
+            // What an earlier attempt left may be damaged. Dropping it deletes it.
+            if finished.digest == blob.digest || !is_resumed {
+                break finished;
+            }
+        };
         check_digest(source.name(), what, blob.digest, finished.digest)?;
         self.blobs.keep(finished).await?;
         source.completed(blob, Transfer::Downloaded);

@@ -1,5 +1,6 @@
 //! What happens in the store without a registry: loading, tagging, removing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -38,6 +39,7 @@ impl ImageStore {
             let reason = "an image is loaded under a tag, its digest follows from it".to_owned();
             return Err(ImageError::Name { name: excerpt(tag), reason });
         };
+        let _turn = self.inner.tenant_turn().await;
         let mut pins = Pins::new(&self.inner);
         let loaded = Box::pin(self.inner.load(tagged, files_size, source, &mut pins)).await;
         self.inner.settle(pins, loaded).await
@@ -79,6 +81,28 @@ impl ImageStore {
         .await
     }
 
+    /// Removes a name if it exists, and the image with its last name unless it is `needed`.
+    pub async fn remove_name(
+        &self,
+        name: &str,
+        needed: BTreeSet<Digest>,
+    ) -> Result<(), ImageError> {
+        let name = ImageName::parse(name)?.tagged().unwrap_or_default();
+        on_files(&self.inner, move |inner| {
+            inner.change(|index| {
+                if let Some(Key(image)) = index.names.remove(&name).map(|target| target.image)
+                    && index.names_of(image).is_empty()
+                    && !needed.contains(&image)
+                {
+                    index.forget(image);
+                }
+                Ok(())
+            })?;
+            inner.sweep()
+        })
+        .await
+    }
+
     /// Takes a name away, and the image with its last name. An image that tasks still run is the
     /// caller's to protect.
     pub async fn remove(&self, name: &str, force: Force) -> Result<Removed, ImageError> {
@@ -104,7 +128,7 @@ impl Inner {
             && let Err(error) = on_files(self, |inner| inner.sweep()).await
         {
             // The first error is the one to show; the next sweep tries again.
-            tracing::warn!(%error, "blobs that are not needed could not be removed");
+            tracing::warn!(%error, "cannot remove unused blobs");
         }
         outcome
     }
@@ -120,10 +144,10 @@ impl Inner {
         let mut files = None;
         if files_size > 0 {
             let archive = (&mut source).take(files_size);
-            let archive = self.blobs.receive(archive, &tagged, "content", IMAGE_MAX).await?;
+            let archive = self.receive(archive, &tagged, "content", IMAGE_MAX).await?;
             files = Some(self.keep(archive, pins).await?);
         }
-        let component = self.blobs.receive(source, &tagged, "component", COMPONENT_MAX).await?;
+        let component = self.receive(source, &tagged, "component", COMPONENT_MAX).await?;
         let component = self.keep(component, pins).await?;
         let findings = self.examine(&tagged, component.digest).await?;
         let (manifest, config) = artifact::write(component, files, &findings);
@@ -133,6 +157,22 @@ impl Inner {
         let offer = self.describe_manifest(&stored, manifest).await?;
         let image = self.fetch(&stored, &offer, pins).await?;
         self.enter(offer.digest, image, Some((tagged, Origin::Loaded))).await
+    }
+
+    /// Stops reading an upload that alone exceeds the tenant's quota.
+    async fn receive(
+        &self,
+        source: impl AsyncRead + Unpin + Send,
+        name: &str,
+        what: &'static str,
+        max: Bytes,
+    ) -> Result<Finished, ImageError> {
+        let source = source.take(self.quota().saturating_add(1));
+        let received = self.blobs.receive(source, name, what, max).await?;
+        if received.size > self.quota() {
+            self.check_quota(None, received.size)?;
+        }
+        Ok(received)
     }
 
     async fn keep(&self, finished: Finished, pins: &mut Pins) -> Result<Blob, ImageError> {

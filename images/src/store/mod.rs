@@ -8,17 +8,22 @@ mod archive;
 mod assemble;
 mod ingest;
 mod local;
+mod owners;
 mod peers;
 mod remote;
 mod requirements;
 mod runnable;
+mod signature;
 mod tidy;
+mod transfer;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::time::Instant;
 
-use skep_api::{Bytes, Digest, ImageInfo, Workload};
+use skep_api::{Bytes, Digest, ImageInfo, TenantStorage, Workload};
 use tokio::sync::Semaphore;
 
 use crate::blobs::Blobs;
@@ -32,6 +37,7 @@ pub use self::peers::{BlobSource, Pieces};
 pub use self::requirements::Requirements;
 pub use self::runnable::{RunnableImage, RunnablePart};
 pub use self::tidy::Tidy;
+pub use self::transfer::{Downloader, Outbox};
 
 /// How many pulls go on at once, as in Docker: more only share the same line, and each may need
 /// its component's size on disk.
@@ -118,10 +124,24 @@ pub struct Removed {
     pub deleted: Option<Digest>,
 }
 
+/// The store as the daemon or one tenant uses it.
 struct Inner {
+    shared: Arc<Shared>,
+    settings: Settings,
+    tenant: Option<TenantStorage>,
+}
+
+impl std::ops::Deref for Inner {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+struct Shared {
     root: PathBuf,
     blobs: Blobs,
-    settings: Settings,
     host_offers: fn(&str) -> bool,
     default_registry: Option<String>,
     index: RwLock<Arc<Index>>,
@@ -135,6 +155,13 @@ struct Inner {
     unpacked: runnable::Unpacked,
     /// What the configs of recently resolved images claim, oldest first.
     claimed: Mutex<VecDeque<(Digest, Requirements)>>,
+    reserve_bytes: AtomicU64,
+    /// The outbox of this node's manager, while it has one.
+    outbox: Mutex<Weak<Outbox>>,
+    /// Pairs of an image and one that a rollback of its service needs.
+    rollbacks: Mutex<BTreeSet<(Digest, Digest)>>,
+    /// The claim directories of removed tenants, and since when they are known.
+    abandoned: Mutex<BTreeMap<PathBuf, Instant>>,
 }
 
 /// Work that is not done twice at the same time.
@@ -144,6 +171,10 @@ enum Job {
     Adopt(Digest),
     Blob(Digest),
     Unpack(Digest),
+    WriteFiles,
+    Encode(Digest),
+    Receive(Digest),
+    Tenant(String),
 }
 
 /// The lock of a job. It holds the image that the job fetched, for the callers that waited.
@@ -175,22 +206,24 @@ impl ImageStore {
         let mut index = Index::read(root)?;
         let blobs = Blobs::open(root)?;
         forget_incomplete(&mut index, &blobs);
-        let store = Self {
-            inner: Arc::new(Inner {
-                root: root.to_owned(),
-                blobs,
-                settings,
-                host_offers: config.host_offers,
-                default_registry: config.default_registry,
-                index: RwLock::new(Arc::new(index)),
-                writing: Mutex::new(()),
-                pins: Mutex::new(BTreeMap::new()),
-                flights: Mutex::new(BTreeMap::new()),
-                pulls: Semaphore::new(PULLS_MAX),
-                unpacked: runnable::Unpacked::open(root)?,
-                claimed: Mutex::default(),
-            }),
-        };
+        let shared = Arc::new(Shared {
+            root: root.to_owned(),
+            blobs,
+            host_offers: config.host_offers,
+            default_registry: config.default_registry,
+            index: RwLock::new(Arc::new(index)),
+            writing: Mutex::new(()),
+            pins: Mutex::new(BTreeMap::new()),
+            flights: Mutex::new(BTreeMap::new()),
+            pulls: Semaphore::new(PULLS_MAX),
+            unpacked: runnable::Unpacked::open(root)?,
+            claimed: Mutex::default(),
+            reserve_bytes: AtomicU64::new(0),
+            outbox: Mutex::default(),
+            rollbacks: Mutex::default(),
+            abandoned: Mutex::default(),
+        });
+        let store = Self { inner: Arc::new(Inner { shared, settings, tenant: None }) };
         store.inner.sweep()?;
         Ok(store)
     }
@@ -375,7 +408,7 @@ fn forget_incomplete(index: &mut Index, blobs: &Blobs) {
         .map(|(digest, _)| *digest)
         .collect();
     for key in incomplete {
-        tracing::warn!(image = %key.0, "blobs of an image are missing, it is forgotten");
+        tracing::warn!(image = %key.0, "removing an image whose blobs are missing");
         index.images.remove(&key);
         index.names.retain(|_, target| target.image != key);
     }

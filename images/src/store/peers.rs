@@ -84,6 +84,16 @@ impl ImageStore {
         name: Option<&str>,
         source: &dyn BlobSource,
     ) -> Result<ImageInfo, ImageError> {
+        let shown = name.map_or_else(|| image.to_string(), str::to_owned);
+        self.adopt_from(image, name, &Peer { source, name: &shown }).await
+    }
+
+    pub(super) async fn adopt_from(
+        &self,
+        image: Digest,
+        name: Option<&str>,
+        source: &dyn Source,
+    ) -> Result<ImageInfo, ImageError> {
         let tagged = match name {
             Some(name) => ImageName::parse(name)?.tagged().map(|name| (name, Origin::Loaded)),
             None => None,
@@ -99,18 +109,16 @@ impl Inner {
         self: &Arc<Self>,
         image: Digest,
         name: Option<(String, Origin)>,
-        source: &dyn BlobSource,
+        source: &dyn Source,
         pins: &mut Pins,
     ) -> Result<ImageInfo, ImageError> {
-        let shown = name.as_ref().map_or_else(|| image.to_string(), |(name, _)| name.clone());
         let flight = self.flight(Job::Adopt(image));
         let mut adopted = flight.lock().await;
         if let (None, Some(Ok(info))) = (&name, adopted.map(|digest| self.info(digest))) {
             return Ok(info);
         }
-        let peer = Peer { source, name: &shown };
-        let offer = self.describe(&peer, image).await?;
-        let fetched = self.fetch(&peer, &offer, pins).await?;
+        let offer = self.describe(source, image).await?;
+        let fetched = self.fetch(source, &offer, pins).await?;
         let info = self.enter(offer.digest, fetched, name).await?;
         *adopted = Some(info.digest);
         Ok(info)

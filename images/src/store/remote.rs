@@ -1,23 +1,18 @@
 //! What the store does with registries: resolve, pull, push.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use skep_api::{Bytes, Digest, ImageInfo, Workload};
 
 use super::ingest::{Offer, Source};
-use super::{ImageStore, Inner, Job, Pins, Resolved, no_such_image, on_files};
+use super::{ImageStore, Inner, Job, Pins, Resolved, lock, no_such_image, on_files};
 use crate::blobs::Partial;
 use crate::index::{Key, Origin};
 use crate::layout::Blob;
 use crate::name::{ImageName, excerpt};
 use crate::registry::session::{Access, Session};
 use crate::{Auth, ImageError, Progress, ProgressStep, Silent, Transfer};
-
-/// How long one pull or push may take. The largest component needs 0.6 Mbit/s then; a registry
-/// that trickles bytes must not hold one of the few pulls for ever.
-const TRANSFER_MAX: Duration = Duration::from_secs(3600);
 
 /// How much of an image is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +44,7 @@ impl ImageStore {
             (Some(digest), Some(remote)) if pulled => match inner.look(&remote, auth).await {
                 Ok(found) => Ok(found),
                 Err(error @ (ImageError::Unreachable { .. } | ImageError::Registry { .. })) => {
-                    tracing::warn!(%error, image = %remote, "the image of the last pull is used");
+                    tracing::warn!(%error, image = %remote, "using the previously pulled image");
                     Ok(resolved(&remote, digest, index.workload(digest)))
                 }
                 Err(error) => Err(error),
@@ -60,15 +55,31 @@ impl ImageStore {
         }
     }
 
+    /// Pulls an image even if it is cached, which proves that `auth` has access to it. Returns its
+    /// name with the digest. Cached layers are not transferred again.
+    pub async fn prove_access(&self, name: &str, auth: &Auth) -> Result<String, ImageError> {
+        let parsed = ImageName::parse(name)?;
+        let remote = self.inner.remote_name(&parsed).ok_or_else(|| no_such_image(name))?;
+        Ok(remote.pinned(self.inner.download(&remote, auth, Extent::Whole, &Silent).await?.digest))
+    }
+
+    /// Whether this node should try an image's registry before the managers: it has a mirror for
+    /// it, or it is a manager itself.
+    pub fn prefers_registry(&self, name: &str) -> bool {
+        let has_mirror = |name: ImageName| !self.inner.settings.mirrors_of(&name).is_empty();
+        lock(&self.inner.outbox).strong_count() > 0 || ImageName::parse(name).is_ok_and(has_mirror)
+    }
+
     /// Asks a registry whether it knows somebody. It is named as Docker's clients name one: by its
     /// host, or by an address that begins with it.
     pub async fn check_login(&self, registry: &str, auth: &Auth) -> Result<(), ImageError> {
         let bare = registry.trim_start_matches("https://").trim_start_matches("http://");
         let host = bare.split('/').next().filter(|host| !host.is_empty()).unwrap_or("docker.io");
         let name = ImageName::parse(&format!("{host}/login"))?;
+        self.inner.settings.check(&ImageName { repository: String::new(), ..name.clone() })?;
         let host = name.host.ok_or_else(|| ImageError::Name {
             name: excerpt(registry),
-            reason: "it is no registry's host".to_owned(),
+            reason: "it is not a registry host".to_owned(),
         })?;
         Session::check_login(&self.inner.settings, host, auth).await
     }
@@ -118,7 +129,7 @@ impl ImageStore {
         let remote = self.inner.remote_name(&name);
         let remote = remote.ok_or_else(|| ImageError::NoRegistry(name.to_string()))?;
         let push = Box::pin(self.inner.push(&remote, digest, auth, progress));
-        limited(&remote, push).await.map(|()| digest)
+        push.await.map(|()| digest)
     }
 }
 
@@ -139,14 +150,15 @@ impl Inner {
         extent: Extent,
         progress: &dyn Progress,
     ) -> Result<Arc<Offer>, ImageError> {
+        self.settings.check(name)?;
         for mirror in self.settings.mirrors_of(name) {
             let work = self.download_from(&mirror, name, &Auth::FromConfig, extent, progress);
-            match limited(&mirror, Box::pin(work)).await {
+            match Box::pin(work).await {
                 Ok(offer) => return Ok(offer),
                 Err(error) => tracing::info!(%error, %mirror, "a mirror did not supply the image"),
             }
         }
-        limited(name, Box::pin(self.download_from(name, name, auth, extent, progress))).await
+        Box::pin(self.download_from(name, name, auth, extent, progress)).await
     }
 
     async fn download_from(
@@ -167,6 +179,13 @@ impl Inner {
         if extent == Extent::Description && is_described {
             return Ok(offer);
         }
+        if self.tenant.is_some() {
+            // A manifest can name a layer that is cached here from another repository.
+            for (blob, _) in &offer.layout.layers {
+                source.session.check_access(blob.digest).await?;
+            }
+        }
+        let _turn = self.tenant_turn().await;
         let _permit = self.pulls.acquire().await;
         let mut pins = Pins::new(self);
         let entered = match self.fetch(&source, &offer, &mut pins).await {
@@ -183,6 +202,7 @@ impl Inner {
         auth: &Auth,
         progress: &dyn Progress,
     ) -> Result<(), ImageError> {
+        self.settings.check(name)?;
         let (bytes, layout) = self.manifest(digest).await?;
         let session = Session::open(&self.settings, name, auth, Access::Push).await?;
         let blobs: Vec<_> = layout.blobs().collect();
@@ -232,7 +252,8 @@ impl Inner {
     /// The name that a pull sets. A tag beside a digest was this image's when it was pinned: it is
     /// shown, where Docker shows `<none>`, unless a user gave that name to something else.
     fn name_to_set(&self, name: &ImageName) -> Option<(String, Origin)> {
-        let tagged = name.tagged()?;
+        // A name would let other users find a tenant's image.
+        let tagged = name.tagged().filter(|_| self.tenant.is_none())?;
         let index = self.index();
         let loaded = index.names.get(&tagged).is_some_and(|target| target.origin == Origin::Loaded);
         (name.digest.is_none() || !loaded).then_some((tagged, Origin::Pulled))
@@ -275,13 +296,17 @@ impl Source for Remote<'_> {
         self.session.download(what, blob, to, &seen).await
     }
 
+    fn resumes(&self) -> bool {
+        true
+    }
+
     fn completed(&self, blob: Blob, how: Transfer) {
         report(self.progress, blob, how, blob.size);
     }
 }
 
 /// What a registry is asked for: the digest, or else the tag.
-fn reference(name: &ImageName) -> String {
+pub(super) fn reference(name: &ImageName) -> String {
     match (&name.digest, &name.tag) {
         (Some(digest), _) => digest.to_string(),
         (None, tag) => tag.clone().unwrap_or_default(),
@@ -299,16 +324,4 @@ fn report(progress: &dyn Progress, blob: Blob, transfer: Transfer, done: u64) {
         done: Bytes(done),
         total: Bytes(blob.size),
     });
-}
-
-async fn limited<T>(
-    name: &ImageName,
-    work: impl Future<Output = Result<T, ImageError>>,
-) -> Result<T, ImageError> {
-    tokio::time::timeout(TRANSFER_MAX, work).await.unwrap_or_else(|_| {
-        Err(ImageError::Unreachable {
-            registry: name.host.clone().unwrap_or_default(),
-            reason: format!("not done within {} s", TRANSFER_MAX.as_secs()),
-        })
-    })
 }

@@ -1,21 +1,26 @@
 //! Which images go by themselves: those that nothing has used for long, and the longest unused ones when
-//! all of them take too much of the disk.
+//! all of them take too much of the disk, or its free space is below twice the reserve.
 //!
 //! When an image was used last is the time of its manifest's file: it is set whenever the store is tidied
 //! while something uses the image. Images that a user loaded here have no other place to come from, and
 //! stay.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use skep_api::{Bytes, Digest};
 
-use super::{ImageStore, Inner, Pruned, on_files};
+use super::{ImageStore, Inner, Pruned, lock, on_files};
 use crate::ImageError;
 use crate::index::{Index, Key, Origin};
 
 /// What came or was used so recently stays whatever there is: a task may be on its way to it.
 const RECENT: Duration = Duration::from_secs(600);
+
+/// How long an interrupted download is kept for a device that is off.
+const INCOMING_AGE_MAX: Duration = Duration::from_secs(3 * 24 * 3600);
 
 /// How long images stay, and how many.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +58,22 @@ impl Tidy {
 }
 
 impl ImageStore {
+    /// Sets the free space that unpacked files, transfers and tenants' images must leave.
+    pub fn set_disk_reserve(&self, reserve: Bytes) {
+        self.inner.reserve_bytes.store(reserve.0, Ordering::Relaxed);
+    }
+
+    /// The images that are kept for a rollback from `image`.
+    pub fn rollback_images(&self, image: Digest) -> Vec<Digest> {
+        let rollbacks = lock(&self.inner.rollbacks);
+        rollbacks.iter().filter(|(from, _)| *from == image).map(|(_, to)| *to).collect()
+    }
+
+    /// Has [`Self::tidy`] keep `previous` for as long as `image` is in use.
+    pub fn keep_for_rollback(&self, image: Digest, previous: Digest) {
+        lock(&self.inner.rollbacks).insert((image, previous));
+    }
+
     /// Takes away what nothing uses, by age and size. `is_used` knows images, `code_bytes` how much code
     /// is kept of a component.
     pub async fn tidy(
@@ -64,57 +85,104 @@ impl ImageStore {
         on_files(&self.inner, move |inner| {
             let index = inner.index();
             let now = SystemTime::now();
+            inner.expire_transfers();
+            lock(&inner.rollbacks).retain(|(image, _)| {
+                is_used(*image) || (inner.blobs.has(image) && inner.unused(*image) < RECENT)
+            });
+            let rollbacks = lock(&inner.rollbacks).clone();
+            let is_needed = |image| is_used(image) || rollbacks.iter().any(|(_, to)| *to == image);
             let lying = index.images.iter().map(|(key, image)| {
-                let stays = is_used(key.0) || is_loaded(&index, *key);
-                let unused = if stays { inner.touch(key.0, now) } else { inner.unused(key.0, now) };
+                let stays = is_needed(key.0) || is_loaded(&index, *key);
+                let unused =
+                    if stays { inner.touch(key.0, now) } else { Some(inner.unused(key.0)) };
                 let components = image.more_components.iter().chain([&image.component]);
                 let code: u64 = components.map(|component| code_bytes(component.0).0).sum();
                 let bytes = image.size + image.unpacked_size.unwrap_or(0) + code;
                 Lying { image: key.0, bytes, unused }
             });
-            let outdated = rule.outdated(lying.collect());
-            if outdated.is_empty() {
-                return Ok(Pruned::default());
-            }
-            let before = inner.blobs.size()?;
-            // A name that a user gave it meanwhile keeps it.
-            let mut pruned = inner.change(|index| {
-                let mut pruned = Pruned::default();
-                for image in &outdated {
-                    if is_loaded(index, Key(*image)) {
-                        continue;
-                    }
-                    pruned.untagged.extend(index.forget(*image));
-                    pruned.deleted.push(*image);
-                }
-                Ok(pruned)
-            })?;
-            inner.sweep()?;
-            pruned.freed = Bytes(before.0.saturating_sub(inner.blobs.size()?.0));
-            Ok(pruned)
+            let lying: Vec<_> = lying.collect();
+            let total: u64 = lying.iter().map(|image| image.bytes).sum();
+            let bytes_max = Bytes(rule.bytes_max.0.min(total.saturating_sub(inner.shortfall())));
+            inner.delete(&Tidy { bytes_max, ..rule }.outdated(lying))
         })
         .await
     }
 }
 
 impl Inner {
-    /// Notes that an image is in use.
+    /// The free space above the reserve.
+    pub(super) fn room(&self) -> u64 {
+        self.free().saturating_sub(self.reserve_bytes.load(Ordering::Relaxed))
+    }
+
+    /// How far the free space is below twice the reserve.
+    fn shortfall(&self) -> u64 {
+        self.reserve_bytes.load(Ordering::Relaxed).saturating_mul(2).saturating_sub(self.free())
+    }
+
+    fn free(&self) -> u64 {
+        let disk = rustix::fs::statvfs(&self.root);
+        disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    /// Deletes images, except those that a user has named. Blocks.
+    pub(super) fn delete(&self, images: &[Digest]) -> Result<Pruned, ImageError> {
+        let mut pruned = Pruned::default();
+        if images.is_empty() {
+            return Ok(pruned);
+        }
+        let before = self.blobs.size()?;
+        self.change(|index| {
+            for image in images {
+                if !is_loaded(index, Key(*image)) {
+                    pruned.untagged.extend(index.forget(*image));
+                    pruned.deleted.push(*image);
+                }
+            }
+            Ok(())
+        })?;
+        self.sweep()?;
+        pruned.freed = Bytes(before.0.saturating_sub(self.blobs.size()?.0));
+        Ok(pruned)
+    }
+
+    fn expire_transfers(&self) {
+        if let Some(outbox) = lock(&self.outbox).upgrade() {
+            outbox.expire();
+        }
+        let age_max = if self.room() == 0 { RECENT } else { INCOMING_AGE_MAX };
+        for file in fs::read_dir(&self.blobs.incoming).into_iter().flatten().flatten() {
+            if age(&file.path()) > age_max {
+                // The next pass tries again.
+                let _ = fs::remove_file(file.path());
+            }
+        }
+    }
+
+    /// Notes that an image is in use, but not on every pass: it is a write to flash.
     fn touch(&self, image: Digest, now: SystemTime) -> Option<Duration> {
         let path = self.blobs.path(&image);
-        if let Err(error) = File::open(&path).and_then(|file| file.set_modified(now)) {
-            tracing::debug!(%error, %image, "its last use is not noted");
+        if age(&path) > 3 * RECENT
+            && let Err(error) = File::open(&path).and_then(|file| file.set_modified(now))
+        {
+            tracing::debug!(%error, %image, "cannot record an image's last use");
         }
         None
     }
 
-    /// For how long an image was not used. One whose file tells nothing counts as new.
-    fn unused(&self, image: Digest, now: SystemTime) -> Option<Duration> {
-        let used = self.blobs.path(&image).metadata().and_then(|metadata| metadata.modified());
-        Some(used.ok().and_then(|used| now.duration_since(used).ok()).unwrap_or_default())
+    /// For how long an image was not used.
+    fn unused(&self, image: Digest) -> Duration {
+        age(&self.blobs.path(&image))
     }
 }
 
-fn is_loaded(index: &Index, image: Key) -> bool {
+/// The time since a file was modified; zero if that is unknown.
+pub(super) fn age(path: &Path) -> Duration {
+    let modified = path.metadata().and_then(|metadata| metadata.modified());
+    modified.ok().and_then(|time| time.elapsed().ok()).unwrap_or_default()
+}
+
+pub(super) fn is_loaded(index: &Index, image: Key) -> bool {
     index.names.values().any(|target| target.image == image && target.origin == Origin::Loaded)
 }
 

@@ -102,7 +102,7 @@ async fn what_the_config_hides_is_found_in_the_component() {
     let module = wat::parse_str("(module)").expect("a module");
     for (bytes, reason) in [
         (b"#!/bin/sh\nexit 1".to_vec(), "is not WebAssembly: it does not begin with `\\0asm`"),
-        (module, "is a module without a `_start` function"),
+        (module, "is neither a component nor a module with a `_start` function"),
         (foreign.clone(), "imports `wasi:nn/graph@0.2.0`, which this host does not offer"),
         (component("", &[], "a:b/c"), "exports neither"),
     ] {

@@ -11,5 +11,7 @@ mod protocol;
 mod published;
 mod registry;
 mod repair;
+mod signatures;
+mod tenants;
 mod tokens;
 mod wasm;

@@ -74,7 +74,7 @@ async fn what_a_peer_says_is_checked_and_nothing_of_a_lie_stays() {
     }
     let silent = Peer { blobs: BTreeMap::new(), asked: Mutex::new(0) };
     let error = two.store.adopt(image, Some("web:1.0"), &silent).await.expect_err("nothing");
-    let text = "Unavailable: `web:1.0` can't be had from the managers: it has no such blob; ";
+    let text = "Unavailable: cannot fetch `web:1.0` from the managers: it has no such blob; ";
     assert_eq!(shown(error), text);
     two.store.adopt(image, Some("web:1.0"), &honest).await.expect("an honest one");
 }

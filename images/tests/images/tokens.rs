@@ -64,7 +64,7 @@ async fn without_the_right_password_access_is_denied_with_a_way_out() {
     assert!(error.contains("denies access to `me/web`: wrong password for `ann`"), "{error}");
     let error = test.store.resolve(&name, &Auth::FromConfig).await.expect_err("nobody");
     let error = shown(error);
-    assert!(error.contains("it needs credentials") && error.contains("skep login"), "{error}");
+    assert!(error.contains("it requires credentials") && error.contains("skep login"), "{error}");
     let token = Auth::Token(SecretBytes::new(b"good".to_vec()));
     test.store.resolve(&name, &token).await.expect("a token of the caller's own");
 }
@@ -86,7 +86,7 @@ async fn a_token_service_cannot_fill_the_memory() {
     let test = TestStore::new(plain());
     let name = format!("{}/me/web:1", fake.host);
     let error = test.store.pull(&name, &password("right"), &Silent).await.expect_err("endless");
-    assert!(shown(error).contains("its answer is larger than 65536 bytes"));
+    assert!(shown(error).contains("its response is larger than 65536 bytes"));
 }
 
 #[tokio::test]

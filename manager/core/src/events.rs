@@ -5,7 +5,10 @@
 //! | object made, gone               | `create`, `remove` with its name                |
 //! | service, node written           | `update`, with what changed as `.old` and `.new`|
 //! | service noted                   | `update` if its update went on                  |
+//! | service scaled by its load      | `update`, with the counts and a `reason`        |
+//! | scheduled run begun or ended    | `run` of the service, with `due` and `state`    |
 //! | network, other objects written  | nothing, or `update` of a secret or config      |
+//! | route certificate obtained, not | `issue`, `renew`, `fail` of a `certificate`     |
 //! | task given a node               | `create` of a container                         |
 //! | task RUNNING                    | `start`                                         |
 //! | task to be killed               | `kill`                                          |
@@ -16,9 +19,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Node, NodeRole, Service, Task, TaskState, Time};
+use skep_api::{Node, NodeRole, ScheduleStatus, Service, Task, TaskState, Time};
 
 use crate::change::Key;
+use crate::cron::zoned_time;
+use crate::decide::autoscale;
 use crate::store::{Event, Happened, TaskEvent, TaskHappened, View};
 
 /// Something that happened to an object.
@@ -66,7 +71,35 @@ pub fn tell(before: &View, after: &View, events: &[Event]) -> Vec<Told> {
         let told = Told { kind, action, id, attributes, stack, at: after.time() };
         seen.insert((told.kind, told.id.clone(), action)).then_some(told)
     });
-    told.collect()
+    told.chain(events.iter().filter_map(|event| runs(before, after, event)).flatten()).collect()
+}
+
+/// The runs whose state changed, if `event` wrote the record of a scheduled job.
+fn runs(before: &View, after: &View, event: &Event) -> Option<Vec<Told>> {
+    let Event::Object { key: Key::Config(record), .. } = *event else { return None };
+    let job = after.job_of_record(record)?;
+    let id = job.id.to_string();
+    let [old, new] = [before, after].map(|v| v.record::<ScheduleStatus>(&id).unwrap_or_default());
+    let changed = new.runs.iter().filter(|run| !old.runs.contains(run)).map(|run| {
+        let attributes = BTreeMap::from([
+            ("name".to_owned(), job.spec.name.clone()),
+            ("due".to_owned(), zoned_time(run.due, &new.timezone)),
+            ("state".to_owned(), run.state.name().to_owned()),
+        ]);
+        let (id, stack) = (id.clone(), job.meta.stack.clone());
+        Told { kind: "service", action: "run", id, attributes, stack, at: after.time() }
+    });
+    Some(changed.collect())
+}
+
+/// The event of a service whose load changed its task count.
+fn scaled(old: &Service, new: &Service) -> Option<Parts> {
+    let (from, to) = (old.replicas()?, new.replicas()?);
+    let mut changes = of_service(old, new);
+    changes.push(changed("replicas", [from, to].map(|count| count.to_string())));
+    let mut attributes = attributes(new.spec.name.clone(), changes);
+    attributes.insert("reason".to_owned(), autoscale::reason(new, from)?);
+    Some(("service", "update", new.id.to_string(), attributes))
 }
 
 type Parts = (&'static str, &'static str, String, BTreeMap<String, String>);
@@ -87,11 +120,14 @@ fn object(before: &View, after: &View, key: Key, happened: Happened) -> Option<P
             let changed = before.node(id).filter(|_| is_update).map(|old| of_node(old, node));
             ("node", id.to_string(), node.description.hostname.clone(), changed)
         }
+        Key::Service(id) if happened == Happened::Used => {
+            return scaled(before.service(id)?, after.service(id)?);
+        }
         Key::Service(id) => {
             let service = view.service(id)?;
             let old = before.service(id).filter(|_| is_update);
             let changed = old.map(|old| of_service(old, service));
-            let is_noted = matches!(happened, Happened::Noted | Happened::Used);
+            let is_noted = old.is_some_and(|old| old.spec_version == service.spec_version);
             if is_noted && changed.as_ref().is_none_or(|all| all.iter().all(|(.., same)| *same)) {
                 return None;
             }
@@ -101,16 +137,23 @@ fn object(before: &View, after: &View, key: Key, happened: Happened) -> Option<P
         Key::Network(_) if is_update => return None,
         Key::Network(id) => ("network", id.to_string(), view.network(id)?.spec.name.clone(), None),
         Key::Secret(id) => ("secret", id.to_string(), view.secret(id)?.spec.name.clone(), None),
+        Key::Config(id) if view.config(id).is_none() => {
+            return crate::certificates::event(before, after, id);
+        }
         Key::Config(id) => ("config", id.to_string(), view.config(id)?.spec.name.clone(), None),
     };
+    Some((kind, action, id, attributes(name, changed.unwrap_or_default())))
+}
+
+fn attributes(name: String, changes: Vec<Changed>) -> BTreeMap<String, String> {
     let mut attributes = BTreeMap::from([("name".to_owned(), name)]);
-    for (what, old, new, same) in changed.into_iter().flatten() {
+    for (what, old, new, same) in changes {
         if !same {
             attributes.insert(format!("{what}.old"), old);
             attributes.insert(format!("{what}.new"), new);
         }
     }
-    Some((kind, action, id, attributes))
+    attributes
 }
 
 /// What may change, as it was and as it is, and whether it is the same.

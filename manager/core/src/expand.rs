@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 /// Why a text can't be expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ExpandError {
-    #[error("template `{0}` has no end: `}}}}` is missing")]
+    #[error("template `{0}` is not closed: `}}}}` is missing")]
     Open(String),
-    #[error("template `{{{{{0}}}}}` names nothing that is known")]
+    #[error("template `{{{{{0}}}}}` refers to an unknown field")]
     Unknown(String),
 }
 
@@ -145,6 +145,6 @@ mod tests {
             assert!(check(bad).is_err(), "{bad}");
         }
         let error = check("{{.Task.Nope}}").unwrap_err();
-        assert_eq!(error.to_string(), "template `{{.Task.Nope}}` names nothing that is known");
+        assert_eq!(error.to_string(), "template `{{.Task.Nope}}` refers to an unknown field");
     }
 }

@@ -16,7 +16,7 @@
 //!   though nothing happened. Both keep nothing between calls: the view says it all.
 //! - [`explain_service`] says why tasks are where they are or nowhere, and what an update waits for.
 //! - [`assignments`] is what one node is to know, [`grant`] what one task may touch, and [`diff`]
-//!   what to send to a node that knows something already.
+//!   what to send to a node that knows something already. [`Assigner`] does both for many nodes.
 //!
 //! Invariants: the same inputs give the same decisions, byte for byte. One task a slot is wanted at
 //! any time. Observed states move forward, desired states upwards. Tasks share their spec. Each
@@ -25,7 +25,9 @@
 
 mod admit;
 mod assign;
+pub mod certificates;
 mod change;
+mod cron;
 mod decide;
 mod draft;
 mod events;
@@ -35,9 +37,12 @@ mod path;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 mod revise;
+mod routes;
 mod status;
 mod store;
 mod stores;
+mod tenancy;
+mod tenant_data;
 #[cfg(test)]
 mod testing;
 
@@ -51,22 +56,32 @@ pub use admit::{
     admit_rotate_config, admit_rotate_join_token, admit_rotate_root, admit_rotate_secret,
     admit_rotate_unlock_key, admit_stack, admit_update_cluster, admit_update_config,
     admit_update_node, admit_update_secret, admit_update_service, admit_update_settings,
-    admit_workload, closed_ports, missing_imports_warning, note_deed, refuse_predefined,
-    unapplied_network_changes,
+    admit_workload, closed_ports, missing_imports_warning, note_deed, note_scoped_deed,
+    refuse_predefined, unapplied_network_changes,
 };
-pub use assign::{assignments, diff, grant, mesh_places};
+pub use assign::{
+    Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
+    mesh_places,
+};
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};
+pub use cron::zoned_time;
 pub use decide::{
     Decision, Dirty, PASS_CHANGES_MAX, RETURN_PERIODS, RotationProgress, UpdateReason, UpdateWait,
-    decide, demand, is_up_to_date, renew_at, root_digest, rotation_progress, start_at,
-    unmet_dependencies, unseated, waits_for, wake_at,
+    cpu_demand, decide, demand, disconnected_nodes, is_up_to_date, renew_at, root_digest,
+    rotation_progress, schedule_status, start_at, unmet_dependencies, unseated, waits_for, wake_at,
 };
 pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};
 pub use revise::REVISIONS_MAX;
+pub use routes::{RouteStatus, admit_routes, route_statuses, route_warnings};
 pub use status::{ServiceStatus, service_status, service_status_of};
 pub use store::{
     ApplyError, Event, Happened, KeptSpec, RECORDS_LEVEL, RestoreError, Snapshot, Store, TaskEvent,
     TaskHappened, View,
 };
 pub use stores::StoreName;
+pub use tenancy::{
+    QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
+    admit_tenant_limits, conceal_names, find_tenant, quota_use,
+};
+pub use tenant_data::{admit_tenant_image, pinned_digest};

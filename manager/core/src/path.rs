@@ -14,7 +14,7 @@ pub(crate) enum PathError {
     Parent,
     #[error("must not contain a NUL character")]
     Nul,
-    #[error("names the root folder")]
+    #[error("is the root directory")]
     Root,
     #[error("is longer than 4095 bytes")]
     TooLong,

@@ -34,6 +34,7 @@ pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
     }
     status.desired = match service.spec.mode {
         Mode::Replicated { replicas } => service.replicas().unwrap_or(replicas),
+        Mode::ReplicatedJob { .. } if service.spec.is_scheduled() => view.at_work(service.id),
         Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
         Mode::Global => to_run,
         Mode::GlobalJob => to_complete,

@@ -107,7 +107,18 @@ impl StoreName {
             return Err(refused(format!("{} already has {STORES_MAX} stores", self.owner))
                 .hint("remove one with `skep store rm`"));
         }
-        Ok(view.put_record(&self.to_string(), self.stack(), &record))
+        if let (Some(tenant), Some(home)) =
+            (view.tenant_of_stack(self.stack()), view.node(record.home))
+            && !crate::tenancy::tasks::allows_node(tenant, home)
+        {
+            let (tenant, home) = (&tenant.name, &home.description.hostname);
+            return Err(refused(format!(
+                "the policy of tenant {tenant} does not allow node {home}"
+            ))
+            .hint("choose one of its nodes with `--node`"));
+        }
+        let change = view.put_record(&self.to_string(), self.stack(), &record);
+        crate::admit_tenant_limits(view, std::slice::from_ref(&change)).map(|()| change)
     }
 
     /// All stores, in no particular order.
@@ -170,7 +181,11 @@ fn table(view: &View, node: Id<Node>) -> StoreTable {
         if record.home == node {
             let clients = replicas.iter().map(|(_, at)| *at).collect();
             let size_bytes = name.size_bytes(view);
-            table.hosted.insert(record.id, HostedStore { size_bytes, clients });
+            let tenant = view.tenant_of_stack(name.stack()).map(|tenant| tenant.grant());
+            table
+                .quotas
+                .extend(view.tenant_of_stack(name.stack()).map(|of| (record.id, of.storage())));
+            table.hosted.insert(record.id, HostedStore { size_bytes, clients, tenant });
         }
     }
     table

@@ -46,11 +46,15 @@ fn calls() -> Vec<(&'static str, &'static str)> {
         include_str!("../../../api/wire/proto/archive.proto"),
         include_str!("../../../api/wire/proto/blobs.proto"),
         include_str!("../../../api/wire/proto/ca.proto"),
+        include_str!("../../../api/wire/proto/certificates.proto"),
         include_str!("../../../api/wire/proto/control.proto"),
         include_str!("../../../api/wire/proto/dispatcher.proto"),
         include_str!("../../../api/wire/proto/logs.proto"),
         include_str!("../../../api/wire/proto/node.proto"),
         include_str!("../../../api/wire/proto/raft.proto"),
+        include_str!("../../../api/wire/proto/readmission.proto"),
+        include_str!("../../../api/wire/proto/relay.proto"),
+        include_str!("../../../api/wire/proto/routes.proto"),
         include_str!("../../../api/wire/proto/stores.proto"),
     ];
     let mut calls = Vec::new();
@@ -84,8 +88,13 @@ fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
             ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
             ("Stores", _) => &[User],
+            ("Certificates", _) => &[User],
             ("StoreBroker", _) => &[Manager, Worker],
             ("Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],
+            ("Readmission", "ReadmitNode") => &[User],
+            ("Readmission", "Reissue") => &[Stranger],
+            ("Relay", _) => &[Manager, Worker],
+            ("Routes", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),
         };
         for (who, caller) in callers {
@@ -124,18 +133,18 @@ fn a_token_is_good_until_it_runs_out_or_is_removed() {
     };
     assert_eq!(ask(b"a token", 99, "/skep.v1.Control/DeployStack"), Ok(()));
     for (token, seconds, path, why) in [
-        (&b"a token"[..], 100, "/skep.v1.Control/GetNode", "the access ann has run out"),
+        (&b"a token"[..], 100, "/skep.v1.Control/GetNode", "the credential ann has expired"),
         (
             b"another",
             99,
             "/skep.v1.Control/GetNode",
-            "the token or certificate is none of this swarm's, or was removed",
+            "the token or certificate is unknown or was revoked",
         ),
         (
             b"a token",
             99,
             "/skep.v1.Control/UpdateNode",
-            "/skep.v1.Control/UpdateNode takes the role admin, and this access has operator",
+            "/skep.v1.Control/UpdateNode requires the role admin, but this credential has operator",
         ),
         (b"a token", 99, "/skep.v1.Raft/Append", "/skep.v1.Raft/Append is for nodes"),
     ] {
@@ -164,7 +173,7 @@ fn a_demoted_node_asks_nothing_as_a_manager() {
     };
     assert_eq!(expect_manager(&view, manager(11)), Ok(()));
     let error = expect_manager(&view, manager(12)).expect_err("refused");
-    assert!(error.message.ends_with("is no manager any more"), "{error}");
+    assert!(error.message.ends_with("is no longer a manager"), "{error}");
     assert!(is_managers("/skep.v1.Control/X") && !is_managers("/skep.v1.Dispatcher/X"));
 }
 

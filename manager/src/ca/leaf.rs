@@ -78,7 +78,7 @@ pub(super) fn public_key(csr: &[u8]) -> Result<impl PublicKeyData> {
     let request = CertificateSigningRequestParams::from_der(&csr.into()).map_err(|e| refuse(&e))?;
     let key = request.public_key;
     if *key.algorithm() != PKCS_ECDSA_P256_SHA256 || key.der_bytes().len() != P256_POINT_LEN {
-        return Err(refuse(&"its key is not an ECDSA key of P-256"));
+        return Err(refuse(&"its key is not an ECDSA P-256 key"));
     }
     Ok(key)
 }

@@ -5,6 +5,7 @@
 //! the authority are read from the store when they are needed, and kept nowhere else.
 
 mod leaf;
+pub(crate) mod readmission;
 mod root;
 #[cfg(test)]
 mod tests;

@@ -28,7 +28,7 @@ const PEM_BYTES_MAX: usize = 64 << 10;
 
 /// A new root with a new key.
 pub(crate) fn make_root(now: Time) -> Result<RootCa> {
-    let key = KeyPair::generate().map_err(|e| failed("make a key for the root", &e))?;
+    let key = KeyPair::generate().map_err(|e| failed("generate the root key", &e))?;
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, ROOT_NAME);
     let mut params = ca_params(name, BasicConstraints::Unconstrained);
@@ -62,7 +62,7 @@ pub(crate) fn read_root(cert: &str, key: &[u8]) -> Result<RootCa> {
     };
     let certificate = parse(der)?;
     if !certificate.is_ca() {
-        return Err(unreadable(&"it is not the certificate of a CA"));
+        return Err(unreadable(&"it is not a CA certificate"));
     }
     let key = Zeroizing::new(String::from_utf8_lossy(key).into_owned());
     let key = KeyPair::from_pem(&key).map_err(|_| {
@@ -112,7 +112,7 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>> {
     if rest.is_empty() {
         Ok(certificate)
     } else {
-        Err(Error::invalid("there is something behind a certificate"))
+        Err(Error::invalid("unexpected data after a certificate"))
     }
 }
 
@@ -167,7 +167,7 @@ fn name_of(certificate: &X509Certificate<'_>) -> Result<DistinguishedName> {
 }
 
 fn odd_name() -> Error {
-    Error::invalid("the desired CA certificate has a name that can't be signed across")
+    Error::invalid("the desired CA certificate has a name that cannot be cross-signed")
         .hint("make one with a plain name, such as CN=swarm-ca")
 }
 
@@ -248,7 +248,7 @@ mod tests {
             (
                 leaf,
                 &leaf_key,
-                "the desired CA certificate can't be read: it is not the certificate of a CA",
+                "the desired CA certificate can't be read: it is not a CA certificate",
             ),
             (
                 String::new(),
@@ -276,6 +276,6 @@ mod tests {
         });
         let root = read_root(&cert, key.as_bytes()).expect("read");
         let error = prepare_next(root, &trusted).expect_err("refused");
-        assert!(error.message.contains("has a name that can't be signed across"), "{error}");
+        assert!(error.message.contains("has a name that cannot be cross-signed"), "{error}");
     }
 }

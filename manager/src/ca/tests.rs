@@ -1,5 +1,7 @@
 //! The authority as nodes and strangers meet it.
 
+mod readmission;
+
 use std::sync::Arc;
 use std::time::Duration;
 

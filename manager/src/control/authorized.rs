@@ -46,7 +46,7 @@ impl Control {
             },
             call: call.to_owned(),
         };
-        Ok(Self(Arc::new(Inner { stack, by, ..Inner::clone(&self.0) })))
+        Ok(Self(Arc::new(Inner { stack, by, caller: caller.copied(), ..Inner::clone(&self.0) })))
     }
 
     pub(crate) fn server(self) -> ControlServer<Self> {

@@ -63,10 +63,10 @@ async fn write(
     sender: &mpsc::Sender<Piece>,
 ) -> Result<()> {
     let send = async |sealed: std::io::Result<Vec<u8>>| {
-        let data =
-            sealed.map_err(|error| Error::internal(format!("can't seal a backup: {error}")))?;
+        let data = sealed
+            .map_err(|error| Error::internal(format!("cannot encrypt the backup: {error}")))?;
         let sent = sender.send(Ok(pb::BackupChunk { data, ..Default::default() })).await;
-        sent.map_err(|_| Error::internal("nobody takes the backup"))
+        sent.map_err(|_| Error::internal("the client stopped reading the backup"))
     };
     for piece in writing.by_ref() {
         send(piece).await?;

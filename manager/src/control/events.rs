@@ -91,7 +91,14 @@ struct Reader {
 impl Reader {
     /// Whether the event is asked for, and the caller's affair.
     fn accepts(&self, event: &Told) -> bool {
-        let is_theirs = self.inner.stack.as_ref().is_none_or(|stack| *stack == event.stack);
+        let is_theirs = self.inner.stack.as_ref().is_none_or(|stack| {
+            let view = self.inner.group.board().view();
+            // Earlier events may be those of a removed tenant with the same name.
+            let tenant = view.tenant_of_stack(stack);
+            let record = || view.record_meta::<skep_api::Tenant>(&tenant?.name);
+            view.is_in_scope(stack, &event.stack)
+                && record().is_none_or(|of| of.created_at <= event.at)
+        });
         is_theirs && self.wanted.accepts(event)
     }
 }
@@ -126,8 +133,7 @@ impl Reader {
             self.next = page.next;
             if page.missed > 0 {
                 return Err(Status::unavailable(format!(
-                    "{} events were forgotten before they were read: read faster, or ask for fewer \
-                     with filters",
+                    "{} events were dropped before they were read: read faster, or use filters",
                     page.missed
                 )));
             }

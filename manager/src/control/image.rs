@@ -42,8 +42,13 @@ pub trait ResolveImage: Send + Sync + 'static {
         _auth: Option<&SecretBytes>,
         engine: &str,
     ) -> Result<CompiledImage> {
-        let message = format!("no code for `{engine}` is compiled here");
+        let message = format!("this node cannot compile for `{engine}`");
         Err(Error::new(ErrorKind::Unavailable, message))
+    }
+
+    /// The code of a component for `engine`, if it is in the cache.
+    fn cached_code(&self, _component: skep_api::Digest, _engine: &str) -> Option<File> {
+        None
     }
 
     /// Like [`Self::compile`], for one component of an image that may have several.
@@ -87,6 +92,11 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    /// Notes what a pinned image is that this manager holds.
+    pub(crate) fn describe(&mut self, images: &dyn ResolveImage, pinned: &str) {
+        self.workloads.extend(images.known(pinned).map(|workload| (pinned.to_owned(), workload)));
+    }
+
     /// Says so if the image that a service gets asks for more than its last one.
     pub(crate) fn compare(&mut self, before: &Service, spec: &ServiceSpec) {
         let image = &spec.task.component.image;
@@ -106,7 +116,7 @@ impl Found {
         for (name, info) in &self.loaded {
             let listed = view.image_named(name).map(|image| image.info.digest);
             if listed != Some(info.digest) {
-                let own = &group.member.addr;
+                let own = &group.member.addr();
                 hold_by_most(group, store, info.digest, name, own).await?;
             }
         }
@@ -197,7 +207,7 @@ impl Lookup {
             other => Err(skep_api::Error::invalid(format!(
                 "Invalid option {other} for flag --resolve-image"
             ))
-            .hint("say `always`, `changed` or `never`")),
+            .hint("use `always`, `changed` or `never`")),
         }
     }
 }
@@ -232,7 +242,7 @@ pub(crate) async fn pin(
         Err(error) => match error.kind {
             ErrorKind::InvalidArgument | ErrorKind::FailedPrecondition => return Err(error),
             _ => {
-                tracing::info!(%image, %error, "the image was not looked up");
+                tracing::info!(%image, %error, "cannot resolve the image");
                 found.warnings.push(format!(
                     "image {image} could not be accessed on a registry to record its digest. Each \
                      node will access {image} independently, possibly leading to different nodes \
@@ -245,7 +255,7 @@ pub(crate) async fn pin(
 }
 
 /// The image of the version before, if it stands for the same.
-fn kept(lookup: Lookup, spec: &ServiceSpec, before: &ServiceSpec) -> Option<String> {
+pub(super) fn kept(lookup: Lookup, spec: &ServiceSpec, before: &ServiceSpec) -> Option<String> {
     let (image, had) = (&spec.task.component.image, &before.task.component.image);
     let same = match lookup {
         // Sent back with its digest, as everything but a change of the image does.

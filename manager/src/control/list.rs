@@ -129,6 +129,7 @@ pub(crate) fn task_row(view: &View, task: &Task) -> pb::TaskRow {
         service_name: spec.map(|spec| spec.name.clone()).unwrap_or_default(),
         node_name: node.map(|node| node.description.hostname.clone()).unwrap_or_default(),
         node_trouble: match node {
+            Some(node) if node.status.message.ends_with(crate::relay::RELAYED) => String::new(),
             Some(node) if runs && node.status.state == NodeState::Ready => {
                 node.status.message.clone()
             }

@@ -89,6 +89,6 @@ pub(super) fn root_ca(view: &View) -> Result<pb::RootCaState> {
 fn authority(view: &View) -> Result<&Authority> {
     view.authority().ok_or_else(|| {
         Error::new(ErrorKind::Unavailable, "This node is not part of a swarm")
-            .hint("make one: `skep swarm init`")
+            .hint("create one with `skep swarm init`")
     })
 }

@@ -6,14 +6,20 @@
 mod access;
 mod authorized;
 mod backup;
+mod certificates;
 mod events;
 mod image;
+mod image_policy;
 mod list;
 mod membership;
 mod names;
 mod pruned;
+mod readmission;
+mod routes;
+mod schedule;
 mod stacks;
 mod stores;
+mod tenants;
 mod write;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,6 +47,7 @@ use tonic::{Request, Status};
 pub(crate) use self::authorized::Called;
 pub use self::image::{CompiledImage, ResolveImage, ResolvedImage};
 pub(crate) use self::stores::StoreService;
+pub(crate) use self::tenants::TenantService;
 use crate::ca::{self, UNLOCK_KEY_LEN};
 use crate::raft::Group;
 use crate::response::{Answer, Messages, answer};
@@ -62,6 +69,10 @@ struct Inner {
     stack: Option<String>,
     /// Who the caller is, for the audit log.
     by: Author,
+    /// The caller, whose rights are checked again when it writes.
+    caller: Option<skep_api::Caller>,
+    /// Held from admission to commit in a swarm with tenants, so that quotas count every write.
+    write_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Control {
@@ -82,6 +93,8 @@ impl Control {
             stop,
             stack: None,
             by: Author::default(),
+            caller: None,
+            write_lock: Arc::default(),
         }))
     }
 
@@ -303,6 +316,8 @@ impl pb::control_server::Control for Control {
         let explain = |service| explain_service(&board.view(), service, board.clock.now());
         answer(service.map(|service| pb::ExplainResponse {
             unmet_dependencies: unmet_dependencies(&board.view(), service),
+            schedule: schedule::status(&board.view(), service, board.clock.now()),
+            disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
             ..list::explanation(explain(service))
         }))
     }

@@ -4,7 +4,7 @@
 //! does. A failure in between leaves unused files, never a record without data.
 
 use futures_util::{StreamExt, stream};
-use skep_api::{Error, ErrorKind, NodeState, Result, StoreRecord};
+use skep_api::{Error, ErrorKind, Id, Node, NodeState, Quota, Result, StoreRecord, Tenant};
 use skep_manager_core::{StoreName, View};
 use skep_wire::pb::store_job::Kind;
 use skep_wire::pb::store_job_reply::Reply;
@@ -43,9 +43,19 @@ impl StoreService {
     }
 
     async fn start(&self, kind: Kind, record: StoreRecord) -> Result<RunningJob> {
+        let found = StoreName::all(&self.control.view()).find(|(_, other)| *other == record);
+        self.start_in(found.as_ref().map_or("", |(name, _)| name.stack()), kind, record).await
+    }
+
+    /// Starts a job for a store of `stack`.
+    async fn start_in(&self, stack: &str, kind: Kind, record: StoreRecord) -> Result<RunningJob> {
+        let tenant = self.control.view().tenant_of_stack(stack).map(|tenant| tenant.grant());
+        let tenant = tenant.map_or(Ok(Vec::new()), |grant| serde_json::to_vec(&grant));
+        let tenant = tenant.map_err(|error| Error::internal(error.to_string()))?;
         let (name, is_ready) = home(&self.control.view(), record);
         let id = self.control.0.ids().next::<pb::StoreJob>().as_u128() as u64;
-        let job = pb::StoreJob { id, kind: kind.into(), store: record.id.to_string() };
+        let store = record.id.to_string();
+        let job = pb::StoreJob { id, kind: kind.into(), store, tenant };
         let running = if is_ready { self.jobs.start(record.home, job).await } else { None };
         running.ok_or_else(|| unavailable(&name))
     }
@@ -71,7 +81,9 @@ impl StoreService {
         let admit = |view: &View| Ok((vec![name.admit_put(view, record, replaced)?], ()));
         let written = self.control.0.write(|view, _| admit(view)).await;
         // After any other error, the record may still be committed.
-        if written.as_ref().is_err_and(|error| error.kind == ErrorKind::AlreadyExists) {
+        let refusals =
+            [ErrorKind::AlreadyExists, ErrorKind::FailedPrecondition, ErrorKind::PermissionDenied];
+        if written.as_ref().is_err_and(|error| refusals.contains(&error.kind)) {
             self.delete(record).await;
         }
         written
@@ -87,10 +99,27 @@ impl StoreService {
         self.put(&name, record, None).await
     }
 
+    /// The size of the other stores that the tenant of `name` has on a node.
+    async fn sibling_bytes(&self, view: &View, name: &StoreName, home: Id<Node>) -> Result<u64> {
+        let Some(tenant) = view.tenant_of_stack(name.stack()) else { return Ok(0) };
+        let mut stores = Vec::from_iter(StoreName::all(view));
+        stores.retain(|(other, at)| {
+            at.home == home && other != name && tenant.stacks.contains(other.stack())
+        });
+        let mut bytes = 0;
+        for (_, record) in stores {
+            let usage = self.run(Kind::Measure, record).await?;
+            bytes += usage.key_value_bytes + usage.sqlite_bytes;
+        }
+        Ok(bytes)
+    }
+
     async fn import(&self, mut upload: Streaming<pb::ImportStoreRequest>) -> Result<pb::StoreInfo> {
         let first = next(&mut upload).await?;
         let (view, name) = (self.control.view(), StoreName::parse(&first.name)?);
-        if let Some(stack) = self.control.0.stack.as_ref().filter(|own| *own != name.stack()) {
+        if let Some(stack) =
+            self.control.0.stack.as_ref().filter(|own| !view.is_in_scope(own, name.stack()))
+        {
             let message = format!("Permission denied: store {name} is not part of stack {stack}");
             return Err(Error::new(ErrorKind::PermissionDenied, message));
         }
@@ -103,11 +132,23 @@ impl StoreService {
         };
         let record = StoreRecord { id: self.control.0.ids().next(), home };
         name.admit_put(&view, record, replaced)?;
-        let job = self.start(Kind::Import, record).await?;
+        let tenant = view.tenant_of_stack(name.stack()).map(Tenant::storage);
+        let used = self.sibling_bytes(&view, &name, home).await?;
+        let job = self.start_in(name.stack(), Kind::Import, record).await?;
         let (to_node, mut chunk) = (job.upload.clone(), first.chunk.unwrap_or_default());
         let relay = async {
+            let mut wanted = used;
             loop {
                 let is_last = chunk.end;
+                wanted += chunk.data.len() as u64;
+                if let Some(tenant) = tenant.as_ref().filter(|tenant| wanted > tenant.disk_bytes) {
+                    return Err(Quota::Disk.exceeded(
+                        &tenant.name,
+                        used,
+                        wanted,
+                        tenant.disk_bytes,
+                    ));
+                }
                 if to_node.send(chunk).await.is_err() || is_last {
                     return Ok(());
                 }

@@ -7,14 +7,15 @@ use skep_api::{
 use skep_manager_core::{
     Action, Admitted, Change, Content, Prune, RollbackStep, ServiceWrite, StackRequest, Verb, View,
     admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
-    admit_rollback_stack, admit_stack, admit_update_service, closed_ports, missing_imports_warning,
-    note_deed, unapplied_network_changes,
+    admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits, admit_update_service,
+    closed_ports, conceal_names, missing_imports_warning, note_scoped_deed, route_warnings,
+    unapplied_network_changes,
 };
 use skep_wire::pb;
 
-use super::image::{Found, Lookup, check_imports, pin};
+use super::image::{Found, Lookup, check_imports};
 use super::{Inner, names, pruned};
-use crate::images::{fetch_listed, hold_by_most};
+use crate::images::hold_by_most;
 use crate::raft::ProposeError;
 
 /// How often a request is admitted again because the store moved before its changes arrived. Each
@@ -29,11 +30,20 @@ impl Inner {
     ) -> Result<T> {
         let mut refused = None;
         for _ in 0..ADMISSIONS_MAX {
+            let has_tenants = self.group.board().view().tenants().next().is_some();
+            let lock =
+                if has_tenants { Some(self.write_lock.clone().lock_owned().await) } else { None };
             let (changes, outcome) = self.admitted(&admit)?;
             if changes.is_empty() {
                 return Ok(outcome);
             }
-            match self.group.propose(changes).await {
+            // In a task of its own, so that a client that disconnects does not release the lock early.
+            let group = self.group.clone();
+            let proposal = tokio::spawn(async move {
+                let _lock = lock;
+                group.propose(changes).await
+            });
+            match proposal.await.map_err(|error| Error::internal(error.to_string()))? {
                 Ok(_) => return Ok(outcome),
                 Err(error @ ProposeError::Refused(_)) => refused = Some(error),
                 Err(error) => return Err(error.into()),
@@ -46,23 +56,62 @@ impl Inner {
     ///
     /// For people of one stack it is admitted twice: against what they see, so that what is others' is not
     /// found, whatever it is called by; and against all there is, whose ports and names are taken.
-    fn admitted<T>(
+    pub(super) fn admitted<T>(
         &self,
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<(Vec<Change>, T)> {
         let view = self.group.board().view();
-        if self.stack.is_some() {
-            admit(&self.view(), &mut self.ids())?;
-        }
-        let (mut changes, outcome) = admit(&view, &mut self.ids())?;
+        let (mut changes, outcome) = match &self.stack {
+            None => admit(&view, &mut self.ids())?,
+            Some(stack) => {
+                // Its tenant may have been removed or suspended since the request began.
+                crate::access::stack_of(
+                    &view,
+                    self.group.board().clock.now(),
+                    self.caller.as_ref(),
+                )?;
+                // These refusals come first, because they do not depend on what others own.
+                let (mut own, _) = admit(&view.of_stack(stack), &mut self.ids())?;
+                admit_owner(&view, Some(stack), &mut own)?;
+                admit(&view, &mut self.ids()).map_err(|error| conceal_names(&view, stack, error))?
+            }
+        };
         if changes.is_empty() {
             return Ok((changes, outcome));
         }
         admit_owner(&view, self.stack.as_deref(), &mut changes)?;
+        admit_tenant_limits(&view, &changes)?;
         admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
+        admit_routes(&view, &self.view(), &changes)?;
+        crate::certificates::admit(&view, self.stack.as_deref(), &changes)?;
         check_imports(&view, &*self.images, self.stack.as_deref(), &changes)?;
-        note_deed(&view, self.by.clone(), &mut self.ids(), &mut changes);
+        let on_behalf_of = match (self.caller, &changes[0]) {
+            // A node creates a store because a task asks for it.
+            (Some(skep_api::Caller::Node(_)), Change::Create(store)) => {
+                Some(store.meta().stack.clone())
+            }
+            _ => self.stack.clone(),
+        };
+        note_scoped_deed(
+            &view,
+            on_behalf_of.as_deref(),
+            self.by.clone(),
+            &mut self.ids(),
+            &mut changes,
+        );
         Ok((changes, outcome))
+    }
+
+    /// Refuses a stack outside the caller's scope, in the same words whether or not it exists.
+    fn expect_own_stack(&self, stack: &str) -> Result<()> {
+        match &self.stack {
+            Some(own) if !self.group.board().view().is_in_scope(own, stack) => Err(Error::new(
+                skep_api::ErrorKind::PermissionDenied,
+                format!("Permission denied: `{stack}` is not part of the stack {own}"),
+            )
+            .hint(format!("use the stack name `{own}`"))),
+            _ => Ok(()),
+        }
     }
 
     /// Makes something; answers its id.
@@ -101,10 +150,10 @@ impl Inner {
         before: Option<&Service>,
         found: &mut Found,
     ) -> Result<()> {
+        found.warnings.extend(route_warnings(&self.group.board().view(), spec));
         found.warnings.extend(closed_ports(&self.group.board().view(), spec));
-        fetch_listed(&self.group, &self.store, &spec.task.component.image).await;
         let had = before.map(|service| service.spec.as_ref());
-        pin(&*self.images, lookup, spec, had, found).await?;
+        Box::pin(self.pin_allowed(lookup, spec, before, found)).await?;
         let image = &spec.task.component.image;
         if had.is_none_or(|had| had.task.component.image != *image) {
             found
@@ -124,7 +173,8 @@ impl Inner {
         let lookup = Lookup::parse(&request.resolve_image)?;
         let mut spec = service_spec(request.spec)?;
         if spec.name.is_empty() {
-            spec.name = names::random();
+            let prefix = self.stack.as_ref().map(|stack| format!("{stack}_")).unwrap_or_default();
+            spec.name = prefix + &names::random();
         }
         // Refused before its image is looked up: that may take a while.
         admit_create_service(&self.view(), spec.clone(), &mut self.ids())?;
@@ -154,16 +204,31 @@ impl Inner {
             (true, None) => ServiceWrite::Rollback,
             (true, Some(version)) => ServiceWrite::RollbackTo(SpecVersion(version)),
             (false, Some(_)) => {
-                return Err(Error::invalid("rollback_to says where to: rollback must be set too"));
+                return Err(Error::invalid("rollback_to requires rollback to be set"));
             }
             (false, None) => {
                 let mut spec = service_spec(request.spec)?;
                 let first = ServiceWrite::Spec(Box::new(spec.clone()));
                 admit_update_service(&view, id, request.version, first)?;
                 self.pin(lookup, &mut spec, Some(before), &mut found).await?;
+                let autoscales = before.spec.autoscale().and(spec.autoscale()).is_some();
+                if autoscales && spec.mode != before.spec.mode {
+                    let warning = "autoscaling overrides the replica count: change `min` and \
+                                   `max` in the label skep.autoscale";
+                    found.warnings.push(warning.to_owned());
+                }
                 ServiceWrite::Spec(Box::new(spec))
             }
         };
+        if request.rollback {
+            self.check_restored_images(admit_update_service(
+                &view,
+                id,
+                request.version,
+                write.clone(),
+            )?)
+            .await?;
+        }
         found.hold(&self.group, &self.store).await?;
         self.write(|view, ids| {
             let mut changes = admit_update_service(view, id, request.version, write.clone())?;
@@ -180,6 +245,7 @@ impl Inner {
         request: pb::DeployStackRequest,
     ) -> Result<pb::DeployStackResponse> {
         let lookup = Lookup::parse(&request.resolve_image)?;
+        self.expect_own_stack(&request.stack)?;
         let mut stack = StackRequest {
             stack: request.stack,
             networks: all(request.networks)?,
@@ -217,6 +283,7 @@ impl Inner {
         &self,
         request: pb::RollbackStackRequest,
     ) -> Result<pb::DeployStackResponse> {
+        self.expect_own_stack(&request.stack)?;
         let (view, stack) = (self.view(), &request.stack);
         let kept = pruned::list(&view, stack);
         let mut steps = Vec::new();
@@ -230,6 +297,8 @@ impl Inner {
                 None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
             });
         }
+        let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids())?;
+        self.check_restored_images(restored).await?;
         let actions = self.write(|view, ids| {
             let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;
             Found::default().complete(view, &*self.images, ids, &mut changes)?;
@@ -260,11 +329,16 @@ impl Inner {
         let info = request.image.ok_or_else(|| Error::invalid("the request has no image"))?;
         let info = ImageInfo::try_from(info)?;
         let (name, from) = (&request.name, &request.from);
+        let view = self.group.board().view();
+        if let Some(tenant) = self.stack.as_ref().and_then(|stack| view.tenant_of_stack(stack)) {
+            return self.put_tenant_image(tenant, name, from).await;
+        }
         hold_by_most(&self.group, &self.store, info.digest, name, from).await?;
         self.write(|view, ids| Ok((admit_put_image(view, name, info.clone(), ids)?, ()))).await
     }
 
     pub(super) async fn remove_stack(&self, stack: &str) -> Result<pb::RemoveStackResponse> {
+        self.expect_own_stack(stack)?;
         let actions = self.write(|view, _| {
             let (mut changes, actions) = admit_remove_stack(view, stack)?;
             changes.extend(pruned::forget(&self.view(), stack));
@@ -285,8 +359,8 @@ fn file_has_it(view: &View, made: &Action) -> Option<String> {
     let stack = view.stack_of(made.key).filter(|stack| !stack.is_empty())?;
     let (kind, _) = made.key.parts();
     Some(format!(
-        "if the compose file of {stack} has this {kind}, change it there too: the next deploy takes what \
-         it says"
+        "if the compose file of {stack} has this {kind}, change it there too: the next deploy \
+         overrides this change"
     ))
 }
 

@@ -1,128 +1,113 @@
-//! What a node is to run: all of it first, then the difference to what it was sent last.
+//! A node's stream of assignments: all of them first, then the changes since the last message.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use futures_util::stream::{self, Stream};
-use skep_api::{AssignmentItem, AssignmentKey, Assignments, AssignmentsKind};
-use skep_manager_core::{View, assignments, diff};
-use skep_wire::{SecretSealer, pb, to_status};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use skep_api::AssignmentItem;
+use skep_manager_core::{AssignedItem, AssignmentSet};
+use skep_wire::{SecretSealer, SharedItem, pb, to_status};
 use tokio::sync::watch;
-use tonic::Status;
+use tonic::{Request, Status};
 
+use super::feed::{Encoding, Latest};
 use super::{Inner, Talk, ended, removed};
-use crate::storage::Shown;
+use crate::response::Messages;
 
-/// Looks at what nodes are to run take one part in so many of a core, all nodes together: every write of
-/// the store makes each node's stream look, and others want to work, too.
-const SHARE: u32 = 8;
-/// Shorter rests than that are none, and no node waits longer for its tasks.
-const REST: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(1);
+/// The feature level from which nodes read packed items.
+const PACKED_LEVEL: u32 = 4;
 
-/// A stream of assignments.
-struct Told {
+struct Sender {
     inner: Arc<Inner>,
     talk: Talk,
-    /// Older nodes take secrets as they are.
+    /// Absent for nodes that do not offer a key.
     secrets: Option<SecretSealer>,
-    moved: watch::Receiver<Shown>,
-    /// What the node has, once it was told anything.
-    known: Option<BTreeMap<AssignmentKey, AssignmentItem>>,
-    /// How many messages it was sent.
-    sent: u64,
-    /// How long to wait before the next look.
-    rest: Option<Duration>,
+    reads_packed: bool,
+    latest: watch::Receiver<Latest>,
+    sent: Latest,
+    sequence: u64,
 }
 
-/// The messages for the node of a session. Each is made when the connection has room for it, from
-/// the store as it is then: nothing waits in a queue.
+/// The encoded messages for a session, each as fragments to concatenate. A message is built only when
+/// the connection has room for it. The stream always ends with an error.
 pub(super) fn messages(
-    inner: Arc<Inner>,
-    talk: Talk,
-    secrets: Option<SecretSealer>,
-) -> impl Stream<Item = Result<pb::AssignmentsMessage, Status>> + Send {
-    let moved = inner.group.board().watch();
-    let told = Told { inner, talk, secrets, moved, known: None, sent: 0, rest: None };
-    stream::try_unfold(told, |mut told| async move {
-        let message = told.next().await?;
-        Ok(Some((message, told)))
-    })
+    inner: &Arc<Inner>,
+    request: &Request<pb::AssignRequest>,
+) -> skep_api::Result<Messages<Vec<Bytes>>> {
+    let talk = inner.talk(request, &request.get_ref().session_id)?;
+    let secrets = SecretSealer::new(&request.get_ref().secrets_key)?;
+    let level = inner.group.board().view().node(talk.node).map(|node| node.description.level);
+    // Until the registration is stored, the level may be that of another binary.
+    let reads_packed =
+        level >= Some(PACKED_LEVEL) && !inner.sessions().is_registration_deferred(talk.node);
+    let (latest, inner) = (inner.feed.assignments(talk.node), inner.clone());
+    let sender = Sender { inner, talk, secrets, reads_packed, latest, sent: None, sequence: 0 };
+    let messages = stream::try_unfold(sender, |mut sender| async move {
+        let message = sender.next().await?;
+        Ok(Some((message, sender)))
+    });
+    Ok(messages.boxed())
 }
 
-impl Told {
-    async fn next(&mut self) -> Result<pb::AssignmentsMessage, Status> {
+impl Sender {
+    async fn next(&mut self) -> Result<Vec<Bytes>, Status> {
         loop {
-            if let Some(rest) = self.rest.take() {
-                tokio::select! {
-                    status = ended(&self.talk, &self.inner.stop) => return Err(status),
-                    () = tokio::time::sleep(rest) => {}
-                }
-            }
-            if self.talk.ended.is_cancelled() || self.inner.stop.is_cancelled() {
-                return Err(ended(&self.talk, &self.inner.stop).await);
-            }
-            let view = self.moved.borrow_and_update().view.clone();
-            if view.node(self.talk.node).is_none() {
-                return Err(to_status(&removed()));
-            }
-            let began = Instant::now();
-            let news = self.news(&view);
-            self.rest = rest(began.elapsed(), self.inner.sessions().count());
-            if let Some(news) = news {
-                let mut message = pb::AssignmentsMessage::from(&news);
-                message.applies_to = self.sent;
-                self.sent += 1;
-                message.results_in = self.sent;
-                if let Some(secrets) = &mut self.secrets {
-                    secrets.seal(&mut message)?;
-                }
-                return Ok(message);
-            }
-            tokio::select! {
+            let changed = tokio::select! {
+                biased;
                 status = ended(&self.talk, &self.inner.stop) => return Err(status),
-                _ = self.moved.changed() => {}
+                changed = self.latest.changed() => changed,
+            };
+            if changed.is_err() {
+                return Err(match self.inner.group.board().view().node(self.talk.node) {
+                    Some(_) => to_status(&super::SessionError::Invalid.into()),
+                    None => to_status(&removed()),
+                });
+            }
+            let Some(latest) = self.latest.borrow_and_update().clone() else { continue };
+            let message = self.encode(&latest)?;
+            self.sent = Some(latest);
+            if let Some(message) = message {
+                return Ok(message);
             }
         }
     }
 
-    /// What the node does not know yet.
-    fn news(&mut self, view: &View) -> Option<Assignments> {
-        let now = assignments(view, self.talk.node);
-        let news = match &self.known {
-            None => Assignments {
-                kind: AssignmentsKind::Complete,
-                set: now.values().cloned().collect(),
-                remove: Vec::new(),
-            },
-            Some(known) => diff(known, &now),
+    /// The message that brings the node to `latest`, unless it is there already.
+    fn encode(&mut self, latest: &AssignmentSet<Encoding>) -> Result<Option<Vec<Bytes>>, Status> {
+        let changes = latest.changes_since(self.sent.as_deref());
+        if changes.is_empty() && self.sent.is_some() {
+            return Ok(None);
+        }
+        let mut own = pb::AssignmentsMessage {
+            complete: self.sent.is_none(),
+            applies_to: self.sequence,
+            results_in: self.sequence + 1,
+            ..Default::default()
         };
-        self.known = Some(now);
-        let some = news.kind == AssignmentsKind::Complete
-            || !news.set.is_empty()
-            || !news.remove.is_empty();
-        some.then_some(news)
+        self.sequence += 1;
+        let mut fragments = vec![Bytes::new()];
+        for change in changes {
+            match (change.new, change.new.and_then(shared)) {
+                (None, _) => own.remove.push((&change.key).into()),
+                (Some(new), None) => own.set.push((&new.item).into()),
+                (_, Some(new)) if self.reads_packed => {
+                    fragments.push(new.packed(change.old.and_then(shared))?);
+                }
+                (_, Some(new)) => fragments.push(new.plain()),
+            }
+        }
+        if let Some(secrets) = &mut self.secrets {
+            secrets.seal(&mut own)?;
+        }
+        fragments[0] = own.encode_to_vec().into();
+        Ok(Some(fragments))
     }
 }
 
-/// How long the stream of one of so many nodes rests after a look that took so long.
-fn rest(took: Duration, nodes: usize) -> Option<Duration> {
-    let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-    let rest = took.saturating_mul(SHARE.saturating_mul(nodes)).min(*REST.end());
-    REST.contains(&rest).then_some(rest)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_more_nodes_there_are_the_longer_each_rests() {
-        let [short, long] = [50, 5000].map(Duration::from_micros);
-        assert_eq!(rest(short, 1), None);
-        assert_eq!(rest(short, 50), Some(Duration::from_millis(20)));
-        assert_eq!(rest(long, 1), Some(Duration::from_millis(40)));
-        assert_eq!(rest(long, 10_000), Some(Duration::from_secs(1)));
-    }
+/// The encoding that all streams use for an item. Secrets are encrypted for each stream instead.
+fn shared(assigned: &AssignedItem<Encoding>) -> Option<&SharedItem> {
+    let is_secret = matches!(assigned.item, AssignmentItem::Secret(..));
+    let cache = assigned.cache.as_ref().filter(|_| !is_secret)?;
+    Some(cache.get_or_init(|| SharedItem::new(&assigned.item)))
 }

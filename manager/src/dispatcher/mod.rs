@@ -5,32 +5,42 @@
 //! gets the difference to what it was sent last, and nothing is queued for it.
 
 mod assign;
+mod assign_route;
 mod clocks;
+mod feed;
+mod node_writes;
 mod reachability;
 mod reports;
 mod session;
 mod sessions;
+mod timing;
 mod uses;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
+use prost::Message;
 use skep_api::{
-    Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, NodeStatus,
-    Peer, Result, Skew, TaskReport, Time,
+    Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, NodeStatus, Peer,
+    Result, Skew, TaskReport, Time,
 };
-use skep_manager_core::{Change, Object, demand};
-use skep_wire::{SecretSealer, pb, to_status};
+use skep_manager_core::{Change, Object};
+use skep_wire::{pb, to_status};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
+use self::feed::Feed;
+use self::node_writes::NodeWrites;
 use self::reports::{REPORTS_MAX, Reports};
 use self::sessions::{Goodbye, Lost, Session, SessionError, Sessions};
+pub use self::timing::Heartbeats;
 use self::uses::Uses;
 use crate::clock;
 use crate::raft::{Group, ProposeError};
+use crate::relay::Relay;
 use crate::response::{Answer, Messages, answer};
 
 /// How often a node's object is written again because another writer was first. More than a few
@@ -51,7 +61,10 @@ struct Inner {
     ids: Mutex<IdGen>,
     /// A session was opened or ended: the next deadline may be another.
     moved: Notify,
+    feed: Feed,
+    nodes: Arc<NodeWrites>,
     reports: Reports,
+    relay: Relay,
     uses: Mutex<Uses>,
     /// The manager stops: streams end.
     stop: CancellationToken,
@@ -60,7 +73,10 @@ struct Inner {
 impl Dispatcher {
     pub(crate) fn new(group: Arc<Group>, ids: IdGen, stop: CancellationToken) -> Self {
         Self(Arc::new(Inner {
+            feed: Feed::default(),
+            nodes: NodeWrites::new(group.clone()),
             reports: Reports::new(group.clone()),
+            relay: Relay::new(group.clone()),
             uses: Mutex::default(),
             group,
             sessions: Mutex::default(),
@@ -68,6 +84,10 @@ impl Dispatcher {
             moved: Notify::new(),
             stop,
         }))
+    }
+
+    pub(crate) fn relay(&self) -> &Relay {
+        &self.0.relay
     }
 
     /// How many nodes have a session.
@@ -87,7 +107,7 @@ impl Dispatcher {
                 done => return done.map_err(Error::from),
             }
         }
-        Err(Error::internal("nodes are written too often to be written"))
+        Err(Error::internal("too many conflicting writes to nodes"))
     }
 
     /// This manager does not lead any more: its sessions end, and nodes open others elsewhere.
@@ -103,10 +123,10 @@ impl Dispatcher {
 
     async fn await_nodes(&self) -> std::result::Result<(), ProposeError> {
         let view = self.0.group.board().view();
-        let (now, period) = (self.0.now(), self.0.period());
+        let from = self.0.now().after(timing::jitter(&view));
         let mut changes = Vec::new();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
-            self.0.sessions().await_return(node.id, now, period);
+            self.0.sessions().await_return(node.id, from, view.heartbeat_period(node.id));
             // Of a swarm that was made in this moment all is written.
             if node.status.state == NodeState::Unknown && node.meta.updated_at == view.time() {
                 continue;
@@ -124,6 +144,11 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Keeps the sessions' streams up to date, until `end`.
+    pub(crate) async fn follow_store(self, end: CancellationToken) {
+        end.run_until_cancelled(self.0.feed.run(self.0.group.board())).await;
+    }
+
     /// Marks nodes down that miss their beats, until `end`.
     pub(crate) async fn watch_beats(self, end: CancellationToken) {
         let inner = &self.0;
@@ -134,17 +159,13 @@ impl Dispatcher {
                 () = inner.moved.notified() => {}
                 () = inner.sleep_until(deadline) => {}
             }
-            let (now, period) = (inner.now(), inner.period());
+            let now = inner.now();
             if deadline.is_some_and(|deadline| now.since(deadline.max(before)) > LATE_MAX) {
-                tracing::warn!(
-                    "this manager stood still: nodes that it did not hear are waited for"
-                );
-                inner.sessions().excuse(now, period);
+                tracing::warn!("this manager was paused; extending the heartbeat deadlines");
+                inner.sessions().excuse(now, |node| inner.period(node));
             }
             let lost = inner.sessions().expire(now);
-            for (node, why) in lost {
-                inner.lose(node, why).await;
-            }
+            join_all(lost.into_iter().map(|(node, why)| inner.lose(node, why))).await;
         }
     }
 }
@@ -158,10 +179,8 @@ impl Inner {
         self.group.board().clock.now()
     }
 
-    fn period(&self) -> Duration {
-        let view = self.group.board().view();
-        let period = view.cluster().map(|cluster| cluster.spec.heartbeat_period);
-        period.unwrap_or_else(|| ClusterSpec::default().heartbeat_period)
+    fn period(&self, node: Id<Node>) -> Duration {
+        self.group.board().view().heartbeat_period(node)
     }
 
     async fn sleep_until(&self, deadline: Option<skep_api::Time>) {
@@ -174,11 +193,11 @@ impl Inner {
     /// A node is down as far as managers know.
     async fn lose(&self, node: Id<Node>, why: Lost) {
         tracing::warn!(%node, reason = why.message(), "node is down");
-        let down = |status: &mut NodeStatus| {
+        let down = move |status: &mut NodeStatus| {
             status.state = NodeState::Down;
             status.message = why.message().to_owned();
         };
-        match self.update_node(node, |node| down(&mut node.status)).await {
+        match self.nodes.update(node, move |node| down(&mut node.status)).await {
             // A session that was opened while this was under way found the node ready, and wrote nothing:
             // the node is to open another.
             Ok(()) if self.sessions().is_open(node) => self.sessions().forget(node),
@@ -187,30 +206,11 @@ impl Inner {
                 self.sessions().forget(node);
             }
             Err(error) => {
-                tracing::error!(%node, %error, "the node's loss was not written, trying again");
-                let (now, period) = (self.now(), self.period());
+                tracing::error!(%node, %error, "cannot mark the node as down; retrying");
+                let (now, period) = (self.now(), self.period(node));
                 self.sessions().await_return(node, now, period);
             }
         }
-    }
-
-    /// Writes what `edit` makes of the node, if that is anything new.
-    async fn update_node(&self, id: Id<Node>, edit: impl Fn(&mut Node)) -> Result<()> {
-        for _ in 0..NODE_WRITES_MAX {
-            let view = self.group.board().view();
-            let stored = view.node(id).ok_or_else(removed)?;
-            let mut node = stored.clone();
-            edit(&mut node);
-            if node == *stored {
-                return Ok(());
-            }
-            match self.group.propose(vec![Change::Update(Object::Node(node))]).await {
-                Ok(_) => return Ok(()),
-                Err(ProposeError::Refused(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Err(Error::internal(format!("node {id} is written too often to be written")))
     }
 
     /// The node says what it is, and is ready.
@@ -220,14 +220,14 @@ impl Inner {
         description: NodeDescription,
         (addr, mesh_port): (String, u16),
     ) -> Result<()> {
-        let ready = |node: &mut Node| {
+        let ready = move |node: &mut Node| {
             node.description = description.clone();
             node.status.state = NodeState::Ready;
             node.status.message.clear();
             node.status.addr.clone_from(&addr);
             node.status.mesh_port = mesh_port;
         };
-        self.update_node(node, ready).await
+        self.nodes.update(node, ready).await
     }
 
     async fn open(&self, request: Request<pb::SessionRequest>) -> Result<Talk> {
@@ -240,16 +240,18 @@ impl Inner {
                 format!("invalid NodeID: expected={};received={node}", peer.node),
             ));
         }
-        let description = request.description.ok_or_else(|| {
-            Error::invalid("SessionRequest.description is missing: a node says what it is")
-        })?;
+        let description = request
+            .description
+            .ok_or_else(|| Error::invalid("SessionRequest.description is missing"))?;
         let description = NodeDescription::try_from(description)?;
         if self.group.board().view().node(node).is_none() {
             return Err(removed());
         }
         let id = self.ids.lock().unwrap_or_else(PoisonError::into_inner).next::<Session>();
-        let (now, period) = (self.now(), self.period());
-        let ended = self.sessions().open(node, id, now, period)?;
+        let (now, period) = (self.now(), self.period(node));
+        // The first heartbeat follows the registration, which is slow while all nodes reconnect.
+        let from = now.after(timing::jitter(&self.group.board().view()));
+        let ended = self.sessions().open(node, id, from, period)?;
         self.moved.notify_one();
         // No port above these exists.
         let mesh_port = u16::try_from(request.mesh_port).unwrap_or_default();
@@ -291,8 +293,11 @@ impl Inner {
         }
         self.compare_clock(talk.node, request.get_ref().clock);
         self.note_ways(talk.node, &request.get_ref().around);
-        let (now, period) = (self.now(), self.period());
+        let (now, period) = (self.now(), self.period(talk.node));
         self.sessions().beat(talk.id, now, period)?;
+        if self.sessions().is_period_shortened(talk.node, period) {
+            self.moved.notify_one();
+        }
         let random = self.ids.lock().unwrap_or_else(PoisonError::into_inner).below(256);
         Ok(sessions::next_beat(period, random as u8))
     }
@@ -312,10 +317,11 @@ impl Inner {
         self.note(node, move |status| status.clock = judged);
     }
 
-    /// Notes where a node's tasks reach others over TCP alone, for who looks at the node.
+    /// Notes in a node's status that the mesh cannot reach it, or that it has fallen back to TCP.
     fn note_ways(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
         let view = self.group.board().view();
-        let message = reachability::message(&view, around);
+        let message =
+            self.relay.status_message(node).unwrap_or_else(|| reachability::message(&view, around));
         if view.node(node).is_some_and(|node| node.status.message != message) {
             self.note(node, move |status| status.message.clone_from(&message));
         }
@@ -335,8 +341,8 @@ impl Inner {
             }
         };
         tokio::spawn(async move {
-            if let Err(error) = inner.update_node(node, edit).await {
-                tracing::debug!(%node, %error, "what a node's beat told was not written");
+            if let Err(error) = inner.nodes.update(node, edit).await {
+                tracing::debug!(%node, %error, "cannot record a node's heartbeat data");
             }
         });
     }
@@ -352,21 +358,14 @@ impl Inner {
         Ok(())
     }
 
-    /// Notes which services that sleep otherwise are used through a node.
+    /// Takes a node's load report for the services that sleep or autoscale.
     async fn note_use(&self, request: &Request<pb::TellUseRequest>) -> Result<()> {
         let node = self.talk(request, &request.get_ref().session_id)?.node;
         let (view, now) = (self.group.board().view(), self.now());
-        let mut changes = Vec::new();
-        for told in &request.get_ref().services {
-            // It may be gone by now.
-            let service = told.service.parse().ok().and_then(|id| view.service(id));
-            let Some(service) = service.filter(|service| service.scale_to_zero().is_some()) else {
-                continue;
-            };
+        let changes = {
             let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
-            let open = uses.add((service.id, node), told.open, now);
-            changes.extend(demand(&view, service.id, open, now));
-        }
+            uses.report(&view, node, request.get_ref(), now)
+        };
         self.reports.write(changes).await
     }
 
@@ -440,12 +439,12 @@ impl pb::dispatcher_server::Dispatcher for Dispatcher {
     }
 
     async fn assign(&self, request: Request<pb::AssignRequest>) -> Answer<Self::AssignStream> {
-        let stream = || -> Result<_> {
-            let talk = self.0.talk(&request, &request.get_ref().session_id)?;
-            let secrets = SecretSealer::new(&request.get_ref().secrets_key)?;
-            Ok(assign::messages(self.0.clone(), talk, secrets).boxed())
+        let decode = |fragments: Vec<bytes::Bytes>| {
+            let message = pb::AssignmentsMessage::decode(&fragments.concat()[..]);
+            message.map_err(|error| Status::internal(error.to_string()))
         };
-        answer(stream())
+        let messages = assign::messages(&self.0, &request);
+        answer(messages.map(|all| all.map(move |one| one.and_then(decode)).boxed()))
     }
 
     async fn goodbye(&self, request: Request<pb::GoodbyeRequest>) -> Answer<pb::GoodbyeResponse> {

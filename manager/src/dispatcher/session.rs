@@ -1,6 +1,7 @@
 //! What a node is told in its session besides its tasks: its object, the managers, the roots.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
 use skep_api::{Authority, Id, NodeRole, NodeSpec, Time};
@@ -10,8 +11,8 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::sessions::Session;
+use super::timing::jitter;
 use super::{Inner, Talk, ended, removed};
-use crate::storage::Shown;
 
 /// What a node acts on when it changes. Its status and its description are not of that kind.
 #[derive(Debug, Clone, PartialEq)]
@@ -21,20 +22,25 @@ struct News {
     managers: Vec<String>,
     roots: Vec<Vec<u8>>,
     renew: bool,
+    heartbeat: Duration,
+    jitter: Duration,
 }
 
 /// A session's stream. That it is dropped is how a broken connection shows.
 struct Telling {
     inner: Arc<Inner>,
     talk: Talk,
-    moved: watch::Receiver<Shown>,
+    moved: watch::Receiver<()>,
     told: Option<News>,
 }
 
 impl Drop for Telling {
     fn drop(&mut self) {
         let now = self.inner.now();
-        self.inner.sessions().closed(self.talk.id, now);
+        let view = self.inner.group.board().view();
+        // A node with its own period may be on a link where connections break and are slow to open.
+        let extra = jitter(&view) + view.own_heartbeat_period(self.talk.node).unwrap_or_default();
+        self.inner.sessions().closed(self.talk.id, now, extra);
         self.inner.moved.notify_one();
     }
 }
@@ -44,7 +50,7 @@ pub(super) fn messages(
     inner: Arc<Inner>,
     talk: Talk,
 ) -> impl Stream<Item = Result<pb::SessionMessage, Status>> + Send {
-    let moved = inner.group.board().watch();
+    let moved = inner.feed.session(talk.node);
     let telling = Telling { inner, talk, moved, told: None };
     stream::try_unfold(telling, |mut telling| async move {
         let message = telling.next().await?;
@@ -55,7 +61,8 @@ pub(super) fn messages(
 impl Telling {
     async fn next(&mut self) -> Result<pb::SessionMessage, Status> {
         loop {
-            let view = self.moved.borrow_and_update().view.clone();
+            self.moved.mark_unchanged();
+            let view = self.inner.group.board().view();
             let now = self.inner.now();
             let Some(news) = news(&view, &self.talk, now) else {
                 return Err(to_status(&removed()));
@@ -80,12 +87,13 @@ impl Telling {
 fn news(view: &View, talk: &Talk, now: Time) -> Option<News> {
     let node = view.node(talk.node)?;
     let roots = view.authority().map(Authority::roots).unwrap_or_default();
-    let seats = view.nodes().filter_map(|node| node.seat.as_ref());
     Some(News {
         spec: node.spec.clone(),
         role: node.role,
-        managers: seats.map(|seat| seat.addr.clone()).collect(),
+        managers: super::reachability::manager_addresses(view),
         roots,
+        heartbeat: view.heartbeat_period(talk.node),
+        jitter: jitter(view),
         renew: renew_at(view, talk.node).is_some_and(|at| at <= now),
     })
 }
@@ -98,5 +106,7 @@ fn message(view: &View, talk: &Talk, news: &News) -> pb::SessionMessage {
         managers: news.managers.clone(),
         roots: news.roots.clone(),
         renew: news.renew,
+        heartbeat_ns: u64::try_from(news.heartbeat.as_nanos()).unwrap_or(u64::MAX),
+        reconnect_jitter_ns: u64::try_from(news.jitter.as_nanos()).unwrap_or(u64::MAX),
     }
 }

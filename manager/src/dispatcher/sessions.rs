@@ -5,10 +5,10 @@
 //! | a node opens a session | the one it had is invalid, its streams end |
 //! | a beat | it is believed for three periods more |
 //! | three periods without a beat | it is down: its session ends, later calls say so |
-//! | the session's stream breaks off | two seconds, unless it opens another |
+//! | the session's stream breaks off | two seconds and the reconnection jitter, unless it opens another |
 //! | it says goodbye | it is down at once, or after half a minute if it said that it comes back |
 //! | the manager itself stood still | nodes that it missed have two periods to be heard |
-//! | a manager begins to lead | every node that is not down has six periods to open a session |
+//! | a manager begins to lead | every node that is not down has six periods and the jitter to open a session |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -115,6 +115,8 @@ struct Seat {
     clock: Option<Skew>,
     /// Its registration was not stored because the disk was full.
     registration_deferred: bool,
+    /// The period that its deadline was computed from.
+    period: Duration,
 }
 
 /// A session and the end of its streams.
@@ -152,6 +154,7 @@ impl Sessions {
         }
         seat.opened.push_back(now);
         seat.registration_deferred = false;
+        seat.period = period;
         seat.deadline = Some((grace(now, period), Lost::Beats));
         let ended = CancellationToken::new();
         if let Some(before) = seat.session.replace(Open { id, ended: ended.clone() }) {
@@ -185,22 +188,28 @@ impl Sessions {
         Ok(())
     }
 
+    /// Records the node's period. If it became shorter, the next deadline may have moved forward.
+    pub(crate) fn is_period_shortened(&mut self, node: Id<Node>, period: Duration) -> bool {
+        let seat = self.nodes.get_mut(&node);
+        seat.is_some_and(|seat| std::mem::replace(&mut seat.period, period) > period)
+    }
+
     /// How wrong the node's clock is, that was seen to be so far off now.
     pub(crate) fn judge_clock(&mut self, node: Id<Node>, seen: Skew) -> Skew {
         let before = self.nodes.get_mut(&node).and_then(|seat| seat.clock.replace(seen));
         clocks::judge(before, seen)
     }
 
-    /// The session's stream broke off.
-    pub(crate) fn closed(&mut self, id: Id<Session>, now: Time) {
+    /// The session's stream broke off. The node may need `extra` time to reconnect.
+    pub(crate) fn closed(&mut self, id: Id<Session>, now: Time, extra: Duration) {
         let seat = self.ids.get(&id).and_then(|node| self.nodes.get_mut(node));
         let Some(seat) = seat else { return };
         let latest = now.after(CLOSED_GRACE);
-        if let Some((deadline, why)) = &mut seat.deadline
-            && *deadline > latest
-        {
+        let Some((deadline, why)) = &mut seat.deadline else { return };
+        if *deadline > latest {
             (*deadline, *why) = (latest, Lost::Closed);
         }
+        *deadline = deadline.after(extra);
     }
 
     /// The node ends its session itself.
@@ -256,11 +265,10 @@ impl Sessions {
     }
 
     /// This manager stood still: what nodes sent it meanwhile waits to be read.
-    pub(crate) fn excuse(&mut self, now: Time, period: Duration) {
-        let earliest = now.after(period.saturating_mul(2));
-        for (deadline, why) in self.nodes.values_mut().filter_map(|seat| seat.deadline.as_mut()) {
-            if matches!(why, Lost::Beats | Lost::Return) {
-                *deadline = earliest.max(*deadline);
+    pub(crate) fn excuse(&mut self, now: Time, period: impl Fn(Id<Node>) -> Duration) {
+        for (node, seat) in &mut self.nodes {
+            if let Some((deadline, Lost::Beats | Lost::Return)) = &mut seat.deadline {
+                *deadline = now.after(period(*node).saturating_mul(2)).max(*deadline);
             }
         }
     }
@@ -353,7 +361,7 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.open(node(1), session(10), at(0), PERIOD).expect("opens");
         sessions.open(node(2), session(20), at(0), PERIOD).expect("opens");
-        sessions.excuse(at(9000), PERIOD);
+        sessions.excuse(at(9000), |_| PERIOD);
         assert_eq!(sessions.expire(at(9000)), []);
         sessions.beat(session(10), at(9001), PERIOD).expect("it had come in time");
         assert_eq!(sessions.expire(at(11_000)), [(node(2), Lost::Beats)]);
@@ -373,16 +381,24 @@ mod tests {
     fn a_node_whose_stream_broke_off_has_two_seconds() {
         let mut sessions = Sessions::default();
         sessions.open(node(1), session(10), at(0), PERIOD).expect("opens");
-        sessions.closed(session(10), at(500));
+        sessions.closed(session(10), at(500), Duration::ZERO);
         assert_eq!(sessions.next_deadline(), Some(at(2500)));
         sessions.open(node(1), session(11), at(1000), PERIOD).expect("it is back");
-        sessions.closed(session(10), at(1100));
+        sessions.closed(session(10), at(1100), Duration::ZERO);
         assert_eq!(sessions.next_deadline(), Some(at(4000)), "that was the session before");
-        sessions.closed(session(11), at(3500));
+        sessions.closed(session(11), at(3500), Duration::ZERO);
         assert_eq!(sessions.next_deadline(), Some(at(4000)), "the beats are missed before that");
         sessions.beat(session(11), at(3900), PERIOD).expect("alive");
-        sessions.closed(session(11), at(4000));
+        sessions.closed(session(11), at(4000), Duration::ZERO);
         assert_eq!(sessions.expire(at(6000)), [(node(1), Lost::Closed)]);
+    }
+
+    #[test]
+    fn a_node_is_not_lost_while_it_waits_for_its_turn_to_reconnect() {
+        let mut sessions = Sessions::default();
+        sessions.open(node(1), session(10), at(0), PERIOD).expect("opens");
+        sessions.closed(session(10), at(500), Duration::from_secs(8));
+        assert_eq!(sessions.next_deadline(), Some(at(10_500)));
     }
 
     #[test]
@@ -393,7 +409,7 @@ mod tests {
             sessions.goodbye(session(n), how, at(1)).expect("said");
             assert!(open.is_cancelled());
             assert_eq!(sessions.beat(session(n), at(2), PERIOD), Err(SessionError::Invalid));
-            sessions.closed(session(n), at(3));
+            sessions.closed(session(n), at(3), Duration::ZERO);
         }
         assert_eq!(sessions.expire(at(1)), [(node(1), Lost::Stopped)]);
         sessions.open(node(3), session(30), at(10_000), PERIOD).expect("back");

@@ -11,13 +11,32 @@ use super::{Blobs, digest, pieces, run_by};
 use crate::control::CompiledImage;
 use crate::response::Messages;
 
+/// Compiled code and its proof.
+pub(super) enum Code {
+    Local(CompiledImage),
+    /// From another manager: first the proof, then the code.
+    Relayed(Messages<pb::BlobPiece>),
+}
+
+impl Code {
+    pub(super) fn into_stream(self) -> Messages<pb::BlobPiece> {
+        match self {
+            Self::Local(CompiledImage { proof, file }) => {
+                let proof = Ok(pb::BlobPiece { data: proof.encode_to_vec() });
+                stream::iter([proof]).chain(pieces(tokio::fs::File::from_std(file))).boxed()
+            }
+            Self::Relayed(pieces) => pieces,
+        }
+    }
+}
+
 impl Blobs {
     /// The code of an image that the caller's tasks run, with the proof of who made it.
     pub(super) async fn code(
         &self,
         caller: Option<Caller>,
         request: &pb::GetBlobRequest,
-    ) -> Result<Messages<pb::BlobPiece>> {
+    ) -> Result<Code> {
         let image = digest(&request.image)?;
         let view = self.group.board().view();
         let node = asker(caller, &request.node_id)?;
@@ -30,17 +49,14 @@ impl Blobs {
             // If this fails, the image may still be at its registry.
             self.repair(image, blob).await;
         }
+        self.pull_for(node, image).await?;
         // Older nodes name no component: their images have only one.
         let part = (!request.blob.is_empty()).then(|| digest(&request.blob)).transpose()?;
         let made = self.images.compile_part(&component.image, part, auth, &request.engine).await;
         match made {
-            Ok(CompiledImage { proof, file }) => {
-                let proof = Ok(pb::BlobPiece { data: proof.encode_to_vec() });
-                let code = pieces(tokio::fs::File::from_std(file));
-                Ok(stream::iter([proof]).chain(code).boxed())
-            }
+            Ok(compiled) => Ok(Code::Local(compiled)),
             Err(error) if error.kind == ErrorKind::Unavailable && request.node_id.is_empty() => {
-                self.ask_others(&view, node, request, error).await
+                self.ask_others(&view, node, request, error).await.map(Code::Relayed)
             }
             Err(error) => Err(error),
         }
@@ -56,7 +72,7 @@ impl Blobs {
     ) -> Result<Messages<pb::BlobPiece>> {
         let mut refusals = vec![own.to_string()];
         let seats = view.nodes().filter_map(|node| node.seat.as_ref());
-        for seat in seats.filter(|seat| seat.addr != self.group.member.addr) {
+        for seat in seats.filter(|seat| seat.addr != self.group.member.addr()) {
             let request = pb::GetBlobRequest { node_id: node.to_string(), ..request.clone() };
             match BlobsClient::new(self.group.member.links.to(&seat.addr)).get(request).await {
                 Ok(pieces) => return Ok(pieces.into_inner().boxed()),
@@ -64,10 +80,8 @@ impl Blobs {
             }
         }
         let message = format!("no manager compiles for this node: {}", refusals.join("; "));
-        Err(Error::new(ErrorKind::Unavailable, message).hint(
-            "have one manager run the version of skep that this node does, built with `--features \
-             all-arch` if their machines differ",
-        ))
+        Err(Error::new(ErrorKind::Unavailable, message)
+            .hint("run this node's version of Skep on at least one manager"))
     }
 }
 
@@ -77,7 +91,10 @@ fn asker(caller: Option<Caller>, on_behalf_of: &str) -> Result<Id<Node>> {
         Some(Caller::Node(peer)) if on_behalf_of.is_empty() => Ok(peer.node),
         Some(Caller::Node(peer)) if peer.role == NodeRole::Manager => on_behalf_of
             .parse()
-            .map_err(|_| Error::invalid(format!("`{on_behalf_of}` is no id of a node"))),
-        _ => Err(Error::new(ErrorKind::PermissionDenied, "this is for nodes of the swarm")),
+            .map_err(|_| Error::invalid(format!("`{on_behalf_of}` is not a node ID"))),
+        _ => Err(Error::new(
+            ErrorKind::PermissionDenied,
+            "only nodes of the swarm may call this method",
+        )),
     }
 }

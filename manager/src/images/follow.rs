@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Digest, Id, Image};
-use skep_images::{Force, ImageStore};
+use skep_images::ImageStore;
 use skep_manager_core::View;
 use tokio_util::sync::CancellationToken;
 
-use super::Manager;
+use super::{download, tenant_store};
 use crate::raft::Group;
 
 /// How long to wait before what could not be fetched is tried again.
@@ -32,19 +32,20 @@ pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: Cancellat
         if listed != known {
             for (name, _) in known.iter().filter(|(id, _)| !listed.contains_key(id)).map(|(_, n)| n)
             {
-                forget(&store, name).await;
+                forget(&store, &view, name).await;
             }
             for (name, image) in
                 listed.values().filter(|listed| !known.values().any(|k| k == *listed))
             {
                 complete &= fetch(&group, &store, &view, name, *image).await;
+                complete &= claim(&store, &view, name).await.is_ok();
             }
         }
         if complete {
             known = listed;
         } else if !lacking {
             // Told once: nobody may have them any more until they are loaded again.
-            tracing::warn!("images are missing here that no manager gives, trying again");
+            tracing::warn!("cannot fetch missing images from other managers; retrying");
         }
         lacking = !complete;
         tokio::select! {
@@ -59,12 +60,20 @@ fn names(view: &View) -> Names {
     view.images().map(|image| (image.id, (image.name.clone(), image.info.digest))).collect()
 }
 
-async fn forget(store: &ImageStore, name: &str) {
-    match store.remove(name, Force::No).await {
-        Ok(_) => {}
-        // It was never here, or a user was first.
-        Err(error) => tracing::debug!(name, %error, "a removed image's name stays"),
+async fn forget(store: &ImageStore, view: &View, name: &str) {
+    if let Err(error) = store.remove_name(name, view.images_needed(None)).await {
+        tracing::debug!(name, %error, "cannot delete the name of a removed image");
     }
+}
+
+/// Charges a tenant's image to it on this manager too.
+async fn claim(store: &ImageStore, view: &View, name: &str) -> skep_api::Result<()> {
+    if let Some(image) = view.image_named(name)
+        && let Some(tenant) = view.tenant_of_stack(&image.meta.stack)
+    {
+        tenant_store(view, store, tenant).await?.claim(image.info.digest).await?;
+    }
+    Ok(())
 }
 
 /// Fetches the image that a service names if the store lists it and this manager lacks it: most of the
@@ -104,13 +113,12 @@ async fn fetch(group: &Group, store: &ImageStore, view: &View, name: &str, image
         return true;
     }
     let others = view.nodes().filter_map(|node| node.seat.as_ref());
-    for seat in others.filter(|seat| seat.addr != group.member.addr) {
-        let source = Manager::at(group.member.links.to(&seat.addr), image);
-        match store.adopt(image, Some(name), &source).await {
-            Ok(_) => return true,
-            Err(error) => tracing::debug!(name, from = seat.addr, %error, "an image was not had"),
+    for seat in others.filter(|seat| seat.addr != group.member.addr()) {
+        match download(group.member.links.to(&seat.addr), store, image, Some(name)).await {
+            Ok(()) => return true,
+            Err(error) => tracing::debug!(name, from = seat.addr, %error, "cannot fetch an image"),
         }
     }
-    tracing::debug!(name, %image, "no manager gave this image");
+    tracing::debug!(name, %image, "no manager provided this image");
     false
 }

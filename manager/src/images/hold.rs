@@ -1,7 +1,6 @@
 //! A load is answered when most managers hold the image.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -10,11 +9,8 @@ use skep_images::ImageStore;
 use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{from_status, pb};
 
-use super::Manager;
+use super::download;
 use crate::raft::Group;
-
-/// How long the managers have to fetch an image: the largest needs 20 Mbit/s then.
-const HOLD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Has the managers fetch an image from the one at `from`, and comes back when most of them hold it.
 /// The others go on with it.
@@ -47,10 +43,13 @@ pub(crate) async fn hold_by_most(
             Some(Ok(Err(error))) => last = Some(error),
             Some(Err(_)) => {}
             None => {
-                let text = format!("{held} of {} managers hold the image, most must", seats.len());
+                let text = format!(
+                    "{held} of {} managers hold the image, but a majority is required",
+                    seats.len()
+                );
                 let why = last.map(|error| format!(": {error}")).unwrap_or_default();
                 return Err(Error::new(ErrorKind::Unavailable, format!("{text}{why}")).hint(
-                    "look at `skep node ls`: are the managers reachable? then load it again",
+                    "check with `skep node ls` that the managers are reachable, then load it again",
                 ));
             }
         }
@@ -66,16 +65,12 @@ async fn hold(
     name: &str,
     from: &str,
 ) -> Result<()> {
-    if seat == group.member.addr {
-        let source = Manager::at(group.member.links.to(from), image);
-        store.adopt(image, Some(name), &source).await?;
-        return Ok(());
+    if seat == group.member.addr() {
+        return download(group.member.links.to(from), store, image, Some(name)).await;
     }
     let request =
         pb::HoldRequest { image: image.0.to_vec(), name: name.to_owned(), from: from.to_owned() };
     let mut peer = BlobsClient::new(group.member.links.to(seat));
-    match tokio::time::timeout(HOLD_TIMEOUT, peer.hold(request)).await {
-        Ok(answer) => answer.map(drop).map_err(|status| from_status(&status)),
-        Err(_) => Err(Error::new(ErrorKind::Unavailable, format!("manager {seat} did not answer"))),
-    }
+    // The peer gives up on a transfer that stalls, and keep-alives detect a peer that is gone.
+    peer.hold(request).await.map(drop).map_err(|status| from_status(&status))
 }

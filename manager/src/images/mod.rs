@@ -7,14 +7,20 @@
 mod compile;
 mod follow;
 mod hold;
+mod transfers;
 
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use skep_api::{Caller, ComponentSpec, Digest, Error, ErrorKind, Id, Node, NodeRole, Result};
-use skep_images::{BlobSource, ImageStore, Pieces};
+use skep_api::{
+    Caller, ComponentSpec, Digest, Error, ErrorKind, Id, ImageInfo, Node, NodeRole, Result,
+    SecretBytes, Tenant,
+};
+use skep_images::{Auth, BlobSource, Downloader, ImageStore, Pieces, Silent};
 use skep_manager_core::View;
 use skep_wire::pb::blobs_client::BlobsClient;
 use skep_wire::{pb, to_status};
@@ -24,6 +30,7 @@ use tonic::{Request, Response};
 
 pub(crate) use self::follow::{fetch_listed, follow, listed};
 pub(crate) use self::hold::hold_by_most;
+pub(crate) use self::transfers::Transfers;
 use crate::control::ResolveImage;
 use crate::raft::Group;
 use crate::response::{Answer, Messages, answer};
@@ -49,6 +56,19 @@ impl Blobs {
         caller: Option<Caller>,
         request: &pb::GetBlobRequest,
     ) -> Result<Messages<pb::BlobPiece>> {
+        let path = self.locate(caller, request).await?;
+        let file = tokio::fs::File::open(&path).await.map_err(|error| {
+            Error::internal(format!("cannot read `{}`: {error}", path.display()))
+        })?;
+        Ok(pieces(file))
+    }
+
+    /// The file of a blob that the caller may have.
+    async fn locate(
+        &self,
+        caller: Option<Caller>,
+        request: &pb::GetBlobRequest,
+    ) -> Result<PathBuf> {
         let (image, blob) = (digest(&request.image)?, digest(&request.blob)?);
         let missing = || Error::not_found(format!("No such image: {image}"));
         if !may_have(&self.group.board().view(), caller, image) {
@@ -62,11 +82,31 @@ impl Blobs {
             let message = "no manager has an undamaged copy; load or pull the image again";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        let path = self.store.blob(&blob).ok_or_else(missing)?;
-        let file = tokio::fs::File::open(&path).await.map_err(|error| {
-            Error::internal(format!("can't read `{}`: {error}", path.display()))
-        })?;
-        Ok(pieces(file))
+        self.store.blob(&blob).ok_or_else(missing)
+    }
+
+    /// Fetches the image of a node's task, with the login and the registry policy of its service.
+    async fn pull_for(&self, node: Id<Node>, image: Digest) -> Result<()> {
+        let (view, pinned) = (self.group.board().view(), format!("@{image}"));
+        let found = view.tasks_on(node).filter(|task| task.is_active()).find_map(|task| {
+            let component = &view.spec_of(task)?.task.component;
+            component.image.ends_with(&pinned).then_some((view.service(task.service)?, component))
+        });
+        let (service, component) =
+            found.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
+        let name = component.image.trim_end_matches(pinned.as_str());
+        fetch_listed(&self.group, &self.store, name).await;
+        if self.store.is_intact(&component.image).await {
+            return Ok(());
+        }
+        let store = match view.tenant_of_stack(&service.meta.stack) {
+            Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
+            None => self.store.clone(),
+        };
+        store
+            .pull(&component.image, &credentials(component.registry_auth.as_ref())?, &Silent)
+            .await?;
+        Ok(())
     }
 
     /// Replaces a damaged blob with another manager's copy. Returns whether it is intact now.
@@ -77,7 +117,7 @@ impl Blobs {
         tracing::warn!(%image, %blob, "a blob is damaged and is fetched from another manager");
         let view = self.group.board().view();
         let seats = view.nodes().filter_map(|node| node.seat.as_ref());
-        for seat in seats.filter(|seat| seat.addr != self.group.member.addr) {
+        for seat in seats.filter(|seat| seat.addr != self.group.member.addr()) {
             let source = Manager::at(self.group.member.links.to(&seat.addr), image);
             if self.store.restore_blob(blob, &source).await.is_ok() {
                 return true;
@@ -88,11 +128,56 @@ impl Blobs {
 
     async fn hold(&self, request: &pb::HoldRequest) -> Result<()> {
         let image = digest(&request.image)?;
-        let source = Manager::at(self.group.member.links.to(&request.from), image);
         let name = (!request.name.is_empty()).then_some(request.name.as_str());
-        self.store.adopt(image, name, &source).await?;
-        Ok(())
+        download(self.group.member.links.to(&request.from), &self.store, image, name).await
     }
+}
+
+/// The image store as a tenant uses it, after evicting images that the tenant no longer needs.
+pub async fn tenant_store(view: &View, store: &ImageStore, tenant: &Tenant) -> Result<ImageStore> {
+    let store = store.for_tenant(&tenant.storage());
+    store.make_room(view.images_needed(Some(tenant)), view.images_needed(None)).await?;
+    Ok(store)
+}
+
+/// The image that the tenant with this id loaded on this manager as `name`.
+pub(crate) fn loaded(store: &ImageStore, name: &str, tenant: &str) -> Result<ImageInfo> {
+    let is_own = |(full, image): &(String, ImageInfo)| {
+        full == name && store.is_claimed(tenant, &image.digest)
+    };
+    let missing = || Error::not_found(format!("No such image: {}", skep_api::excerpt(name)));
+    store.loaded(name).filter(is_own).map(|(_, image)| image).ok_or_else(missing)
+}
+
+/// Decodes a service's registry login.
+pub(crate) fn credentials(login: Option<&SecretBytes>) -> Result<Auth> {
+    match login.map(SecretBytes::expose).filter(|header| !header.is_empty()) {
+        Some(header) => Ok(Auth::from_header(&String::from_utf8_lossy(header))?),
+        None => Ok(Auth::FromConfig),
+    }
+}
+
+/// Downloads an image from another manager, as a delta against the last one of its repository. It
+/// fails at the first interruption, so that the caller can resume from a different manager.
+async fn download(
+    from: Channel,
+    store: &ImageStore,
+    image: Digest,
+    name: Option<&str>,
+) -> Result<()> {
+    let repository = name.and_then(|name| Some(&name[..=name.rfind(':')?]));
+    let is_related =
+        |tag: &String| repository.is_some_and(|repository| tag.starts_with(repository));
+    let related = store.list().into_iter().filter(|held| held.tags.iter().any(is_related));
+    let base = related.max_by_key(|held| held.created_secs);
+    let request = pb::OpenTransferRequest {
+        image: image.0.to_vec(),
+        base_images: Vec::from_iter(base.map(|base| base.digest.0.to_vec())),
+        local_only: true,
+        ..Default::default()
+    };
+    Downloader::new(store.clone(), from, Duration::ZERO).image(request, name, &Silent).await?;
+    Ok(())
 }
 
 /// What a file holds, piece by piece.
@@ -123,7 +208,7 @@ fn digest(bytes: &[u8]) -> Result<Digest> {
     digest.map_err(|_| Error::invalid(format!("a digest has 32 bytes, not {}", bytes.len())))
 }
 
-/// A manager that an image is fetched from.
+/// A manager that a damaged blob is restored from.
 pub(crate) struct Manager {
     channel: Channel,
     image: Digest,
@@ -155,7 +240,7 @@ impl pb::blobs_server::Blobs for Blobs {
         let request = request.get_ref();
         answer(match request.engine.as_str() {
             "" => self.open(caller, request).await,
-            _ => self.code(caller, request).await,
+            _ => self.code(caller, request).await.map(compile::Code::into_stream),
         })
     }
 

@@ -12,6 +12,10 @@ use crate::load::Queue;
 
 /// How many readings are open at once. A person has one or two; each may involve every node.
 const READINGS_MAX: usize = 256;
+/// The readings of one tenant, which count separately: a few terminals and browser tabs.
+const TENANT_READINGS_MAX: usize = 8;
+/// The readings of all tenants together: enough for 256 tenants at their limit.
+const ALL_TENANT_READINGS_MAX: usize = 2048;
 /// How many messages of one reading may wait for its reader, each at most some 256 KiB.
 const MESSAGES_MAX: usize = 4;
 
@@ -30,6 +34,8 @@ struct State {
 
 /// An open reading.
 struct Open {
+    /// The ID of the tenant that reads.
+    tenant: Option<String>,
     request: pb::LogsRequest,
     wanted: Wanted,
     /// Taken when nothing more is to come; who publishes holds copies until it is done.
@@ -58,6 +64,13 @@ struct Wanted {
 }
 
 impl Wanted {
+    /// Whether `node` is one of [`Self::nodes`], without visiting other nodes' tasks.
+    fn includes(&self, view: &View, node: Id<Node>) -> bool {
+        let mut assigned = view.tasks_on(node).filter(|t| t.status.state >= TaskState::Assigned);
+        self.of_all.and(view.node(node)).is_some()
+            || assigned.any(|t| self.services.contains(&t.service) || self.tasks.contains(&t.id))
+    }
+
     /// The nodes with such tasks, those that ended among them.
     fn nodes(&self, view: &View) -> BTreeSet<Id<Node>> {
         if self.of_all.is_some() {
@@ -146,16 +159,27 @@ impl Broker {
 
     /// Those that are open.
     pub(super) fn readings(&self) -> Queue {
-        Queue { length: lock(&self.state).open.len(), limit: READINGS_MAX }
+        let length = lock(&self.state).open.values().filter(|open| open.tenant.is_none()).count();
+        Queue { length, limit: READINGS_MAX }
     }
 
-    /// Begins a reading.
-    pub(super) fn open(&self, view: &View, mut request: pb::LogsRequest) -> Result<Reading> {
+    #[cfg(test)]
+    pub(super) fn open(&self, view: &View, request: pb::LogsRequest) -> Result<Reading> {
+        self.open_for(view, None, request)
+    }
+
+    /// Begins a reading, within the limits of `tenant` if there is one.
+    pub(super) fn open_for(
+        &self,
+        view: &View,
+        tenant: Option<&skep_api::Tenant>,
+        mut request: pb::LogsRequest,
+    ) -> Result<Reading> {
         let of_all = match (request.volumes, request.ways, request.usage()) {
             (true, ..) => Some("its volumes are not listed"),
-            (_, true, _) => Some("its ways to others are not known"),
+            (_, true, _) => Some("its links to other nodes are unknown"),
             (.., pb::UsageOf::UsageNow | pb::UsageOf::UsageHour) => {
-                Some("what it uses is not known")
+                Some("its resource usage is unknown")
             }
             _ if request.stdout || request.stderr => None,
             _ => return Err(Error::invalid("you must choose at least one stream")),
@@ -177,11 +201,19 @@ impl Broker {
         };
         let (sender, lines) = mpsc::channel(MESSAGES_MAX);
         let nodes = wanted.nodes(view).into_iter().map(|node| (node, Progress::Expected)).collect();
-        let mut open = Open { request, wanted, sender: Some(sender), nodes };
+        let tenant = tenant.map(|tenant| tenant.id.clone());
+        let mut open = Open { request, tenant, wanted, sender: Some(sender), nodes };
         open.close_if_done();
         let mut state = lock(&self.state);
-        if state.open.len() >= READINGS_MAX {
-            let text = format!("logs are read by {READINGS_MAX} already, no more can at once");
+        let others = state.open.values().map(|other| &other.tenant);
+        let own = others.clone().filter(|other| **other == open.tenant).count();
+        let (count, limit) = match open.tenant {
+            None => (own, READINGS_MAX),
+            Some(_) if own >= TENANT_READINGS_MAX => (own, TENANT_READINGS_MAX),
+            Some(_) => (others.flatten().count(), ALL_TENANT_READINGS_MAX),
+        };
+        if count >= limit {
+            let text = format!("the limit of {limit} concurrent log streams is reached");
             return Err(
                 Error::new(ErrorKind::Unavailable, text).hint("try again when one has ended")
             );
@@ -251,7 +283,7 @@ impl Broker {
     /// The way from a node to a reader.
     pub(super) fn publisher(&self, id: u64, node: Id<Node>) -> Result<Publisher> {
         let mut state = lock(&self.state);
-        let gone = || Error::not_found(format!("nobody reads {id} any more"));
+        let gone = || Error::not_found(format!("log stream {id} is closed"));
         let open = state.open.get_mut(&id).ok_or_else(gone)?;
         // Only who was asked, and once.
         match open.nodes.get_mut(&node) {
@@ -271,7 +303,7 @@ impl Open {
             Some(Progress::Expected) => true,
             Some(Progress::Publishing) => false,
             Some(Progress::Done) => self.asks_again(),
-            None => self.request.follow && self.wanted.nodes(view).contains(&node),
+            None => self.request.follow && self.wanted.includes(view, node),
         }
     }
 }

@@ -69,7 +69,7 @@ pub(crate) fn node<T>(request: &Request<T>) -> Result<Id<Node>> {
 fn is_of(view: &View, stack: &str, request: &pb::LogsRequest) -> Result<()> {
     let services = request.services.iter().map(|id| id.parse().map(Key::Service));
     let tasks = request.tasks.iter().map(|id| id.parse().map(Key::Task));
-    let is_own = |key: &Key| view.stack_of(*key) == Some(stack);
+    let is_own = |key: &Key| view.stack_of(*key).is_some_and(|of| view.is_in_scope(stack, of));
     let mut named = services.chain(tasks).map(|key| key.ok().filter(is_own));
     let wants_nodes = request.volumes || request.ways;
     if !wants_nodes && request.usage() != pb::UsageOf::UsageNone {
@@ -86,10 +86,13 @@ fn is_of(view: &View, stack: &str, request: &pb::LogsRequest) -> Result<()> {
 
 /// Leaves of what nodes use that which the tasks of one stack do: all that its people see.
 fn leave_part(view: &View, stack: &str, usage: &mut [pb::NodeUsage]) {
-    let is_own = |key: Option<Key>| key.and_then(|key| view.stack_of(key)) == Some(stack);
+    let is_own = |key: Option<Key>| {
+        key.and_then(|key| view.stack_of(key)).is_some_and(|of| view.is_in_scope(stack, of))
+    };
     let is_service = |id: &str| is_own(id.parse().ok().map(Key::Service));
     for node in usage {
         node.services.retain(|of| is_service(&of.service));
+        node.tenants.retain(|id, _| view.tenant_of_stack(stack).is_some_and(|own| own.id == *id));
         node.tasks.retain(|of| is_own(of.task.parse().ok().map(Key::Task)));
         node.calls.retain(|calls| is_service(&calls.from) && is_service(&calls.to));
         node.usage = Some(node.services.iter().filter_map(|of| of.usage).sum());
@@ -111,7 +114,7 @@ fn is_kept(view: &View, request: &pb::LogsRequest) -> Result<()> {
         true => {
             let text = "configured logging driver does not support reading";
             Err(Error::new(ErrorKind::Unimplemented, text)
-                .hint("the log driver is `none`: what the tasks write is not kept"))
+                .hint("the log driver is `none`, so task output is discarded"))
         }
         false => Ok(()),
     }
@@ -154,11 +157,13 @@ fn wanted(
             if let Some(message) = inner.broker.news(&view, node, &mut told) {
                 return Ok(Some((message, (inner, moved, told))));
             }
+            drop(view);
             tokio::select! {
                 () = inner.stop.cancelled() => {
                     return Err(Status::unavailable("the manager stops"));
                 }
-                _ = moved.0.changed() => {}
+                // A write matters only to a reading that this node is not part of yet.
+                _ = moved.0.changed(), if inner.broker.readings().length > told.len() => {}
                 _ = moved.1.changed() => {}
             }
         }
@@ -176,7 +181,8 @@ impl pb::logs_server::Logs for Logs {
         let opened = stack.and_then(|stack| {
             stack.as_ref().map_or(Ok(()), |stack| is_of(&view, stack, request.get_ref()))?;
             is_kept(&view, request.get_ref())?;
-            Ok((self.0.broker.open(&view, request.into_inner())?, stack))
+            let tenant = stack.as_ref().and_then(|stack| view.tenant_of_stack(stack));
+            Ok((self.0.broker.open_for(&view, tenant, request.into_inner())?, stack))
         });
         answer(opened.map(|(opened, stack)| {
             let (inner, messages) = (self.0.clone(), reading(self.0.clone(), opened));

@@ -204,7 +204,7 @@ async fn who_follows_what_nodes_use_gets_it_of_one_that_comes_back_too() {
     }
     swarm.lose(2);
     let warnings = broker.review(&reading, &swarm.view()).expect("said");
-    assert_eq!(warnings, ["node n2 is not available: what it uses is not known"]);
+    assert_eq!(warnings, ["node n2 is not available: its resource usage is unknown"]);
 }
 
 #[test]

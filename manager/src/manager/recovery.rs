@@ -13,6 +13,7 @@ use super::{
     not_started, open_db, prepare, seeded, start_error,
 };
 use crate::backup::Backup;
+use crate::keys::KeyRing;
 use crate::raft::{Seat, begin_from, stand_alone};
 use crate::storage::{DB_FILE, Db};
 
@@ -21,8 +22,14 @@ impl Manager {
     /// lost: every entry of its log is kept. The others, should any come back, are no managers of
     /// this swarm any more.
     pub async fn open_alone(config: ManagerConfig) -> Result<Self> {
+        Self::resume_alone(open_db(&config)?, config).await
+    }
+
+    pub(super) async fn resume_alone(
+        (db, ring): (Db, KeyRing),
+        config: ManagerConfig,
+    ) -> Result<Self> {
         let mut ids = seeded().map_err(|e| io_error(&config.dir, &e))?;
-        let (db, ring) = open_db(&config)?;
         let db = Arc::new(db);
         stand_alone(&db, new_member(&mut ids, "").id).map_err(not_started)?;
         let db = Arc::into_inner(db).ok_or_else(|| Error::internal("the database is in use"))?;

@@ -108,7 +108,7 @@ impl Compactor {
 
     /// Returns whether the disk is full, and logs when that changes.
     fn check_disk(&mut self) -> bool {
-        let warning = self.group.disk_warning();
+        let warning = self.group.own_disk_warning();
         match &warning {
             Some(warning) if !self.was_full => tracing::error!("{warning}"),
             None if self.was_full => tracing::info!("the manager's disk has space again"),

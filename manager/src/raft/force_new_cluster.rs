@@ -23,7 +23,7 @@ pub(crate) fn stand_alone(db: &std::sync::Arc<Db>, raft_id: u64) -> Result<(), S
     let addr = member.map(|member| member.addr).unwrap_or_default();
     let (vote, last) = LogStore::open(db.clone()).map_err(StartError::Db)?.known().durable();
     let Some(last) = last else {
-        return Err(StartError::Raft("this manager has no data to go on with".to_owned()));
+        return Err(StartError::Raft("this manager has no state to recover from".to_owned()));
     };
     let term = vote.leader_id.term.max(last.leader_id.term) + 1;
     let log_id = LogId::new(CommittedLeaderId::new(term, raft_id), last.index + 1);
@@ -36,7 +36,7 @@ pub(crate) fn stand_alone(db: &std::sync::Arc<Db>, raft_id: u64) -> Result<(), S
         batch.append(&[(log_id.index, log_entry_to_pb(&entry))])
     })
     .map_err(StartError::Db)?;
-    tracing::warn!(at = ?log_id_to_pb(&log_id), "this manager goes on as the only one");
+    tracing::warn!(at = ?log_id_to_pb(&log_id), "this manager is now the only manager");
     Ok(())
 }
 

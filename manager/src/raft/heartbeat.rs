@@ -121,6 +121,7 @@ impl Pulse {
             })
             .collect();
         self.group.member.circle.keep(|id| membership.get_node(&id).is_some());
+        self.group.member.addresses.retain(|id| id == me || membership.get_node(&id).is_some());
         if self.group.member.circle.is_disowned(membership.get_joint_config(), me) {
             self.group.member.give_up(removed());
         }
@@ -177,10 +178,10 @@ impl Pulse {
             .filter(|(vote, _)| self.holds(server) && ready == Some(vote.leader_id))
             .map(|(vote, _)| vote.leader_id.term);
         let leader = match (self.term, server.current_leader) {
-            (Some(_), _) => leads.is_some().then(|| Leader { id: me.id, addr: me.addr.clone() }),
+            (Some(_), _) => leads.is_some().then(|| Leader { id: me.id, addr: me.addr() }),
             (None, Some(id)) if id != me.id && !me.circle.misses_leader() => {
                 let node = server.membership_config.membership().get_node(&id);
-                node.map(|node| Leader { id, addr: node.addr.clone() })
+                node.map(|node| Leader { id, addr: me.addresses.of(id, &node.addr) })
             }
             _ => None,
         };

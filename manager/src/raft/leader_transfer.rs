@@ -33,6 +33,9 @@ impl Group {
         if done.is_some() {
             // The pulse would say so a moment later.
             self.publish(Standing::default());
+        } else {
+            // Wakes the calls that waited for the next leader.
+            self.standing.send_modify(|_| {});
         }
         done.is_some()
     }
@@ -68,8 +71,10 @@ impl Group {
         let (there, replication) = (self.reachable(), metrics.replication.as_ref()?);
         let membership = metrics.membership_config.membership();
         let voters = membership.voter_ids().filter(|id| *id != self.member.id);
+        let full = self.member.circle.full_disks();
+        let voters = voters.filter(|id| !full.contains_key(id));
         let heir =
             voters.max_by_key(|id| (there.contains(id), replication.get(id).copied().flatten()))?;
-        membership.get_node(&heir).map(|node| (heir, node.addr.clone()))
+        membership.get_node(&heir).map(|node| (heir, self.member.addresses.of(heir, &node.addr)))
     }
 }

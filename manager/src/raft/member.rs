@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use skep_api::{Error, Id, Node};
 use tokio::sync::watch;
 
+use super::addresses::Addresses;
 use super::links::Links;
 use super::peer_state::Circle;
 use super::rollback_detection::Progress;
@@ -19,13 +20,12 @@ const HANDED_OVER: Duration = Duration::from_secs(2);
 pub(crate) struct Member {
     /// Its raft id.
     pub(crate) id: u64,
-    /// Where the others reach it.
-    pub(crate) addr: String,
     /// The node that it is on.
     pub(crate) node: Id<Node>,
     /// The latest feature level that it knows.
     pub(crate) level: u32,
     pub(crate) links: Links,
+    pub(crate) addresses: Addresses,
     pub(crate) circle: Circle,
     log: Known,
     /// Why it takes no part any more.
@@ -43,8 +43,14 @@ impl Member {
         log: Known,
     ) -> Self {
         let trouble = watch::Sender::new(None);
-        let handed_over = Mutex::default();
-        Self { id, addr, node, level, links, circle, log, trouble, handed_over }
+        let (handed_over, addresses) = (Mutex::default(), Addresses::default());
+        addresses.set(id, &addr);
+        Self { id, node, level, links, addresses, circle, log, trouble, handed_over }
+    }
+
+    /// Where the others reach it.
+    pub(crate) fn addr(&self) -> String {
+        self.addresses.of(self.id, "")
     }
 
     /// How far it is, as on its disk.

@@ -58,7 +58,7 @@ impl Group {
         let _turn = self.changes.lock().await;
         let before = seat.map(|seat| seat.raft_id).filter(|before| *before != raft_id);
         self.drop_learners(raft, raft_id).await;
-        self.add_learner(raft, raft_id, &addr).await?;
+        self.put_member(raft, raft_id, &addr).await?;
         if let Err(error) = self.promote(raft, raft_id, before).await {
             self.drop_learners(raft, 0).await;
             return Err(error);
@@ -110,7 +110,7 @@ impl Group {
     }
 
     /// Whether the member is where it says it is.
-    async fn dial_back(&self, raft_id: u64, addr: &str) -> Result<()> {
+    pub(super) async fn dial_back(&self, raft_id: u64, addr: &str) -> Result<()> {
         let mut client = RaftClient::new(self.member.links.to(addr));
         let own = Some((&self.member.progress()).into());
         let request =
@@ -135,7 +135,8 @@ impl Group {
         ))
     }
 
-    async fn add_learner(&self, raft: &Raft, id: u64, addr: &str) -> Result<()> {
+    /// Adds a learner, or changes the address of a member.
+    pub(super) async fn put_member(&self, raft: &Raft, id: u64, addr: &str) -> Result<()> {
         let known = {
             let metrics = raft.server_metrics();
             let metrics = metrics.borrow();

@@ -5,6 +5,7 @@
 //! members tell each other (`peer_rpc`, `service`, `network`), and what they remember of each other so
 //! that a disk that was set back does no harm (`rollback_detection`).
 
+mod addresses;
 mod compaction;
 mod force_new_cluster;
 mod heartbeat;
@@ -132,7 +133,7 @@ impl Group {
 
     /// This member's seat, as the store has it.
     pub(crate) fn own_seat(&self) -> RaftSeat {
-        RaftSeat { raft_id: self.member.id, addr: self.member.addr.clone() }
+        RaftSeat { raft_id: self.member.id, addr: self.member.addr() }
     }
 
     /// The members that this leader hears from, itself included. Of a member that does not lead,

@@ -85,7 +85,11 @@ impl RaftNetworkFactory<Types> for Peers {
 
 impl Peer {
     fn client(&self) -> RaftClient<Channel> {
-        RaftClient::new(self.member.links.to(&self.addr))
+        RaftClient::new(self.member.links.to(&self.current_addr()))
+    }
+
+    fn current_addr(&self) -> String {
+        self.member.addresses.of(self.id, &self.addr)
     }
 
     /// Waits for an answer as long as it may take.
@@ -101,7 +105,7 @@ impl Peer {
                 Err(NoAnswer::Refused(self.addr.clone(), status.message().to_owned()))
             }
             Err(_) => {
-                self.member.links.missed(&self.addr, asked_at, Instant::now());
+                self.member.links.missed(&self.current_addr(), asked_at, Instant::now());
                 Err(NoAnswer::Slow(self.addr.clone(), limit))
             }
         }

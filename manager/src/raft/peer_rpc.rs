@@ -61,6 +61,7 @@ impl Group {
     /// Asks a member, and notes what the answer tells.
     pub(super) async fn ask(&self, id: u64, addr: &str, why: Why) -> Heard {
         let member = &self.member;
+        let addr = &member.addresses.of(id, addr);
         let beat = if let Why::Lead(beat) = why { Some(beat) } else { None };
         let request = pb::PingRequest {
             from: member.id,
@@ -70,6 +71,7 @@ impl Group {
             heartbeat_us: beat.map(micros),
             link_us: micros(member.circle.longest()),
             campaign: why == Why::Campaign,
+            addr: member.addr(),
         };
         let mut client = RaftClient::new(member.links.to(addr));
         let (asked_at, limit) = (Instant::now(), question_limit(member.circle.trip(id)));
@@ -94,6 +96,11 @@ impl Group {
         };
         member.links.answered(addr, asked_at);
         member.circle.answered(id, asked_at, Duration::from_micros(answer.link_us));
+        member.circle.set_full_disk(id, answer.full_disk_bytes);
+        // Two members that both moved find each other through a third.
+        for other in answer.announced.iter().filter(|other| member.circle.is_away(other.id)) {
+            member.addresses.set(other.id, &other.addr);
+        }
         if let Err(error) = self.learn(id, answer.own, answer.yours) {
             tracing::warn!(id, addr, %error, "an answer can't be read");
         }
@@ -136,6 +143,7 @@ impl Group {
         if self.has_removed(from, &theirs) {
             return Err(Status::permission_denied(REMOVED));
         }
+        member.addresses.set(from, &request.addr);
         member.circle.told(from, Duration::from_micros(request.link_us));
         self.learn(from, request.own, request.yours)
             .map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))?;
@@ -150,11 +158,21 @@ impl Group {
             }
         }
         let willing = request.campaign && self.would_vote(&theirs);
+        let full_disk_bytes = self.is_own_disk_full().then(|| self.space.free());
+        if full_disk_bytes.is_some() {
+            self.compaction.request();
+        }
         Ok(pb::PingResponse {
             own: Some((&now).into()),
             yours: member.circle.seen(from).as_ref().map(Into::into),
             link_us: micros(member.circle.longest()),
             willing,
+            announced: if request.heartbeat_us.is_none() {
+                member.addresses.list()
+            } else {
+                Vec::new()
+            },
+            full_disk_bytes,
         })
     }
 

@@ -49,6 +49,8 @@ struct Other {
     asked: u32,
     /// It said that this member is none any more.
     disowns: bool,
+    /// Its free bytes, if its disk is full.
+    full_disk: Option<u64>,
 }
 
 impl Circle {
@@ -134,6 +136,16 @@ impl Circle {
         let others = |ids: &BTreeSet<u64>| ids.iter().copied().filter(|id| *id != me).collect();
         let configs: Vec<BTreeSet<u64>> = configs.iter().map(others).collect();
         majority(&configs, disowns)
+    }
+
+    /// A member reported whether its disk is full.
+    pub(crate) fn set_full_disk(&self, id: u64, free: Option<u64>) {
+        self.state().others.entry(id).or_default().full_disk = free;
+    }
+
+    /// The other members whose disks are full, with their free bytes.
+    pub(crate) fn full_disks(&self) -> BTreeMap<u64, u64> {
+        self.state().others.iter().filter_map(|(id, other)| Some((*id, other.full_disk?))).collect()
     }
 
     /// A member did not answer.

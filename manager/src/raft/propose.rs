@@ -13,6 +13,7 @@ use skep_api::{Error, ErrorKind};
 use skep_manager_core::{ApplyError, Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, Object};
 
 use super::Group;
+use super::timing::majority;
 use crate::encode::change_to_pb;
 use crate::storage::Raft;
 
@@ -47,7 +48,7 @@ pub(crate) enum ProposeError {
     #[error("{NO_LEADER}")]
     NoLeader,
     /// This manager stops leading. Nothing was written.
-    #[error("this manager just hands the lead over to another one")]
+    #[error("a leadership transfer is in progress")]
     HandedOver,
     /// Nobody knows whether it was made.
     #[error(
@@ -130,6 +131,9 @@ impl Group {
                 return Err(if others_go_on { ProposeError::HandedOver } else { full });
             }
         }
+        if !batches.is_empty() {
+            self.check_followers()?;
+        }
         for Batch { changes, .. } in batches {
             index = self.commit(changes).await?;
         }
@@ -162,14 +166,60 @@ impl Group {
         if free < needed { Err(ProposeError::NoSpace { free, needed }) } else { Ok(()) }
     }
 
-    /// Whether the disk is too full even for routine writes, such as a node's status.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    /// Rejects a change that could not commit because too many followers have full disks.
+    fn check_followers(&self) -> Result<(), ProposeError> {
+        let full = self.member.circle.full_disks();
+        match full.values().max() {
+            Some(free) if !self.has_majority_without(|id| full.contains_key(&id)) => {
+                let needed = DISK_RESERVE + DISK_FACTOR * ROUTINE_BYTES as u64;
+                Err(ProposeError::NoSpace { free: *free, needed })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a follower with a full disk stores an append anyway, because no majority can without it.
+    /// A leader serves no reads until its whole log is committed. It proposes nothing new in this state,
+    /// so the reserve only takes blank entries and those that were in flight.
+    pub(super) fn may_use_reserve(&self, bytes: usize) -> bool {
+        let full = self.member.circle.full_disks();
+        self.space.free() >= DISK_FACTOR * bytes.saturating_sub(ROUTINE_BYTES) as u64
+            && !self.has_majority_without(|id| id == self.member.id || full.contains_key(&id))
+    }
+
+    /// Whether the members that respond are a majority without the `excluded` ones.
+    fn has_majority_without(&self, excluded: impl Fn(u64) -> bool) -> bool {
+        let Some(raft) = self.raft() else { return true };
+        let stored = raft.server_metrics().borrow().membership_config.clone();
+        let counts = |id| !excluded(id) && !self.member.circle.is_away(id);
+        majority(stored.membership().get_joint_config(), counts)
+    }
+
+    /// Whether this manager's disk is too full even for routine writes, such as a node's status.
+    pub(super) fn is_own_disk_full(&self) -> bool {
         self.check_room(ROUTINE_BYTES).is_err()
     }
 
-    /// The warning for users while the disk is full.
+    /// Whether routine writes fail for lack of space, here or on too many other managers.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.is_own_disk_full() || self.check_followers().is_err()
+    }
+
+    /// The warning for users while a manager's disk is full.
     pub(crate) fn disk_warning(&self) -> Option<String> {
-        self.is_disk_full().then(|| {
+        self.own_disk_warning().or_else(|| {
+            let (view, full) = (self.board.view(), self.member.circle.full_disks());
+            let nodes = full.into_keys().filter_map(|id| view.node(self.node_of(id)?));
+            let names =
+                skep_manager_core::name_some(nodes.map(|node| node.description.hostname.clone()))?;
+            Some(format!(
+                "the disk is full on {names}: changes need space on a majority of the managers"
+            ))
+        })
+    }
+
+    pub(super) fn own_disk_warning(&self) -> Option<String> {
+        self.is_own_disk_full().then(|| {
             format!(
                 "the disk of {} is full: this manager stores no changes until space is freed; \
                  its tasks keep running",

@@ -92,7 +92,8 @@ impl Group {
             full = self
                 .check_room(request.encoded_len())
                 .inspect_err(|_| self.compaction.request())
-                .err();
+                .err()
+                .filter(|_| !self.may_use_reserve(request.encoded_len()));
         }
         // Who can't write them still has to hear who leads: calls are passed on there.
         let taken = if full.is_some() { Vec::new() } else { request.entries };

@@ -48,7 +48,7 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Db(DbError),
     /// Raft itself.
-    #[error("raft does not start: {0}")]
+    #[error("cannot start raft: {0}")]
     Raft(String),
 }
 
@@ -86,7 +86,7 @@ impl Group {
         let failed = |e: &dyn std::fmt::Display| StartError::Raft(e.to_string());
         let member = db.get::<pb::Member>(record::SELF).map_err(StartError::Db)?;
         let pb::Member { id, addr } =
-            member.ok_or_else(|| failed(&"the database does not say which member it is"))?;
+            member.ok_or_else(|| failed(&"the database has no member ID"))?;
         let mut log = LogStore::open(db.clone()).map_err(StartError::Db)?.purging_after_snapshot();
         let mut machine = Machine::open(db.clone(), board.clone()).map_err(StartError::Db)?;
         let known = StorageHelper::new(&mut log, &mut machine).get_membership().await;
@@ -141,12 +141,12 @@ impl Group {
         match seat {
             Seat::Founding => {
                 let raft = self.take_part(parts).await?;
-                let members = BTreeMap::from([(id, BasicNode::new(&self.member.addr))]);
+                let members = BTreeMap::from([(id, BasicNode::new(self.member.addr()))]);
                 raft.initialize(members).await.map_err(|e| failed(&e))?;
                 self.lead_alone(&raft).await?;
             }
             Seat::Taken if known.nodes().next().is_none() => {
-                return Err(failed(&"this manager was never taken into its group"));
+                return Err(failed(&"this manager never joined its Raft group"));
             }
             Seat::Taken if alone => {
                 let raft = self.take_part(parts).await?;

@@ -78,10 +78,10 @@ pub(crate) mod record {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DbError {
     /// There is no database.
-    #[error("`{0}` is missing: the folder holds no manager's data")]
+    #[error("`{0}` is missing: the directory has no manager data")]
     Missing(PathBuf),
     /// There is one where a new one was to be made.
-    #[error("`{0}` is there already: the folder holds a manager's data")]
+    #[error("`{0}` already exists: the directory has manager data")]
     Exists(PathBuf),
     /// Another process has it.
     #[error("`{0}` is in use by another process")]

@@ -18,9 +18,8 @@ impl Batch<'_> {
         let names = names.map(|row| row.map(|(name, _)| name.value().to_owned()).map_err(failed));
         for name in names.collect::<Result<Vec<_>, _>>()? {
             let known = record::ALL.into_iter().find(|known| *known == name);
-            let name = known.ok_or_else(|| {
-                failed_seal(io::Error::other(format!("what is the record `{name}`?")))
-            })?;
+            let name = known
+                .ok_or_else(|| failed_seal(io::Error::other(format!("unknown record `{name}`"))))?;
             let place = Place::Named(name);
             let sealed = records.get(name).map_err(failed)?.map(|sealed| sealed.value().to_vec());
             if let Some(anew) = sealed.and_then(|sealed| self.anew(place, &sealed).transpose()) {

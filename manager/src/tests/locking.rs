@@ -165,7 +165,7 @@ async fn a_founding_that_was_cut_off_after_its_key_was_sealed_can_be_done_again(
     world.manager.shutdown().await;
     let again = Manager::bootstrap(config(world.dir.path()), genesis.clone()).await;
     let error = again.err().expect("the swarm is there");
-    assert!(error.message.contains("holds a manager's data"), "{error}");
+    assert!(error.message.contains("has manager data"), "{error}");
     std::fs::remove_file(world.dir.path().join(crate::storage::DB_FILE)).expect("removed");
     let again = Manager::bootstrap(config(world.dir.path()), genesis).await.expect("founded");
     again.shutdown().await;

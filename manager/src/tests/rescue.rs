@@ -26,7 +26,7 @@ async fn a_backup_is_a_swarm_again_with_its_authority_and_goes_on_from_there() {
     let (again, told) = backup(&world, &key).await;
     assert_eq!(told, "", "a key that is given is not told");
     let bad = world.control().backup(pb::BackupRequest { key: "x".to_owned() }).await;
-    assert_eq!(from_status(&bad.expect_err("refused")).message, "this is no key of a backup");
+    assert_eq!(from_status(&bad.expect_err("refused")).message, "invalid backup key");
     let before = world.manager.view();
     let raft_id = world.manager.raft_id();
     world.manager.shutdown().await;

@@ -23,6 +23,11 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a connection may stay silent while answers are waited for, before it is asked whether it
 /// is alive, and how long that may take.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// HTTP/2's maximum. A follower forwards many nodes' streams over the connection that also carries
+/// Raft, so stalled streams must not use up its window. Each stream has its own limit.
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+/// Bounds what a follower buffers for a slow node.
+const STREAM_WINDOW: u32 = 1 << 20;
 
 impl Identity {
     /// A channel to the manager at `addr`, `192.0.2.1:2377`. It connects when it is first used, and
@@ -48,6 +53,8 @@ impl Identity {
     pub(super) fn dial(self: &Arc<Self>, addr: &str, name: String) -> Channel {
         let (identity, addr) = (self.clone(), addr.to_owned());
         let endpoint = Endpoint::from_static("http://swarm")
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .initial_stream_window_size(STREAM_WINDOW)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE);
         connection::channel(endpoint, move || {
@@ -92,6 +99,6 @@ pub(super) async fn connect(
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
     connected.unwrap_or_else(|_| {
         let seconds = CONNECT_TIMEOUT.as_secs();
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {seconds} s")))
+        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {seconds} s")))
     })
 }

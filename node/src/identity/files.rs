@@ -85,7 +85,7 @@ impl Files {
                     key = Some(NodeKey::from_pkcs8(opened.to_vec()));
                     seal = Some(by.clone());
                 }
-                other => return Err(self.damaged(NODE, &format!("what is a `{other}`?"))),
+                other => return Err(self.damaged(NODE, &format!("unknown entry `{other}`"))),
             }
         }
         let key = key.ok_or_else(|| self.damaged(NODE, &"it has no key"))?;
@@ -136,7 +136,7 @@ impl Files {
         }
         match text.strip_prefix(header) {
             Some(rest) => Ok(Some(Zeroizing::new(rest.to_owned()))),
-            None => Err(self.damaged(name, &"it is not Skep's, or another version's")),
+            None => Err(self.damaged(name, &"its format is not recognised")),
         }
     }
 
@@ -158,15 +158,15 @@ impl Files {
         };
         write().map_err(|error| {
             let message = format!("can't write {}: {error}", path.display());
-            Error::new(ErrorKind::Unavailable, message).hint("look at the disk: is it full?")
+            Error::new(ErrorKind::Unavailable, message).hint("check whether the disk is full")
         })
     }
 
     fn damaged(&self, name: &str, why: &dyn std::fmt::Display) -> Error {
         let message = format!("{} can't be used: {why}", self.0.join(name).display());
         Error::new(ErrorKind::FailedPrecondition, message).hint(
-            "nothing was touched; restore the folder from a copy, or leave the swarm with \
-             `skep swarm leave --force` and join it again",
+            "nothing was touched; restore the directory from a copy, or run `skep swarm leave \
+             --force` and join again",
         )
     }
 }

@@ -70,7 +70,7 @@ pub(crate) async fn download_root(addr: &str, token: &JoinToken) -> Result<Vec<u
     let mut client = CaClient::new(channel).max_decoding_message_size(ROOT_BYTES_MAX);
     let answer = tokio::time::timeout(ROOT_TIMEOUT, client.get_root(pb::GetRootRequest {})).await;
     let answer =
-        answer.map_err(|_| not_a_manager(addr, &"it accepts connections and says nothing"))?;
+        answer.map_err(|_| not_a_manager(addr, &"it accepts connections but does not respond"))?;
     let root = answer.map_err(|status| refused_root(addr, &status))?.into_inner().root;
     if root_digest(&root) != token.root {
         let message =
@@ -104,14 +104,14 @@ pub(crate) async fn request_certificate(
         let seconds = ISSUE_TIMEOUT.as_secs();
         let message = format!("the manager at {addr} gave no certificate within {seconds} s");
         Error::new(ErrorKind::Unavailable, message)
-            .hint("look whether the swarm has a leader: `skep node ls` on a manager")
+            .hint("check that the swarm has a leader: `skep node ls` on a manager")
     })?;
     let issued = answer.map_err(|status| from_status(&status))?.into_inner();
     Ok(Joined { key, issued })
 }
 
 /// One connection, made now, so that what goes wrong with it can be told.
-async fn open(addr: &str, config: Arc<ClientConfig>) -> Result<Channel> {
+pub(super) async fn open(addr: &str, config: Arc<ClientConfig>) -> Result<Channel> {
     let name = role_name(NodeRole::Manager);
     let stream = connect(addr, name, config).await.map_err(|error| unreachable(addr, &error))?;
     let mut stream = Some(Box::new(stream) as Connection);
@@ -126,7 +126,7 @@ async fn open(addr: &str, config: Arc<ClientConfig>) -> Result<Channel> {
 /// Why an address can't be joined at: what is wrong, where, and what to open.
 fn unreachable(addr: &str, error: &io::Error) -> Error {
     let (host, port) = addr.rsplit_once(':').unwrap_or((addr, "2377"));
-    let open = format!("open {port}/tcp on {host} and on the way there");
+    let open = format!("open {port}/tcp on {host} and in any firewall in between");
     let (why, hint) = match error.kind() {
         _ if error.get_ref().is_some_and(|e| e.is::<rustls::Error>()) => {
             return distrusted(addr, error);
@@ -134,12 +134,12 @@ fn unreachable(addr: &str, error: &io::Error) -> Error {
         io::ErrorKind::ConnectionRefused => (
             "nothing listens on that port".to_owned(),
             format!(
-                "is that a manager's address, and does its daemon run? `skep swarm join-token` \
-                     prints the address; {open}"
+                "check that the manager is running at the address that `skep swarm join-token` \
+                 prints; {open}"
             ),
         ),
         io::ErrorKind::TimedOut => {
-            (error.to_string(), format!("is a firewall in between, or the address wrong? {open}"))
+            (error.to_string(), format!("check the address and any firewall; {open}"))
         }
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::ConnectionReset
@@ -161,15 +161,17 @@ fn distrusted(addr: &str, error: &io::Error) -> Error {
         )) => Error::new(
             ErrorKind::FailedPrecondition,
             format!(
-                "the certificate of the manager at {addr} has run out, by this machine's clock"
+                "the certificate of the manager at {addr} has expired, by this machine's clock"
             ),
         )
-        .hint("set this machine's clock, or look at the manager's: `date` on both"),
+        .hint("compare `date` on both machines and correct the wrong clock"),
         Some(rustls::Error::InvalidCertificate(why)) => Error::new(
             ErrorKind::PermissionDenied,
-            format!("what answers at {addr} can't prove to be a manager of that swarm: {why:?}"),
+            format!(
+                "the server at {addr} cannot prove that it is a manager of that swarm: {why:?}"
+            ),
         )
-        .hint("something in between answers for it, or the token is of another swarm"),
+        .hint("a proxy is intercepting the connection, or the token is for another swarm"),
         _ => not_a_manager(addr, error),
     }
 }
@@ -185,7 +187,7 @@ fn refused_root(addr: &str, status: &Status) -> Error {
 
 fn not_a_manager(addr: &str, why: &dyn std::fmt::Display) -> Error {
     let port = addr.rsplit_once(':').map_or("2377", |(_, port)| port);
-    Error::new(ErrorKind::Unavailable, format!("what answers at {addr} is not a manager: {why}"))
+    Error::new(ErrorKind::Unavailable, format!("the server at {addr} is not a manager: {why}"))
         .hint(format!(
             "give a manager's swarm address, as `skep swarm join-token` prints it; managers listen \
              on 2377/tcp unless told otherwise, this was {port}"

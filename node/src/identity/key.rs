@@ -14,7 +14,8 @@ impl NodeKey {
     /// A new one.
     pub(crate) fn generate() -> Result<Self> {
         let made = KeyPair::generate();
-        let made = made.map_err(|error| Error::internal(format!("can't make a key: {error}")))?;
+        let made =
+            made.map_err(|error| Error::internal(format!("cannot generate a key: {error}")))?;
         Ok(Self::from_pkcs8(made.serialize_der()))
     }
 

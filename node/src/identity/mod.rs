@@ -15,6 +15,7 @@ mod dial;
 mod files;
 mod join;
 mod key;
+mod readmission;
 mod renewal;
 mod signature;
 #[cfg(test)]
@@ -124,17 +125,16 @@ impl Identity {
         self.clock.now()
     }
 
-    /// Refuses to go on with a certificate that ran out (behaviour 152).
+    /// Fails if the certificate has expired (behaviour 152).
     pub(crate) fn check_expiry(&self) -> Result<()> {
         if self.now() < self.current().validity.until {
             return Ok(());
         }
         let message = "Swarm certificates have expired. To replace them, leave the swarm and join \
                        again.";
-        Err(Error::new(ErrorKind::Unavailable, message).hint(
-            "`skep swarm leave --force`, then `skep swarm join`; if this machine's clock is \
-                   ahead of the time, set it",
-        ))
+        Err(Error::new(ErrorKind::Unavailable, message).hint(format!(
+            "to keep this node's identity, run `skep node readmit {}` on a manager instead; if this \
+             machine's clock is ahead, set it", self.current().peer.node)))
     }
 
     /// Exchanges key and certificates, on the disk first; but those of a worker that becomes a manager
@@ -185,7 +185,7 @@ impl Identity {
         let mut control = ControlClient::new(manager);
         let told = control.get_unlock_key(pb::GetUnlockKeyRequest {});
         let told = tokio::time::timeout(renewal::ISSUE_TIMEOUT, told).await.map_err(|_| {
-            let message = "no manager said in time whether the swarm is autolocked";
+            let message = "timed out asking the managers whether the swarm is autolocked";
             Error::new(ErrorKind::Unavailable, message)
         })?;
         let key = Zeroizing::new(told.map_err(|status| from_status(&status))?.into_inner().key);

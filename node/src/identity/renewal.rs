@@ -89,7 +89,7 @@ async fn renew(identity: &Identity, manager: Option<Channel>) -> skep_api::Resul
 /// Follows the roots that managers tell, unless its own certificate does not lead there yet.
 fn trust(identity: &Identity, told: Option<&Told>) {
     if let Some(Err(error)) = told.map(|told| identity.trust(&told.roots)) {
-        tracing::warn!(%error, "the swarm's roots are others; renewing first");
+        tracing::warn!(%error, "the swarm's root certificates changed; renewing first");
     }
 }
 
@@ -102,7 +102,7 @@ pub(super) fn why_now(
 ) -> Option<&'static str> {
     if let Some(told) = told {
         if told.role != current.peer.role {
-            return Some("the role is another");
+            return Some("the node's role changed");
         }
         // Told until the managers have heard that it is done.
         let signing = told.roots.last().map(|root| root_digest(root));
@@ -110,7 +110,7 @@ pub(super) fn why_now(
             return Some("the root is rotated");
         }
         if !told.roots.is_empty() && told.roots != current.roots {
-            return Some("the roots are others");
+            return Some("the root certificates changed");
         }
     }
     (now >= renewal_at(current.validity, point)).then_some("it runs out")

@@ -7,7 +7,6 @@ use super::Credentials;
 
 impl Credentials {
     /// Signs these bytes with the node's key, and adds the certificates that show whose it is.
-    #[cfg(feature = "compiler")]
     pub(crate) fn sign(&self, bytes: &[u8]) -> Result<pb::CodeProof> {
         use rustls::SignatureScheme;
         use rustls::crypto::ring::sign::any_ecdsa_type;
@@ -17,7 +16,7 @@ impl Credentials {
         };
         let key = any_ecdsa_type(&self.key.for_tls()).map_err(unusable)?;
         let signer = key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256]);
-        let signer = signer.ok_or_else(|| Error::internal("the node's key is none of P-256"))?;
+        let signer = signer.ok_or_else(|| Error::internal("the node's key is not a P-256 key"))?;
         let signature = signer.sign(bytes).map_err(unusable)?;
         Ok(pb::CodeProof { signature, chain: self.chain.clone() })
     }
@@ -36,6 +35,6 @@ impl Credentials {
         trusted.check_manager(&der(&proof.chain))?;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public_key_of(signer)?)
             .verify(bytes, &proof.signature)
-            .map_err(|_| Error::invalid("the signature is for something else"))
+            .map_err(|_| Error::invalid("the signature does not match"))
     }
 }

@@ -76,7 +76,7 @@ impl Trusted {
         let checked = self.clients.verify_client_cert(leaf, above, at).map(drop);
         checked.map_err(|error| {
             Error::invalid(format!(
-                "the node's certificate leads to no root that it trusts: {error}"
+                "the node's certificate does not chain to a trusted root: {error}"
             ))
         })
     }
@@ -92,7 +92,9 @@ impl Trusted {
         let name = ServerName::try_from(name).map_err(|e| Error::internal(e.to_string()))?;
         let issued = UnixTime::since_unix_epoch(Duration::ZERO);
         let checked = self.servers.verify_server_cert(leaf, above, &name, &[], issued);
-        checked.map(drop).map_err(|e| Error::invalid(format!("it is no manager's: {e}")))
+        checked
+            .map(drop)
+            .map_err(|e| Error::invalid(format!("it is not a manager's certificate: {e}")))
     }
 }
 

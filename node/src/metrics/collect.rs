@@ -87,7 +87,9 @@ fn member(page: &mut Page, member: &Member) {
     page.single(&table::MANAGED, worker.is_managed().into());
     page.family(&table::CERTIFICATE).add_time(&[], member.certificate_until().since(Time::ZERO));
     services(page, &bounded(worker.services()));
+    super::tenant_load::collect(page, worker);
     ingress(page, &bounded(worker.traffic()));
+    super::routes::collect(page, worker);
     network(page, worker);
 }
 

@@ -9,8 +9,11 @@
 mod collect;
 mod page;
 pub(crate) mod panics;
+mod quotas;
+mod routes;
 mod swarm;
 mod table;
+mod tenant_load;
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;

@@ -25,6 +25,7 @@ pub(super) fn manager(page: &mut Page, load: &ManagerLoad, view: &View) {
         page.family(&table::DECISIONS).add_durations(&[], &load.decisions);
         page.single(&table::SESSIONS, load.sessions as u64);
         self::swarm(page, view);
+        super::quotas::collect(page, view);
     }
 }
 

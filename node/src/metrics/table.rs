@@ -57,70 +57,82 @@ macro_rules! metrics {
 
 metrics! {
 "Every node" {
-    BUILD = Gauge "skep_build_info" ["version"] "1, with the version that runs.";
-    MANAGED = Gauge "skep_node_managed" [] "Whether managers can be reached; tasks go on without.";
-    CERTIFICATE = Gauge "skep_node_certificate_expiry_timestamp_seconds" [] "When the node's certificate runs out; it is renewed long before.";
+    BUILD = Gauge "skep_build_info" ["version"] "Always 1; the label is the running version.";
+    MANAGED = Gauge "skep_node_managed" [] "Whether a manager is reachable. Tasks keep running without one.";
+    CERTIFICATE = Gauge "skep_node_certificate_expiry_timestamp_seconds" [] "When the node's certificate expires.";
     CPU = Counter "process_cpu_seconds_total" [] "CPU time of the node, its tasks included.";
     RESIDENT = Gauge "process_resident_memory_bytes" [] "Memory of the node, its tasks included.";
     FILES = Gauge "process_open_fds" [] "Open files and connections.";
-    FILES_MAX = Gauge "process_max_fds" [] "How many there can be.";
+    FILES_MAX = Gauge "process_max_fds" [] "Limit on open files and connections.";
     STARTED = Gauge "process_start_time_seconds" [] "When the node was started.";
-    DISK_FREE = Gauge "skep_disk_free_bytes" [] "What is free on the disk of the data folder.";
+    DISK_FREE = Gauge "skep_disk_free_bytes" [] "Free space on the disk of the data directory.";
     PANICS = Counter "skep_panics_total" [] "Panics that ended a task or a request. Each is a bug in Skep, and is in the node's log.";
-    GUEST_MEMORY = Gauge "skep_guest_memory_bytes" [] "Memory that all tasks hold together.";
-    GUEST_MEMORY_MAX = Gauge "skep_guest_memory_limit_bytes" [] "Memory that they may hold together.";
-    START = Histogram "skep_start_duration_seconds" ["phase"] "What starts of tasks took: fetching an image (pull), compiling it (compile), making the first instance (instantiate). What is there already is neither fetched nor compiled.";
-    QUEUE = Gauge "skep_queue_length" ["queue"] "How much is under way or waits, in queues that have a limit.";
-    QUEUE_MAX = Gauge "skep_queue_limit" ["queue"] "That limit; what comes beyond it waits or is refused.";
-    OTLP = Counter "skep_otlp_records_total" ["kind" "outcome"] "Spans (spans) and tasks' lines (lines) for the collector of `--otlp`: taken by it (sent), or refused or without room (dropped).";
+    GUEST_MEMORY = Gauge "skep_guest_memory_bytes" [] "Memory used by all tasks.";
+    GUEST_MEMORY_MAX = Gauge "skep_guest_memory_limit_bytes" [] "Memory limit for all tasks together.";
+    START = Histogram "skep_start_duration_seconds" ["phase"] "Duration of the stages of a task's start: pull, compile and instantiate. Cache hits are not counted.";
+    QUEUE = Gauge "skep_queue_length" ["queue"] "Items running or waiting in each bounded queue.";
+    QUEUE_MAX = Gauge "skep_queue_limit" ["queue"] "Capacity of each queue. Further items wait or are refused.";
+    OTLP = Counter "skep_otlp_records_total" ["kind" "outcome"] "Spans and log lines that were sent to the `--otlp` collector, or dropped.";
 }
-"Every node, of its tasks" {
+"Tasks, on every node" {
     RUNNING = Gauge "skep_service_tasks_running" ["service"] "Tasks of the service that run on this node.";
-    STARTS = Counter "skep_service_starts_total" ["service"] "How often one was started here.";
+    STARTS = Counter "skep_service_starts_total" ["service"] "Task starts on this node.";
     SERVICE_CPU = Counter "skep_service_cpu_seconds_total" ["service"] "Their CPU time.";
-    THROTTLED = Counter "skep_service_cpu_throttled_seconds_total" ["service"] "How long their CPU limits kept them from running.";
-    MEMORY = Gauge "skep_service_memory_bytes" ["service"] "Memory that they hold.";
-    MEMORY_MAX = Gauge "skep_service_memory_limit_bytes" ["service"] "Memory that they may hold.";
-    REQUESTS = Counter "skep_service_requests_total" ["service" "outcome"] "Requests to http tasks: answered (ok), answered with 500 because the component failed (failed), turned away because too many waited (refused).";
+    THROTTLED = Counter "skep_service_cpu_throttled_seconds_total" ["service"] "Time that tasks were throttled by their CPU limits.";
+    MEMORY = Gauge "skep_service_memory_bytes" ["service"] "Memory used by the service's tasks.";
+    MEMORY_MAX = Gauge "skep_service_memory_limit_bytes" ["service"] "Memory limit of the service's tasks.";
+    REQUESTS = Counter "skep_service_requests_total" ["service" "outcome"] "Requests to HTTP tasks: served (ok), status 500 after a component failure (failed), or rejected by a full queue (refused).";
     REQUESTS_WAITING = Gauge "skep_service_requests_waiting" ["service"] "Requests that wait for an instance.";
-    REQUEST_TIMES = Histogram "skep_service_request_duration_seconds" ["service"] "How long http tasks took until an answer began.";
+    REQUEST_TIMES = Histogram "skep_service_request_duration_seconds" ["service"] "Latency of HTTP tasks, up to the response headers.";
+    TENANT_PROCESSES = Gauge "skep_tenant_processes" ["tenant"] "The tenant's confined processes.";
+    TENANT_MEMORY = Gauge "skep_tenant_memory_bytes" ["tenant"] "Anonymous memory of the tenant's processes, and the node's buffers for them.";
+    TENANT_REQUESTS = Counter "skep_tenant_requests_total" ["tenant"] "Requests to the tenant's HTTP tasks.";
+    TENANT_LOGS = Counter "skep_tenant_log_bytes_total" ["tenant"] "Log output within the tenant's quota.";
+    TENANT_CPU = Counter "skep_tenant_cpu_seconds_total" ["tenant"] "CPU time of the tenant's processes, including SQL.";
+    TENANT_THROTTLED = Counter "skep_tenant_cpu_throttled_seconds_total" ["tenant"] "Time that the tenant was paused by its CPU quota or for other tenants.";
+    TENANT_COMPILE = Counter "skep_tenant_compile_seconds_total" ["tenant"] "Time spent compiling the tenant's components.";
+    TENANT_BYTES = Counter "skep_tenant_network_bytes_total" ["tenant" "direction"] "Bytes of HTTP bodies and TCP connections to (in) and from (out) the tenant's tasks.";
 }
-"Every node, of its network" {
+"Network, on every node" {
     INGRESS_CONNECTIONS = Counter "skep_ingress_connections_total" ["service"] "Connections of clients to the service's published ports on this node.";
-    INGRESS_REQUESTS = Counter "skep_ingress_requests_total" ["service"] "Http requests on them.";
-    INGRESS_FAILURES = Counter "skep_ingress_failures_total" ["service"] "Connections and requests that no task took in time, or that broke off before an answer.";
+    INGRESS_REQUESTS = Counter "skep_ingress_requests_total" ["service"] "HTTP requests at published ports.";
+    INGRESS_FAILURES = Counter "skep_ingress_failures_total" ["service"] "Connections and requests that timed out or failed before a response.";
     INGRESS_BYTES = Counter "skep_ingress_bytes_total" ["service" "direction"] "Bytes that came from clients (in) and went to them (out).";
-    INGRESS_TIMES = Histogram "skep_ingress_duration_seconds" ["service"] "How long it took until a request's answer began, or until a task had the connection.";
+    INGRESS_TIMES = Histogram "skep_ingress_duration_seconds" ["service"] "Latency until the response headers, or until a task accepted the connection.";
+    ROUTE_REQUESTS = Counter "skep_route_requests_total" ["route" "service" "code"] "Requests to a route on this node, by the class of their status, such as 2xx. The first 500 routes with traffic are named.";
+    ROUTE_TIMES = Histogram "skep_route_request_duration_seconds" ["route" "service"] "The time until their responses began.";
     CALLS = Counter "skep_network_connections_total" ["service"] "Connections of this node's tasks to the service.";
-    CALL_FAILURES = Counter "skep_network_failures_total" ["service"] "Those that no task took.";
-    CALL_TIMES = Histogram "skep_network_connect_duration_seconds" ["service"] "How long it took until a task had the connection.";
-    PEER_BYTES = Counter "skep_peer_bytes_total" ["peer" "direction"] "Bytes from (in) and to (out) another node, between tasks, with all that belongs to the link.";
-    PEER_FAILURES = Counter "skep_peer_failures_total" ["peer"] "Connections to tasks of that node that came to nothing.";
-    PEER_TIMES = Histogram "skep_peer_connect_duration_seconds" ["peer"] "How long it took until a task of that node had the connection, or began to answer a request that was handed to it.";
+    CALL_FAILURES = Counter "skep_network_failures_total" ["service"] "Connections to the service that no task accepted.";
+    CALL_TIMES = Histogram "skep_network_connect_duration_seconds" ["service"] "Latency until a task accepted the connection.";
+    PEER_BYTES = Counter "skep_peer_bytes_total" ["peer" "direction"] "Mesh bytes from (in) and to (out) another node, including protocol overhead.";
+    PEER_FAILURES = Counter "skep_peer_failures_total" ["peer"] "Failed connections to tasks on that node.";
+    PEER_TIMES = Histogram "skep_peer_connect_duration_seconds" ["peer"] "Latency until a task on that node accepted a connection or began its response.";
     PEER_LOST = Counter "skep_peer_lost_packets_total" ["peer"] "Packets that were lost on the way to that node.";
-    PEER_RTT = Gauge "skep_peer_round_trip_seconds" ["peer"] "How long a packet takes to that node and back, while there is a link.";
+    PEER_RTT = Gauge "skep_peer_round_trip_seconds" ["peer"] "Round-trip time to that node, while it is connected.";
 }
 "Managers" {
-    LEADS = Gauge "skep_raft_leads" [] "Whether this manager leads.";
-    HAS_LEADER = Gauge "skep_raft_has_leader" [] "Whether it knows a leader: without one nothing can be changed.";
-    LEADER_CHANGES = Counter "skep_raft_leader_changes_total" [] "How often it saw another leader, its first one included.";
+    LEADS = Gauge "skep_raft_leads" [] "Whether this manager is the leader.";
+    HAS_LEADER = Gauge "skep_raft_has_leader" [] "Whether this manager knows a leader. Writes need one.";
+    LEADER_CHANGES = Counter "skep_raft_leader_changes_total" [] "Leader changes seen, including the first election.";
     TERM = Gauge "skep_raft_term" [] "The raft group's term.";
     VOTERS = Gauge "skep_raft_voters" [] "Managers with a vote.";
     LOGGED = Gauge "skep_raft_logged_index" [] "The last entry of its log.";
     APPLIED = Gauge "skep_raft_applied_index" [] "The last entry that it applied.";
     SNAPSHOT = Gauge "skep_raft_snapshot_index" [] "The last entry in its snapshot.";
-    RAFT_DISK = Gauge "skep_raft_disk_bytes" [] "What log and snapshot take on the disk.";
-    COMMITS = Histogram "skep_raft_commit_duration_seconds" [] "How long it took until a change was on a majority's disks and applied; only the leader makes any.";
+    RAFT_DISK = Gauge "skep_raft_disk_bytes" [] "Disk space used by the Raft log and snapshot.";
+    COMMITS = Histogram "skep_raft_commit_duration_seconds" [] "Latency of committing and applying a change, on the leader.";
 }
-"The manager that leads" {
-    DECISIONS = Histogram "skep_scheduler_decision_duration_seconds" [] "How long it took to decide what follows from changes, scheduling included.";
-    UNPLACED = Gauge "skep_scheduler_tasks_waiting" [] "Tasks that no node takes yet; `skep service ps` says why.";
+"The leader" {
+    DECISIONS = Histogram "skep_scheduler_decision_duration_seconds" [] "Duration of reconciliation passes, including scheduling.";
+    UNPLACED = Gauge "skep_scheduler_tasks_waiting" [] "Pending tasks; `skep service ps` shows the reason.";
     SESSIONS = Gauge "skep_dispatcher_sessions" [] "Nodes that are connected.";
     OBJECTS = Gauge "skep_store_objects" ["kind"] "What is stored.";
     NODE_UP = Gauge "skep_node_up" ["peer" "name"] "Whether a node is ready. `peer` is its id.";
     TASKS = Gauge "skep_tasks" ["state"] "Tasks by their state, those kept as history included.";
-    WANTED = Gauge "skep_service_replicas_wanted" ["service"] "How many tasks the service is to have.";
-    REPLICAS = Gauge "skep_service_replicas_running" ["service"] "How many of them run.";
+    QUOTA_USED = Gauge "skep_tenant_quota_used" ["tenant" "quota"] "Use of the quotas that are charged at admission, as a count or in bytes or nanocpus.";
+    QUOTA_LIMIT = Gauge "skep_tenant_quota_limit" ["tenant" "quota"] "Limits of the quotas that have one, as a count or in bytes, nanocpus or seconds.";
+    WANTED = Gauge "skep_service_replicas_wanted" ["service"] "Desired tasks of the service.";
+    REPLICAS = Gauge "skep_service_replicas_running" ["service"] "Running tasks of the service.";
 }
 }
 

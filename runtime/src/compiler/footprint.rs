@@ -9,8 +9,8 @@ use wasmtime_environ::component::{
 };
 use wasmtime_environ::{Module, ScopeVec, Tunables, VMOffsets};
 
-/// Room for a quarter of a million function references.
-const INSTANCE_METADATA_MAX: u64 = 8 << 20;
+use crate::engine::INSTANCE_METADATA_MAX;
+
 const POINTER_SIZE: u8 = 8;
 const ELEMENT_SIZE: u64 = 16;
 

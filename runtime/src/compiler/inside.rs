@@ -13,15 +13,18 @@ use crate::cache::write_entry;
 use crate::preview1;
 use crate::target::Target;
 
+pub(crate) fn read_component(wasm: &Path) -> Result<Vec<u8>, PrepareError> {
+    fs::read(wasm).map_err(|error| PrepareError::Read(error.to_string()))
+}
+
 /// Compiles a component into an entry of the cache, by an engine of that target. Blocks.
 pub(crate) fn compile(
     engine: &Engine,
     target: &Target,
     digest: Digest,
-    wasm: &Path,
+    bytes: Vec<u8>,
     entry: &File,
 ) -> Result<(), PrepareError> {
-    let bytes = fs::read(wasm).map_err(|error| PrepareError::Read(error.to_string()))?;
     let found = Digest(Sha256::digest(&bytes).into());
     if found != digest {
         return Err(PrepareError::Digest { expected: digest, found });

@@ -2,7 +2,7 @@
 //!
 //! What a compiler needs grows with what it is given, and not always in proportion: a function of a few
 //! kilobytes can ask for gigabytes. So a node has components compiled by processes of its own program,
-//! one at a time, each of which may take so much and no more, and is gone when it is done. Programs that
+//! two at most, each of which may take so much and no more, and is gone when it is done. Programs that
 //! know what they run compile themselves, and a build without a compiler has managers do it.
 
 #[cfg(feature = "compiler")]
@@ -15,9 +15,10 @@ mod limits;
 mod precompiled;
 #[cfg(feature = "compiler")]
 mod process;
+mod queue;
 
 #[cfg(feature = "compiler")]
-pub(crate) use self::inside::compile;
+pub(crate) use self::inside::{compile, read_component};
 pub use self::limit::CompileLimit;
 #[cfg(feature = "compiler")]
 pub use self::limits::CompileLimits;
@@ -27,6 +28,7 @@ pub use self::precompiled::{CompileElsewhere, Compiled};
 pub(crate) use self::process::compile_aside;
 #[cfg(feature = "compiler")]
 pub use self::process::compile_if_asked;
+pub(crate) use self::queue::CompileQueue;
 
 /// Who compiles components.
 #[cfg(feature = "compiler")]

@@ -18,9 +18,10 @@ use skep_api::{Bytes, Digest};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{CompileLimit, CompileLimits, compile};
+use super::{CompileLimit, CompileLimits, compile, read_component};
 use crate::PrepareError;
 use crate::cache::CODE_CACHE_MAX;
+use crate::confined::{Confinement, close_inherited_descriptors};
 use crate::engine::compiling_engine;
 use crate::target::Target;
 
@@ -28,6 +29,8 @@ use crate::target::Target;
 const VERB: &str = "compile-component";
 /// This very program, also when another version has taken its place on the disk.
 const PROGRAM: &str = "/proc/self/exe";
+/// Half the CPU weight of a serving thread: requests go first, but a busy node still deploys.
+const NICENESS: i32 = 3;
 /// How much it can say of what is wrong.
 const TEXT_MAX: u64 = 16 << 10;
 /// What Rust says when memory is refused, and then ends the process.
@@ -58,7 +61,7 @@ pub(crate) async fn compile_aside(
 }
 
 fn no_compiler(error: io::Error) -> PrepareError {
-    PrepareError::Engine(format!("no process can compile: {error}"))
+    PrepareError::Engine(format!("cannot start the compiler process: {error}"))
 }
 
 fn start(
@@ -111,7 +114,7 @@ fn verdict(
             PrepareError::Limit(CompileLimit::Memory(limits.memory))
         }
         None if is_signal(Signal::KILL) => PrepareError::Compiler(
-            "it was killed, as a rule because the machine is out of memory".into(),
+            "it was killed, probably because the machine is out of memory".into(),
         ),
         None => {
             let said: Vec<_> = said.split_whitespace().collect();
@@ -188,6 +191,11 @@ fn work(
 ) -> Result<(), PrepareError> {
     let engine = |error: io::Error| PrepareError::Engine(error.to_string());
     confine(limits).map_err(engine)?;
+    let wasm = read_component(wasm)?;
+    // Cached now, because older kernels report it only through a file.
+    rustix::param::page_size();
+    close_inherited_descriptors().map_err(engine)?;
+    Confinement::available().apply(&[]).map_err(engine)?;
     std::thread::spawn(end_with_the_node);
     let entry = io::stdout().as_fd().try_clone_to_owned().map_err(engine)?;
     let engine = compiling_engine(target).map_err(PrepareError::Engine)?;
@@ -204,6 +212,8 @@ fn confine(limits: CompileLimits) -> io::Result<()> {
     // Where memory runs out all the same, this process is the one to lose. Without that the kernel
     // chooses by size, as a rule well.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
+    // Where this is forbidden, it compiles at the node's priority.
+    let _ = rustix::process::nice(NICENESS);
     // For `top`, which would show the link that it was started by.
     Ok(rustix::thread::set_name(c"skep-compile")?)
 }

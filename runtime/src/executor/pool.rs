@@ -209,24 +209,28 @@ impl Pool {
 
     /// A thread's life.
     fn work(&self) {
+        // Reading this clock is a system call. It stands still while the thread waits, so one
+        // reading ends a poll and begins the next.
+        let mut clock = thread_cpu_time();
         loop {
             match self.next() {
-                Next::Run(job) => self.run(job),
+                Next::Run(job) => self.run(job, &mut clock),
                 Next::Drop(job) => {
                     job.run();
+                    clock = thread_cpu_time();
                 }
                 Next::End => return,
             }
         }
     }
 
-    fn run(&self, job: Arc<Job>) {
+    fn run(&self, job: Arc<Job>, clock: &mut Nanos) {
         let account = job.account.clone();
-        let begin = thread_cpu_time();
         self.ticker.begin();
         let polled = job.run();
         self.ticker.end();
-        let used = thread_cpu_time().saturating_sub(begin);
+        let begin = std::mem::replace(clock, thread_cpu_time());
+        let used = clock.saturating_sub(begin);
         account.cpu.fetch_add(used, Ordering::Relaxed);
         self.lock().shares.charge(account.group, used, polled);
         if polled == Polled::Again {

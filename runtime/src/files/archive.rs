@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use self::location::{Kind, Location};
 use super::space::Space;
 use super::tree::{Found, Tree, components};
+use super::{Access, TaskFile};
 use crate::{PlanDir, PlanDirSource};
 
 /// Memory for the paths that one transfer tracks: about half a million typical entries.
@@ -34,6 +35,16 @@ impl FileTree {
         let source = PlanDirSource::HostDir(directory, space);
         let root = PlanDir { path: "/".to_owned(), source, read_only: false };
         Ok(Self(Arc::new(Tree::new(Vec::new(), vec![root], "/")?)))
+    }
+
+    /// Opens a file for reading. Does not block.
+    pub async fn open_file(&self, path: &str) -> Result<TaskFile, Error> {
+        self.0.open_outside(path, Access::Read).await
+    }
+
+    /// Creates or replaces a file. Does not block.
+    pub async fn create_file(&self, path: &str) -> Result<TaskFile, Error> {
+        self.0.open_outside(path, Access::Write).await
     }
 
     /// Whether the absolute `path` is a directory. Symbolic links are not followed.

@@ -16,6 +16,8 @@ use super::opened::ListingPermit;
 
 /// How many names of a folder are read at once.
 const BATCH: usize = 256;
+/// The same for a tmpfs, where reading is cheap and buffered names are not charged.
+const MEMORY_BATCH: usize = 1;
 
 /// The names in a folder that are still to be told.
 pub(super) struct Listing {
@@ -82,7 +84,7 @@ impl Listing {
                     entries
                 }
                 Some(More::Memory(folder, path, after)) => {
-                    let names = folder.list(&path, after.as_deref(), BATCH)?;
+                    let names = folder.list(&path, after.as_deref(), MEMORY_BATCH)?;
                     if let Some((last, _)) = names.last() {
                         self.more = Some(More::Memory(folder, path, Some(last.clone())));
                     }

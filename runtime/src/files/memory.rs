@@ -55,7 +55,7 @@ struct State {
     /// Follows `used` once the task has started.
     node_charge: Option<Charge>,
     next: u64,
-    inodes: BTreeMap<u64, Inode>,
+    inodes: BTreeMap<u64, Box<Inode>>,
 }
 
 struct Inode {
@@ -76,7 +76,7 @@ enum Content {
 impl MemoryFs {
     pub(crate) fn new(size: Bytes) -> Arc<Self> {
         let root = Inode::new(Content::Folder { parent: ROOT, entries: BTreeMap::new() });
-        let inodes = BTreeMap::from([(ROOT, root)]);
+        let inodes = BTreeMap::from([(ROOT, Box::new(root))]);
         Arc::new(Self(Mutex::new(State {
             limit: size.0,
             used: 0,
@@ -89,6 +89,10 @@ impl MemoryFs {
     /// Counts its content against the node's memory from now on.
     pub(super) fn charge_to(&self, memory: &Arc<MemoryBudget>) {
         self.lock().node_charge = memory.charge_node(0).ok();
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().inodes.len() == 1
     }
 
     /// The root, open.
@@ -379,7 +383,7 @@ impl State {
         self.charge(MEMORY_ENTRY_COST + new.size())?;
         let inode = self.next;
         self.next += 1;
-        self.inodes.insert(inode, new);
+        self.inodes.insert(inode, Box::new(new));
         self.entries_mut(parent)?.insert(name.to_owned(), inode);
         Ok(inode)
     }

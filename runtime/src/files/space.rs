@@ -7,13 +7,18 @@
 //! takes at most a tenth of one thread's time, for writers wait. The disk is asked, which costs a
 //! microsecond, but not for each write.
 
+mod shared;
+
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use skep_api::Bytes;
+
+use crate::confined::SpaceLease;
 
 /// What a name takes of its volume at least; an inode and a directory's entry.
 const ENTRY_COST: u64 = 512;
@@ -58,13 +63,19 @@ impl DiskReserve {
 #[derive(Debug)]
 pub struct Space {
     folder: OwnedFd,
-    limit: Option<Bytes>,
     reserve: DiskReserve,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    limit: Option<Bytes>,
+    /// The quota that writes are also charged to. Its lock is taken after this one.
+    quota: Option<Arc<Space>>,
+    /// If this space is a quota: what it measures instead of its own directory.
+    directories: Option<Vec<PathBuf>>,
+    /// In a tenant's process, this decides instead.
+    lease: Option<SpaceLease>,
     /// What the folder holds, at most; none before it was measured.
     used: Option<u64>,
     /// Whether something was written or removed since.
@@ -74,6 +85,15 @@ struct State {
     /// What guests may still take of the disk, as it said then.
     free: u64,
     free_at: Option<Instant>,
+}
+
+impl State {
+    /// How long to wait before measuring; none if the last measurement still holds.
+    fn measure_delay(&self) -> Option<Duration> {
+        let since = self.measured_at.map_or(Duration::MAX, |at| at.elapsed());
+        let is_stale = self.used.is_none() || self.changed || since > FULL_PERIOD;
+        is_stale.then(|| (self.measure_took * MEASURE_SHARE).saturating_sub(since))
+    }
 }
 
 /// Whether there is room.
@@ -96,7 +116,21 @@ impl Space {
         // Its own descriptor: one of another task may be closed any time.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let folder = rustix::fs::openat(folder, ".", flags, Mode::empty())?;
-        Ok(Arc::new(Self { folder, limit, reserve, state: Mutex::default() }))
+        Ok(Arc::new(Self {
+            folder,
+            reserve,
+            state: Mutex::new(State { limit, ..State::default() }),
+        }))
+    }
+
+    /// The space of a directory whose limits the daemon keeps.
+    pub(crate) fn leased(
+        directory: &cap_std::fs::Dir,
+        lease: SpaceLease,
+    ) -> std::io::Result<Arc<Self>> {
+        let space = Self::new(directory, None, DiskReserve::Bytes(Bytes(0)))?;
+        space.lock().lease = Some(lease);
+        Ok(space)
     }
 
     /// The folder itself, opened once more.
@@ -136,25 +170,35 @@ impl Space {
     }
 
     fn unknown_for(&self, bytes: u64) -> Option<Duration> {
-        match self.room(&mut self.lock(), bytes) {
+        let mut state = self.lock();
+        match self.room(&mut state, bytes) {
             Room::Unknown(after) => Some(after),
-            Room::Taken | Room::None => None,
+            Room::Taken => state.quota.as_ref()?.unknown_for(bytes),
+            Room::None => None,
         }
     }
 
     /// Something was removed: there may be room again.
     pub(crate) fn removed(&self) {
-        self.lock().changed = true;
+        let mut state = self.lock();
+        state.changed = true;
+        state.quota.iter().for_each(|quota| quota.removed());
     }
 
     fn try_take(&self, bytes: u64) -> Room {
+        if let Some(lease) = &self.lock().lease {
+            return if lease.take(bytes) { Room::Taken } else { Room::None };
+        }
         let mut state = self.lock();
-        let room = self.room(&mut state, bytes);
+        let room = match (self.room(&mut state, bytes), &state.quota) {
+            (Room::Taken, Some(quota)) => quota.try_take(bytes),
+            (room, _) => room,
+        };
         if room == Room::Taken {
             state.free = state.free.saturating_sub(bytes);
             state.changed = true;
             if let Some(used) = &mut state.used {
-                *used += bytes;
+                *used = used.saturating_add(bytes);
             }
         }
         room
@@ -164,16 +208,12 @@ impl Space {
         if !self.disk_has(state, bytes) {
             return Room::None;
         }
-        let Some(limit) = self.limit else { return Room::Taken };
+        let Some(limit) = state.limit else { return Room::Taken };
         let Some(used) = state.used else { return Room::Unknown(Duration::ZERO) };
         if used.saturating_add(bytes) <= limit.0 {
             return Room::Taken;
         }
-        let since = state.measured_at.map_or(Duration::MAX, |at| at.elapsed());
-        if state.changed || since > FULL_PERIOD {
-            return Room::Unknown((state.measure_took * MEASURE_SHARE).saturating_sub(since));
-        }
-        Room::None
+        state.measure_delay().map_or(Room::None, Room::Unknown)
     }
 
     fn disk_has(&self, state: &mut State, bytes: u64) -> bool {
@@ -189,7 +229,7 @@ impl Space {
                     state.free = if inodes { free.saturating_sub(reserve) } else { 0 };
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a disk does not say how full it is");
+                    tracing::warn!(%error, "cannot read a disk's free space");
                     state.free = 0;
                 }
             }
@@ -207,6 +247,8 @@ impl Space {
 
     /// Goes through the folder. Blocks.
     fn measure(&self) {
+        let quota = self.lock().quota.clone();
+        quota.iter().for_each(|quota| quota.measure());
         let started = Instant::now();
         {
             let mut state = self.lock();
@@ -214,7 +256,9 @@ impl Space {
             state.changed = false;
         }
         let before = self.lock().used.unwrap_or(0);
-        let found = measure(&self.folder);
+        let directories = self.lock().directories.clone();
+        let found =
+            directories.map_or_else(|| measure(&self.folder), |all| shared::measure_all(&all));
         let mut state = self.lock();
         let written = state.used.unwrap_or(0).saturating_sub(before);
         match found {
@@ -222,7 +266,7 @@ impl Space {
             Err(error) => {
                 tracing::debug!(%error, "a volume can't be measured");
                 // Better too much than too little.
-                let limit = self.limit.map_or(0, |limit| limit.0);
+                let limit = state.limit.map_or(0, |limit| limit.0);
                 state.used = Some(state.used.unwrap_or(limit));
             }
         }
@@ -262,7 +306,8 @@ fn measure(folder: &OwnedFd) -> Result<u64, Errno> {
         };
         let blocks = u64::try_from(stat.st_blocks).unwrap_or(0).saturating_mul(512);
         let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        let names = if is_folder { 1 } else { stat.st_nlink.max(1) };
+        #[allow(clippy::useless_conversion, reason = "the count has 32 bits on ARM")]
+        let names = if is_folder { 1 } else { u64::from(stat.st_nlink.max(1)) };
         used = used.saturating_add(ENTRY_COST + blocks / names);
         if !is_folder {
             continue;
@@ -310,6 +355,23 @@ mod tests {
         std::fs::remove_file(path.path().join("a/b/big")).unwrap();
         space.removed();
         assert_eq!(space.take(500 << 10).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn directories_share_a_quota_that_can_change() {
+        let ((first, _), (second, dir)) = (folder(), folder());
+        let quota = Space::shared(first.path(), NO_RESERVE).unwrap();
+        quota.cover(vec![first.path().into(), second.path().into()]);
+        let space = Space::new(&dir, None, NO_RESERVE).unwrap();
+        space.share(quota.clone());
+        std::fs::write(first.path().join("big"), vec![1; 600 << 10]).unwrap();
+        for (limit, expected) in [(1, Err(Errno::NOSPC)), (2, Ok(()))] {
+            quota.set_limit(Bytes::mib(limit));
+            assert_eq!(space.take(600 << 10).await, expected);
+        }
+        assert_eq!(quota.available().await / (100 << 10), 8);
+        std::fs::remove_file(first.path().join("big")).unwrap();
+        assert_eq!(space.take(2000 << 10).await, Ok(()));
     }
 
     #[tokio::test]

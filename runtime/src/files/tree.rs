@@ -163,6 +163,11 @@ impl Tree {
         &self.mounts
     }
 
+    /// Whether any in-memory mount has content.
+    pub(crate) fn has_data_in_memory(&self) -> bool {
+        self.mounts.iter().any(|it| matches!(&it.source, MountSource::Memory(fs) if !fs.is_empty()))
+    }
+
     /// Counts the host's files that the task's instances have open.
     pub(crate) fn open_files(&self) -> &Arc<FileQuota> {
         &self.open_files

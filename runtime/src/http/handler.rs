@@ -21,19 +21,18 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::WasiBody;
 
 use super::body::{FailureFlag, GuestBody};
-use super::delivery::{Delivery, Phase, STALL_MAX};
-use super::headers::set_forwarded;
-use super::instance::Linked;
+use super::delivery::{Delivery, Phase};
+use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
 use super::routes::Routes;
-use super::upload::with_stall_limit;
+use super::upload::UploadWatch;
 use crate::engine::Engines;
 use crate::executor::{Abort, Executor};
 use crate::lifecycle::Stops;
 use crate::panic::{PANICKED, contain_async};
 use crate::slots::{Slot, SlotShare};
 use crate::task::Task;
-use crate::{Outcome, OutputStream};
+use crate::{Component, Outcome, OutputStream};
 
 /// How many requests of a task run at once if its service states nothing: each holds an instance,
 /// with a memory of its own.
@@ -122,7 +121,7 @@ pub(crate) struct Handler {
 impl Handler {
     pub(crate) fn new(
         engines: Arc<Engines>,
-        linked: Linked,
+        component: &Component,
         task: Arc<Task>,
         stops: Stops,
     ) -> Self {
@@ -130,7 +129,7 @@ impl Handler {
             instances: Instances::new(engines.warm_slots()),
             node_slots: engines.request_slots.share(),
             engines,
-            routes: Routes::new(linked, &task),
+            routes: Routes::new(component, &task),
             task,
             stops,
             open: TaskTracker::new(),
@@ -154,7 +153,7 @@ impl Handler {
             tokio::select! {
                 biased;
                 () = handler.stops.cut.cancelled() => None,
-                tried = handler.trial() => tried.err(),
+                tried = Box::pin(handler.trial()) => tried.err(),
             }
         };
         // Requests wait for its end: they would be in each other's way.
@@ -192,6 +191,11 @@ impl Handler {
         let tried = self.instances.try_all(self.routes.targets()).await;
         self.engines.instantiations.add(began.elapsed());
         tried
+    }
+
+    /// Whether it has started, and no request or guest is under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.slots.available_permits() > 0 && self.open.is_empty() && self.answers.is_empty()
     }
 
     pub(crate) fn counts(&self) -> RequestCounts {
@@ -281,15 +285,18 @@ impl Handler {
         admission: Admission,
     ) -> Answer {
         let (mut parts, body) = request.into_parts();
-        set_forwarded(&mut parts.headers, peer, "http");
+        if parts.extensions.get::<Forwarded>().is_none() {
+            set_forwarded(&mut parts.headers, peer, "http");
+        }
         let (method, path) = (&parts.method, parts.uri.path());
         let tracer = self.task.tracer.as_ref();
         let answered = tracer.and_then(|tracer| tracer.begun(method, path, &mut parts.headers));
         let answer = match self.routes.route(&mut parts, peer) {
             Ok(target) => {
-                let body = with_stall_limit(body, STALL_MAX, &self.task.output);
+                let (body, upload) = UploadWatch::start(body, Some(&self.task.output));
                 let request = Request::from_parts(parts, body);
-                self.call(target, request, admission).await.unwrap_or_else(failure)
+                upload
+                    .responded(self.call(target, request, admission).await.unwrap_or_else(failure))
             }
             Err(answer) => *answer,
         };
@@ -312,7 +319,8 @@ impl Handler {
         let (handler, watched, open) = (self.clone(), delivery.clone(), self.open.token());
         let guest = async move {
             let _held = (open, admission);
-            let run = pin!(handler.run_guest(lane, target, request, sender, flag));
+            // Allocated and freed on the guest's thread, and never copied between threads.
+            let run = pin!(Box::pin(handler.run_guest(lane, target, request, sender, flag)));
             tokio::select! {
                 // In this order, a request that never waits sets no timer.
                 biased;
@@ -394,7 +402,7 @@ fn failure() -> Answer {
     plain(StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n")
 }
 
-pub(super) fn plain(status: StatusCode, text: &'static str) -> Answer {
+pub(crate) fn plain(status: StatusCode, text: &'static str) -> Answer {
     let body = Full::new(Bytes::from_static(text.as_bytes()));
     let mut answer = Response::new(body.map_err(|never| match never {}).boxed_unsync());
     *answer.status_mut() = status;

@@ -14,6 +14,23 @@ const SPOOFABLE: [HeaderName; 6] = [
     HeaderName::from_static("x-real-ip"),
 ];
 
+/// A request extension: the node has set the forwarding headers, and a handler leaves them as they are.
+#[derive(Debug, Clone, Copy)]
+pub struct Forwarded;
+
+impl Forwarded {
+    /// Replaces the forwarding headers of a request, and marks it.
+    pub fn set(request: &mut http::request::Parts, client: SocketAddr, scheme: &'static str) {
+        set_forwarded(&mut request.headers, client, scheme);
+        request.extensions.insert(Self);
+    }
+}
+
+/// Whether the client used HTTPS, once the forwarding headers are set.
+pub(super) fn is_https(headers: &HeaderMap) -> bool {
+    headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
+}
+
 /// Writes the client's address and the scheme where handlers look for them.
 pub(super) fn set_forwarded(headers: &mut HeaderMap, peer: SocketAddr, scheme: &'static str) {
     for name in SPOOFABLE {

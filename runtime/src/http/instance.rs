@@ -111,7 +111,9 @@ impl Instance {
             Guest::V2(proxy) => {
                 let early_body = state.early_body.clone();
                 let view = &mut state.http();
-                let request = view.new_incoming_request(Scheme::Http, request)?;
+                let is_https = super::headers::is_https(request.headers());
+                let scheme = if is_https { Scheme::Https } else { Scheme::Http };
+                let request = view.new_incoming_request(scheme, request)?;
                 let out = view.new_response_outparam_from_callback(move |answered| {
                     early_body.stop_buffering();
                     // Nobody waits for it if the client went away.

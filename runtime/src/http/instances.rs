@@ -125,7 +125,9 @@ impl Instances {
 }
 
 async fn create(target: &Target) -> Result<Instance, Outcome> {
-    Instance::new(&target.linked, store(target.linked.engine(), &target.task)).await
+    let mut store = store(target.linked.engine(), &target.task);
+    store.data_mut().memory.charge_overhead(target.instance_overhead)?;
+    Instance::new(&target.linked, store).await
 }
 
 /// Whether the instance could be created once others are gone.

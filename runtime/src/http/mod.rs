@@ -20,11 +20,14 @@ mod warm;
 
 pub(crate) use client::Client;
 pub(crate) use early_body::EarlyBody;
-pub(crate) use handler::Handler;
+pub(crate) use handler::{Handler, plain};
 pub use handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError};
+pub use headers::Forwarded;
 pub(crate) use instance::Linked;
 pub use permit::Visit;
 pub use serve::http_server;
+pub(crate) use tls::ROOTS_AGE_MAX;
+pub use upload::UploadWatch;
 /// What can be wrong with a body.
 pub use wasmtime_wasi_http::Error as HttpError;
 /// The body of a request for a handler, or of its answer.

@@ -37,10 +37,11 @@ pub(super) async fn handle(
         let (request, received) = store.with(|mut store| {
             let hooks = store.data_mut().http().hooks;
             let host = request.headers().get(HOST).and_then(|host| host.as_bytes().try_into().ok());
+            let is_https = super::headers::is_https(request.headers());
             let (mut request, received) = p3::Request::from_http(hooks, request);
             let received = Box::pin(received) as Received;
             // An HTTP/1.1 request line has neither, and SDKs build the URL from them.
-            request.scheme.get_or_insert(Scheme::HTTP);
+            request.scheme = Some(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
             request.authority = request.authority.or(host);
             (store.data_mut().table().push(request), received)
         });

@@ -75,7 +75,7 @@ impl Visit {
             async move {
                 let request = request.map(|body| body.map_err(Error::from).boxed_unsync());
                 Ok::<_, Infallible>(handler.answer_in(lane, request, peer).await.unwrap_or_else(
-                    |_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait already\n"),
+                    |_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many queued requests\n"),
                 ))
             }
         });

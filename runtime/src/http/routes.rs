@@ -13,7 +13,7 @@ use super::handler::{Answer, Lane, plain};
 use super::{Handler, HttpBody, Linked};
 use crate::Answerer;
 use crate::app::{Destination, Internal, Match, ResolvedApp, Route};
-use crate::component::Workload;
+use crate::component::Component;
 use crate::task::Task;
 
 /// The path at which every Spin app reports that it is up.
@@ -25,6 +25,17 @@ const PARAMETER_PREFIX: &str = "spin-path-match-";
 pub(crate) struct Target {
     pub(crate) linked: Linked,
     pub(crate) task: Arc<Task>,
+    pub(crate) instance_overhead: u64,
+}
+
+impl Target {
+    fn new(component: &Component, task: &Arc<Task>) -> Self {
+        let Some(linked) = component.handler(task.memory.limit().0) else {
+            unreachable!("an HTTP task has no command components")
+        };
+        let instance_overhead = component.0.instance_overhead;
+        Self { linked: linked.clone(), task: task.clone(), instance_overhead }
+    }
 }
 
 /// The components of an HTTP task.
@@ -42,17 +53,16 @@ struct Chained {
 }
 
 impl Routes {
-    /// The components of the task's app, or else `linked` alone.
-    pub(crate) fn new(linked: Linked, task: &Arc<Task>) -> Self {
+    /// The components of the task's app, or else `component` alone.
+    pub(crate) fn new(component: &Component, task: &Arc<Task>) -> Self {
         let Some(app) = &task.extension.app else {
-            return Self { targets: vec![Target { linked, task: task.clone() }], app: None };
+            return Self { targets: vec![Target::new(component, task)], app: None };
         };
-        let targets = app.parts.iter().zip(&task.components).map(|((part, _), task)| {
-            let Workload::Http(linked) = &part.component.0.workload else {
-                unreachable!("`start_app` refuses commands in an HTTP app")
-            };
-            Target { linked: linked.clone(), task: task.clone() }
-        });
+        let targets = app
+            .parts
+            .iter()
+            .zip(&task.components)
+            .map(|((part, _), task)| Target::new(&part.component, task));
         Self { targets: targets.collect(), app: Some(app.clone()) }
     }
 

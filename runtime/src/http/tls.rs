@@ -17,7 +17,7 @@ use wasmtime_wasi_http::Error;
 use crate::Pipe;
 
 /// After so long the machine's certificates are read again: they change with its updates.
-const ROOTS_AGE_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const ROOTS_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// The settings that are in use, and since when.
 static SETTINGS: Mutex<Option<(Instant, Arc<ClientConfig>)>> = Mutex::new(None);
@@ -38,7 +38,11 @@ fn settings() -> Result<Arc<ClientConfig>, Error> {
     {
         return Ok(settings.clone());
     }
-    let found = rustls_native_certs::load_native_certs();
+    let mut found = rustls_native_certs::CertificateResult::default();
+    match crate::confined::root_certificates() {
+        Some(certificates) => found.certs = certificates,
+        None => found = rustls_native_certs::load_native_certs(),
+    }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {

@@ -23,6 +23,8 @@ pub(crate) struct MemoryMeter {
     guest: Charge,
     /// What the host keeps behind the instance's handles.
     handles: Charge,
+    /// The stack and metadata, which cannot be measured.
+    overhead: Charge,
     memories: Vec<Slot>,
     refusal: Option<Refusal>,
 }
@@ -31,7 +33,14 @@ impl MemoryMeter {
     pub(crate) fn new(budget: Arc<MemoryBudget>) -> Self {
         let mut guest = budget.empty_charge(Scope::Task);
         let refusal = guest.grow(INSTANCE_COST.0).err();
-        Self { guest, handles: budget.empty_charge(Scope::Task), memories: Vec::new(), refusal }
+        let (handles, overhead) =
+            (budget.empty_charge(Scope::Task), budget.empty_charge(Scope::Node));
+        Self { guest, handles, overhead, memories: Vec::new(), refusal }
+    }
+
+    /// Charges the node for the instance's stack and metadata, which concurrent requests multiply.
+    pub(crate) fn charge_overhead(&mut self, size: u64) -> Result<(), Refusal> {
+        self.overhead.resize(size)
     }
 
     /// The limit that this instance ran into.
@@ -109,6 +118,17 @@ mod tests {
     use super::*;
 
     const COST: u64 = INSTANCE_COST.0;
+
+    #[test]
+    fn stacks_count_against_the_node_but_not_against_the_task() {
+        let node = crate::memory::NodeMemory::new(Bytes::mib(2));
+        let budget = node.budget(Bytes(2 * COST), Bytes(0), || ());
+        let [mut first, mut second] = [(); 2].map(|()| MemoryMeter::new(budget.clone()));
+        assert_eq!(first.charge_overhead(1 << 20), Ok(()));
+        assert_eq!(second.charge_overhead(1 << 20), Err(Refusal::All(Bytes::mib(2))));
+        drop(first);
+        assert_eq!(second.charge_overhead(1 << 20), Ok(()));
+    }
 
     #[test]
     fn instances_share_the_limit_and_release_what_they_held() {

@@ -66,7 +66,8 @@ impl From<Refusal> for Outcome {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Task(limit) => Self::OutOfMemory { limit },
-            Refusal::All(limit) => Self::OutOfGuestMemory { limit },
+            Refusal::All(limit) => crate::confined::memory_quota_exceeded(limit)
+                .unwrap_or(Self::OutOfGuestMemory { limit }),
             Refusal::Memories => Self::Failed(format!(
                 "out of address space: it needs more than its share of the {} linear memories \
                  that this node can map",

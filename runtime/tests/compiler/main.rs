@@ -1,6 +1,8 @@
-//! Components compiled by processes with limits. Those are processes of this program, so that its tests
+//! Compilers and tenants in confined processes. Those are processes of this program, so that its tests
 //! are called by its own `main`, one after the other.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
+
+mod confinement;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -18,7 +20,8 @@ const ENOUGH: CompileLimits =
     CompileLimits { memory: Bytes::mib(2048), cpu: Duration::from_secs(60) };
 
 fn main() -> ExitCode {
-    if let Some(done) = compile_if_asked() {
+    let confined = || skep_runtime::run_confined_if_asked(confinement::service);
+    if let Some(done) = compile_if_asked().or_else(confined).or_else(confinement::probe_if_asked) {
         return done;
     }
     let tokio = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
@@ -28,6 +31,9 @@ fn main() -> ExitCode {
         a_small_component_that_needs_much_memory_is_refused().await;
         a_small_component_that_needs_much_time_is_refused_at_once_the_next_time().await;
         who_does_not_wait_for_a_component_ends_its_compiler().await;
+        confinement::native_code_reaches_only_its_own_directory().await;
+        confinement::quotas_hold_without_the_cooperation_of_the_process().await;
+        confinement::compiling_stops_at_the_quota_and_cached_code_is_free().await;
     });
     ExitCode::SUCCESS
 }

@@ -1,4 +1,5 @@
-//! Reports what its node is, every `EVERY_SECS` seconds, until it is told to stop.
+//! Reports what its node is, every `EVERY_SECS` seconds, until it is told to stop. With 0, it
+//! reports once and exits, as a job.
 //!
 //! What the node is called stands in the variables that the compose file fills in. How fast it is
 //! just now is measured: the time that a fixed piece of work takes.
@@ -32,6 +33,9 @@ fn main() {
     let stop = notice::subscribe_stop();
     loop {
         println!("{}", report());
+        if every.is_zero() {
+            return;
+        }
         let pause = subscribe_duration(every.as_nanos() as u64);
         // Whichever comes first.
         if poll(&[&stop, &pause]).contains(&0) {

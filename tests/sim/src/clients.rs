@@ -10,6 +10,9 @@ use skep_api::{Id, Service, Time};
 /// How long a node goes without a word at most while a service is used through it.
 const TELL_PAUSE: Duration = Duration::from_secs(1);
 
+/// The CPU that each open request costs.
+pub(crate) const NANO_CPUS_PER_REQUEST: u64 = 1_000_000;
+
 /// The clients at one node; those of a service come and go together.
 #[derive(Default)]
 pub(crate) struct Clients {
@@ -41,6 +44,11 @@ impl Clients {
         }
         self.tell_at = now.after(TELL_PAUSE);
         self.of.iter().map(|(service, stay)| (*service, stay.open)).collect()
+    }
+
+    /// How much is open with a service.
+    pub(crate) fn open(&self, service: Id<Service>) -> u64 {
+        self.of.get(&service).map_or(0, |stay| stay.open)
     }
 
     /// The services that are used at that moment, and since when.

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Availability, Id, Mode, Node, NodeState, RestartCondition, Service, Slot, Task, TaskState,
-    Time, UpdateState,
+    Availability, Id, LoadMetric, Mode, Node, NodeState, RestartCondition, Service, Slot, Task,
+    TaskState, Time, UpdateState,
 };
 use skep_manager_core::{View, is_up_to_date};
 
 use crate::agent::Agent;
+use crate::clients::NANO_CPUS_PER_REQUEST;
 use crate::sandbox::Image;
 
 /// What is not as it should be.
@@ -45,6 +46,7 @@ pub(crate) fn unmet(view: &View, now: Time, agents: &BTreeMap<Id<Node>, Agent>) 
     }
     nodes_run_what_is_wanted(view, agents)
         .or_else(|| view.services().find_map(|service| service_unmet(view, service)))
+        .or_else(|| view.services().find_map(|service| scale_unmet(service, agents)))
         .or_else(|| {
             let mut sleepers = view.services().filter(|s| s.scale_to_zero().is_some());
             let used = |id| agents.values().any(|agent| agent.clients.used(now).any(|u| u.0 == id));
@@ -78,6 +80,21 @@ fn nodes_run_what_is_wanted(view: &View, agents: &BTreeMap<Id<Node>, Agent>) -> 
     None
 }
 
+/// An autoscaled service has the tasks that its load needs, and at most a third more.
+fn scale_unmet(service: &Service, agents: &BTreeMap<Id<Node>, Agent>) -> Option<Unmet> {
+    let policy = service.spec.autoscale().filter(|_| !service.is_asleep())?;
+    let open: u64 = agents.values().map(|agent| agent.clients.open(service.id)).sum();
+    let load = if policy.metric == LoadMetric::Cpu { open * NANO_CPUS_PER_REQUEST } else { open };
+    let needed = load.div_ceil(policy.target).clamp(policy.floor(), policy.max);
+    let update = service.update_status.as_ref().map(|status| status.state);
+    let is_updating = matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));
+    let tasks = service.replicas()?;
+    if tasks < needed || (tasks > needed + needed / 3 && !is_updating) {
+        return Unmet::new(format!("{} has {tasks} tasks and needs {needed}", service.spec.name));
+    }
+    None
+}
+
 /// A service sleeps if nobody uses it, unless it is to be seen whether it runs.
 fn sleeper_unmet(view: &View, service: &Service, is_used: bool) -> Option<Unmet> {
     let name = &service.spec.name;
@@ -92,6 +109,10 @@ fn sleeper_unmet(view: &View, service: &Service, is_used: bool) -> Option<Unmet>
 }
 
 fn service_unmet(view: &View, service: &Service) -> Option<Unmet> {
+    // It never comes to rest. The invariant `schedules` checks its progress.
+    if service.spec.is_scheduled() {
+        return None;
+    }
     let slots: Vec<Slot> = match service.spec.mode {
         Mode::Replicated { replicas } => {
             return replicated(view, service, service.replicas().unwrap_or(replicas));

@@ -71,6 +71,10 @@ pub(crate) struct Habits {
     pub(crate) options: Use,
     /// Services that sleep while nobody uses them, and their clients.
     pub(crate) sleepers: Use,
+    pub(crate) autoscaling: Use,
+    pub(crate) schedules: Use,
+    /// Services that stay on nodes that are down.
+    pub(crate) staying: Use,
     pub(crate) availability: Use,
     pub(crate) labels: Use,
     pub(crate) node_changes: Use,
@@ -163,6 +167,9 @@ impl Habits {
             networks: draw(),
             options: draw(),
             sleepers: draw(),
+            autoscaling: draw(),
+            schedules: draw(),
+            staying: draw(),
             availability: draw(),
             labels: draw(),
             node_changes: draw(),

@@ -6,11 +6,12 @@ mod words;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_api::{ClusterSpec, Id, IdGen, Node, Time};
-use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, demand};
+use skep_api::{ClusterSpec, Id, IdGen, NanoCpus, Node, Time};
+use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, cpu_demand, demand};
 
 use crate::agent::Agent;
 use crate::chance::Chance;
+use crate::clients::NANO_CPUS_PER_REQUEST;
 use crate::converge::{self, Unmet};
 use crate::dispatcher::report_changes;
 use crate::features::{Faults, Features, Use};
@@ -255,7 +256,9 @@ impl World {
                 }
                 let noted = used.into_iter().filter_map(|(service, open)| {
                     let open = dispatcher.used(service, (node, open), now);
-                    demand(&seen, service, open, time)
+                    let cpu = NanoCpus(open * NANO_CPUS_PER_REQUEST);
+                    cpu_demand(&seen, service, cpu, time)
+                        .or_else(|| demand(&seen, service, open, time))
                 });
                 let noted: Vec<_> = noted.collect();
                 if !noted.is_empty() {
@@ -439,13 +442,14 @@ impl World {
         }
     }
 
-    /// Clients come to services that sleep otherwise; some of them stay for good.
+    /// Clients come to services that sleep or autoscale; some of them stay for good.
     fn clients(&mut self) {
-        if self.features.habits.sleepers == Use::Never || !self.chance.permille(50) {
+        if !self.chance.permille(50) {
             return;
         }
         let view = self.group.view();
-        let sleepers = view.services().filter(|service| service.scale_to_zero().is_some());
+        let sleepers =
+            view.services().filter(|s| s.scale_to_zero().is_some() || s.spec.autoscale().is_some());
         let sleepers: Vec<_> = sleepers.map(|service| service.id).collect();
         let up = self.agents.values().filter(|agent| agent.worker.is_some());
         let nodes: Vec<_> = up.map(|agent| agent.node).collect();

@@ -81,7 +81,30 @@ pub(crate) fn new_spec(
         let sleeps = chance.pick(&["idle=1s,max=3", "idle=3s", "idle=10s,max=2", "idle=20s"]);
         spec.labels.insert("skep.scale_to_zero".to_owned(), sleeps.to_owned());
     }
+    automate(habits, &mut spec, chance);
     spec
+}
+
+/// Adds a schedule, autoscaling or `stay_on_disconnect`.
+fn automate(habits: &Habits, spec: &mut ServiceSpec, chance: &mut Chance) {
+    if spec.mode.is_job() && habits.schedules == Use::Often {
+        let cron = chance.pick(&["*/10 * * * * *", "*/30 * * * * *", "*/2 * * * *"]);
+        let overlap = chance.pick(&["skip", "queue", "replace"]);
+        let missed = chance.pick(&["run", "skip"]);
+        let schedule = format!(r#"{{"cron":"{cron}","overlap":"{overlap}","missed":"{missed}"}}"#);
+        spec.labels.insert("skep.schedule".to_owned(), schedule);
+    }
+    if matches!(spec.mode, Mode::Replicated { .. }) && habits.autoscaling.now(chance) {
+        let has_max = spec.labels.get("skep.scale_to_zero").is_some_and(|s| s.contains("max"));
+        let max = if has_max { "" } else { chance.pick(&[",max=3", ",max=9"]) };
+        let target = chance.pick(&["requests=100", "cpu=10%"]);
+        let (min, delay) = (chance.between(1, 2), chance.pick(&[1, 10, 30]));
+        let policy = format!("min={min},{target},scale_down_delay={delay}s{max}");
+        spec.labels.insert("skep.autoscale".to_owned(), policy);
+    }
+    if habits.staying.now(chance) {
+        spec.labels.insert("skep.stay_on_disconnect".to_owned(), "true".to_owned());
+    }
 }
 
 /// Changes a spec in some way.

@@ -12,7 +12,11 @@ const SEEDS: u64 = 200;
 fn find(bug: Bug) -> Option<(u64, &'static str)> {
     // That one looks at everything at every rest, as a new leader does: it would be the first to
     // fall, whatever the bug does to users.
-    let setting = Setting { without: vec!["deadlines".to_owned()], ..Setting::default() };
+    // A leader that forgets delays also starts scheduled runs early.
+    let setting = Setting {
+        without: vec!["deadlines".to_owned(), "schedules".to_owned()],
+        ..Setting::default()
+    };
     plant(Some(bug));
     let found = (1..=SEEDS).find_map(|seed| Some((seed, run(seed, &setting).violation?.invariant)));
     plant(None);

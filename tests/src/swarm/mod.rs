@@ -1,11 +1,13 @@
 //! A swarm of real daemons, each in a network namespace with an address of its own, and what can
 //! happen to it.
 
+mod addresses;
 pub mod check;
 mod delay;
 mod memory;
 mod network;
 pub mod record;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -258,14 +258,17 @@ fn a_token_works_until_it_runs_out_or_is_taken_away() -> Result<()> {
     let rotated = by_token(&["secret", "rotate", "-d", "key", &file.to_string_lossy()])?.ok()?;
     assert!(rotated.starts_with("Creating secret key-v2\nUpdating service web (id: "), "{rotated}");
     let refused = by_token(&["service", "rm", "web"])?.refused()?;
-    assert!(refused.contains("takes the role operator, and this access has config"), "{refused}");
+    assert!(
+        refused.contains("requires the role operator, but this credential has config"),
+        "{refused}"
+    );
     // `info` and `inspect` come over Docker's API.
     by_token(&["info"])?.ok()?;
     assert!(by_token(&["node", "inspect", "self"])?.ok()?.contains("\"Hostname\""));
 
     daemon.skep(&["access", "rm", "ann"])?.ok()?;
     let refused = by_token(&["secret", "ls"])?.refused()?;
-    assert!(refused.contains("is none of this swarm's, or was removed"), "{refused}");
+    assert!(refused.contains("is unknown or was revoked"), "{refused}");
     daemon.skep(&["secret", "ls"])?.ok()?;
     Ok(())
 }

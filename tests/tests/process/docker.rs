@@ -104,7 +104,7 @@ fn dockers_own_client_creates_updates_and_removes_services() -> Result<()> {
     let refused = run(&daemon, &overlapping)?.refused()?;
     ensure!(refused.contains("overlaps with 10.77.0.0/24 of network net"), "{refused}");
     let refused = run(&daemon, &["service", "create", "--network", "host", "echo:1"])?.refused()?;
-    ensure!(refused.contains("never on the network of its node"), "{refused}");
+    ensure!(refused.contains("cannot use the host network"), "{refused}");
     let sees = ["--config", "greeting", "--secret", "password", "--network", "net"];
     let folder = ["--mount", "type=volume,src=files,dst=/files", "--restart-delay", "0s"];
     let create = ["service", "create", "--name", "front", "--replicas", "2", "--quiet"];

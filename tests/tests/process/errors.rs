@@ -173,7 +173,7 @@ fn a_folder_that_is_not_ours_is_not_touched() -> Result<()> {
     let mut daemon = Daemon::start_swarm()?;
     let second = daemon.start_refused()?;
     assert_ne!(second.code, 0, "{second:?}");
-    assert!(second.stderr.contains("another node uses the data folder"), "{second:?}");
+    assert!(second.stderr.contains("another node uses the data directory"), "{second:?}");
     assert_eq!(daemon.stop()?, 0);
 
     let data = daemon.data();

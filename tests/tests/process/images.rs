@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::Result;
-use skep_tests::{Access, Daemon, PASSWORD, Registry, Setup, USER, guest, wait_for};
+use skep_tests::{Access, Daemon, PASSWORD, Registry, Setup, USER, guest, http, wait_for};
 
 #[test]
 fn image_files_are_read_only_and_lie_beneath_mounts() -> Result<()> {
@@ -28,6 +28,21 @@ fn image_files_are_read_only_and_lie_beneath_mounts() -> Result<()> {
         let text = wait_for("its output", logs, |text| text.contains("waits"))?;
         assert!(expected.iter().all(|line| text.contains(line)), "{text}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_loaded_image_is_compiled_once_before_any_task_needs_it() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    let compiled_once = || {
+        let metrics = http::get_unix(&daemon.socket(), "/metrics")?.body;
+        Ok(metrics.contains("skep_start_duration_seconds_count{phase=\"compile\"} 1\n"))
+    };
+    daemon.load("hello-http", "web:1")?;
+    wait_for("a compilation", compiled_once, |compiled| *compiled)?;
+    daemon.skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
+    daemon.wait_running("web", 1)?;
+    assert!(compiled_once()?);
     Ok(())
 }
 
@@ -61,6 +76,6 @@ fn a_credential_helper_keeps_the_registry_password() -> Result<()> {
     daemon.skep(&["image", "push", &image])?.ok()?;
     daemon.skep(&["logout", &host])?.ok()?;
     let refused = daemon.skep(&["image", "push", &image])?.refused()?;
-    assert!(refused.contains("it needs credentials"), "{refused}");
+    assert!(refused.contains("it requires credentials"), "{refused}");
     Ok(())
 }

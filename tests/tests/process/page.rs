@@ -58,6 +58,24 @@ fn a_swarm_is_run_in_a_browser() -> Result<()> {
 }
 
 #[test]
+fn tenants_and_routes_are_used_in_a_browser() -> Result<()> {
+    let args =
+        vec![format!("--http-port={}", free_port()?), format!("--https-port={}", free_port()?)];
+    let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
+    daemon.init_swarm()?;
+    let mut browser = Command::new("node");
+    browser
+        .arg(repository().join("tests/browser/tenants.mjs"))
+        .env("PACKAGES", repository().join("target/browser"))
+        .env("SHOTS", repository().join("target/page"))
+        .env("COMPONENT", skep_tests::guest("hello-http")?)
+        .env("PORT", free_port()?.to_string())
+        .env("SKEP", binary()?)
+        .env("SKEP_HOST", daemon.host());
+    daemon.run_within(&mut browser, LIMIT)?.ok().map(drop)
+}
+
+#[test]
 fn only_who_has_a_code_sees_the_swarm_and_other_pages_get_nothing() -> Result<()> {
     let daemon = Daemon::start()?;
     let refused = daemon.skep(&["ui"])?.refused()?;

@@ -175,6 +175,11 @@ fn the_operations_guide_works_as_it_is_written() -> Result<()> {
 }
 
 #[test]
+fn the_workshop_guide_works_as_it_is_written() -> Result<()> {
+    play("workshop.md", "")
+}
+
+#[test]
 fn a_page_is_read_block_by_block() -> Result<()> {
     let text = "# x\n## A\n\n```sh\na\n```\n\n```text\nb\n```\n\n```c d/e.c\nf\n```\n```console\n$ g\n```\n\n## B\n\n```sh\nh\n```\n";
     let page = Page::read(text, "\n## A\n")?;

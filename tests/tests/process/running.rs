@@ -210,7 +210,7 @@ fn a_daemon_starts_anew_with_the_program_that_is_there_then() -> Result<()> {
     std::fs::remove_file(&program)?;
     std::os::unix::fs::symlink("/bin/false", &program)?;
     let refused = restart()?;
-    assert!(refused.code == 1 && refused.stderr.contains("goes on as it is"), "{refused:?}");
+    assert!(refused.code == 1 && refused.stderr.contains("was not restarted"), "{refused:?}");
     std::fs::remove_file(&program)?;
     std::os::unix::fs::symlink(&real, &program)?;
     let pid = daemon.pid()?;

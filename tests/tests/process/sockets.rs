@@ -109,10 +109,13 @@ fn dockers_own_client_may_do_what_its_certificate_was_made_for() -> Result<()> {
     assert!(docker(&["node", "ls"])?.ok()?.contains("Leader"));
     assert!(daemon.skep(&[&ann[..], &["node", "ls"]].concat())?.ok()?.contains("Leader"));
     let refused = docker(&["network", "create", "-d", "overlay", "net"])?.refused()?;
-    assert!(refused.contains("takes the role operator, and this access has viewer"), "{refused}");
+    assert!(
+        refused.contains("requires the role operator, but this credential has viewer"),
+        "{refused}"
+    );
     daemon.skep(&["access", "rm", "ann"])?.ok()?;
     let refused = docker(&["node", "ls"])?.refused()?;
-    assert!(refused.contains("is none of this swarm's, or was removed"), "{refused}");
+    assert!(refused.contains("is unknown or was revoked"), "{refused}");
     Ok(())
 }
 

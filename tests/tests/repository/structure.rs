@@ -16,7 +16,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-fuzz", &["skep-api"]),
     ("skep-compose", &["skep-api"]),
     ("skep-template", &["skep-api"]),
-    ("skep-images", &["skep-api"]),
+    ("skep-images", &["skep-api", "skep-wire"]),
     ("skep-manager-core", &["skep-api", "skep-template"]),
     ("skep-worker-core", &["skep-api"]),
     ("skep-runtime", &["skep-api"]),

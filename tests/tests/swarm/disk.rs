@@ -7,9 +7,11 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use skep_tests::swarm::Swarm;
+use skep_tests::swarm::{Swarm, wait_refusal};
 use skep_tests::{Setup, wait_for};
 use tempfile::TempDir;
+
+use crate::addresses::{serve_on, wait_info};
 
 /// What is left on a full disk: enough for the few bytes that a manager writes while nothing happens.
 const LEFT: u64 = 3 << 19;
@@ -30,10 +32,10 @@ impl Disk {
         self.0.path()
     }
 
-    fn fill(&self) -> Result<()> {
+    fn fill(&self, left: u64) -> Result<()> {
         let disk = statvfs(self.path())?;
         let ballast = File::create(self.path().join("ballast"))?;
-        let length = disk.f_bavail * disk.f_frsize - LEFT;
+        let length = disk.f_bavail * disk.f_frsize - left;
         Ok(fallocate(&ballast, FallocateFlags::empty(), 0, length)?)
     }
 
@@ -49,9 +51,8 @@ impl Drop for Disk {
     }
 }
 
-#[test]
-fn a_leader_whose_disk_is_full_leaves_the_lead_to_one_that_can_write() -> Result<()> {
-    let managers = ["m1", "m2", "m3"];
+/// Managers with a small disk each.
+fn form(managers: [&str; 3]) -> Result<(BTreeMap<String, Disk>, Swarm)> {
     let mut disks = BTreeMap::new();
     let mut swarm = Swarm::new()?;
     for name in managers {
@@ -66,13 +67,46 @@ fn a_leader_whose_disk_is_full_leaves_the_lead_to_one_that_can_write() -> Result
         swarm.join(name, "manager", "m1")?.ok()?;
     }
     swarm.wait_settled("m1")?;
+    Ok((disks, swarm))
+}
+
+#[test]
+fn managers_that_all_restart_on_full_disks_serve_reads_and_tasks_and_recover() -> Result<()> {
+    let managers = ["m1", "m2", "m3"];
+    let (disks, mut swarm) = form(managers)?;
+    serve_on(&swarm, "m2", 8080)?;
+    for name in managers {
+        swarm[name].kill()?;
+    }
+    for name in managers {
+        disks[name].fill(0)?;
+        swarm[name].restart()?;
+    }
+    let leader = swarm.wait_leader(&managers)?;
+    let write = ["node", "update", "--label-add", "written=yes", "m1"];
+    for name in managers {
+        swarm.wait_http(name, 8080)?;
+        wait_info(&swarm, name, "is full")?;
+        wait_refusal(&swarm[name], &write, "no space left on device")?;
+    }
+    disks[&leader].make_room()?;
+    wait_info(&swarm, &leader, "need space on a majority")?;
+    wait_refusal(&swarm[&leader], &write, "no space left on device")?;
+    disks[&swarm.managers_but(&[&leader])[0]].make_room()?;
+    wait_for("a write", || swarm["m1"].skep(&write), |done| done.code == 0).map(drop)
+}
+
+#[test]
+fn a_leader_whose_disk_is_full_leaves_the_lead_to_one_that_can_write() -> Result<()> {
+    let managers = ["m1", "m2", "m3"];
+    let (disks, swarm) = form(managers)?;
     let write = |by: &str, name: &str| {
         let create = || swarm[by].skep_input(&["config", "create", name, "-"], b"x");
         // Who asks just then is told to ask again.
         wait_for("a write", create, |done| done.code == 0)
     };
     let full = swarm.wait_leader(&managers)?;
-    disks[&full].fill()?;
+    disks[&full].fill(LEFT)?;
     write(&full, "one")?;
     ensure!(swarm.wait_leader(&managers)? != full, "who can't write does not lead");
     // With room again it counts: without it there would be no majority.

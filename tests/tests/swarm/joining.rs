@@ -218,7 +218,7 @@ fn two_nodes_may_have_one_name_and_are_told_apart_by_their_ids() -> Result<()> {
 }
 
 /// Debian's library that tells a program another time.
-fn at_another_time(offset: &str) -> Result<Setup> {
+pub(crate) fn at_another_time(offset: &str) -> Result<Setup> {
     let library = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
     let arm = "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1";
     let found = [library, arm].into_iter().find(|path| Path::new(path).is_file());

@@ -4,6 +4,7 @@
 //! All of these need root. `cargo xtask test` runs them as a part of its own, and counts them as
 //! skipped where it isn't root; by hand: `cargo test -p skep-tests --test swarm`.
 
+mod addresses;
 mod compiled;
 mod disk;
 mod docker;
@@ -15,12 +16,18 @@ mod keys;
 mod membership;
 mod mesh;
 mod metrics;
+mod nat;
 mod network;
 mod offline;
 mod outside;
+mod readmission;
 mod rescue;
+mod routes;
 mod secrets;
+mod slow_link;
+mod staying;
 mod stores;
 mod strangers;
+mod throughput;
 mod upgrade;
 mod workers;

@@ -252,23 +252,16 @@ fn check_without_udp(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
-/// Two workers that don't hear each other: their tasks don't either, until it is over. Everybody else
-/// reaches both.
+/// Two workers without a path between them reach each other through the manager.
 fn check_partition(swarm: &Swarm) -> Result<()> {
     swarm.network().part(&["w1"], &["w2"])?;
-    let parted = swarm["m1"].skep(&["network", "check"])?;
-    ensure!(
-        parted.code == 1 && parted.stderr.contains("node-to-node paths are unreachable"),
-        "{parted:?}"
-    );
-    let [a, b, ..] = &SERVICES;
-    let said = act(swarm, a, "talk b 7000 cwd")?;
-    ensure!(said.starts_with("error: "), "{said}");
-    ensure!(act(swarm, b, "cwd")? == "/", "m1 reaches both");
-    swarm.network().heal()?;
-    let again = || act(swarm, a, "talk b 7000 cwd");
-    wait_for("b to be reached again", again, |said| said == "/")?;
-    Ok(())
+    let check = || swarm["m1"].skep(&["network", "check"])?.ok();
+    wait_for("an indirect path", check, |paths| paths.contains("indirect"))?;
+    let [a, ..] = &SERVICES;
+    wait_for("b to be reached", || act(swarm, a, "talk b 7000 cwd"), |said| said == "/")?;
+    let answer = act(swarm, a, "ask-udp dns 53 hello")?;
+    ensure!(answer.starts_with("hello from "), "{answer}");
+    swarm.network().heal()
 }
 
 #[test]

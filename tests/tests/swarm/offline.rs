@@ -129,7 +129,10 @@ fn a_node_that_is_started_anew_keeps_its_tasks() -> Result<()> {
         let pid = swarm[name].pid()?;
         let told = swarm[name].skep(&["daemon", "restart"])?.ok()?;
         ensure!(told.contains(&format!("{name} restarted")), "{told}");
-        ensure!(swarm[name].pid()? == pid && swarm[name].log().contains("start anew"), "{name}");
+        ensure!(
+            swarm[name].pid()? == pid && swarm[name].log().contains("stopping for a restart"),
+            "{name}"
+        );
         swarm.wait_settled("m1")?;
         let after = swarm.wait_tasks("m1", "s", 2, |_| true)?;
         ensure!(before == after, "the tasks are the same ones: {before:?} {after:?}");

@@ -107,7 +107,7 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     // While the swarm is there, nobody makes it a second time.
     swarm.add("new")?;
     let refused = restore(&swarm, "new", &file, &key)?.refused()?;
-    ensure!(refused.contains("the swarm of this backup is still there"), "{refused}");
+    ensure!(refused.contains("the swarm of this backup is still running"), "{refused}");
     let refused = restore(&swarm, "m1", &file, &key)?.refused()?;
     ensure!(refused.contains("This node is already part of a swarm."), "{refused}");
 

@@ -58,13 +58,13 @@ impl Pressure {
         let is_full = limits.cpus.0 > 0 && passed > 0 && used * 10 >= allowed * 9;
         let mut said = Vec::new();
         if self.cpu.see(is_full) {
-            said.push(format!("held back by its limit of {} CPUs", limits.cpus));
+            said.push(format!("throttled by its limit of {} CPUs", limits.cpus));
         }
         if self.output.see(usage.waits_to_write) {
-            said.push("held back because it writes more than its output takes".to_owned());
+            said.push("throttled by its log rate limit".to_owned());
         }
         if self.requests.see(usage.refused > last.refused) {
-            said.push("turns requests away: too many wait for their turn".to_owned());
+            said.push("rejecting requests: its queue is full".to_owned());
         }
         said.join("; ")
     }
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn what_is_seen_twice_is_said_until_it_is_not_seen_twice() {
         let looks = [0.0, 5.0, 9.6, 14.5, 14.6, 19.5, 19.6, 19.7].map(cpu);
-        let held = "held back by its limit of 0.5 CPUs";
+        let held = "throttled by its limit of 0.5 CPUs";
         assert_eq!(said(500_000_000, &looks), ["", "", held, held, held, held, held, ""]);
         assert_eq!(said(0, &looks), [""; 8], "without a limit nothing holds it back");
         assert_eq!(said(4_000_000_000, &looks), [""; 8]);
@@ -102,8 +102,8 @@ mod tests {
         let waits = Usage { waits_to_write: true, ..Usage::default() };
         let refuses = |refused| Usage { refused, ..waits };
         let all = said(0, &[waits, waits, waits, refuses(1), refuses(2), refuses(2), refuses(2)]);
-        let output = "held back because it writes more than its output takes";
-        let both = format!("{output}; turns requests away: too many wait for their turn");
+        let output = "throttled by its log rate limit";
+        let both = format!("{output}; rejecting requests: its queue is full");
         assert_eq!(all, ["", "", output, output, both.as_str(), both.as_str(), output]);
     }
 }

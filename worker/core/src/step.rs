@@ -335,7 +335,7 @@ fn start_again(task: &Assignment, seen: &Observed, now: Time) -> Option<Step> {
     if !on_its_own || !has_attempts(policy, seen, *at) {
         return None;
     }
-    let due = at.after(policy.delay);
+    let due = at.after(restart_delay(policy, &seen.restarted, *at));
     if now < due {
         return Some(Step::Wait(Some(due)));
     }
@@ -345,6 +345,19 @@ fn start_again(task: &Assignment, seen: &Observed, now: Time) -> Option<Step> {
         failures: seen.status.failures + 1,
         ..seen.troubled(TaskState::Running, &why, now)
     }))
+}
+
+/// The delay after a run that failed at `failed_at`. The default delay backs off as on managers.
+fn restart_delay(policy: &RestartPolicy, restarts: &[Time], failed_at: Time) -> Duration {
+    let Some(last) = restarts.last().filter(|_| policy.has_default_delay()) else {
+        return policy.delay;
+    };
+    // The time between two restarts is a run and the delay after it. Starts that are backed off
+    // fully are the maximum apart, so only a longer gap shows a run that reset the delay.
+    let reset = RestartPolicy::BACKOFF_MAX + policy.delay;
+    let in_loop = restarts.windows(2).rev().take_while(|pair| pair[1].since(pair[0]) < reset);
+    let previous = in_loop.fold(policy.delay, |delay, _| policy.backoff(delay, Duration::ZERO));
+    policy.backoff(previous, failed_at.since(*last))
 }
 
 /// Whether the policy allows another attempt after a run that failed at that moment.

@@ -112,6 +112,14 @@ impl WantedSet {
         self.configs.get(&id)
     }
 
+    /// The configs whose ids are in a range.
+    pub fn configs_in(
+        &self,
+        ids: std::ops::RangeInclusive<Id<Config>>,
+    ) -> impl Iterator<Item = (Id<Config>, &Arc<Vec<u8>>)> {
+        self.configs.range(ids).map(|(id, content)| (*id, content))
+    }
+
     /// The extension of a task's grant.
     pub fn extension(&self, task: Id<Task>) -> skep_api::Result<GrantExtension> {
         let content = self.config(GrantExtension::id(task));

@@ -8,6 +8,7 @@
 
 pub(crate) mod membership;
 pub(crate) mod reports;
+mod timing;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -20,7 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use skep_api::{Assignments, Id, Node, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
-use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, WireError, from_status, pb};
+use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
 use skep_worker_core::Contact;
 use tokio::sync::{Notify, mpsc, watch};
 use tonic::transport::Channel;
@@ -28,6 +29,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::agent::membership::{Membership, Parting, Standing};
 use crate::agent::reports::Reports;
+use crate::agent::timing::Timing;
 use crate::ingress::scale_to_zero::Sleepers;
 use crate::mesh::Links;
 use crate::tasks::engine::Engine;
@@ -38,11 +40,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long managers may take to write what became of a thousand tasks. Beats tell meanwhile whether they
 /// are there: a session that ended for a slow disk would only give them more to do.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait before the second try; each further one waits twice as long. A manager that begins
-/// to lead gives nodes six periods to come back, six seconds as a rule: Swarm's longest pause, 8 s, would be
-/// too long for that.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// How long managers have at least before they are told again which services are used: clients that find no
 /// task have them told at once, and there may be many.
 const USE_PAUSE: Duration = Duration::from_millis(50);
@@ -62,12 +59,13 @@ pub(crate) struct Agent<E> {
     kept: (Kept, LogBrokerClient<Channel>),
     /// Tries since the last session that worked.
     tries: AtomicU32,
+    timing: watch::Sender<Timing>,
 }
 
 /// Where others reach the node, as it tells managers.
 pub(crate) struct Place {
     /// Its IP address.
-    pub(crate) addr: String,
+    pub(crate) addr: watch::Receiver<String>,
     /// The port for connections between tasks; 0 if it takes none.
     pub(crate) mesh_port: u16,
 }
@@ -106,7 +104,7 @@ impl Line {
         let Some(session_id) = self.set(None) else { return };
         let request = pb::GoodbyeRequest { session_id, returns };
         if let Err(error) = answer(self.client.clone().goodbye(request)).await {
-            tracing::warn!(%error, "managers were not told that this node stops");
+            tracing::warn!(%error, "cannot notify the managers of the shutdown");
         }
     }
 
@@ -123,9 +121,9 @@ enum SessionError {
     Refused(Status),
     #[error("the manager ended the session")]
     Closed,
-    #[error("the manager did not answer in time")]
+    #[error("the manager did not respond in time")]
     TimedOut,
-    #[error("the manager sent what can't be read")]
+    #[error("the manager sent an invalid message")]
     Message(#[source] WireError),
     #[error("assignments are missing: expected those after {expected}, got those after {got}")]
     OutOfSequence { expected: u64, got: u64 },
@@ -133,7 +131,7 @@ enum SessionError {
     Incomplete,
     #[error("the node is stopping")]
     Stopping,
-    #[error("the node is another than it said")]
+    #[error("the node's description changed")]
     Changed,
 }
 
@@ -187,8 +185,8 @@ impl<E: Engine> Agent<E> {
         let kept = (kept, LogBrokerClient::new(channel.clone()));
         let client = DispatcherClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let session = Line { client: client.clone(), session: Arc::default() };
-        let tries = AtomicU32::new(0);
-        Self { client, node, place, description, engine, ends, session, kept, tries }
+        let (tries, timing) = (AtomicU32::new(0), watch::Sender::default());
+        Self { client, node, place, description, engine, ends, session, kept, tries, timing }
     }
 
     /// How the node says goodbye.
@@ -200,6 +198,7 @@ impl<E: Engine> Agent<E> {
     pub(crate) async fn run(mut self) -> Infallible {
         loop {
             self.description.mark_unchanged();
+            self.place.addr.mark_unchanged();
             let Err(error) = Box::pin(self.session()).await;
             self.session.set(None);
             if error.is_removal() {
@@ -209,7 +208,11 @@ impl<E: Engine> Agent<E> {
                 self.ends.unserved.notify_one();
             }
             let tries = self.tries.fetch_add(1, Ordering::Relaxed);
-            let pause = backoff(tries);
+            let random = match error {
+                SessionError::Changed => 0,
+                _ => getrandom::u32().unwrap_or(0),
+            };
+            let pause = self.timing().reconnect_delay(tries, random);
             // The end of a session alone says little: the next may open at once.
             if tries > 0 {
                 self.set_contact(match error.is_silence() {
@@ -234,17 +237,20 @@ impl<E: Engine> Agent<E> {
         let request = pb::SessionRequest {
             node_id: self.node.to_string(),
             description: Some((&description).into()),
-            addr: self.place.addr.clone(),
+            addr: self.place.addr.borrow().clone(),
             mesh_port: self.place.mesh_port.into(),
         };
-        let mut messages = answer(self.client.clone().session(request)).await?;
-        let first = answer_in_time(messages.message()).await?.ok_or(SessionError::Closed)?;
+        let limit = self.timing().response_timeout().max(ANSWER_TIMEOUT);
+        let mut messages =
+            answer_within(limit, self.client.clone().session(request)).await?.into_inner();
+        let first = answer_within(limit, messages.message()).await?.ok_or(SessionError::Closed)?;
         let id = first.session_id.clone();
         self.session.set(Some(id.clone()));
         self.hear(first)?;
         let (secrets, secrets_key) = SecretOpener::new();
         let request = pb::AssignRequest { session_id: id.clone(), secrets_key };
-        let assignments = answer(self.client.clone().assign(request)).await?;
+        let assignments =
+            answer_within(limit, self.client.clone().assign(request)).await?.into_inner();
         let (never, ..) = tokio::try_join!(
             self.watch(messages),
             self.watch_description(),
@@ -262,7 +268,7 @@ impl<E: Engine> Agent<E> {
         let engine = self.engine.clone();
         let compiled = tokio::task::spawn_blocking(move || engine.compiled()).await;
         let compiled = compiled.unwrap_or_else(|panic| {
-            tracing::error!(%panic, "what is compiled here is not known");
+            tracing::error!(%panic, "cannot list the compiled components");
             BTreeSet::new()
         });
         NodeDescription { compiled, ..self.description.borrow().clone() }
@@ -280,6 +286,9 @@ impl<E: Engine> Agent<E> {
     }
 
     fn hear(&self, message: pb::SessionMessage) -> Result<(), SessionError> {
+        let timing = Timing::from(&message);
+        self.timing
+            .send_if_modified(|known| std::mem::replace(known, timing).period != timing.period);
         let membership = Membership::try_from(message).map_err(SessionError::Message)?;
         let standing = Standing::Member(membership);
         self.ends.standing.send_if_modified(|known| {
@@ -295,15 +304,17 @@ impl<E: Engine> Agent<E> {
         let (kept, broker) = &self.kept;
         loop {
             let Err(error) = publish::serve(kept, broker.clone()).await;
-            tracing::debug!(error = %from_status(&error), "no log readings from the managers");
-            tokio::time::sleep(BACKOFF_MAX).await;
+            tracing::debug!(error = %from_status(&error), "cannot subscribe to log requests");
+            tokio::time::sleep(self.timing().backoff_max()).await;
         }
     }
 
     async fn watch_description(&self) -> Result<Infallible, SessionError> {
-        let mut description = self.description.clone();
-        if description.changed().await.is_err() {
-            std::future::pending::<()>().await;
+        let (mut description, mut addr) = (self.description.clone(), self.place.addr.clone());
+        tokio::select! {
+            Ok(()) = description.changed() => {}
+            Ok(()) = addr.changed() => {}
+            else => std::future::pending().await,
         }
         Err(SessionError::Changed)
     }
@@ -312,16 +323,30 @@ impl<E: Engine> Agent<E> {
         self.ends.contact.send_if_modified(|known| std::mem::replace(known, contact) != contact);
     }
 
+    fn timing(&self) -> Timing {
+        *self.timing.borrow()
+    }
+
+    /// Heartbeats are the only idle traffic, so they also detect a dead connection.
     async fn beat(&self, session: &str) -> Result<Infallible, SessionError> {
+        let mut timing = self.timing.subscribe();
         loop {
             let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let clock = u64::try_from(clock.as_nanos()).unwrap_or(u64::MAX);
             let around = self.kept.0.links.as_ref().map(Links::around).unwrap_or_default();
             let around = around.iter().map(ToString::to_string).collect();
             let request = pb::HeartbeatRequest { session_id: session.to_owned(), clock, around };
-            let beat = answer(self.client.clone().heartbeat(request)).await?;
+            let limit = timing.borrow_and_update().response_timeout();
+            let beat =
+                answer_within(limit, self.client.clone().heartbeat(request)).await?.into_inner();
             let period = Duration::from_nanos(beat.period_ns).max(HEARTBEAT_PERIOD_MIN);
-            tokio::time::sleep(period).await;
+            if let Some(links) = &self.kept.0.links {
+                links.set_heartbeat_period(period);
+            }
+            tokio::select! {
+                () = tokio::time::sleep(period) => {}
+                _ = timing.changed() => {}
+            }
         }
     }
 
@@ -330,7 +355,7 @@ impl<E: Engine> Agent<E> {
         mut stream: Streaming<pb::AssignmentsMessage>,
         mut secrets: SecretOpener,
     ) -> Result<Infallible, SessionError> {
-        let mut last = None;
+        let (mut last, mut unpacker) = (None, Unpacker::default());
         loop {
             let message = stream.message().await.map_err(SessionError::Refused)?;
             let mut message = message.ok_or(SessionError::Closed)?;
@@ -345,7 +370,7 @@ impl<E: Engine> Agent<E> {
             }
             last = Some(message.results_in);
             secrets.open(&mut message).map_err(SessionError::Message)?;
-            let assignments = message.try_into().map_err(SessionError::Message)?;
+            let assignments = unpacker.read(message).map_err(SessionError::Message)?;
             let taken = self.ends.assignments.send(assignments).await;
             taken.map_err(|_| SessionError::Stopping)?;
             self.tries.store(0, Ordering::Relaxed);
@@ -366,7 +391,7 @@ impl<E: Engine> Agent<E> {
                 // The leader's disk is full. The session still delivers assignments.
                 Err(SessionError::Refused(status)) if status.code() == Code::ResourceExhausted => {
                     self.ends.reports.lost();
-                    tokio::time::sleep(BACKOFF_MAX).await;
+                    tokio::time::sleep(self.timing().backoff_max()).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -381,9 +406,12 @@ impl<E: Engine> Agent<E> {
             let used = self.ends.sleepers.next().await.into_iter();
             let used = used.map(|(id, open)| pb::ServiceUse { service: id.to_string(), open });
             let (session_id, services) = (session.to_owned(), used.collect());
-            let request = pb::TellUseRequest { session_id, services };
+            let cpu = self.ends.sleepers.take_cpu().into_iter();
+            let cpu =
+                cpu.map(|(id, nano_cpus)| pb::ServiceCpu { service: id.to_string(), nano_cpus });
+            let request = pb::TellUseRequest { session_id, services, cpu: cpu.collect() };
             if let Err(error) = answer(self.client.clone().tell_use(request)).await {
-                tracing::debug!(%error, "managers were not told which services are used");
+                tracing::debug!(%error, "cannot report service activity to the managers");
             }
             tokio::time::sleep(USE_PAUSE).await;
         }
@@ -393,13 +421,7 @@ impl<E: Engine> Agent<E> {
 async fn answer<T>(
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, SessionError> {
-    Ok(answer_in_time(call).await?.into_inner())
-}
-
-async fn answer_in_time<T>(
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, SessionError> {
-    answer_within(ANSWER_TIMEOUT, call).await
+    Ok(answer_within(ANSWER_TIMEOUT, call).await?.into_inner())
 }
 
 async fn answer_within<T>(
@@ -429,19 +451,9 @@ fn refusal(status: &Status) -> String {
     }
 }
 
-fn backoff(tries: u32) -> Duration {
-    BACKOFF_MIN.saturating_mul(1_u32.checked_shl(tries).unwrap_or(u32::MAX)).min(BACKOFF_MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn tries_come_later_each_time_up_to_a_limit() {
-        let pauses: Vec<u128> = [0, 1, 2, 4, 5, 40].map(|n| backoff(n).as_millis()).to_vec();
-        assert_eq!(pauses, [100, 200, 400, 1600, 2000, 2000]);
-    }
 
     #[test]
     fn a_connection_that_ended_is_told_from_a_refusal() {

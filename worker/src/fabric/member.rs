@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use skep_api::{Id, NetworkGrant, Node, PortConfig, Protocol, PublishMode, Task, WorkloadKind};
+use skep_api::{
+    Id, NetworkGrant, Node, PortConfig, Protocol, PublishMode, Service, Task, WorkloadKind,
+};
 use skep_runtime::{
     Connection, Datagram, Inbox, Listener, ListenerHandle, NetworkError, Pipe, inbox, listener,
 };
@@ -26,6 +28,7 @@ const HTTP_PORT: u16 = 80;
 /// A task of this node. It has all 65,535 ports to itself, for connections and for datagrams.
 pub(crate) struct Member {
     pub(crate) task: Id<Task>,
+    pub(super) service: Id<Service>,
     pub(crate) networks: Vec<NetworkGrant>,
     /// Where it is reached if it is an http task: those have no listeners of their own.
     http_ports: Vec<u16>,
@@ -47,13 +50,13 @@ struct State {
 
 impl Member {
     pub(crate) fn new(
-        (task, load): (Id<Task>, Arc<Load>),
+        (task, service, load): (Id<Task>, Id<Service>, Arc<Load>),
         networks: Vec<NetworkGrant>,
         ports: Vec<PortConfig>,
     ) -> Self {
         let targets: Vec<u16> = ports.iter().map(|port| port.target).collect();
         let http_ports = if targets.is_empty() { vec![HTTP_PORT] } else { targets };
-        Self { task, networks, http_ports, ports, load, state: Mutex::default() }
+        Self { task, service, networks, http_ports, ports, load, state: Mutex::default() }
     }
 
     /// Whether every node leads clients from a published port to that port of this task.
@@ -195,6 +198,20 @@ impl Member {
             WorkloadKind::Http => self.http_ports.first().copied(),
             WorkloadKind::Command => self.ports.first().map(|port| port.target).or_else(listening),
         }
+    }
+
+    /// The port for a route that names `port`, or 0. A handler ignores it. The default of a server is
+    /// its first published TCP port, or else the lowest that it listens on beyond loopback.
+    pub(super) fn routed_port(&self, port: u16) -> Option<u16> {
+        let state = self.lock();
+        if state.http.is_some() {
+            return self.http_ports.first().copied();
+        }
+        let published = self.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+        let listeners = state.listeners.values().flatten().filter(|handle| !handle.is_closed());
+        let listening = listeners.map(ListenerHandle::addr).filter(|at| !at.ip().is_loopback());
+        let defaults = published.map(|port| port.target).chain(listening.map(|at| at.port()));
+        std::iter::once(port).chain(defaults).find(|port| *port != 0)
     }
 
     /// An address for this end of a connection that it opens.

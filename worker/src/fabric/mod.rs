@@ -12,8 +12,9 @@ mod datagrams;
 mod member;
 mod names;
 mod remote;
+mod routed;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
@@ -69,6 +70,8 @@ pub(crate) enum Way {
 struct State {
     names: BTreeMap<Id<Network>, Arc<Names>>,
     members: BTreeMap<Id<Task>, Arc<Member>>,
+    /// The target ports of each service's routes.
+    routed: BTreeMap<Id<Service>, BTreeSet<u16>>,
 }
 
 /// A task's way into the fabric.
@@ -129,7 +132,7 @@ impl Fabric {
     /// A task is about to run here.
     pub(crate) fn join(self: &Arc<Self>, task: &Assignment) -> TaskNetwork {
         let (networks, ports) = (task.grant.networks.clone(), task.ports.clone());
-        let identity = (task.task, self.loads.load(task.task));
+        let identity = (task.task, task.service, self.loads.load(task.task));
         let member = Arc::new(Member::new(identity, networks, ports));
         self.write().members.insert(task.task, member.clone());
         let exit = self.outside.exit(task.task, &task.grant);
@@ -169,9 +172,7 @@ impl Fabric {
     ) -> Result<(Way, Turn), NetworkError> {
         let turn = self.loads.begin(target.load());
         let way = match target.place {
-            Place::Here => {
-                self.enter(target, port, origin.addr()).ok_or(NetworkError::ConnectionRefused)
-            }
+            Place::Here => self.enter(target, port, origin).ok_or(NetworkError::ConnectionRefused),
             Place::Elsewhere => {
                 let call = Call { task: target.task, port, origin };
                 self.mesh.open(target.node, call).await.map(Way::Stream)
@@ -193,7 +194,7 @@ impl Fabric {
     ) -> Result<(Response<HttpBody>, Turn), Silence> {
         let turn = self.loads.begin(target.load());
         let answered = match target.place {
-            Place::Here => match self.enter(target, port, origin.addr()) {
+            Place::Here => match self.enter(target, port, origin) {
                 Some(Way::Http(visit)) => {
                     let answered = visit.answer(request, origin.addr()).await;
                     answered.map_err(|back| Silence::Busy(Box::new(back)))
@@ -212,13 +213,14 @@ impl Fabric {
         Ok((answered?, turn))
     }
 
-    fn enter(&self, target: &Target, port: u16, peer: SocketAddr) -> Option<Way> {
+    fn enter(&self, target: &Target, port: u16, origin: Origin) -> Option<Way> {
         let member = self.read().members.get(&target.task).cloned()?;
+        let port = if origin.is_routed() { member.routed_port(port)? } else { port };
         if let Some(visit) = member.http(port) {
             return Some(Way::Http(visit));
         }
         let addr = target.addr.unwrap_or_else(|| member.any_addr());
-        member.accept(SocketAddr::new(addr, port), peer).map(Way::Pipe)
+        member.accept(SocketAddr::new(addr, port), origin.addr()).map(Way::Pipe)
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {

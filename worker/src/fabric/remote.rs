@@ -2,7 +2,8 @@
 //!
 //! The tables of this node decide, whatever the caller says: a task that calls must run on the node that
 //! the call came from, and be on a network with the task that it calls; a client must have come by a port
-//! that the task's service publishes. So a node that was taken over reaches what its own tasks reach.
+//! that the task's service publishes, or by one of its routes. So a node that was taken over reaches what
+//! its own tasks reach.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -94,9 +95,11 @@ impl Fabric {
     pub(crate) fn take_packet(&self, from: Id<Node>, packet: Packet) {
         let Packet { to, data } = packet;
         match to {
+            // Routes carry no datagrams.
+            To::Task(call) if call.origin.is_routed() => {}
             To::Task(call) => {
                 let Verdict::Allowed { member, at, peer } = self.judge(from, &call) else {
-                    return tracing::debug!(node = %from, ?call, "a datagram that is not let in");
+                    return tracing::debug!(node = %from, ?call, "rejected a datagram");
                 };
                 let back = match call.origin {
                     Origin::Task { task, network, .. } => {
@@ -148,6 +151,20 @@ impl Fabric {
                     Some(caller) if caller == (from, addr.ip()) => (shared.addr, addr),
                     Some(_) => return denied,
                 }
+            }
+            Origin::Client { addr: peer, .. } if call.origin.is_routed() => {
+                if !state
+                    .routed
+                    .get(&member.service)
+                    .is_some_and(|ports| ports.contains(&call.port))
+                {
+                    return Verdict::Unknown;
+                }
+                let Some(port) = member.routed_port(call.port) else {
+                    return Verdict::Refused(Refusal::NobodyThere);
+                };
+                let at = SocketAddr::new(member.any_addr(), port);
+                return Verdict::Allowed { member: member.clone(), at, peer };
             }
             Origin::Client { addr, protocol, published } => {
                 if !member.is_published(protocol, published, call.port) {

@@ -5,27 +5,19 @@
 //! never sent again, but for those that ask for something, have no body and change nothing: they are
 //! repeated once when their task is lost before it answered.
 
-use std::convert::Infallible;
-use std::error::Error;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
-use hyper::service::service_fn;
+use bytes::Bytes;
 use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use skep_api::{PortRoute, Protocol, format_duration};
-use skep_runtime::{HttpBody, HttpError, http_server};
-use tokio::io::{AsyncRead, AsyncWrite};
+use skep_api::{PortRoute, Protocol, WorkloadKind, format_duration};
+use skep_runtime::HttpBody;
 use tokio::sync::{Semaphore, watch};
-use tokio_util::sync::CancellationToken;
 
 use super::Entrance;
-use super::clients::Clients;
 use super::route::{Route, Waiting};
+use super::websocket::{self, Handshake};
 use crate::fabric::Fabric;
 use crate::ingress::balance::Turn;
 use crate::ingress::request::Silence;
@@ -38,14 +30,13 @@ use crate::telemetry::otlp::Tracer;
 const WAITING_MAX: usize = 4096;
 
 /// An answer's body, which ends the turn of the task that gives it, if one does.
-type AnswerBody = Held<HttpBody, Option<Turn>>;
+pub(super) type AnswerBody = Held<HttpBody, Option<Turn>>;
 
-/// The requests that come in at a port.
+/// The requests for one published port, or for the routes of one service.
 pub(super) struct Requests {
-    pub(super) clients: Arc<Clients>,
     fabric: Arc<Fabric>,
     tracer: Option<Tracer>,
-    route: watch::Receiver<Arc<Route>>,
+    pub(super) route: watch::Receiver<Arc<Route>>,
     waiting: Semaphore,
 }
 
@@ -66,7 +57,6 @@ struct Repeated;
 impl Requests {
     pub(super) fn new(entrance: &Entrance, route: watch::Receiver<Arc<Route>>) -> Self {
         Self {
-            clients: Arc::default(),
             fabric: entrance.fabric.clone(),
             tracer: entrance.tracer.clone(),
             route,
@@ -74,39 +64,19 @@ impl Requests {
         }
     }
 
-    /// Serves a client's connection until it ends, or the port is closed and what it asked is answered.
-    pub(super) async fn serve(
-        self: Arc<Self>,
-        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        peer: SocketAddr,
-        closed: CancellationToken,
-    ) {
-        self.route.borrow().targets.meter.connection();
-        let client = self.clients.add();
-        let service = service_fn(|request| {
-            let (requests, asking) = (self.clone(), client.ask());
-            // In a box: hyper keeps room for it as long as the client is there, who asks nothing as a rule.
-            Box::pin(async move {
-                let answer = requests.answer(request, peer).await;
-                Ok::<_, Infallible>(answer.map(|body| Held::new(body, asking)))
-            })
-        });
-        let server = http_server();
-        let mut connection = pin!(server.serve_connection(TokioIo::new(socket), service));
-        let must_end = tokio::select! {
-            ended = connection.as_mut() => return tell(peer, ended),
-            // Unless it asked something in that very moment.
-            () = client.dismissed() => !client.asks(),
-            () = closed.cancelled() => false,
-        };
-        if !must_end {
-            connection.as_mut().graceful_shutdown();
-            tell(peer, connection.await);
-        }
+    /// The service's current tasks.
+    pub(super) fn route(&self) -> Arc<Route> {
+        self.route.borrow().clone()
     }
 
-    async fn answer(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<AnswerBody> {
-        let route = self.route.borrow().clone();
+    /// Has a task respond. `port` overrides the target port.
+    pub(super) async fn answer(
+        &self,
+        request: Request<HttpBody>,
+        peer: SocketAddr,
+        port: Option<u16>,
+    ) -> Response<AnswerBody> {
+        let route = self.route();
         let (meter, began) = (&route.targets.meter, Instant::now());
         meter.request();
         let (mut head, body) = request.into_parts();
@@ -114,9 +84,13 @@ impl Requests {
         let tracer = self.tracer.as_ref();
         let answered =
             tracer.and_then(|tracer| tracer.request(&route.port.name, asked, &mut head.headers));
-        let request = Request::from_parts(head, body.map_err(HttpError::from).boxed_unsync());
-        let answer = match self.ask(&route, request, peer).await {
-            Err(Unanswered::Refused(request)) => self.wait(*request, peer).await,
+        if route.port.kind == Some(WorkloadKind::Http) {
+            // `wasi:http` has no upgrades: a handler sees an ordinary request.
+            head.extensions.remove::<Handshake>();
+        }
+        let request = Request::from_parts(head, body);
+        let answer = match self.ask(&route, request, peer, port).await {
+            Err(Unanswered::Refused(request)) => Box::pin(self.wait(*request, peer, port)).await,
             answer => answer,
         };
         let answer = match answer {
@@ -140,11 +114,12 @@ impl Requests {
         &self,
         mut request: Request<HttpBody>,
         peer: SocketAddr,
+        port: Option<u16>,
     ) -> Result<Response<AnswerBody>, Unanswered> {
         let Ok(_waiting) = self.waiting.try_acquire() else { return Err(Unanswered::Busy) };
         let mut waiting = Waiting::new(self.route.clone());
         while let Some(route) = waiting.next().await {
-            match self.ask(&route, request, peer).await {
+            match self.ask(&route, request, peer, port).await {
                 Err(Unanswered::Refused(back)) => request = *back,
                 answer => return answer,
             }
@@ -158,12 +133,20 @@ impl Requests {
         route: &Route,
         mut request: Request<HttpBody>,
         addr: SocketAddr,
+        port: Option<u16>,
     ) -> Result<Response<AnswerBody>, Unanswered> {
-        let PortRoute { published, target: port, .. } = *route.port;
+        let PortRoute { published, target, .. } = *route.port;
+        let port = port.unwrap_or(target);
         let origin = Origin::Client { addr, protocol: Protocol::Tcp, published };
         let mut is_busy = false;
         for target in self.fabric.loads().order(&route.targets) {
-            request = match self.fabric.ask(target, port, origin, request).await {
+            let sent = match request.extensions().get::<Handshake>().is_some() {
+                true => {
+                    Box::pin(websocket::send(&self.fabric, target, port, origin, request)).await
+                }
+                false => self.fabric.ask(target, port, origin, request).await,
+            };
+            request = match sent {
                 Ok((answer, turn)) => return Ok(answer.map(|body| Held::new(body, Some(turn)))),
                 Err(Silence::Refused(back)) => *back,
                 Err(Silence::Busy(back)) => {
@@ -186,31 +169,28 @@ impl Requests {
     }
 }
 
-/// How a client's connection ended.
-fn tell(peer: SocketAddr, ended: Result<(), Box<dyn Error + Send + Sync>>) {
-    if let Err(error) = ended {
-        // A client's fault as a rule.
-        tracing::debug!(%peer, %error, "connection ended");
-    }
+/// A response from the node itself.
+pub(super) fn own_response(status: StatusCode, text: impl Into<Bytes>) -> Response<AnswerBody> {
+    plain(status, text).map(|body| Held::new(body, None))
 }
 
 impl Unanswered {
     fn into_answer(self, route: &Route) -> Response<AnswerBody> {
         let (status, text) = match self {
             Self::Refused(_) if route.port.wait.is_zero() => {
-                let text = "no task of this service takes requests now\n".to_owned();
+                let text = "no task of this service is available\n".to_owned();
                 (StatusCode::SERVICE_UNAVAILABLE, text)
             }
             Self::Refused(_) => {
                 let wait = format_duration(route.port.wait);
-                let text = format!("no task of this service took the request within {wait}\n");
+                let text = format!("no task of this service accepted the request within {wait}\n");
                 (StatusCode::SERVICE_UNAVAILABLE, text)
             }
             Self::Busy => (StatusCode::SERVICE_UNAVAILABLE, TOO_MANY.to_owned()),
             Self::Lost => {
-                (StatusCode::BAD_GATEWAY, "the task was lost before it answered\n".to_owned())
+                (StatusCode::BAD_GATEWAY, "the task was lost before it responded\n".to_owned())
             }
         };
-        plain(status, text).map(|body| Held::new(body, None))
+        own_response(status, text)
     }
 }

@@ -86,7 +86,7 @@ async fn a_kept_connection_is_served_by_all_tasks_and_outlives_each() {
     world.mesh.tasks.lock().expect("lock").clear();
     let (status, text) = client.ask("GET", "").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(text, "no task of this service takes requests now\n");
+    assert_eq!(text, "no task of this service is available\n");
     world.start(3, "three");
     world.publisher.set([http_route(port, &[3])].into_iter()).await;
     assert_eq!(client.get().await, "three GET /a ");
@@ -108,7 +108,7 @@ async fn a_request_that_is_refused_goes_whole_to_another_task() {
     world.publisher.set([http_route(port, &[1])].into_iter()).await;
     let (status, text) = client.ask("POST", "body").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(text, "too many requests wait already\n");
+    assert_eq!(text, "too many queued requests\n");
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn a_request_whose_task_is_lost_is_sent_again_only_if_that_changes_nothing
     let (status, text) = client.ask("POST", "body").await;
     assert_eq!(
         (status, text.as_str()),
-        (StatusCode::BAD_GATEWAY, "the task was lost before it answered\n")
+        (StatusCode::BAD_GATEWAY, "the task was lost before it responded\n")
     );
     assert_eq!(calls(), 3);
     let patient = PortRoute { wait: LIMIT, ..http_route(port, &[FAR]) };
@@ -152,7 +152,7 @@ async fn a_request_waits_for_a_task() {
     world.publisher.set([short].into_iter()).await;
     let (status, text) = Client::connect(port).await.ask("GET", "").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(text, "no task of this service took the request within 5ms\n");
+    assert_eq!(text, "no task of this service accepted the request within 5ms\n");
 }
 
 #[tokio::test]

@@ -3,7 +3,8 @@
 //! The node listens on a port exactly as long as managers say that it is published. What comes in goes
 //! to the task that [`balance`](crate::ingress::balance) chooses, on whichever node that runs: each request by
 //! itself where the service answers http ([`http`]), else each connection whole ([`stream`]), else a
-//! client's datagrams as long as they keep coming ([`udp`]).
+//! client's datagrams as long as they keep coming ([`udp`]). The HTTP and HTTPS ports choose the service by
+//! host name ([`routes`]).
 //!
 //! | what is led to a task | outcome |
 //! |---|---|
@@ -17,14 +18,20 @@
 
 pub(crate) mod balance;
 mod clients;
+mod connection;
+mod forwarded;
+mod head;
 mod http;
 mod proxy;
 pub(crate) mod request;
 pub(crate) mod response;
 mod route;
+pub(crate) mod routes;
 pub(crate) mod scale_to_zero;
+mod socket;
 mod stream;
 mod udp;
+mod websocket;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,16 +41,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
-use skep_api::{DescriptorShares, PortAddress, PortConfig, PortRoute, Protocol, WorkloadKind};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use skep_api::{
+    Assignment, DescriptorShares, Id, Node, NodeDescription, PortAddress, PortConfig, PortRoute,
+    Protocol, RoutePorts, TrustedProxies, WorkloadKind,
+};
+use skep_worker_core::WantedSet;
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
+use self::connection::{Destination, Server};
 use self::http::Requests;
 use self::route::Route;
+use self::routes::{AccessLog, Router, Routes};
 use crate::fabric::Fabric;
+use crate::sockets::Listener;
 use crate::telemetry::otlp::Tracer;
 use crate::telemetry::traffic::{Metered, Meters};
 
@@ -54,8 +68,6 @@ const CONNECTIONS_MAX: usize = if cfg!(test) { 64 } else { 4096 };
 const TROUBLES_SHOWN_MAX: usize = 4;
 /// How soon it is looked again for one that makes room.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
-/// How many connections wait in the kernel to be accepted.
-const BACKLOG: u32 = 1024;
 /// How long to pause when the machine can't give another descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a node that stops waits for answers to requests that it passed on: tasks have as long to end
@@ -72,6 +84,7 @@ pub(crate) struct Publisher {
     /// TCP ports that the node needs when it becomes a manager.
     reserved: BTreeSet<u16>,
     entrance: Entrance,
+    http_routes: Routes,
     routes: BTreeMap<PortKey, Arc<PortRoute>>,
     open: BTreeMap<PortKey, (IpAddr, OpenPort)>,
     troubles: BTreeMap<PortKey, String>,
@@ -98,6 +111,7 @@ struct Entrance {
     /// The connections of all ports together.
     connections: Arc<Semaphore>,
     tracer: Option<Tracer>,
+    proxies: watch::Sender<TrustedProxies>,
     /// Connections whose requests are led one by one, and all others.
     requests: TaskTracker,
     streams: TaskTracker,
@@ -122,17 +136,53 @@ impl Publisher {
             fabric,
             meters: Meters::default(),
             tracer,
+            proxies: watch::Sender::default(),
             requests: TaskTracker::new(),
             streams: TaskTracker::new(),
             cut: CancellationToken::new(),
         };
         let (addresses, reserved, routes, open, troubles) = Default::default();
-        Self { addr, addresses, reserved, entrance, routes, open, troubles }
+        let http_routes = Routes::new(&entrance, RoutePorts::default(), None);
+        Self { addr, addresses, reserved, entrance, http_routes, routes, open, troubles }
     }
 
     /// Never publishes these TCP ports.
     pub(crate) fn reserving(self, reserved: BTreeSet<u16>) -> Self {
         Self { reserved, ..self }
+    }
+
+    /// Serves routes on these ports.
+    pub(crate) fn routing(self, ports: RoutePorts, access_log: Option<AccessLog>) -> Self {
+        Self { http_routes: Routes::new(&self.entrance, ports, access_log), ..self }
+    }
+
+    pub(crate) fn router(&self) -> Arc<Router> {
+        self.http_routes.router.clone()
+    }
+
+    /// Adds the state of the route listeners to the node's description.
+    pub(crate) fn describe(
+        &self,
+        node: watch::Receiver<NodeDescription>,
+    ) -> watch::Receiver<NodeDescription> {
+        self.http_routes.listeners.describe(node)
+    }
+
+    /// Applies the assigned routes and certificates. Returns whether a route changed, in which case
+    /// the next [`Self::set`] opens or closes the listeners.
+    pub(crate) fn update_routes(&mut self, wanted: &WantedSet, node: Id<Node>) -> bool {
+        self.http_routes.update(wanted, node)
+    }
+
+    /// Applies from the next request, on open connections too.
+    pub(crate) fn trust(&self, proxies: TrustedProxies) {
+        self.entrance.proxies.send_replace(proxies);
+    }
+
+    /// Closes all listeners.
+    pub(crate) async fn close(&mut self) {
+        self.http_routes.listeners.are_needed = false;
+        self.set(std::iter::empty()).await;
     }
 
     /// Sets the host addresses of ports. They apply from the next [`Self::set`].
@@ -159,10 +209,16 @@ impl Publisher {
     /// Closes what is published no more, and opens what is not open yet.
     pub(crate) async fn retry(&mut self) -> Troubles {
         self.close_unpublished().await;
+        let (published, reserved) = (&self.routes, &self.reserved);
+        let taken = |port| match published.contains_key(&(Protocol::Tcp, port)) {
+            true => Some("published by a service"),
+            false => reserved.contains(&port).then_some("reserved for traffic between nodes"),
+        };
+        let has_news = self.http_routes.listeners.reconcile(self.addr, taken).await;
         let before = std::mem::take(&mut self.troubles);
         self.open_published();
         self.tell_tasks();
-        if before == self.troubles { Troubles::Same } else { Troubles::Changed }
+        if before == self.troubles && !has_news { Troubles::Same } else { Troubles::Changed }
     }
 
     /// The node's tasks have ended and its ports are closed: waits for what is still under way to tasks
@@ -179,6 +235,15 @@ impl Publisher {
         cut.cancel();
     }
 
+    /// Why clients cannot reach a task through this node; empty if they can.
+    pub(crate) fn notice_for(&self, task: &Assignment) -> String {
+        let mut notices = vec![self.trouble_of(&task.ports)];
+        notices
+            .extend(self.http_routes.has(task.service).then(|| self.http_routes.listeners.error()));
+        notices.retain(|notice| !notice.is_empty());
+        notices.join("; ")
+    }
+
     /// What is wrong with a task's ports; empty if nothing.
     pub(crate) fn trouble_of(&self, ports: &[PortConfig]) -> String {
         let troubles = ports.iter().filter_map(|p| self.troubles.get(&(p.protocol, p.published)));
@@ -187,7 +252,7 @@ impl Publisher {
 
     /// Whether a port may be opened later that can't be now.
     pub(crate) fn wants_retry(&self) -> bool {
-        !self.troubles.is_empty()
+        !self.troubles.is_empty() || !self.http_routes.listeners.error().is_empty()
     }
 
     async fn close_unpublished(&mut self) {
@@ -208,7 +273,9 @@ impl Publisher {
     /// Tasks reach the node itself at its published ports and nowhere else.
     fn tell_tasks(&self) {
         let open = self.open.iter().map(|(port, (addr, _))| (*port, *addr));
-        self.entrance.fabric.outside().set_published(open.collect());
+        let routed =
+            self.http_routes.listeners.ports().map(|port| ((Protocol::Tcp, port), self.addr));
+        self.entrance.fabric.outside().set_published(open.chain(routed).collect());
     }
 
     fn open_published(&mut self) {
@@ -254,20 +321,11 @@ impl OpenPort {
 
 impl Entrance {
     fn open(&self, addr: IpAddr, route: Arc<Route>) -> io::Result<OpenPort> {
-        let at = SocketAddr::new(addr, route.port.published);
-        let socket = if at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        // A port that was ours a moment ago may have connections in TIME_WAIT.
-        socket.set_reuseaddr(true)?;
-        socket.bind(at)?;
-        let listener = socket.listen(BACKLOG)?;
+        let listener = Listener::bind(SocketAddr::new(addr, route.port.published))?;
         let (route, changes) = watch::channel(route);
-        let closed = CancellationToken::new();
-        let port = Port {
-            entrance: self.clone(),
-            requests: Arc::new(Requests::new(self, changes.clone())),
-            route: changes,
-            closed: closed.clone(),
-        };
+        let port =
+            Port::new(self, Destination::Service(Requests::new(self, changes)), CONNECTIONS_MAX);
+        let closed = port.server.closed.clone();
         Ok(OpenPort::new(route, closed, port.accept(listener)))
     }
 
@@ -289,14 +347,19 @@ impl Entrance {
 /// An open TCP port.
 struct Port {
     entrance: Entrance,
-    route: watch::Receiver<Arc<Route>>,
-    requests: Arc<Requests>,
-    closed: CancellationToken,
+    server: Arc<Server>,
+    connections_max: usize,
 }
 
 impl Port {
-    async fn accept(self, listener: TcpListener) {
-        let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    fn new(entrance: &Entrance, destination: Destination, connections_max: usize) -> Self {
+        let (clients, closed) = Default::default();
+        let server = Server { destination, clients, proxies: entrance.proxies.subscribe(), closed };
+        Self { entrance: entrance.clone(), server: Arc::new(server), connections_max }
+    }
+
+    async fn accept(self, listener: Listener) {
+        let connections = Arc::new(Semaphore::new(self.connections_max));
         loop {
             match listener.accept().await {
                 Ok((socket, peer)) => self.take(socket, peer, self.room(&connections).await),
@@ -313,7 +376,7 @@ impl Port {
         loop {
             // A port takes at most five sixths of the connections that other ports left free, so a
             // busy port never locks them out.
-            let held = CONNECTIONS_MAX - connections.available_permits();
+            let held = self.connections_max - connections.available_permits();
             let shared = &self.entrance.connections;
             if held / 5 < shared.available_permits()
                 && let Ok(own) = connections.clone().try_acquire_owned()
@@ -322,8 +385,8 @@ impl Port {
                 return (own, shared);
             }
             // One permit more than are free arrives as soon as one of this port's connections ends.
-            let one_ended = connections.acquire_many((CONNECTIONS_MAX - held + 1) as u32);
-            self.requests.clients.dismiss_one();
+            let one_ended = connections.acquire_many((self.connections_max - held + 1) as u32);
+            self.server.clients.dismiss_one();
             drop(timeout(ROOM_PAUSE, one_ended).await);
         }
     }
@@ -333,19 +396,23 @@ impl Port {
     fn take(&self, socket: TcpStream, peer: SocketAddr, permit: impl Send + 'static) {
         // Small answers must not wait for more to come.
         let _ = socket.set_nodelay(true);
-        let route = self.route.borrow().clone();
-        let any = SocketAddr::from(([0, 0, 0, 0], route.port.published));
+        let Ok(at) = socket.local_addr() else { return };
         // An entrance for both families has IPv4 addresses written as IPv6 ones.
         let plain = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
-        let (peer, at) = (plain(peer), plain(socket.local_addr().unwrap_or(any)));
-        let socket = Metered::new(socket, route.targets.meter.clone());
-        if route.port.kind == Some(WorkloadKind::Http) {
-            let led = self.requests.clone().serve(socket, peer, self.closed.clone());
-            self.entrance.requests.spawn(self.entrance.lead(Box::pin(led), permit));
-        } else {
-            let fabric = self.entrance.fabric.clone();
-            let led = stream::lead(fabric, self.route.clone(), socket, (peer, at));
-            self.entrance.streams.spawn(self.entrance.lead(Box::pin(led), permit));
+        let ends = (plain(peer), plain(at));
+        match &self.server.destination {
+            Destination::Service(service)
+                if service.route().port.kind != Some(WorkloadKind::Http) =>
+            {
+                let socket = Metered::new(socket, service.route().targets.meter.clone());
+                let led =
+                    stream::lead(self.entrance.fabric.clone(), service.route.clone(), socket, ends);
+                self.entrance.streams.spawn(self.entrance.lead(Box::pin(led), permit));
+            }
+            _ => {
+                let led = self.server.clone().serve(socket, ends);
+                self.entrance.requests.spawn(self.entrance.lead(Box::pin(led), permit));
+            }
         }
     }
 }

@@ -3,20 +3,15 @@
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Body;
 use hyper::client::conn::http1;
-use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Request, Response, Uri, Version};
+use hyper::header::{self, HeaderValue};
+use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::TokioIo;
-use skep_runtime::{HttpBody, HttpError, Pipe};
+use skep_runtime::{HttpBody, HttpError, UploadWatch};
 
-/// Headers that are about one connection alone.
-const HOP_BY_HOP: [HeaderName; 6] = [
-    header::CONNECTION,
-    header::TE,
-    header::TRANSFER_ENCODING,
-    header::UPGRADE,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-];
+use super::head::remove_hop_by_hop;
+use super::response::plain;
+use super::websocket::{Handshake, set_upgrade_headers};
+use crate::tasks::engine::Stream;
 
 /// Why a task gave no answer. The request comes back where it may go to another one.
 pub(crate) enum Silence {
@@ -35,23 +30,35 @@ pub(crate) fn is_repeatable(request: &Request<HttpBody>) -> bool {
 
 /// Sends a request over a connection of its own.
 pub(crate) async fn ask_over(
-    pipe: Pipe,
+    pipe: impl Stream + 'static,
     mut request: Request<HttpBody>,
 ) -> Result<Response<HttpBody>, Silence> {
     let Ok((mut sender, connection)) = http1::handshake(TokioIo::new(pipe)).await else {
         return Err(Silence::Refused(Box::new(request)));
     };
     // It ends with the answer, or when either end goes away.
-    tokio::spawn(connection);
+    tokio::spawn(connection.with_upgrades());
     let copy = is_repeatable(&request).then(|| Box::new(copy(&request)));
     readdress(&mut request);
-    match sender.try_send_request(request).await {
+    if request.extensions().get::<Handshake>().is_some() {
+        set_upgrade_headers(request.headers_mut());
+    }
+    let (head, body) = request.into_parts();
+    let (body, upload) = UploadWatch::start(body, None);
+    match sender.try_send_request(Request::from_parts(head, body)).await {
         Ok(mut answer) => {
+            if answer.headers().contains_key(header::TRANSFER_ENCODING) {
+                answer.headers_mut().remove(header::CONTENT_LENGTH);
+            }
+            *answer.version_mut() = Version::HTTP_11;
             remove_hop_by_hop(answer.headers_mut());
-            Ok(answer.map(|body| body.map_err(HttpError::from).boxed_unsync()))
+            Ok(upload.responded(answer.map(|body| body.map_err(HttpError::from).boxed_unsync())))
+        }
+        Err(_) if upload.has_expired() => {
+            Ok(plain(StatusCode::REQUEST_TIMEOUT, "the upload is too slow\n"))
         }
         Err(mut error) => {
-            tracing::debug!(error = %error.error(), "a task did not answer");
+            tracing::debug!(error = %error.error(), "a task did not respond");
             Err(match error.take_message() {
                 Some(back) => Silence::Refused(Box::new(back)),
                 None => Silence::Lost(copy),
@@ -74,12 +81,6 @@ fn readdress(request: &mut Request<HttpBody>) {
     remove_hop_by_hop(headers);
     if let Some(host) = authority.and_then(|host| HeaderValue::try_from(host).ok()) {
         headers.insert(header::HOST, host);
-    }
-}
-
-fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    for name in HOP_BY_HOP {
-        headers.remove(name);
     }
 }
 

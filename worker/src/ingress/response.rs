@@ -6,17 +6,19 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use skep_runtime::HttpBody;
 
 /// What a client is told whose request no task has room for.
-pub(crate) const TOO_MANY: &str = "too many requests wait already\n";
+pub(crate) const TOO_MANY: &str = "too many queued requests\n";
 
 /// An answer that no task gave.
 pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<HttpBody> {
     let body = Full::new(text.into()).map_err(|never| match never {}).boxed_unsync();
     let mut answer = Response::new(body);
     *answer.status_mut() = status;
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     answer
 }
 

@@ -13,6 +13,8 @@ use crate::ingress::scale_to_zero::Patience;
 pub(super) struct Route {
     pub(super) port: Arc<PortRoute>,
     pub(super) targets: Targets,
+    /// Of the backend of routes: whether a request can start a task while there is none.
+    pub(super) scales_to_zero: bool,
 }
 
 impl Route {
@@ -23,7 +25,7 @@ impl Route {
         let mut targets =
             Targets { balance: port.balance, all: tasks.collect(), meter, sleeper: None };
         targets.may_sleep(loads, port.service, port.sleeps);
-        Self { targets, port }
+        Self { targets, port, scales_to_zero: false }
     }
 }
 
@@ -37,7 +39,8 @@ impl Waiting {
     /// It begins now, for as long as the route says.
     pub(super) fn new(route: watch::Receiver<Arc<Route>>) -> Self {
         let now = route.borrow().clone();
-        Self { route, patience: Patience::new(now.port.wait, now.targets.sleeper.clone()) }
+        let wait = now.port.wait.max(crate::sockets::resume_left());
+        Self { route, patience: Patience::new(wait, now.targets.sleeper.clone()) }
     }
 
     /// Waits until the port may lead somewhere, and says where; none once it was long enough, or the

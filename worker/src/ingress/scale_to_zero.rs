@@ -3,6 +3,8 @@
 //! A service is used while something is open with one of its tasks or waits for one, and by every datagram.
 //! Managers are told so again and again: when they hear nothing for long enough, it sleeps. Who finds no
 //! task has them told at once, and waits ([`Patience`]).
+//!
+//! Services that autoscale report their load in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +29,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(crate) struct Sleepers {
     known: Mutex<BTreeMap<Id<Service>, Weak<Sleeper>>>,
+    /// The latest CPU samples, in billionths of a CPU, until they are sent.
+    cpu: Mutex<BTreeMap<Id<Service>, u64>>,
     news: Arc<Notify>,
 }
 
@@ -83,10 +87,24 @@ impl Sleepers {
                 () = tick => {}
             }
             let used = self.used();
-            if !used.is_empty() {
+            if !used.is_empty() || !lock(&self.cpu).is_empty() {
                 return used;
             }
         }
+    }
+
+    /// Queues CPU samples, which end the wait of [`Self::next`].
+    pub(crate) fn set_cpu(&self, samples: BTreeMap<Id<Service>, u64>) {
+        let mut cpu = lock(&self.cpu);
+        *cpu = samples;
+        if !cpu.is_empty() {
+            self.news.notify_one();
+        }
+    }
+
+    /// Takes the queued CPU samples.
+    pub(crate) fn take_cpu(&self) -> BTreeMap<Id<Service>, u64> {
+        std::mem::take(&mut *lock(&self.cpu))
     }
 
     /// What was used since this was asked last.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use skep_api::Protocol;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
@@ -13,7 +13,7 @@ use super::proxy;
 use super::route::{Route, Waiting};
 use crate::fabric::{Fabric, Way};
 use crate::ingress::balance::Turn;
-use crate::mesh::Origin;
+use crate::mesh::{Origin, copy_both};
 use crate::telemetry::traffic::Metered;
 
 /// Leads a connection of a client, which asked for an address of this node, to a task. If none takes it
@@ -24,6 +24,7 @@ pub(super) async fn lead(
     socket: Metered<TcpStream>,
     (peer, at): (SocketAddr, SocketAddr),
 ) {
+    let _tracked = crate::sockets::track_stream();
     let mut now = route.borrow().clone();
     now.targets.meter.connection();
     let began = Instant::now();
@@ -70,5 +71,5 @@ async fn join(
         return;
     }
     // Either end may break off; there is nobody to tell.
-    let _ = copy_bidirectional(&mut socket, &mut task).await;
+    let _ = copy_both(&mut socket, &mut task).await;
 }

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use skep_api::{Assignment, Balance, Grant, Id, RoutedTask, Service, TaskState, TaskStatus, Time};
 use skep_runtime::Network as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 
 use super::*;
 use crate::fabric::TaskNetwork;

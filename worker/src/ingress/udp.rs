@@ -25,9 +25,7 @@ const CLIENTS_MAX: usize = 4096;
 
 impl Entrance {
     pub(super) fn open_udp(&self, addr: IpAddr, route: Arc<Route>) -> io::Result<OpenPort> {
-        let socket = std::net::UdpSocket::bind(SocketAddr::new(addr, route.port.published))?;
-        socket.set_nonblocking(true)?;
-        let socket = Arc::new(UdpSocket::from_std(socket)?);
+        let socket = crate::sockets::bind_udp(SocketAddr::new(addr, route.port.published))?;
         let (route, changes) = watch::channel(route);
         let receiving = self.clone().receive(socket, changes);
         Ok(OpenPort::new(route, CancellationToken::new(), receiving))

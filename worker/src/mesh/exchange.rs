@@ -21,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::body::{Heard, send};
 use super::message::{BUSY, Purpose, TAKEN};
+use super::tcp_fallback::Detour;
 use crate::fabric::Taken;
 use crate::ingress::request::{Silence, ask_over, empty, is_repeatable};
 use crate::ingress::response::{TOO_MANY, plain};
@@ -30,9 +31,14 @@ use crate::tasks::engine::Stream;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection that another node opened.
-pub(super) trait Called: Stream + 'static {
+pub(super) trait Called: Stream + Sized + 'static {
     /// Waits until the caller wants no answer any more.
     fn given_up(&self) -> impl Future<Output = ()> + Send + use<Self>;
+
+    /// The TCP connection, if it is one.
+    fn into_tcp(self) -> Option<Detour> {
+        None
+    }
 }
 
 /// What a connection for a request is opened for.
@@ -50,7 +56,15 @@ pub(super) async fn ask(
     head::put_request(&request, &mut out);
     if purpose(&request) == Purpose::Request {
         // It is sent while the answer comes, or for as long as anybody wants that.
-        let sending = tokio::spawn(async move { send(to, out, request.into_body()).await });
+        let sending = tokio::spawn(async move {
+            let sent = send(&mut to, out, request.into_body()).await;
+            if sent.is_err() {
+                // A truncated length tells the task that the body broke off.
+                to.write_u8(0).await?;
+                to.shutdown().await?;
+            }
+            sent
+        });
         heard.keep(AbortOnDropHandle::new(sending));
         return hear(heard).await.map_err(|error| lost(&error, None));
     }

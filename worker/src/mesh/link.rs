@@ -1,7 +1,7 @@
 //! The connection to one other node.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, Side};
@@ -11,8 +11,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 
 use super::Call;
+use super::bulk::Bulk;
 use super::message::{Purpose, TAKEN, call_bytes};
 use super::stream::LinkStream;
+use super::tcp_fallback::Lifeline;
 use super::transport::LONG_PACKETS_MAX;
 
 /// Why a link was closed, as the other side is told.
@@ -26,6 +28,15 @@ pub(super) enum Closed {
     Removed,
     /// The other node opened too many.
     TooMany,
+    /// The other node does not respond.
+    Silent,
+}
+
+/// How a link's packets travel. The greater is preferred.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Path {
+    Relayed,
+    Direct,
 }
 
 /// A connection to another node.
@@ -33,6 +44,13 @@ pub(super) struct Link {
     /// The other node.
     pub(super) node: Id<Node>,
     pub(super) connection: Connection,
+    pub(super) path: Path,
+    pub(super) bulk: Arc<Bulk>,
+    /// Breaks the streams that moved to TCP.
+    pub(super) line: Lifeline,
+    /// The payload bytes of those streams.
+    pub(super) bulk_sent: AtomicU64,
+    pub(super) bulk_received: AtomicU64,
     /// Shared with each open stream.
     held: Arc<()>,
     /// Whether it was used since somebody asked.
@@ -60,22 +78,39 @@ impl From<CallError> for NetworkError {
 }
 
 impl Link {
-    pub(super) fn new(node: Id<Node>, connection: Connection) -> Arc<Self> {
+    pub(super) fn new(
+        node: Id<Node>,
+        connection: Connection,
+        path: Path,
+        bulk: Arc<Bulk>,
+    ) -> Arc<Self> {
         let long = Arc::new(Semaphore::new(LONG_PACKETS_MAX as usize));
         let (held, used) = (Arc::default(), AtomicBool::new(true));
-        Arc::new(Self { node, connection, held, used, long })
+        let (line, bulk_sent, bulk_received) = Default::default();
+        Arc::new(Self {
+            node,
+            connection,
+            path,
+            bulk,
+            line,
+            bulk_sent,
+            bulk_received,
+            held,
+            used,
+            long,
+        })
     }
 
     /// A stream of this link.
-    pub(super) fn stream(&self, halves: (SendStream, RecvStream)) -> LinkStream {
+    pub(super) fn stream(self: &Arc<Self>, halves: (SendStream, RecvStream)) -> LinkStream {
         self.used.store(true, Ordering::Relaxed);
-        LinkStream::new(halves, self.held.clone())
+        LinkStream::new(halves, self.clone(), self.held.clone())
     }
 
     /// Asks the other node to lead a connection to one of its tasks, and waits until that took it; but what
     /// a request at once comes to is told with its answer.
     pub(super) async fn call(
-        &self,
+        self: &Arc<Self>,
         call: &Call,
         purpose: Purpose,
     ) -> Result<LinkStream, CallError> {

@@ -5,40 +5,45 @@
 //! | a task calls one of a node that there is no link to | one is made; others wait for the same |
 //! | the other node connects meanwhile | both links work; in the end the lower id's is used |
 //! | it answers over TCP alone | UDP is blocked: its tasks are reached over TCP ([`fallback`]) |
+//! | it accepts no connections | it connects back, or a manager relays ([`relay`]) |
 //! | a node does not answer | calls to it fail at once for a moment, so that others are tried |
 //! | a link was not used for a minute | it is closed |
 //! | a node was removed | its links are closed, and it gets no other |
 
+mod attend;
 mod fallback;
 mod load;
 mod reachability;
+mod relay;
 mod stores;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::{Request, Response};
-use quinn::{Connection, ConnectionError, Endpoint, Incoming};
+use quinn::{Connection, Endpoint, Incoming};
 use rustls::pki_types::CertificateDer;
 use skep_api::{Id, Node, PeerNode, PeerPlace};
 use skep_runtime::{HttpBody, NetworkError};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use self::load::Counted;
 pub use self::load::PeerLoad;
+use super::bulk::Bulk;
+use super::copy::join;
 use super::exchange::{self, Called};
-use super::link::{CallError, Closed, Link};
+use super::link::{CallError, Closed, Link, Path};
 use super::message::{self, Asked, Purpose, REFUSED, TAKEN};
-use super::stream::join;
 use super::tcp_fallback::{self, Lifeline};
 use super::{Call, Mesh, MeshConfig, Packet, Passport, transport};
 use crate::fabric::{Fabric, Refusal, Taken};
@@ -55,8 +60,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const REST: Duration = Duration::from_secs(2);
 /// How long the caller may take to say what it wants.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it is looked whether a link is used.
-const IDLE: Duration = Duration::from_secs(60);
 /// Handshakes that are under way at once; each costs some ten KB and a signature.
 const HANDSHAKES_MAX: usize = 128;
 /// From how many on strangers have to prove that they are where they say.
@@ -88,6 +91,11 @@ struct Inner {
     fabric: OnceLock<Weak<Fabric>>,
     stores: OnceLock<Weak<Home>>,
     nodes: Mutex<BTreeMap<Id<Node>, Other>>,
+    relay: OnceLock<relay::Relay>,
+    bulk: Arc<Bulk>,
+    /// Notified for each new link.
+    linked: Notify,
+    keep_alive_secs: AtomicU32,
     waiting: Arc<Semaphore>,
     /// Where others come who can't make a link.
     listener: Mutex<Option<TcpListener>>,
@@ -99,6 +107,8 @@ struct Inner {
 struct Other {
     place: Option<PeerPlace>,
     links: Vec<Arc<Link>>,
+    /// The path of the newest link.
+    last_path: Option<Path>,
     /// Held by who connects.
     dialing: Arc<tokio::sync::Mutex<()>>,
     /// It did not answer.
@@ -122,6 +132,10 @@ impl Links {
             listener: Mutex::new(tcp_fallback::listen(endpoint.local_addr()?)),
             stop: CancellationToken::new(),
             endpoint,
+            relay: OnceLock::new(),
+            bulk: Bulk::new(config.passport.clone()),
+            linked: Notify::new(),
+            keep_alive_secs: AtomicU32::new(1),
             passport: config.passport,
             hear_of: config.hear_of,
             fabric: OnceLock::new(),
@@ -172,6 +186,12 @@ impl Links {
         Some(if is_caller { (ends[0], ends[1]) } else { (ends[1], ends[0]) })
     }
 
+    /// How many streams have moved to TCP.
+    #[cfg(test)]
+    pub(crate) fn bulk_connections(&self) -> usize {
+        self.0.bulk.connections()
+    }
+
     async fn accept(self) {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         while let Some(incoming) = self.0.endpoint.accept().await {
@@ -203,7 +223,7 @@ impl Links {
         let config = transport::server(&*self.0.passport)?;
         let connection = incoming.accept_with(Arc::new(config))?.await?;
         let node = self.0.name(&connection)?;
-        self.add(node, connection)
+        self.add(node, connection, Path::Direct)
     }
 
     /// A link to a node: the one there is, or another.
@@ -217,13 +237,23 @@ impl Links {
         if let Some(link) = self.0.best(node)? {
             return Ok(link);
         }
-        let addr = self.0.address(node)?;
-        let error = match self.dial(node, addr).await {
+        // Boxed, because few calls get here and all would carry its size.
+        Box::pin(self.new_link(node)).await
+    }
+
+    async fn new_link(&self, node: Id<Node>) -> Result<Arc<Link>, NetworkError> {
+        let (addr, was_relayed) = (self.0.address(node)?, self.0.was_relayed(node));
+        if was_relayed && let Some(link) = self.relayed_link(node).await {
+            return Ok(link);
+        }
+        let error = match self.connect(node, addr).await {
             Ok(link) => return Ok(link),
             Err(error) => error,
         };
         if self.knock(node, addr).await {
             tracing::warn!(%node, "{addr}/udp is blocked, the node's tasks are reached over TCP");
+        } else if !was_relayed && let Some(link) = self.relayed_link(node).await {
+            return Ok(link);
         } else {
             self.0.rest(node);
             tracing::warn!(%node, %addr, %error, "no link to a node, its tasks can't be reached");
@@ -238,12 +268,12 @@ impl Links {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
         let connection = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         tracing::debug!(%node, %addr, "connected to a node");
-        self.add(node, connection)
+        self.add(node, connection, Path::Direct)
     }
 
     /// Keeps a link, and serves what comes over it.
-    fn add(&self, node: Id<Node>, connection: Connection) -> io::Result<Arc<Link>> {
-        let link = Link::new(node, connection);
+    fn add(&self, node: Id<Node>, connection: Connection, path: Path) -> io::Result<Arc<Link>> {
+        let link = Link::new(node, connection, path, self.0.bulk.clone());
         let mut nodes = self.0.nodes();
         let other = nodes.entry(node).or_default();
         if other.place == Some(PeerPlace::Removed) {
@@ -255,49 +285,11 @@ impl Links {
         }
         other.links.push(link.clone());
         other.rests_until = None;
+        other.last_path = Some(path);
         drop(nodes);
+        self.0.linked.notify_waiters();
         tokio::spawn(self.clone().attend(link.clone()));
         Ok(link)
-    }
-
-    /// Serves a link until it ends.
-    async fn attend(self, link: Arc<Link>) {
-        let connection = &link.connection;
-        let mut looks = tokio::time::interval(IDLE);
-        let error = loop {
-            tokio::select! {
-                stream = connection.accept_bi() => match stream {
-                    Ok(halves) => {
-                        let stream = link.stream(halves);
-                        tokio::spawn(self.clone().answer(link.node, stream));
-                    }
-                    Err(error) => break error,
-                },
-                stream = connection.accept_uni() => match stream {
-                    Ok(mut stream) => {
-                        let (links, node) = (self.clone(), link.node);
-                        tokio::spawn(async move {
-                            let read = stream.read_to_end(message::PACKET_BYTES_MAX);
-                            if let Ok(Ok(packet)) = tokio::time::timeout(CALL_TIMEOUT, read).await {
-                                links.0.take(node, &packet);
-                            }
-                        });
-                    }
-                    Err(error) => break error,
-                },
-                packet = connection.read_datagram() => match packet {
-                    Ok(packet) => self.0.take(link.node, &packet),
-                    Err(error) => break error,
-                },
-                _ = looks.tick() => if !link.was_used() { link.close(Closed::Idle) },
-            }
-        };
-        tracing::debug!(node = %link.node, %error, in_use = link.is_held(), "a link ended");
-        if let ConnectionError::TimedOut = error {
-            // Whoever had something open with it tries others first.
-            self.0.rest(link.node);
-        }
-        self.0.forget(&link);
     }
 
     /// Opens a connection to a task of a node.
@@ -340,6 +332,10 @@ impl Links {
             Asked::Store(store) => {
                 let Some(home) = self.0.stores.get().and_then(Weak::upgrade) else { return };
                 return Box::pin(home.serve(node, store, stream)).await;
+            }
+            Asked::Continues(key) => {
+                let Some(tcp) = stream.into_tcp() else { return };
+                return Box::pin(self.0.bulk.accept(node, key, tcp)).await;
             }
             Asked::Packets => {
                 let ended = tcp_fallback::receive(stream, |packet| self.0.take(node, packet)).await;
@@ -502,7 +498,11 @@ impl Inner {
         }
         let open = other.links.iter().filter(|link| link.is_open());
         // Of several of one kind the last: one before it may be of a process that is no more.
-        Ok(open.max_by_key(|link| link.is_first(self.node)).cloned())
+        Ok(open.max_by_key(|link| (link.path, link.is_first(self.node))).cloned())
+    }
+
+    fn was_relayed(&self, node: Id<Node>) -> bool {
+        self.nodes().get(&node).is_some_and(|other| other.last_path == Some(Path::Relayed))
     }
 
     /// Where a node is.

@@ -10,6 +10,7 @@ use skep_runtime::DATAGRAM_MAX;
 use skep_wire::pb;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use super::bulk::Key;
 use super::{Call, Origin, Packet, To};
 
 /// How long a call may be: two ids, an address and some numbers take half of this.
@@ -40,6 +41,8 @@ pub(super) enum Asked {
     Manager(SocketAddr),
     /// To use a store whose home is the called node.
     Store(Id<StoreRecord>),
+    /// To send the rest of a stream.
+    Continues(Key),
 }
 
 /// What a connection is opened for.
@@ -73,6 +76,23 @@ pub(super) fn store_bytes(store: Id<StoreRecord>) -> Vec<u8> {
     bytes_of(&pb::MeshCall { store: id_bytes(store), ..pb::MeshCall::default() })
 }
 
+/// The same for the rest of a stream.
+pub(super) fn continues_bytes(key: Key) -> Vec<u8> {
+    bytes_of(&pb::MeshCall { continues: key.into(), ..pb::MeshCall::default() })
+}
+
+/// A keep-alive that asks for this interval. Released nodes acknowledge and ignore it.
+pub(super) fn keep_alive_bytes(keep_alive_secs: u32) -> Bytes {
+    pb::MeshPacket { keep_alive_secs, ..Default::default() }.encode_to_vec().into()
+}
+
+/// The interval that a datagram asks for, if it is a keep-alive.
+pub(super) fn read_keep_alive(bytes: &[u8]) -> Option<u32> {
+    // A task's datagram contains at least an id, and is not decoded twice.
+    let short = Some(bytes).filter(|bytes| bytes.len() < size_of::<u128>())?;
+    Some(pb::MeshPacket::decode(short).ok()?.keep_alive_secs)
+}
+
 fn bytes_of(call: &pb::MeshCall) -> Vec<u8> {
     let call = call.encode_to_vec();
     // It has no field that could make it longer than the limit.
@@ -95,6 +115,9 @@ pub(super) async fn read_asked(from: &mut (impl AsyncRead + Unpin)) -> io::Resul
     if !call.store.is_empty() {
         return read_id(&call.store).map(Asked::Store);
     }
+    if !call.continues.is_empty() {
+        return call.continues[..].try_into().map(Asked::Continues).map_err(odd);
+    }
     if !call.manager.is_empty() {
         return address(&call.manager).map(Asked::Manager);
     }
@@ -116,7 +139,9 @@ pub(super) fn packet_bytes(packet: &Packet) -> Bytes {
             addr: addr.to_string(),
         }),
     };
-    pb::MeshPacket { to: Some(to), data: packet.data.to_vec() }.encode_to_vec().into()
+    pb::MeshPacket { to: Some(to), data: packet.data.to_vec(), keep_alive_secs: 0 }
+        .encode_to_vec()
+        .into()
 }
 
 /// Reads a datagram.

@@ -8,16 +8,21 @@
 //! Two nodes share one QUIC connection, a *link*, under mutual TLS: a stream for each connection of a
 //! task and for each http request ([`exchange`]), datagrams for datagrams. Where UDP is blocked they go over TCP ([`tcp_fallback`]). What a certificate says is the node's matter ([`Passport`]).
 
+mod bulk;
 mod coalesce;
+mod copy;
 mod exchange;
+mod keep_alive;
 mod link;
 mod links;
 mod message;
+mod socket;
 mod stream;
 mod tcp_fallback;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transport;
+mod tunnel;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -29,10 +34,11 @@ use hyper::{Request, Response};
 use rustls::{ClientConfig, ServerConfig};
 use skep_api::{Id, Network, Node, PeerNode, Protocol, Task};
 use skep_runtime::{HttpBody, NetworkError};
+use tonic::transport::Channel;
 
+pub(crate) use self::copy::{copy_both, join};
 pub(crate) use self::links::Links;
 pub use self::links::PeerLoad;
-pub(crate) use self::stream::join;
 use crate::ingress::request::Silence;
 use crate::tasks::engine::Stream;
 
@@ -57,6 +63,24 @@ pub struct MeshConfig {
 impl fmt::Debug for MeshConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MeshConfig").field("addr", &self.addr).field("port", &self.port).finish()
+    }
+}
+
+/// Opens a new connection to the managers for each relayed link, so that its traffic cannot delay
+/// heartbeats.
+#[derive(Clone)]
+pub struct RelayDialer(Arc<dyn Fn() -> Channel + Send + Sync>);
+
+impl RelayDialer {
+    /// A dialer that calls `dial` once per link.
+    pub fn new(dial: impl Fn() -> Channel + Send + Sync + 'static) -> Self {
+        Self(Arc::new(dial))
+    }
+}
+
+impl fmt::Debug for RelayDialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RelayDialer")
     }
 }
 

@@ -3,30 +3,64 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt;
 use quinn::{RecvStream, SendStream};
-use skep_runtime::Pipe;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 
+use super::bulk::{self, EXPECT_BYTES, Expected, Moved, Rate};
 use super::exchange::Called;
-use crate::tasks::engine::Stream;
+use super::link::Link;
 
 /// A stream of a link. As with TCP, each direction ends by itself; dropped before it was shut down, it
 /// is reset, and so it is if the link breaks.
 pub(super) struct LinkStream {
     send: SendStream,
     recv: RecvStream,
+    sending: Sending,
+    receiving: Receiving,
+    link: Arc<Link>,
     /// The link is in use as long as this is held.
     held: Arc<()>,
     is_finished: bool,
 }
 
+/// How far the outgoing direction has moved to TCP; see [`bulk`].
+enum Sending {
+    Measuring(Rate),
+    Connecting(JoinHandle<Option<Box<Moved>>>),
+    Moved(Box<Moved>),
+    Staying,
+}
+
+/// The same for the incoming direction.
+enum Receiving {
+    Counting(usize),
+    Expecting(Box<Expected>),
+    Moved(Box<Moved>),
+    Staying,
+}
+
 impl LinkStream {
-    pub(super) fn new((send, recv): (SendStream, RecvStream), held: Arc<()>) -> Self {
-        Self { send, recv, held, is_finished: false }
+    pub(super) fn new(
+        (send, recv): (SendStream, RecvStream),
+        link: Arc<Link>,
+        held: Arc<()>,
+    ) -> Self {
+        let (sending, receiving) = (Sending::Measuring(Rate::new()), Receiving::Counting(0));
+        Self { send, recv, sending, receiving, link, held, is_finished: false }
+    }
+
+    /// Keeps the link open until `delivery` completes.
+    fn hold_link(&self, delivery: impl Future + Send + 'static) {
+        let held = self.held.clone();
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(delivery.map(|_| drop(held)));
+        }
     }
 }
 
@@ -41,32 +75,91 @@ impl Called for LinkStream {
 
 impl AsyncRead for LinkStream {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.recv).poll_read(cx, buf).map_err(broken)
+        let (this, room) = (self.get_mut(), buf.remaining());
+        if room == 0 {
+            return Poll::Ready(Ok(()));
+        }
+        ready!(match &mut this.receiving {
+            Receiving::Moved(moved) => Pin::new(&mut moved.tcp).poll_read(cx, buf),
+            _ => Pin::new(&mut this.recv).poll_read(cx, buf).map_err(broken),
+        })?;
+        match (&mut this.receiving, room - buf.remaining()) {
+            (Receiving::Counting(total), read) => {
+                *total += read;
+                if *total >= EXPECT_BYTES {
+                    let expected = Expected::new(&this.link, this.recv.id());
+                    this.receiving = expected.map_or(Receiving::Staying, Receiving::Expecting);
+                }
+            }
+            (Receiving::Expecting(expected), 0) => {
+                let rest = ready!(expected.poll_rest(cx));
+                this.receiving = rest.map_or(Receiving::Staying, Receiving::Moved);
+                return Pin::new(this).poll_read(cx, buf);
+            }
+            (Receiving::Moved(_), 0) => this.receiving = Receiving::Staying,
+            (Receiving::Moved(_), read) => {
+                this.link.bulk_received.fetch_add(read as u64, Ordering::Relaxed);
+            }
+            (Receiving::Expecting(_) | Receiving::Staying, _) => {}
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for LinkStream {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.send).poll_write(cx, bytes).map_err(|error| broken(error.into()))
+        let this = self.get_mut();
+        if let Sending::Connecting(connecting) = &mut this.sending
+            && let Poll::Ready(connected) = connecting.poll_unpin(cx)
+        {
+            this.sending = connected.ok().flatten().map_or(Sending::Staying, Sending::Moved);
+            if let Sending::Moved(_) = this.sending {
+                this.send.finish().map_err(|error| broken(error.into()))?;
+            }
+        }
+        if let Sending::Moved(moved) = &mut this.sending {
+            let written = ready!(Pin::new(&mut moved.tcp).poll_write(cx, bytes))?;
+            this.link.bulk_sent.fetch_add(written as u64, Ordering::Relaxed);
+            return Poll::Ready(Ok(written));
+        }
+        let written = ready!(Pin::new(&mut this.send).poll_write(cx, bytes));
+        let written = written.map_err(|error| broken(error.into()))?;
+        if let Sending::Measuring(rate) = &mut this.sending
+            && rate.is_fast_after(written)
+        {
+            let connecting = bulk::connect(this.link.clone(), this.send.id());
+            this.sending = Sending::Connecting(tokio::spawn(connecting));
+        }
+        Poll::Ready(Ok(written))
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.sending {
+            Sending::Moved(moved) => Pin::new(&mut moved.tcp).poll_flush(cx),
+            _ => Poll::Ready(Ok(())),
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.is_finished {
-            self.is_finished = true;
-            // It was reset by the other side otherwise, which whoever reads finds out.
-            let _ = self.send.finish();
+        self.is_finished = true;
+        // It fails if it is finished already, or was reset, which the reader finds out.
+        let _ = self.send.finish();
+        match std::mem::replace(&mut self.sending, Sending::Staying) {
+            Sending::Moved(moved) => self.hold_link(finish(moved)),
+            Sending::Connecting(connecting) => self.hold_link(async {
+                if let Ok(Some(unused)) = connecting.await {
+                    finish(unused).await;
+                }
+            }),
+            Sending::Measuring(_) | Sending::Staying => {}
         }
         Poll::Ready(Ok(()))
     }
@@ -81,27 +174,19 @@ impl Drop for LinkStream {
         }
         let mut arrived = Box::pin(self.send.stopped());
         if arrived.as_mut().now_or_never().is_none() {
-            let held = self.held.clone();
-            // The link is not closed before the last bytes have arrived.
-            let arriving = async move {
-                let _ = arrived.await;
-                drop(held);
-            };
-            if let Ok(runtime) = Handle::try_current() {
-                runtime.spawn(arriving);
-            }
+            self.hold_link(arrived);
         }
+    }
+}
+
+/// Ends a moved stream, and waits until the receiver has read it and closed the connection.
+async fn finish(mut moved: Box<Moved>) {
+    if moved.tcp.shutdown().await.is_ok() {
+        let _ = moved.tcp.read_u8().await;
     }
 }
 
 /// Whatever became of the link, for a task it is a connection that broke.
 fn broken(error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionReset, error)
-}
-
-/// Passes on what both ends say until both have ended. If either breaks off, so does the other.
-pub(crate) async fn join(mut pipe: Pipe, mut stream: Box<dyn Stream>) {
-    if copy_bidirectional(&mut pipe, &mut stream).await.is_err() {
-        pipe.reset();
-    }
 }

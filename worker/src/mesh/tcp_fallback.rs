@@ -23,12 +23,15 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::exchange::Called;
 use super::message::{PACKET_BYTES_MAX, PACKETS, Purpose};
+use super::socket::Socket;
 use super::{Call, Passport, message};
 
 /// How long the other node may leave what was sent without an acknowledgement, as long as a link may be
 /// silent, and how often a quiet connection is tried.
 const SILENCE_MAX_MS: u32 = 5_000;
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Keeps firewalls from forgetting a connection whose peer is watched by a link.
+const WATCHED_KEEP_ALIVE: Duration = Duration::from_secs(60);
 /// Datagrams that wait to be sent; the next ones are lost.
 const WAITING_MAX: usize = 64;
 /// How long a connection for datagrams stays when there are none.
@@ -55,7 +58,7 @@ impl Lifeline {
 
 /// A connection that goes over TCP.
 pub(super) struct Detour {
-    io: TlsStream<TcpStream>,
+    io: TlsStream<Socket>,
     gone: Pin<Box<WaitForCancellationFutureOwned>>,
     _held: Arc<()>,
 }
@@ -81,7 +84,7 @@ pub(super) async fn connect(
     let name = ServerName::try_from(node.to_string()).map_err(io::Error::other)?;
     let socket = TcpStream::connect(addr).await?;
     prepare(&socket)?;
-    let io = TlsConnector::from(passport.client()).connect(name, socket).await?;
+    let io = TlsConnector::from(passport.client()).connect(name, Socket::new(socket)).await?;
     Ok(Detour::new(io.into(), line))
 }
 
@@ -89,9 +92,9 @@ pub(super) async fn connect(
 pub(super) async fn accept(
     socket: TcpStream,
     passport: &dyn Passport,
-) -> io::Result<(Id<Node>, TlsStream<TcpStream>)> {
+) -> io::Result<(Id<Node>, TlsStream<Socket>)> {
     prepare(&socket)?;
-    let io = TlsAcceptor::from(passport.server()).accept(socket).await?;
+    let io = TlsAcceptor::from(passport.server()).accept(Socket::new(socket)).await?;
     let shown = io.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let node = shown.and_then(|leaf| passport.node_of(leaf));
     let node = node.ok_or_else(|| io::Error::other("its certificate is none of this swarm"))?;
@@ -108,9 +111,23 @@ fn prepare(socket: &TcpStream) -> io::Result<()> {
 }
 
 impl Detour {
-    pub(super) fn new(io: TlsStream<TcpStream>, line: &Lifeline) -> Self {
+    pub(super) fn new(io: TlsStream<Socket>, line: &Lifeline) -> Self {
         let gone = Box::pin(line.gone.clone().cancelled_owned());
         Self { io, gone, _held: line.held.clone() }
+    }
+
+    /// Leaves failure detection to the link that owns `line`. The kernel's timeout would also break a
+    /// connection whose reader only pauses.
+    pub(super) fn watched_by(mut self, line: &Lifeline) -> io::Result<Self> {
+        let socket = self.io.get_mut().0;
+        sockopt::set_tcp_keepidle(&socket.tcp, WATCHED_KEEP_ALIVE)?;
+        sockopt::set_tcp_user_timeout(&socket.tcp, 0)?;
+        socket.read_ahead();
+        if let TlsStream::Client(sender) = &mut self.io {
+            // The default limit splits a full write, because of the records' overhead.
+            sender.get_mut().1.set_buffer_limit(Some(2 * skep_runtime::PIPE_BUFFER_MAX));
+        }
+        Ok(Self::new(self.io, line))
     }
 
     /// Asks the other node to lead it to one of its tasks; says whether one took it, which a request at
@@ -187,6 +204,10 @@ impl Called for Detour {
     fn given_up(&self) -> impl Future<Output = ()> + Send + use<> {
         std::future::pending()
     }
+
+    fn into_tcp(self) -> Option<Detour> {
+        Some(self)
+    }
 }
 
 impl AsyncRead for Detour {
@@ -212,10 +233,12 @@ impl AsyncWrite for Detour {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check(cx)?;
         Pin::new(&mut self.io).poll_flush(cx).map_err(broken)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check(cx)?;
         Pin::new(&mut self.io).poll_shutdown(cx).map_err(broken)
     }
 }

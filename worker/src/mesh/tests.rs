@@ -18,6 +18,7 @@ use crate::fabric::tests::{BACK, FRONT, accept, assignment, at, ip, named, table
 use crate::fabric::{Fabric, TaskNetwork};
 use crate::testing::FakeRun;
 
+mod bulk;
 mod datagrams;
 mod fallback;
 mod requests;

@@ -12,7 +12,7 @@ use quinn::{
 use skep_runtime::PIPE_BUFFER_MAX;
 
 use super::coalesce::Unhurried;
-use super::{MeshConfig, Passport};
+use super::{MeshConfig, Passport, keep_alive};
 
 /// How many bytes of one connection may be on their way or unread: as many as wait in a pipe. A task
 /// that never reads holds up its own connection and no memory beyond this.
@@ -30,10 +30,8 @@ const LINK_WINDOW: u64 = STREAM_WINDOW as u64 * (STREAMS_MAX + LONG_PACKETS_MAX)
 const SEND_WINDOW: u64 = 8 << 20;
 /// How many bytes of datagrams wait to be sent, and to be taken. Older ones are dropped first.
 const PACKETS_BYTES_MAX: usize = 1 << 20;
-/// How often a quiet link is tried.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// How long the other node may be silent before it is taken for dead, and its connections are reset.
-const SILENCE_MAX_MS: u32 = 5_000;
+/// QUIC's idle timeout. It is only a backstop: [`keep_alive`] detects a dead peer first.
+const SILENCE_MAX_MS: u32 = 2 * (keep_alive::INTERVAL_MAX + keep_alive::PROBES_MAX) * 1000;
 /// What a round trip is taken for before one was measured. Nodes of a swarm are near; QUIC's own guess,
 /// a third of a second, would cost a second for each packet that a handshake loses.
 const FIRST_RTT: Duration = Duration::from_millis(100);
@@ -84,7 +82,6 @@ fn transport() -> TransportConfig {
         .send_window(SEND_WINDOW)
         .datagram_receive_buffer_size(Some(PACKETS_BYTES_MAX))
         .datagram_send_buffer_size(PACKETS_BYTES_MAX)
-        .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(quinn::VarInt::from_u32(SILENCE_MAX_MS).into()))
         .initial_rtt(FIRST_RTT);
     config

@@ -81,7 +81,7 @@ impl Keep {
             Ok(Some(Kept { heard_at, stored_at, items }))
         };
         let mut kept = read().unwrap_or_else(|error| {
-            tracing::warn!(%error, dir = %self.dir.display(), "what this node knew can't be read");
+            tracing::warn!(%error, dir = %self.dir.display(), "cannot read the cached assignments");
             None
         })?;
         for name in self.names().unwrap_or_default() {
@@ -111,7 +111,7 @@ impl Keep {
                 continue;
             };
             let Some(left) = room.checked_sub(content.len()) else {
-                tracing::warn!(name, "there is too much to keep it for a start without managers");
+                tracing::warn!(name, "the assignments are too large to cache");
                 continue;
             };
             room = left;
@@ -127,7 +127,10 @@ impl Keep {
         if clear.len() > FILE_BYTES_MAX {
             // What is there would be started instead, and is outdated.
             remove(self.dir.join(ASSIGNMENTS))?;
-            return Err(io::Error::other(format!("{} bytes are too much to keep", clear.len())));
+            return Err(io::Error::other(format!(
+                "{} bytes exceed the cache's limit",
+                clear.len()
+            )));
         }
         self.seal(ASSIGNMENTS, &clear)?;
         there.difference(&named).try_for_each(|name| remove(self.dir.join(name)))
@@ -188,7 +191,7 @@ impl Keep {
         let cipher = self.key.cipher()?;
         let buffer = body.as_mut_slice().into();
         let tag = cipher.encrypt_inout_detached(&XNonce::from(nonce), name.as_bytes(), buffer);
-        let tag = tag.map_err(|_| io::Error::other("it is too long to be sealed"))?;
+        let tag = tag.map_err(|_| io::Error::other("it is too large to encrypt"))?;
         let beside = self.dir.join(format!("{name}.new"));
         remove(beside.clone())?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
@@ -205,6 +208,8 @@ impl Keep {
 fn extension_keys(kept: &Kept) -> BTreeSet<AssignmentKey> {
     let ids = kept.items.iter().filter_map(|item| match item {
         AssignmentItem::Task(task) => Some(GrantExtension::id(task.task)),
+        AssignmentItem::Config(id, _) if skep_api::RouteBackend::IDS.contains(id) => Some(*id),
+        AssignmentItem::Config(id, _) if skep_api::ServiceRoutes::IDS.contains(id) => Some(*id),
         _ => None,
     });
     ids.chain([NodeExtension::ID, skep_api::StoreTable::ID]).map(AssignmentKey::Config).collect()

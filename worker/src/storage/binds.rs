@@ -40,10 +40,10 @@ impl Binds {
                 match error.kind() {
                     io::ErrorKind::NotFound => {
                         refused(&format!("bind source path does not exist: {source}"))
-                            .hint("make the folder on this node first")
+                            .hint("create the directory on this node first")
                     }
                     io::ErrorKind::NotADirectory => {
-                        refused(&format!("bind source path is no folder: {source}"))
+                        refused(&format!("bind source path is not a directory: {source}"))
                             .hint("use a config for a single file")
                     }
                     _ => refused(&format!("{source}: {error}")),
@@ -54,7 +54,7 @@ impl Binds {
             return Ok(dir);
         }
         let allowed: Vec<_> = self.0.iter().map(|path| path.display().to_string()).collect();
-        Err(refused(&format!("`{source}` is not in a folder that this node allows"))
+        Err(refused(&format!("`{source}` is not in a directory that this node allows"))
             .hint(format!("allowed are: {}", allowed.join(", "))))
     }
 }
@@ -68,13 +68,14 @@ fn check(path: &Path, data_root: &Path) -> Result<PathBuf, Error> {
     let real = fs::canonicalize(path)
         .map_err(|error| Error::invalid(format!("--allow-bind `{shown}`: {error}")))?;
     if !real.is_dir() {
-        return Err(Error::invalid(format!("--allow-bind `{shown}` is no folder")));
+        return Err(Error::invalid(format!("--allow-bind `{shown}` is not a directory")));
     }
     if data_root.starts_with(&real) || real.starts_with(data_root) {
         let root = data_root.display();
         let text =
             format!("--allow-bind `{shown}` would give tasks the node's own data (`{root}`)");
-        return Err(Error::invalid(text).hint("allow a folder beside it"));
+        return Err(Error::invalid(text)
+            .hint("choose a directory that does not overlap the data directory"));
     }
     Ok(real)
 }
@@ -109,12 +110,12 @@ mod tests {
             assert_eq!(open(at(path)), Ok(()), "{path}");
         }
         for (path, reason) in [
-            ("srv-other", "is not in a folder that this node allows"),
-            ("srv/..", "is not in a folder"),
-            ("srv/away", "is not in a folder"),
-            ("srv/web/../../data", "is not in a folder"),
+            ("srv-other", "is not in a directory that this node allows"),
+            ("srv/..", "is not in a directory"),
+            ("srv/away", "is not in a directory"),
+            ("srv/web/../../data", "is not in a directory"),
             ("srv/none", "bind source path does not exist"),
-            ("srv/file", "bind source path is no folder"),
+            ("srv/file", "bind source path is not a directory"),
         ] {
             let error = open(at(path)).expect_err(path);
             assert!(error.contains(reason), "{path}: {error}");

@@ -2,12 +2,15 @@
 //!
 //! A volume is a folder with its data in `_data` and what is known of it in `volume.json`. It
 //! appears whole or not at all: it is made under a name that no volume can have and then renamed,
-//! and it is renamed away before it is deleted. Nothing but [`Volumes::remove`] takes a named
-//! volume away, no service and no stack; an anonymous one belongs to one task, is found by it again
+//! and it is renamed away before it is deleted. Only [`Volumes::remove`] and the removal of its
+//! tenant delete a named volume, no service and no stack;
+//! an anonymous one belongs to one task, is found by it again
 //! after a restart of the node, and goes with it.
 //!
 //! All tasks that have a volume share one count of what it holds. What guests made in one may be of
 //! any depth: it is deleted without ever going down more than one folder.
+
+mod owners;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -125,6 +128,7 @@ struct State {
     spaces: BTreeMap<String, (Option<Bytes>, Weak<Space>)>,
     /// Whether managers have said which tasks are here: before that, any volume may be in use.
     tasks_known: bool,
+    tenants: owners::Tenants,
 }
 
 /// A volume's folder, and what may be written to it.
@@ -139,6 +143,19 @@ struct Metadata {
     created_secs: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     anonymous_of: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stack: Option<String>,
+    /// The id of the owning tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+}
+
+impl Metadata {
+    fn new(labels: BTreeMap<String, String>, anonymous_of: Option<Id<Task>>) -> Self {
+        let created_secs = clock::now().as_nanos() / 1_000_000_000;
+        let anonymous_of = anonymous_of.map(|task| task.to_string());
+        Self { labels, created_secs, anonymous_of, stack: None, tenant: None }
+    }
 }
 
 impl Volumes {
@@ -274,14 +291,15 @@ impl Volumes {
         self.remove_anonymous(|owner| owner == task);
     }
 
-    /// They are gone when this returns; the disk may take its time.
     fn remove_anonymous(&self, is_doomed: impl Fn(&str) -> bool) {
+        self.remove_where(|metadata| metadata.anonymous_of.as_deref().is_some_and(&is_doomed));
+    }
+
+    /// The volumes are gone when this returns; their files are deleted in the background.
+    fn remove_where(&self, is_doomed: impl Fn(&Metadata) -> bool) {
         let mut state = self.lock();
-        let anonymous = state
-            .volumes
-            .iter()
-            .filter(|(_, metadata)| metadata.anonymous_of.as_deref().is_some_and(&is_doomed));
-        for name in anonymous.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        let matching = state.volumes.iter().filter(|(_, metadata)| is_doomed(metadata));
+        for name in matching.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let doomed = self.take_away(&mut state, &name);
             tokio::spawn(async move {
                 let deleted = match doomed {
@@ -291,7 +309,7 @@ impl Volumes {
                 if let Err(error) = deleted {
                     // What is left of it is deleted when the daemon starts again.
                     let error = Error::from(error);
-                    tracing::warn!(volume = name, %error, "an anonymous volume stays");
+                    tracing::warn!(volume = name, %error, "cannot delete a volume");
                 }
             });
         }
@@ -329,6 +347,9 @@ impl Volumes {
             return Ok(space);
         }
         let space = Space::new(dir, size, self.0.reserve)?;
+        if let Some(quota) = state.quota_of(name) {
+            space.share(quota);
+        }
         state.spaces.insert(name.to_owned(), (size, Arc::downgrade(&space)));
         Ok(space)
     }
@@ -343,11 +364,7 @@ impl Volumes {
         if state.volumes.contains_key(name) {
             return Ok(());
         }
-        let metadata = Metadata {
-            labels,
-            created_secs: clock::now().as_nanos() / 1_000_000_000,
-            anonymous_of: anonymous_of.map(|task| task.to_string()),
-        };
+        let metadata = Metadata::new(labels, anonymous_of);
         make(&self.0.root, name, &metadata).map_err(io_error("create", name))?;
         state.volumes.insert(name.to_owned(), metadata);
         Ok(())
@@ -360,7 +377,12 @@ impl Volumes {
         let cleared = remove_all(&doomed);
         let renamed = cleared.and_then(|()| fs::rename(self.0.root.join(name), &doomed));
         renamed.map_err(io_error("remove", name))?;
-        state.volumes.remove(name);
+        state.spaces.remove(name);
+        if let Some(tenant) = state.volumes.remove(name).and_then(|volume| volume.tenant)
+            && let Some(quota) = state.tenants.quota(&tenant)
+        {
+            quota.cover(state.directories_of(&self.0.root, &tenant));
+        }
         self.users().remove(name);
         Ok(doomed)
     }

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use skep_api::{Id, StoreRecord, StoreTable};
-use skep_runtime::{DiskReserve, StoreError, StoreResult};
+use skep_api::{Id, StoreRecord, StoreTable, TenantGrant};
+use skep_runtime::{DiskReserve, StoreError, StoreResult, TenantRuntime, Tenants};
 use tokio::sync::{OnceCell, watch};
 
 use super::database::{Database, blocking, close};
 use super::key_value::KeyValue;
 use super::sql::{Session, Sql};
+use super::tenant::TenantStore;
 use super::{Request, Response, failed, lock};
 
 pub(super) const KEY_VALUE_FILE: &str = "key-value.db";
@@ -24,6 +25,8 @@ pub(crate) struct Home {
     pub(super) table: watch::Sender<StoreTable>,
     /// Created, and emptied, by the first job that needs it.
     pub(super) scratch: OnceCell<PathBuf>,
+    tenants: Option<Tenants>,
+    pub(super) quotas: Mutex<super::quota::Quotas>,
     stores: Mutex<BTreeMap<Id<StoreRecord>, Arc<Store>>>,
 }
 
@@ -31,14 +34,16 @@ pub(crate) struct Home {
 #[derive(Default)]
 pub(super) struct Store {
     size_bytes: Arc<AtomicU64>,
+    /// If set, only this tenant's process opens the databases.
+    tenant: Option<StoreResult<TenantRuntime>>,
     pub(super) key_value: OnceCell<Arc<KeyValue>>,
     sql: OnceCell<Arc<Sql>>,
 }
 
 impl Home {
-    pub(super) fn new(root: PathBuf, reserve: DiskReserve) -> Arc<Self> {
-        let (table, scratch, stores) = Default::default();
-        Arc::new(Self { root, reserve, table, scratch, stores })
+    pub(super) fn new(root: PathBuf, reserve: DiskReserve, tenants: Option<Tenants>) -> Arc<Self> {
+        let (table, scratch, quotas, stores) = Default::default();
+        Arc::new(Self { root, reserve, table, scratch, tenants, quotas, stores })
     }
 
     /// Applies new size limits, and closes the stores that no task can use any more.
@@ -46,13 +51,23 @@ impl Home {
         let mut stores = lock(&self.stores);
         let mut unused = std::mem::take(&mut *stores);
         for (id, hosted) in table.hosted.iter().filter(|(_, hosted)| !hosted.clients.is_empty()) {
-            let store = unused.remove(id).unwrap_or_default();
+            let store = match hosted.tenant.as_ref().map(|grant| self.tenant(grant)) {
+                None => {
+                    unused.remove(id).filter(|store| store.tenant.is_none()).unwrap_or_default()
+                }
+                tenant => Arc::new(Store { tenant, ..Store::default() }),
+            };
             store.size_bytes.store(hosted.size_bytes, Ordering::Relaxed);
             stores.insert(*id, store);
         }
         drop(stores);
         unused.into_values().for_each(close);
         self.table.send_replace(table);
+    }
+
+    pub(super) fn tenant(&self, grant: &TenantGrant) -> StoreResult<TenantRuntime> {
+        let tenants = self.tenants.as_ref().ok_or_else(|| failed("this node cannot run tenants"));
+        Ok(tenants?.get(grant))
     }
 
     pub(super) fn store(&self, id: Id<StoreRecord>) -> Option<Arc<Store>> {
@@ -71,6 +86,13 @@ impl Home {
         request: Request,
     ) -> StoreResult<Response> {
         let store = self.store(id).ok_or(StoreError::AccessDenied)?;
+        if let Some(tenant) = &store.tenant.clone().transpose()? {
+            let charge = Box::pin(self.charge(id, &request)).await;
+            let allowed = charge.as_ref().map_or(u64::MAX, |charge| charge.size_max);
+            let limits = (store.size_bytes.load(Ordering::Relaxed).min(allowed), self.reserve);
+            let store = TenantStore { tenant, directory: &self.directory(id) };
+            return Box::pin(store.call(session.confined(), limits, request)).await;
+        }
         match request {
             Request::Sql(statement) => {
                 let open = || self.open(id, &store, SQL_FILE, Sql::open);

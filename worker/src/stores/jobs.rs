@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use skep_api::{Bytes, StoreSpec};
-use skep_runtime::StoreResult;
+use skep_runtime::{StoreResult, TenantRuntime};
 use skep_wire::pb;
 use skep_wire::pb::store_job::Kind;
 use skep_wire::pb::store_job_reply::Reply;
@@ -23,6 +23,7 @@ use tonic::Streaming;
 use super::confine::CancelOnDrop;
 use super::database::{blocking, free_bytes};
 use super::home::SQL_FILE;
+use super::tenant::{Job, TenantStore};
 use super::{Home, NodeStores, archive, failed};
 
 /// The size of a piece of an export: far below gRPC's 4 MiB.
@@ -65,7 +66,14 @@ impl Home {
         replies: &mpsc::Sender<Reply>,
     ) -> StoreResult<pb::StoreUsage> {
         let directory = self.directory(job.store.parse().map_err(failed)?);
+        let tenant = match &job.tenant[..] {
+            [] => None,
+            json => Some(self.tenant(&serde_json::from_slice(json).map_err(failed)?)?),
+        };
         match job.kind() {
+            Kind::Measure if let Some(tenant) = &tenant => {
+                return TenantStore { tenant, directory: &directory }.run(Job::Measure).await;
+            }
             Kind::Measure => return scan(move || archive::measure(&directory)).await,
             Kind::Create => {
                 let scratch = self.scratch(job).await?;
@@ -75,10 +83,10 @@ impl Home {
                 .await
             }
             Kind::Export => tokio::select! {
-                sent = self.export(directory, self.scratch(job).await?, replies) => sent,
+                sent = async { send(self.export(job, directory, tenant).await?, replies).await } => sent,
                 _ = upload.message() => Err(failed("the export was cancelled")),
             },
-            Kind::Import => self.import(directory, self.scratch(job).await?, upload).await,
+            Kind::Import => self.import(directory, self.scratch(job).await?, tenant, upload).await,
             Kind::Delete => blocking(move || remove(&directory)).await,
             Kind::Unknown => Err(failed("the home node needs an upgrade")),
         }?;
@@ -87,33 +95,35 @@ impl Home {
 
     async fn export(
         &self,
+        job: &pb::StoreJob,
         directory: PathBuf,
-        scratch: Scratch,
-        replies: &mpsc::Sender<Reply>,
-    ) -> StoreResult<()> {
+        tenant: Option<TenantRuntime>,
+    ) -> StoreResult<File> {
         let reserve = self.reserve;
-        let file = scan(move || {
+        if let Some(tenant) = &tenant {
+            let store = TenantStore { tenant, directory: &directory };
+            let usage = store.run(Job::Measure).await?;
+            let bytes = usage.key_value_bytes.saturating_add(usage.sqlite_bytes);
+            check_space(bytes, free_bytes(&directory, reserve)?)?;
+            return store.export(job.id).await;
+        }
+        let scratch = self.scratch(job).await?;
+        scan(move || {
             let (scratch, usage) = (scratch, archive::measure(&directory)?);
             let bytes = usage.key_value_bytes + usage.sqlite_bytes;
             check_space(bytes, free_bytes(&directory, reserve)?)?;
             let path = scratch.0.join(SQL_FILE);
             archive::export(&directory, &path)?;
             File::open(path).map_err(failed)
-        });
-        let mut file = tokio::fs::File::from_std(file.await?);
-        loop {
-            let mut data = Vec::with_capacity(CHUNK_BYTES);
-            if file.read_buf(&mut data).await.map_err(failed)? == 0 {
-                return Ok(());
-            }
-            replies.send(Reply::Data(data)).await.map_err(failed)?;
-        }
+        })
+        .await
     }
 
     async fn import(
         &self,
         directory: PathBuf,
         scratch: Scratch,
+        tenant: Option<TenantRuntime>,
         upload: &mut Streaming<pb::StoreChunk>,
     ) -> StoreResult<()> {
         let mut file = tokio::fs::File::create(scratch.0.join(SQL_FILE)).await.map_err(failed)?;
@@ -133,7 +143,14 @@ impl Home {
         drop(file);
         let cancelled = Arc::default();
         let _cancel = CancelOnDrop(Some(Arc::clone(&cancelled)));
-        let unpack = scan(move || archive::import(&scratch.0, &cancelled).map(|()| scratch));
+        let unpack = async move {
+            let Some(tenant) = &tenant else {
+                return scan(move || archive::import(&scratch.0, &cancelled).map(|()| scratch))
+                    .await;
+            };
+            TenantStore { tenant, directory: &scratch.0 }.run(Job::Import).await?;
+            Ok(scratch)
+        };
         let scratch = tokio::select! {
             unpacked = tokio::time::timeout(UNPACK_TIME_MAX, unpack) => unpacked.map_err(failed)??,
             _ = upload.message() => return Err(failed("the import was cancelled")),
@@ -168,6 +185,17 @@ impl Drop for Scratch {
     }
 }
 
+async fn send(file: File, replies: &mpsc::Sender<Reply>) -> StoreResult<()> {
+    let mut file = tokio::fs::File::from_std(file);
+    loop {
+        let mut data = Vec::with_capacity(CHUNK_BYTES);
+        if file.read_buf(&mut data).await.map_err(failed)? == 0 {
+            return Ok(());
+        }
+        replies.send(Reply::Data(data)).await.map_err(failed)?;
+    }
+}
+
 async fn scan<T: Send + 'static>(
     work: impl FnOnce() -> StoreResult<T> + Send + 'static,
 ) -> StoreResult<T> {
@@ -186,7 +214,7 @@ fn check_space(needed: u64, free: u64) -> StoreResult<()> {
     Ok(())
 }
 
-fn remove(directory: &Path) -> StoreResult<()> {
+pub(super) fn remove(directory: &Path) -> StoreResult<()> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
         _ => Ok(()),

@@ -9,6 +9,7 @@ use skep_runtime::StoreResult;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::database::{Database, blocking, connect, sqlite};
+use super::read_cache::ReadCache;
 use super::{
     MESSAGE_BYTES_MAX, PAGE_KEYS_MAX, Request, Response, blob, check_size, failed, lock, number,
 };
@@ -25,6 +26,7 @@ type Write = (Request, oneshot::Sender<StoreResult<Response>>);
 
 pub(super) struct KeyValue {
     database: Database,
+    cache: Mutex<ReadCache>,
     idle_readers: Mutex<Vec<Connection>>,
     reading: Arc<Semaphore>,
     writer: Arc<tokio::sync::Mutex<Connection>>,
@@ -38,6 +40,7 @@ impl KeyValue {
         Ok(Arc::new(Self {
             writer: Arc::new(connect(&database.path)?.into()),
             database,
+            cache: Mutex::default(),
             idle_readers: Mutex::default(),
             reading: Arc::new(Semaphore::new(READERS_MAX)),
             queued: Mutex::default(),
@@ -47,8 +50,13 @@ impl KeyValue {
     /// Reads one key on the calling thread, if a connection is idle. For guests' threads only: a
     /// switch of threads costs more than the read.
     pub(super) fn try_get(&self, key: &str) -> Option<StoreResult<Option<Vec<u8>>>> {
+        let miss = match lock(&self.cache).get(key) {
+            Ok(value) => return Some(Ok(value)),
+            Err(miss) => miss,
+        };
         let reader = lock(&self.idle_readers).pop()?;
-        let value = get(&reader, key);
+        let value = get(&reader, key)
+            .inspect(|value| lock(&self.cache).insert(&miss, key, value.as_deref()));
         self.release(reader);
         Some(value)
     }
@@ -72,7 +80,9 @@ impl KeyValue {
         };
         blocking(move || {
             let writes = std::mem::take(&mut *lock(&this.queued));
+            lock(&this.cache).begin_commit();
             this.commit(&mut writer, writes);
+            lock(&this.cache).end_commit();
             Ok(())
         })
         .await?;

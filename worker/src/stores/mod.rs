@@ -7,11 +7,13 @@
 //! | `redis` | key-value requests to a Redis or Valkey server |
 //! | `home` | the stores whose data is on this node, and the nodes that may use them |
 //! | `key_value`, `sql` | the two databases of a store |
+//! | `tenant` | a tenant's stores, which run in a confined process |
 //! | `confine` | what a guest's SQL may do |
 //! | `database` | SQLite files and the threads that wait for them |
 //! | `jobs`, `archive` | create, export, import and delete, at the leader's request |
 //!
-//! Only a job creates or deletes a store's files. A store whose files are missing is an error, and
+//! Only a job creates a store's files, and only a job or its tenant's removal deletes them.
+//! A store whose files are missing is an error, and
 //! one that managers no longer list is closed but kept. A node whose tasks open no store has no
 //! file, thread or connection for them.
 
@@ -21,10 +23,13 @@ mod database;
 mod home;
 mod jobs;
 mod key_value;
+mod quota;
+mod read_cache;
 mod redis;
 mod remote;
 mod sql;
 mod task;
+mod tenant;
 #[cfg(test)]
 mod tests;
 
@@ -33,13 +38,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use skep_api::{Bytes, Id, Node, StoreTable};
-use skep_runtime::{StoreError, StoreResult};
+use skep_runtime::{StoreError, StoreResult, Tenants};
 use skep_wire::pb;
 use skep_wire::pb::store_broker_client::StoreBrokerClient;
 use skep_worker_core::WantedSet;
 use tonic::transport::Channel;
 
 pub(crate) use self::home::Home;
+pub(crate) use self::tenant::serve as serve_confined;
 use crate::WorkerConfig;
 use crate::mesh::Links;
 
@@ -76,8 +82,9 @@ impl NodeStores {
         config: &WorkerConfig,
         links: Option<&Links>,
         managers: &Channel,
+        tenants: Option<Tenants>,
     ) -> Arc<Self> {
-        let home = Home::new(config.root.join("stores"), config.disk_reserve);
+        let home = Home::new(config.root.join("stores"), config.disk_reserve, tenants);
         if let Some(links) = links {
             links.serve_stores(&home);
         }
@@ -86,12 +93,16 @@ impl NodeStores {
     }
 
     /// Follows the node's assignments.
-    pub(crate) fn update(&self, wanted: &WantedSet) {
+    pub(crate) fn update(&self, wanted: &WantedSet, volumes: &crate::Volumes) {
         let (json, mut assigned) = (wanted.config(StoreTable::ID), lock(&self.assigned));
         if json != assigned.as_ref() {
             *assigned = json.cloned();
             match json.map(|json| serde_json::from_slice(json)).transpose() {
-                Ok(table) => self.home.set_table(table.unwrap_or_default()),
+                Ok(table) => {
+                    let table: StoreTable = table.unwrap_or_default();
+                    self.home.set_quotas(&table, volumes);
+                    self.home.set_table(table);
+                }
                 Err(error) => tracing::error!(%error, "invalid store table"),
             }
         }

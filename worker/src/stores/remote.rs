@@ -7,6 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 use skep_api::{Id, Node, StoreRecord, StoreTable};
 use skep_runtime::{StoreError, StoreResult};
 use skep_wire::pb;
@@ -22,6 +23,8 @@ use crate::tasks::engine::Stream;
 const TABLE_WAIT: Duration = Duration::from_secs(3);
 /// A message and the overhead of its encoding.
 const FRAME_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
+/// The fields of a message. An empty value takes two bytes to send, and at least 16 to hold.
+const FIELDS_MAX: usize = FRAME_BYTES_MAX / 16;
 
 impl Home {
     /// Serves the requests of `node` until it closes the stream.
@@ -46,20 +49,29 @@ impl Home {
     async fn respond(&self, id: Id<StoreRecord>, stream: &mut impl Stream) -> io::Result<()> {
         let mut session = Session::default();
         loop {
-            let pb::StoreRequest { request } = read(stream).await?;
-            let call = async {
-                let request = request.ok_or_else(|| failed("the home node needs an upgrade"))?;
-                check_limits(&request)?;
-                self.call(id, &mut session, request).await
-            };
-            let outcome = tokio::select! {
-                outcome = tokio::time::timeout(CALL_TIME_MAX, call) => outcome?,
-                // A caller that waits for its response sends nothing, so it has cancelled the call.
-                _ = stream.read_u8() => return Ok(()),
-            };
-            let in_transaction = session.in_transaction();
-            write(stream, Response { in_transaction, ..to_wire(outcome) }).await?;
+            self.respond_once(id, &mut session, stream).await?;
         }
+    }
+
+    pub(super) async fn respond_once(
+        &self,
+        id: Id<StoreRecord>,
+        session: &mut Session,
+        stream: &mut impl Stream,
+    ) -> io::Result<()> {
+        let pb::StoreRequest { request } = read(stream).await?;
+        let call = async {
+            let request = request.ok_or_else(|| failed("the home node needs an upgrade"))?;
+            check_limits(&request)?;
+            self.call(id, session, request).await
+        };
+        let outcome = tokio::select! {
+            outcome = tokio::time::timeout(CALL_TIME_MAX, call) => outcome?,
+            // A caller that waits for its response sends nothing, so it has cancelled the call.
+            _ = stream.read_u8() => return Err(io::ErrorKind::ConnectionAborted.into()),
+        };
+        let in_transaction = session.in_transaction();
+        write(stream, Response { in_transaction, ..to_wire(outcome) }).await
     }
 }
 
@@ -79,7 +91,7 @@ pub(super) fn from_wire(mut response: Response) -> StoreResult<Response> {
     }
 }
 
-fn to_wire(outcome: StoreResult<Response>) -> Response {
+pub(super) fn to_wire(outcome: StoreResult<Response>) -> Response {
     let error = match outcome {
         Ok(response) => return response,
         Err(StoreError::AccessDenied) => WireError::Denied(true),
@@ -89,7 +101,7 @@ fn to_wire(outcome: StoreResult<Response>) -> Response {
     Response { error: Some(error), ..Response::default() }
 }
 
-async fn write(stream: &mut impl Stream, message: impl Message) -> io::Result<()> {
+pub(super) async fn write(stream: &mut impl Stream, message: impl Message) -> io::Result<()> {
     let mut frame = (message.encoded_len() as u32).to_be_bytes().to_vec();
     message.encode(&mut frame)?;
     drop(message);
@@ -97,12 +109,20 @@ async fn write(stream: &mut impl Stream, message: impl Message) -> io::Result<()
     stream.flush().await
 }
 
-async fn read<M: Message + Default>(stream: &mut impl Stream) -> io::Result<M> {
+pub(super) async fn read<M: Message + Default>(stream: &mut impl Stream) -> io::Result<M> {
     let len = stream.read_u32().await? as usize;
     if len > FRAME_BYTES_MAX {
         return Err(io::ErrorKind::InvalidData.into());
     }
     let mut frame = vec![0; len];
     stream.read_exact(&mut frame).await?;
-    Ok(M::decode(&frame[..])?)
+    let mut rest = &frame[..];
+    for _ in 0..FIELDS_MAX {
+        if rest.is_empty() {
+            return Ok(M::decode(&frame[..])?);
+        }
+        let (tag, kind) = decode_key(&mut rest)?;
+        skip_field(kind, tag, &mut rest, DecodeContext::default())?;
+    }
+    Err(io::ErrorKind::InvalidData.into())
 }

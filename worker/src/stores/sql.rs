@@ -19,6 +19,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use super::confine::{CancelOnDrop, as_host, confine};
 use super::database::{Database, THREADS_MAX, blocking, close, connect, sqlite};
+use super::tenant::TenantSession;
 use super::{MESSAGE_BYTES_MAX, Response, check_size, failed, lock};
 
 /// The connections to one database; more wait. Each holds two file descriptors.
@@ -31,6 +32,8 @@ const MEMORY_BYTES_MIN: u64 = 32 << 20;
 pub(super) const MEMORY_BYTES_MAX: u64 = 256 << 20;
 /// How far the write-ahead log may outgrow the size limit. It grows while a transaction reads.
 const LOG_SURPLUS_BYTES_MAX: u64 = 64 << 20;
+
+pub(super) const INTERRUPTED: &str = "the transaction was interrupted; run ROLLBACK to continue";
 
 /// Leaves half of the threads to key-value calls and jobs, however slow guests' statements are.
 static NODE_RUNNING: Semaphore = Semaphore::const_new(THREADS_MAX / 2);
@@ -48,7 +51,7 @@ pub(super) struct Sql {
 
 /// One guest connection, opened by its first statement. Cancelling a call closes it.
 #[derive(Default)]
-pub(super) struct Session(Option<Box<Open>>);
+pub(super) struct Session(Option<Box<Open>>, TenantSession);
 
 struct Open {
     /// Dropped first, which rolls back before the write lock is released.
@@ -103,7 +106,14 @@ impl Sql {
 
 impl Session {
     pub(super) fn in_transaction(&self) -> bool {
-        self.0.as_ref().is_some_and(|open| open.in_transaction())
+        self.0.as_ref().is_some_and(|open| open.in_transaction()) || self.1.in_transaction
+    }
+
+    /// The session in a tenant's process. Closes a connection from before the store had a tenant.
+    pub(super) fn confined(&mut self) -> &mut TenantSession {
+        self.1.in_transaction = self.in_transaction();
+        self.0.take().into_iter().for_each(close);
+        &mut self.1
     }
 
     pub(super) async fn execute(
@@ -111,6 +121,11 @@ impl Session {
         sql: &Arc<Sql>,
         statement: pb::SqlStatement,
     ) -> StoreResult<Response> {
+        // The store no longer belongs to a tenant.
+        if std::mem::take(&mut self.1).in_transaction && !is_rollback(&statement.text) {
+            self.1.in_transaction = true;
+            return Err(failed(INTERRUPTED));
+        }
         let mut open = match self.0.take() {
             Some(open) => open,
             None => Box::new(Open {
@@ -196,6 +211,11 @@ impl Open {
             (connection.last_insert_rowid(), connection.changes());
         Ok(Some(response))
     }
+}
+
+pub(super) fn is_rollback(statement: &str) -> bool {
+    let command = statement.trim().trim_end_matches(';');
+    ["ROLLBACK", "ROLLBACK TRANSACTION"].iter().any(|it| it.eq_ignore_ascii_case(command))
 }
 
 fn query(statement: &mut Statement<'_>, parameters: &[pb::SqlValue]) -> StoreResult<Response> {

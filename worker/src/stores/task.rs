@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::redis::Redis;
 use super::remote::{exchange, from_wire};
-use super::sql::{MEMORY_BYTES_MAX, Session};
+use super::sql::{INTERRUPTED, MEMORY_BYTES_MAX, Session, is_rollback};
 use super::{
     KEY_BYTES_MAX, NodeStores, Request, Response, check_limits, check_size, failed, in_time, lock,
 };
@@ -269,9 +269,7 @@ impl KeyValueStore for Handle {
 
 impl SqlHandle {
     async fn call(&self, statement: pb::SqlStatement) -> StoreResult<Response> {
-        let command = statement.text.trim().trim_end_matches(';');
-        let is_rollback =
-            ["ROLLBACK", "ROLLBACK TRANSACTION"].iter().any(|it| it.eq_ignore_ascii_case(command));
+        let is_rollback = is_rollback(&statement.text);
         let request = Request::Sql(statement);
         check_limits(&request)?;
         let mut state = self.state.lock().await;
@@ -284,7 +282,7 @@ impl SqlHandle {
             }
             // A new connection would commit the rest of the transaction statement by statement.
             None if state.in_transaction => {
-                return Err(failed("the transaction was interrupted; run ROLLBACK to continue"));
+                return Err(failed(INTERRUPTED));
             }
             None => {
                 let permit = self.store.client.connections.clone().acquire_owned().await;

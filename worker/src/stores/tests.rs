@@ -20,9 +20,11 @@ struct Client(DuplexStream);
 /// A home whose store of 1 MiB has no files yet.
 fn bare_home() -> (Arc<Home>, TempDir) {
     let root = tempfile::tempdir().unwrap();
-    let home = Home::new(root.path().to_owned(), DiskReserve::Bytes(Bytes(0)));
+    let home = Home::new(root.path().to_owned(), DiskReserve::Bytes(Bytes(0)), None);
     let mut table = StoreTable::default();
-    table.hosted.insert(STORE, HostedStore { size_bytes: 1 << 20, clients: [NODE].into() });
+    table
+        .hosted
+        .insert(STORE, HostedStore { size_bytes: 1 << 20, clients: [NODE].into(), tenant: None });
     home.set_table(table);
     fs::create_dir(home.directory(STORE)).unwrap();
     (home, root)

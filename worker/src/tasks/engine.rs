@@ -7,22 +7,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
 use hyper::{Request, Response};
-use skep_api::{Assignment, Digest, Durations, Error, Time, WorkloadKind};
-use skep_images::{
-    Auth, BlobSource, ImageError, ImageStore, Pieces, RunnableImage, RunnablePart, Silent,
+use skep_api::{
+    Assignment, Digest, Durations, Error, StorageGrant, TenantGrant, Time, WorkloadKind,
 };
+use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
-    AppPart, Component, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime, Sandbox,
+    AppPart, Component, FileTree, HttpBody, ImageFiles, Outcome, Plan, PlanExtension, Runtime,
+    Sandbox, SandboxStats, Tenants,
 };
-use skep_wire::pb::blobs_client::BlobsClient;
-use skep_wire::{from_status, pb};
 use skep_worker_core::Usage;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::transport::Channel;
 
+use super::fetch::Fetcher;
 use crate::clock;
 use crate::telemetry::otlp::Tracer;
 
@@ -33,8 +30,40 @@ const COMPILED_MAX: usize = 64;
 /// Makes tasks ready.
 #[async_trait]
 pub(crate) trait Engine: Send + Sync + 'static {
-    /// Has the component of a task at hand: fetched, checked and compiled.
+    /// Downloads a task's image unless it is here.
+    async fn fetch(&self, _: &Assignment, _: &StorageGrant) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Downloads a task's image again if it is damaged. Returns whether it was.
+    async fn repair(&self, _: &Assignment, _: &StorageGrant) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    /// A status message for the tasks that wait for an image.
+    fn progress(&self, _image: &str) -> Option<String> {
+        None
+    }
+
+    /// Has the images of a removed tenant deleted.
+    fn purge(&self, _tenant: &str) {}
+
+    /// Unpacks and compiles a task's fetched image.
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error>;
+
+    /// The same for a tenant's task.
+    async fn prepare_confined(
+        &self,
+        _: &Assignment,
+        _: &TenantGrant,
+    ) -> Result<Box<dyn Ready>, Error> {
+        Err(Error::internal("this engine cannot confine tasks"))
+    }
+
+    /// The tenants' processes; fakes have none.
+    fn tenants(&self) -> Option<&Tenants> {
+        None
+    }
 
     /// The images whose compiled code is here, the most recent [`COMPILED_MAX`] of them. Blocks.
     fn compiled(&self) -> BTreeSet<Digest>;
@@ -69,8 +98,18 @@ pub(crate) trait Running: Send + Sync {
     /// What it used so far, and what it meets.
     fn usage(&self) -> Usage;
 
-    /// The sandbox itself, for who looks into it; fakes have none.
-    fn sandbox(&self) -> Option<&Sandbox> {
+    /// Like [`Self::enter`], without queueing behind the task's traffic.
+    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+        None
+    }
+
+    /// Its counters; fakes have none.
+    fn stats(&self) -> Option<SandboxStats> {
+        None
+    }
+
+    /// Its files; fakes have none.
+    fn files(&self) -> Option<FileTree> {
         None
     }
 }
@@ -98,8 +137,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 pub(crate) struct Sandboxes {
     pub(crate) images: ImageStore,
     pub(crate) runtime: Runtime,
-    /// The managers, who hold what users loaded.
-    pub(crate) managers: Channel,
+    pub(crate) tenants: Tenants,
+    pub(crate) fetcher: Arc<Fetcher>,
     /// Knows whether it was managers who made the code that they send.
     #[cfg(not(feature = "compiler"))]
     pub(crate) passport: Option<Arc<dyn crate::mesh::Passport>>,
@@ -111,18 +150,46 @@ pub(crate) struct Sandboxes {
 
 #[async_trait]
 impl Engine for Sandboxes {
-    async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
-        let image = task.grant.image.as_str();
-        if self.images.component(image).is_some() {
-            match self.ready(task).await {
-                Err(error) if !self.images.is_intact(image).await => {
-                    tracing::warn!(%error, image, "the image is damaged and is fetched again");
-                }
-                result => return result,
-            }
+    async fn fetch(&self, task: &Assignment, grant: &StorageGrant) -> Result<(), Error> {
+        if self.images.component(&task.grant.image).is_none() {
+            self.download(task, grant).await?;
         }
-        self.download(task).await?;
-        self.ready(task).await
+        self.fetcher.register(&task.grant.image, grant).await
+    }
+
+    async fn repair(&self, task: &Assignment, grant: &StorageGrant) -> Result<bool, Error> {
+        if self.images.is_intact(&task.grant.image).await {
+            return Ok(false);
+        }
+        tracing::warn!(image = task.grant.image, "the image is damaged and is fetched again");
+        self.download(task, grant).await.map(|()| true)
+    }
+
+    fn progress(&self, image: &str) -> Option<String> {
+        self.fetcher.progress(image).or_else(|| {
+            let component = self.images.component(image)?.digest;
+            (!self.runtime.has_code(&component)).then(|| "compiling".to_owned())
+        })
+    }
+
+    fn purge(&self, tenant: &str) {
+        self.images.abandon(tenant);
+    }
+
+    async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
+        self.ready(task, None).await
+    }
+
+    async fn prepare_confined(
+        &self,
+        task: &Assignment,
+        tenant: &TenantGrant,
+    ) -> Result<Box<dyn Ready>, Error> {
+        self.ready(task, Some(tenant)).await
+    }
+
+    fn tenants(&self) -> Option<&Tenants> {
+        Some(&self.tenants)
     }
 
     fn compiled(&self) -> BTreeSet<Digest> {
@@ -135,7 +202,14 @@ impl Engine for Sandboxes {
 
 impl Sandboxes {
     /// Unpacks and compiles a task's image, which is in the local store.
-    async fn ready(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
+    async fn ready(
+        &self,
+        task: &Assignment,
+        tenant: Option<&TenantGrant>,
+    ) -> Result<Box<dyn Ready>, Error> {
+        if let Some(tenant) = tenant {
+            return self.ready_confined(task, tenant).await;
+        }
         let image = self.images.runnable(&task.grant.image).await?;
         let (began, mut parts) = (clock::now(), Vec::new());
         for part in &image.parts {
@@ -151,32 +225,16 @@ impl Sandboxes {
     }
 
     /// Brings a task's image into the local store, or repairs it there.
-    async fn download(&self, task: &Assignment) -> Result<(), Error> {
-        let image = task.grant.image.as_str();
-        let auth = match &task.registry_auth {
-            Some(header) => Auth::from_header(&String::from_utf8_lossy(header.expose()))?,
-            None => Auth::FromConfig,
-        };
+    async fn download(&self, task: &Assignment, grant: &StorageGrant) -> Result<(), Error> {
         let (began, since) = (Instant::now(), clock::now());
-        // What came from a registry is there; what was loaded, and what a registry does not give any
-        // more, the managers may have.
-        if let Err(refused) = self.images.pull(image, &auth, &Silent).await {
-            self.fetch(image).await.map_err(|error| match error {
-                ImageError::Peer { .. } | ImageError::NoSuchImage { .. }
-                    if !matches!(refused, ImageError::NoSuchImage { .. }) =>
-                {
-                    refused
-                }
-                error => error,
-            })?;
-        }
+        Box::pin(self.fetcher.download(task, grant)).await?;
         self.pulls.add(began.elapsed());
         self.trace(task, "pull", since);
         Ok(())
     }
 
     /// A step of a task's start that began then is over.
-    fn trace(&self, task: &Assignment, step: &str, began: Time) {
+    pub(super) fn trace(&self, task: &Assignment, step: &str, began: Time) {
         if let Some(tracer) = &self.tracer {
             tracer.step(task, step, began);
         }
@@ -191,42 +249,24 @@ impl Sandboxes {
     /// The code of a pinned image's component, which managers compile.
     #[cfg(not(feature = "compiler"))]
     async fn compiled(&self, image: &str, local: &RunnablePart) -> Result<Component, Error> {
-        let nobody = || Error::internal("nobody here knows whom to trust with compiling");
+        Ok(self.runtime.prepare_elsewhere(local.digest, self.compilers(image)?).await?)
+    }
+
+    /// The managers, as the compilers of a pinned image.
+    #[cfg(not(feature = "compiler"))]
+    pub(super) fn compilers(
+        &self,
+        image: &str,
+    ) -> Result<Arc<dyn skep_runtime::CompileElsewhere>, Error> {
+        let nobody = || Error::internal("this node has no trusted source of compiled code");
         let passport = self.passport.clone().ok_or_else(nobody)?;
-        let (channel, image) = (self.managers.clone(), digest_of(image)?);
-        let managers = crate::tasks::precompiled::Managers { channel, image, passport };
-        Ok(self.runtime.prepare_elsewhere(local.digest, Arc::new(managers)).await?)
-    }
-
-    /// Fetches a pinned image from the managers.
-    async fn fetch(&self, image: &str) -> Result<(), ImageError> {
-        let digest = digest_of(image)?;
-        let source = Managers { channel: self.managers.clone(), image: digest };
-        self.images.adopt(digest, None, &source).await.map(drop)
-    }
-}
-
-/// The digest of a pinned image.
-fn digest_of(image: &str) -> Result<Digest, ImageError> {
-    let digest = image.rsplit_once('@').and_then(|(_, digest)| digest.parse().ok());
-    digest.ok_or_else(|| ImageError::NoSuchImage { name: image.to_owned(), asked: None })
-}
-
-/// The managers, as the ones that an image is fetched from.
-struct Managers {
-    channel: Channel,
-    image: Digest,
-}
-
-#[async_trait]
-impl BlobSource for Managers {
-    async fn read(&self, blob: Digest) -> std::io::Result<Pieces> {
-        let (image, blob) = (self.image.0.to_vec(), blob.0.to_vec());
-        let request = pb::GetBlobRequest { image, blob, ..Default::default() };
-        let answer = BlobsClient::new(self.channel.clone()).get(request).await;
-        let pieces = answer.map_err(|status| std::io::Error::other(from_status(&status)))?;
-        let pieces = pieces.into_inner();
-        Ok(pieces.map_ok(|piece| Bytes::from(piece.data)).map_err(std::io::Error::other).boxed())
+        let mut bases = self.images.rollback_images(super::fetch::digest_of(image)?);
+        bases.retain(|base| {
+            self.images.components(base).iter().all(|part| self.runtime.has_code(part))
+        });
+        let (fetcher, runtime, image) =
+            (self.fetcher.clone(), self.runtime.clone(), image.to_owned());
+        Ok(Arc::new(super::precompiled::Managers { fetcher, runtime, image, bases, passport }))
     }
 }
 
@@ -247,6 +287,9 @@ impl Ready for Compiled {
         mut plan: Plan,
         mut extension: PlanExtension,
     ) -> Result<Arc<dyn Running>, Error> {
+        if extension.grant.tenant.is_some() {
+            return Err(Error::internal("the task's stack was given to a tenant while it started"));
+        }
         if let Some(app) = &self.image.app {
             let parts = self.parts.iter().cloned().map(|(code, files)| AppPart::new(code, files));
             return Ok(Arc::new(self.runtime.start_app(app, parts.collect(), plan, extension)?));
@@ -270,28 +313,27 @@ impl Running for Sandbox {
     }
 
     async fn check(&self, args: Vec<String>) -> Result<(), String> {
-        let (outcome, said) = Sandbox::run_again(self, args).await;
-        match (outcome, said.trim()) {
-            (Outcome::Exited(0), _) => Ok(()),
-            (outcome, "") => Err(outcome.to_string()),
-            (outcome, said) => Err(format!("{outcome}: {said}")),
-        }
+        check_result(self.run_again(args).await)
     }
 
     fn usage(&self) -> Usage {
-        Usage {
-            cpu: self.cpu_time(),
-            waits_to_write: self.waits_to_write(),
-            refused: self.requests().refused,
-        }
+        usage_of(&Sandbox::stats(self))
     }
 
     fn enter(&self) -> Option<Box<dyn Visit>> {
         Some(Box::new(Sandbox::enter(self).ok()?))
     }
 
-    fn sandbox(&self) -> Option<&Sandbox> {
-        Some(self)
+    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+        Some(Box::new(Sandbox::enter(self).ok()?.for_health_check()))
+    }
+
+    fn stats(&self) -> Option<SandboxStats> {
+        Some(Sandbox::stats(self))
+    }
+
+    fn files(&self) -> Option<FileTree> {
+        Some(Sandbox::files(self))
     }
 }
 
@@ -311,4 +353,17 @@ impl Visit for skep_runtime::Visit {
     ) -> Result<Response<HttpBody>, Request<HttpBody>> {
         skep_runtime::Visit::answer(*self, request, peer).await
     }
+}
+
+/// The result of a health check command.
+pub(super) fn check_result((outcome, said): (Outcome, String)) -> Result<(), String> {
+    match (outcome, said.trim()) {
+        (Outcome::Exited(0), _) => Ok(()),
+        (outcome, "") => Err(outcome.to_string()),
+        (outcome, said) => Err(format!("{outcome}: {said}")),
+    }
+}
+
+pub(super) fn usage_of(stats: &SandboxStats) -> Usage {
+    Usage { cpu: stats.cpu, waits_to_write: stats.waits_to_write, refused: stats.requests.refused }
 }

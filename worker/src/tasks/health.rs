@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_api::{HealthGrant, HealthRequest, Probe, WorkloadKind};
-use skep_runtime::{Pipe, Sandbox};
+use skep_runtime::Pipe;
 use skep_worker_core::{Health, HealthState};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -50,7 +50,7 @@ pub(crate) async fn watch(
         let asked = clock::now();
         let answer = tokio::time::timeout(grant.timeout, patient.ask(&grant.probe)).await;
         let answer = answer.unwrap_or_else(|_| {
-            Err(format!("no answer within {}", skep_api::format_duration(grant.timeout)))
+            Err(format!("no response within {}", skep_api::format_duration(grant.timeout)))
         });
         let before = health.state;
         health.answered(&grant, answer.is_ok(), asked, clock::now());
@@ -77,7 +77,7 @@ impl Patient {
 
     fn port(&self, stated: Option<u16>) -> Result<u16, String> {
         let found = stated.or_else(|| self.member.main_port(self.kind));
-        found.ok_or_else(|| "it listens at no port".to_owned())
+        found.ok_or_else(|| "it is not listening on any port".to_owned())
     }
 
     /// A connection, as one that the task opens to itself.
@@ -85,10 +85,10 @@ impl Patient {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let peer = self.member.ephemeral(loopback);
         if self.member.http(port).is_some()
-            && let Some(Ok(visit)) = self.running.sandbox().map(Sandbox::enter)
+            && let Some(visit) = self.running.enter_for_health_check()
         {
             let (near, far) = Pipe::pair();
-            tokio::spawn(visit.for_health_check().serve(far, peer));
+            tokio::spawn(visit.serve(Box::new(far), peer));
             return Ok(near);
         }
         let addresses = [loopback, self.member.any_addr()];

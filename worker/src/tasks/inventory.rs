@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use skep_api::{Assignment, Bytes, Id, Service, Task};
-use skep_runtime::{RequestCounts, Sandbox};
+use skep_runtime::{RequestCounts, SandboxStats};
 
 use crate::tasks::engine::Running;
 
@@ -44,17 +44,17 @@ pub struct ServiceLoad {
 
 impl ServiceLoad {
     /// What a sandbox used so far, and what it holds.
-    fn add(&mut self, sandbox: &Sandbox) {
+    fn add(&mut self, sandbox: &SandboxStats) {
         self.add_used(sandbox);
-        self.memory.0 += sandbox.memory().0;
-        self.memory_limit.0 = self.memory_limit.0.saturating_add(sandbox.memory_limit().0);
+        self.memory.0 += sandbox.memory.0;
+        self.memory_limit.0 = self.memory_limit.0.saturating_add(sandbox.memory_limit.0);
     }
 
     /// What a sandbox used so far.
-    fn add_used(&mut self, sandbox: &Sandbox) {
-        self.cpu += sandbox.cpu_time();
-        self.throttled += sandbox.throttled_time();
-        self.requests += sandbox.requests();
+    fn add_used(&mut self, sandbox: &SandboxStats) {
+        self.cpu += sandbox.cpu;
+        self.throttled += sandbox.throttled;
+        self.requests += sandbox.requests;
     }
 }
 
@@ -122,7 +122,7 @@ impl Present {
         let mut state = self.lock();
         let running = state.running.remove(&task).and_then(|running| running.upgrade());
         if let Some(running) = &running
-            && let Some(sandbox) = running.sandbox()
+            && let Some(sandbox) = &running.stats()
             && let Some(past) = state.past_of(task)
         {
             past.load.add_used(sandbox);
@@ -165,7 +165,7 @@ impl Present {
         let running = state.running.iter().take(most);
         let each = running.filter_map(|(task, running)| {
             let mut load = ServiceLoad { running: 1, ..ServiceLoad::default() };
-            load.add(running.upgrade()?.sandbox()?);
+            load.add(&running.upgrade()?.stats()?);
             Some((*task, load))
         });
         each.collect()
@@ -207,7 +207,7 @@ impl State {
             let load = self.services.get(task).and_then(|service| loads.get_mut(service));
             let (Some(load), Some(running)) = (load, running.upgrade()) else { continue };
             load.running += 1;
-            if let Some(sandbox) = running.sandbox() {
+            if let Some(sandbox) = &running.stats() {
                 load.add(sandbox);
             }
         }

@@ -1,6 +1,8 @@
 //! The life cycle of the tasks on this node.
 
+pub(crate) mod confined;
 pub(crate) mod engine;
+pub(crate) mod fetch;
 pub(crate) mod health;
 pub(crate) mod inventory;
 pub(crate) mod plan;

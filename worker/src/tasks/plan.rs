@@ -30,7 +30,7 @@ pub(crate) fn files(task: &Assignment, set: &WantedSet) -> Result<Vec<PlanFile>,
 fn plan_file(file: &FileGrant, set: &WantedSet) -> Result<PlanFile, Error> {
     let missing = |what: &str, id: String| {
         let path = &file.path;
-        Error::internal(format!("{what} {id} for `{path}` did not come with the task"))
+        Error::internal(format!("{what} {id} for `{path}` is missing from the assignment"))
     };
     let data = match file.source {
         FileSource::Config(id) => {
@@ -151,7 +151,7 @@ mod tests {
             files(&task(granted, Vec::new()), &WantedSet::default()).expect_err("not there");
         assert_eq!(
             error.message,
-            format!("secret {id} for `/run/secrets/pw` did not come with the task")
+            format!("secret {id} for `/run/secrets/pw` is missing from the assignment")
         );
     }
 

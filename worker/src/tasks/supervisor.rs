@@ -5,23 +5,26 @@
 //! that. All its reports of one turn leave together when the turn is over, so that a task that
 //! starts at once is told once.
 
+mod cpu_load;
 mod lifecycle;
 mod offline;
+mod preparing;
 mod pressure;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, HealthGrant, Id,
-    Node, Task, TaskReport, TaskStatus, Time, WorkloadKind,
+    Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, GrantExtension,
+    HealthGrant, Id, Node, Task, TaskReport, TaskStatus, Time, WorkloadKind,
 };
 use skep_runtime::{Outcome, PlanDir, PlanFile, lock_secret};
 use skep_worker_core::{
     Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet, step,
 };
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -42,10 +45,8 @@ use crate::telemetry::otlp::Tracer;
 use crate::worker::TaskHere;
 
 use self::offline::Keeper;
+use self::preparing::Preparing;
 
-/// How many tasks are prepared at once: each may have a download and a file of code in memory. A
-/// few slow registries must not hold up the tasks whose component is here.
-const PREPARING_MAX: usize = 16;
 /// How many events may wait for the loop; their senders wait beyond it.
 const EVENTS_MAX: usize = 256;
 /// How long after a port could not be opened it is tried again, if nothing changes before.
@@ -78,12 +79,15 @@ pub(crate) struct Supervisor<E> {
     wanted: WantedSet,
     tasks: BTreeMap<Id<Task>, Entry>,
     outbox: BTreeMap<Id<Task>, TaskReport>,
-    preparing: Arc<Semaphore>,
+    preparing: Arc<Preparing>,
+    /// The JSON of the tombstones that were acted on.
+    tombstones: Arc<Vec<u8>>,
     /// Tasks to look at again at some time: few, and mostly none.
     wakes: BTreeMap<Id<Task>, Time>,
     port_retry: Option<Time>,
     /// When running tasks are looked at for what holds them back.
     look_at: Option<Time>,
+    cpu_load: cpu_load::CpuLoad,
     keeper: Keeper,
     sender: mpsc::Sender<Event>,
     events: mpsc::Receiver<Event>,
@@ -115,6 +119,7 @@ struct Prepared {
 /// Something that became of a run.
 enum Event {
     Prepared(Id<Task>, Result<Prepared, Error>),
+    Progress(Id<Task>, String),
     Ended(Id<Task>, Outcome),
     Stopped(Id<Task>, Outcome),
     Health { task: Id<Task>, run: u64, state: HealthState, said: String },
@@ -130,10 +135,12 @@ impl<E: Engine> Supervisor<E> {
             wanted: WantedSet::default(),
             tasks: BTreeMap::new(),
             outbox: BTreeMap::new(),
-            preparing: Arc::new(Semaphore::new(PREPARING_MAX)),
+            preparing: Arc::new(Preparing::new()),
+            tombstones: Arc::default(),
             wakes: BTreeMap::new(),
             port_retry: None,
             look_at: None,
+            cpu_load: cpu_load::CpuLoad::default(),
             keeper: Keeper::new(keep, clock),
             sender,
             events,
@@ -149,7 +156,7 @@ impl<E: Engine> Supervisor<E> {
     ) {
         loop {
             let wake_at = self.wakes.values().copied().chain(self.port_retry);
-            let wake_at = wake_at.chain(self.look_at).min();
+            let wake_at = wake_at.chain(self.look_at).chain(self.cpu_load.sample_at).min();
             tokio::select! {
                 () = stop.cancelled() => break,
                 Some(message) = assignments.recv() => self.assigned(message).await,
@@ -195,7 +202,7 @@ impl<E: Engine> Supervisor<E> {
             self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());
             self.parts.fabric.outside().set_peers(self.wanted.peers());
         }
-        self.parts.stores.update(&self.wanted);
+        self.update_storage(&affected.tasks);
         for network in affected.names {
             match self.wanted.names(network) {
                 Some(table) => self.parts.fabric.set_names(table),
@@ -212,11 +219,16 @@ impl<E: Engine> Supervisor<E> {
                     self.parts.present.wanted(task);
                 }
             }
+            self.watch_cpu(*id);
+            self.update_quotas(*id);
             self.advance(*id);
         }
-        if affected.ports {
+        if self.parts.publisher.update_routes(&self.wanted, self.parts.node) || affected.ports {
             match self.wanted.node_extension() {
-                Ok(extension) => self.parts.publisher.set_addresses(&extension.port_addresses),
+                Ok(extension) => {
+                    self.parts.publisher.set_addresses(&extension.port_addresses);
+                    self.parts.publisher.trust(extension.trusted_proxies);
+                }
                 Err(error) => return tracing::error!(%error, "published ports are left unchanged"),
             }
             let troubles = self.parts.publisher.set(self.wanted.ports().cloned()).await;
@@ -268,7 +280,13 @@ impl<E: Engine> Supervisor<E> {
                 entry.prepared = Some(prepared);
                 entry.seen.run = Run::Prepared;
             }
+            (Event::Progress(_, message), Run::Preparing) => {
+                if entry.set_progress(message) {
+                    self.outbox.insert(id, report(id, &entry.seen.status));
+                }
+            }
             (Event::Prepared(_, Err(error)), Run::Preparing) => {
+                entry.set_progress(storage::PREPARING.to_owned());
                 entry.seen.run = refused(error);
             }
             (Event::Ended(_, outcome), Run::Running) => {
@@ -297,6 +315,7 @@ impl<E: Engine> Supervisor<E> {
             self.ports_tried(troubles);
         }
         self.look_for_pressure(now);
+        self.sample_cpu(now);
         let due = self.wakes.extract_if(.., |_, at| *at <= now);
         for id in due.map(|(id, _)| id).collect::<Vec<_>>() {
             self.advance(id);
@@ -314,7 +333,7 @@ impl<E: Engine> Supervisor<E> {
             let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
                 continue;
             };
-            entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+            entry.set_notice(self.parts.publisher.notice_for(task));
             self.advance(id);
         }
     }
@@ -372,7 +391,7 @@ impl<E: Engine> Supervisor<E> {
     }
 
     async fn end_all(mut self) {
-        self.parts.publisher.set(std::iter::empty()).await;
+        self.parts.publisher.close().await;
         let ends = std::mem::take(&mut self.tasks).into_iter().map(|(id, entry)| {
             let fabric = self.parts.fabric.clone();
             async move {
@@ -410,7 +429,7 @@ impl Event {
     fn task(&self) -> Id<Task> {
         match self {
             Self::Prepared(task, _) | Self::Ended(task, _) | Self::Stopped(task, _) => *task,
-            Self::Health { task, .. } => *task,
+            Self::Health { task, .. } | Self::Progress(task, _) => *task,
         }
     }
 }
@@ -438,16 +457,26 @@ fn check_health(
 async fn prepare<E: Engine>(
     engine: Arc<E>,
     (volumes, binds): (Volumes, Binds),
-    preparing: Arc<Semaphore>,
+    preparing: Arc<Preparing>,
     task: Assignment,
     files: Vec<PlanFile>,
-    volume_labels: BTreeMap<String, BTreeMap<String, String>>,
+    GrantExtension { volume_labels, tenant, storage, .. }: GrantExtension,
 ) -> Result<Prepared, Error> {
-    let Ok(_permit) = preparing.acquire().await else {
-        unreachable!("the semaphore is never closed")
+    engine.fetch(&task, &storage).await?;
+    let mut is_repaired = false;
+    let (_turn, ready) = loop {
+        let (turn, ready) = match &tenant {
+            // Its quota bounds a tenant's tasks. With turns, its slow compilations would stall the node.
+            Some(tenant) => (None, engine.prepare_confined(&task, tenant).await),
+            None => (Some(preparing.turn(&task.grant.image).await), engine.prepare(&task).await),
+        };
+        if ready.is_ok() || is_repaired || !engine.repair(&task, &storage).await? {
+            break (turn, ready?);
+        }
+        is_repaired = true;
     };
-    let ready = engine.prepare(&task).await?;
     let dirs = tokio::task::spawn_blocking(move || {
+        volumes.claim(task.task, &task.grant.dirs, &storage)?;
         let dirs = plan::dirs(&task, &volumes, &binds)?;
         volume_labels.into_iter().try_for_each(|(name, labels)| volumes.label(&name, labels))?;
         Ok::<_, Error>(dirs)

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
 use skep_api::{Bytes, Id, Node, Service, Task, Time};
+use skep_runtime::{TenantLoad, Tenants};
 use skep_wire::pb;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -37,6 +38,8 @@ pub(crate) struct History {
     node: Id<Node>,
     present: Arc<Present>,
     calls: Meters,
+    tenants: Option<Tenants>,
+    volumes: Option<crate::Volumes>,
     hour: watch::Sender<Hour>,
 }
 
@@ -53,6 +56,7 @@ struct Hour {
 struct Reading {
     at: Instant,
     process: pb::Usage,
+    tenants: BTreeMap<String, TenantLoad>,
     services: BTreeMap<Id<Service>, pb::Usage>,
     tasks: BTreeMap<Id<Task>, pb::Usage>,
     calls: BTreeMap<(Id<Service>, Id<Service>), u64>,
@@ -60,8 +64,28 @@ struct Reading {
 
 impl History {
     /// Of the tasks that are `present`, and their `calls` to services.
-    pub(crate) fn new(node: Id<Node>, present: Arc<Present>, calls: Meters) -> Self {
-        Self { node, present, calls, hour: watch::Sender::default() }
+    pub(crate) fn new(
+        node: Id<Node>,
+        present: Arc<Present>,
+        calls: Meters,
+        tenants: Option<Tenants>,
+    ) -> Self {
+        Self { node, present, calls, tenants, volumes: None, hour: watch::Sender::default() }
+    }
+
+    /// Also reports the disk space that tenants use in these volumes and in their stores.
+    pub(crate) fn with_disk(self, volumes: &crate::Volumes) -> Self {
+        Self { volumes: Some(volumes.clone()), ..self }
+    }
+
+    async fn add_disk(self, mut usage: Vec<pb::NodeUsage>) -> Vec<pb::NodeUsage> {
+        if let (Some(volumes), Some(node)) = (self.volumes, usage.last_mut()) {
+            let measured = tokio::task::spawn_blocking(move || volumes.tenant_bytes()).await;
+            for (tenant, bytes) in measured.unwrap_or_default() {
+                node.tenants.entry(tenant).or_default().disk_bytes = bytes;
+            }
+        }
+        usage
     }
 
     /// Keeps one minute after the other, for as long as it is polled.
@@ -74,6 +98,7 @@ impl History {
             let usage = pb::NodeUsage {
                 until_ns: minute.as_nanos(),
                 tasks: Vec::new(),
+                tenants: Default::default(),
                 ..self.between(&before, &now)
             };
             self.hour.send_modify(|hour| hour.add(usage));
@@ -92,7 +117,12 @@ impl History {
             };
             Some((vec![usage], (history, now)))
         });
-        told.take(if follows { usize::MAX } else { 1 })
+        let history = self.clone();
+        told.then(move |usage| history.clone().add_disk(usage)).take(if follows {
+            usize::MAX
+        } else {
+            1
+        })
     }
 
     /// The minutes of the last hour; who follows gets those that come, too.
@@ -109,7 +139,9 @@ impl History {
     }
 
     fn read(&self) -> Reading {
-        let (cpu, memory) = process_use();
+        let (cpu, mut memory) = process_use();
+        let tenants = self.tenants.as_ref().map(Tenants::loads).unwrap_or_default();
+        memory.0 += tenants.values().map(|load| load.memory.0).sum::<u64>();
         let process =
             pb::Usage { cpu_ns: nanos(cpu), memory_bytes: memory.0, ..pb::Usage::default() };
         let services = self.present.loads().into_iter().map(|(id, load)| (id, usage(&load)));
@@ -117,6 +149,7 @@ impl History {
         Reading {
             at: Instant::now(),
             process,
+            tenants,
             services: services.collect(),
             tasks: tasks.collect(),
             calls: self.calls.callers(),
@@ -131,6 +164,12 @@ impl History {
         let services: Vec<_> =
             services.filter(|(_, usage)| *usage != pb::Usage::default()).collect();
         let mut usage = since(Some(&before.process), now.process);
+        let tenants = now.tenants.iter().map(|(id, load)| {
+            let (earlier, span) = (before.tenants.get(id), now.at - before.at);
+            usage.cpu_ns += more(earlier.map_or(0, |load| nanos(load.cpu)), nanos(load.cpu));
+            (id.clone(), super::tenants::usage(earlier, load, span))
+        });
+        let tenants = tenants.collect();
         usage.requests = services.iter().map(|(_, usage)| usage.requests).sum();
         usage.failures = services.iter().map(|(_, usage)| usage.failures).sum();
         let services = services.into_iter().take(SERVICES_MAX);
@@ -152,6 +191,7 @@ impl History {
             services: services.collect(),
             tasks: tasks.collect(),
             calls: calls.filter(|calls| calls.count > 0).take(SERVICES_MAX).collect(),
+            tenants,
         }
     }
 }
@@ -221,7 +261,7 @@ mod tests {
     use super::*;
 
     fn history() -> History {
-        History::new(Id::from_u128(1), Arc::default(), Meters::default())
+        History::new(Id::from_u128(1), Arc::default(), Meters::default(), None)
     }
 
     #[tokio::test]

@@ -167,10 +167,12 @@ impl Logs {
         let tasks = self.selected(&selection);
         if tasks.len() > READ_TASKS_MAX {
             let text = format!(
-                "logs can be read of {READ_TASKS_MAX} tasks at once, this request is for {}",
+                "logs are limited to {READ_TASKS_MAX} tasks at once, but this request is for {}",
                 tasks.len()
             );
-            return Err(Error::invalid(text).hint("name single tasks: `skep service logs TASK`"));
+            return Err(
+                Error::invalid(text).hint("select individual tasks: `skep service logs TASK`")
+            );
         }
         Ok(read::start(self.clone(), tasks, options, follower))
     }
@@ -204,7 +206,7 @@ impl Logs {
             LogGrant::Otlp => {
                 let tracer = tracer.ok_or_else(|| {
                     let text =
-                        "log driver `otlp`: this node knows no collector (`skep daemon --otlp`)";
+                        "log driver `otlp`: this node has no collector configured (`skep daemon --otlp`)";
                     Error::new(ErrorKind::FailedPrecondition, text)
                 })?;
                 Arc::new(Both(files(LogFiles::default()), tracer.task(task)))
@@ -233,7 +235,7 @@ impl Logs {
     pub(crate) fn remove(&self, task: Id<Task>) {
         self.services().remove(&task);
         if let Err(error) = remove_dir(&self.dir(task)) {
-            tracing::warn!(%task, %error, "the task's log stays");
+            tracing::warn!(%task, %error, "cannot remove the task's log");
         }
     }
 

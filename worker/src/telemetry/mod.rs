@@ -3,4 +3,5 @@
 pub(crate) mod history;
 pub(crate) mod logs;
 pub(crate) mod otlp;
+mod tenants;
 pub(crate) mod traffic;

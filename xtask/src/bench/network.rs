@@ -22,7 +22,7 @@ const IDLE_PORTS: usize = 3;
 pub(crate) fn run() -> Result<()> {
     guests::build()?;
     let test =
-        ["test", "--quiet", "--release", "-p", "skep-worker", "--lib", "publish::bench_tests"];
+        ["test", "--quiet", "--release", "-p", "skep-worker", "--lib", "ingress::bench_tests"];
     run_command(cargo().args(test).args(["--", "--ignored", "--nocapture"]))?;
     let binary = release::build()?;
     let daemon = Daemon::start_with(Setup { binary: Some(binary), ..Setup::default() })?;

@@ -44,7 +44,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-fn requests_per_second(port: u16, path: &str, connections: usize) -> Result<f64> {
+pub(super) fn requests_per_second(port: u16, path: &str, connections: usize) -> Result<f64> {
     let mut wrk = Command::new("wrk");
     wrk.args([
         "-t1",

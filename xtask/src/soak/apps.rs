@@ -28,9 +28,7 @@ pub(crate) fn run() -> Result<()> {
     rust(&sources, &out)?;
     python(&sources, &out)?;
     javascript(&sources, &out)?;
-    command::run(cargo().args(["build", "--workspace", "--bins"]))?;
-    let tests = ["test", "--workspace", "--test", "process", "--", "--ignored", "sdk_apps::"];
-    command::run(cargo().args(tests))
+    command::run(&mut crate::release::ignored_tests("process", "sdk_apps::")?)
 }
 
 fn rust(sources: &Path, out: &Path) -> Result<()> {
@@ -65,7 +63,8 @@ fn python(sources: &Path, out: &Path) -> Result<()> {
     )
 }
 
-fn javascript(sources: &Path, out: &Path) -> Result<()> {
+/// Builds the Hono app into `out/hono.wasm`.
+pub(crate) fn javascript(sources: &Path, out: &Path) -> Result<()> {
     let install = ["install", "--no-audit", "--no-fund", "--prefix"];
     command::run(Command::new("npm").args(install).arg(out).args(JAVASCRIPT))?;
     let modules = out.join("node_modules");

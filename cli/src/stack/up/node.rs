@@ -27,7 +27,11 @@ pub(super) struct Node {
 
 impl Node {
     /// Starts one whose services may mount what is in `project`.
-    pub(super) fn start(ingress_addr: IpAddr, project: PathBuf) -> CliResult<Self> {
+    pub(super) fn start(
+        ingress_addr: IpAddr,
+        route_ports: skep_api::RoutePorts,
+        project: PathBuf,
+    ) -> CliResult<Self> {
         daemon::log_to_stderr("text", "error,openraft=off")?;
         let folder = Folder::new()?;
         let config = NodeConfig {
@@ -55,13 +59,15 @@ impl Node {
             image_cache_max: NodeConfig::IMAGE_CACHE_MAX_DEFAULT,
             feature_level: NodeConfig::FEATURE_LEVEL,
         };
+        let mut options = skep_node::NodeOptions::default();
+        options.route_ports = route_ports;
         let (stop, stopped) = oneshot::channel::<()>();
         let running = std::thread::Builder::new().name("node".to_owned()).spawn(move || {
             let stopped = async {
                 // Dropped, it means the same.
                 let _ = stopped.await;
             };
-            daemon::run_until(config, Default::default(), || Ok(stopped))
+            daemon::run_until(config, options, || Ok(stopped))
         })?;
         Ok(Self { folder, stop: Some(stop), running: Some(running) })
     }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use futures_util::StreamExt;
 use futures_util::stream::SelectAll;
-use skep_api::{Service, Task, TaskState};
+use skep_api::{RoutePorts, RouteSpec, Service, Task, TaskState};
 use skep_wire::pb;
 use tonic::Streaming;
 
@@ -15,7 +15,12 @@ use crate::out;
 use crate::stack::of_stack;
 
 /// Shows a stack for as long as the node runs.
-pub(super) async fn run(client: &Client, stack: &str, ingress: IpAddr) -> CliResult<()> {
+pub(super) async fn run(
+    client: &Client,
+    stack: &str,
+    ingress: IpAddr,
+    route_ports: RoutePorts,
+) -> CliResult<()> {
     let mut moves = client.control().watch(pb::WatchRequest {}).await?.into_inner();
     let mut shown = Shown::new(client, stack, ingress);
     // Services may be new at any time: each has a stream of its own.
@@ -26,7 +31,7 @@ pub(super) async fn run(client: &Client, stack: &str, ingress: IpAddr) -> CliRes
                 if moved?.is_none() {
                     return Err(CliError::new("the node stopped"));
                 }
-                for service in shown.look_at_services().await? {
+                for service in shown.look_at_services(route_ports).await? {
                     let services = vec![service];
                     let all = pb::LogsRequest { services, stdout: true, stderr: true, ..Default::default() };
                     let follow = pb::LogsRequest { follow: true, ..all };
@@ -63,7 +68,7 @@ impl<'a> Shown<'a> {
     }
 
     /// Tells where new services listen; answers their ids.
-    async fn look_at_services(&mut self) -> CliResult<Vec<String>> {
+    async fn look_at_services(&mut self, route_ports: RoutePorts) -> CliResult<Vec<String>> {
         let request = pb::ListRequest { labels: vec![of_stack(self.stack)], ..Default::default() };
         let rows = self.client.control().list_services(request).await?.into_inner().services;
         let mut new = Vec::new();
@@ -71,6 +76,15 @@ impl<'a> Shown<'a> {
             let service = Service::try_from(row.service.unwrap_or_default())?;
             if self.services.insert(service.id.to_string()) {
                 new.push(service.id.to_string());
+            }
+            for RouteSpec { host, path, .. } in RouteSpec::declared(&service.spec.labels) {
+                for (scheme, port) in [("http", route_ports.http), ("https", route_ports.https)] {
+                    let name = self.short(&service.spec.name);
+                    let line = format!("{name} has the route {scheme}://{host}:{port}{path}");
+                    if port != 0 && self.ports.insert(line.clone()) {
+                        out::note(&line);
+                    }
+                }
             }
             for port in &service.endpoint.ports {
                 let at = SocketAddr::new(self.ingress, port.published);

@@ -24,8 +24,8 @@ pub fn admit_create_access(
     if let Some(stack) = &spec.stack {
         name::check_dns(stack)?;
         if spec.role == Role::Admin {
-            return Err(Error::invalid("an admin is the whole swarm's, not one stack's")
-                .hint("give the role operator: it may do everything with the stack"));
+            return Err(Error::invalid("the admin role cannot be limited to a stack")
+                .hint("use the operator role, which has full control of the stack"));
         }
     }
     if view.access_of(spec.proof).is_some() {
@@ -41,7 +41,7 @@ pub fn admit_create_access(
     let over = view.accesses().filter(|access| !access.is_good_at(now));
     let mut changes: Vec<_> = over.map(|access| Change::Remove(Key::Access(access.id))).collect();
     if view.accesses().count() - changes.len() >= ACCESSES_MAX {
-        let message = format!("the swarm keeps {ACCESSES_MAX} accesses, and has as many");
+        let message = format!("the swarm has reached its limit of {ACCESSES_MAX} credentials");
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("remove some with `skep access rm`"));
     }
@@ -53,7 +53,7 @@ pub fn admit_create_access(
 
 /// Gives a stack what carries its label and is none's yet: it was made by a version that knew no owners.
 /// Who could write that label then, could do everything.
-fn adopted(view: &View, stack: &str) -> Vec<Change> {
+pub(crate) fn adopted(view: &View, stack: &str) -> Vec<Change> {
     let is_free = |meta: &Meta, labels: &BTreeMap<String, String>| {
         meta.stack.is_empty() && labels.get(STACK_LABEL).is_some_and(|label| label == stack)
     };

@@ -99,11 +99,11 @@ pub fn admit_rotate_root(view: &View, next: NextRoot, now: Time) -> Result<Vec<C
 fn check_next(next: &NextRoot, now: Time) -> Result<()> {
     if next.good_until < now.after(ROOT_LIFE_MIN) {
         let message = format!("CA certificate expires too soon: on {}", next.good_until);
-        return Err(Error::invalid(message).hint("it must be good for a year at least"));
+        return Err(Error::invalid(message).hint("it must be valid for at least a year"));
     }
     if next.same_key {
         return Err(Error::invalid("Cannot update to a cert with an identical key")
-            .hint("make a new key with the new certificate"));
+            .hint("generate a new key for the new certificate"));
     }
     Ok(())
 }
@@ -123,6 +123,6 @@ pub(super) fn remember_removed(view: &View, node: Id<Node>) -> Option<Change> {
 fn authority(view: &View) -> Result<&Authority> {
     view.authority().ok_or_else(|| {
         Error::new(ErrorKind::Unavailable, "This node is not part of a swarm")
-            .hint("make one: `skep swarm init`")
+            .hint("create one with `skep swarm init`")
     })
 }

@@ -49,7 +49,7 @@ pub fn admit_update_config(
     let same_data = spec.data.is_empty() || spec.data == config.spec.data;
     if spec.name != config.spec.name || !same_data {
         return Err(Error::invalid("only updates to Labels are allowed")
-            .hint("make a config of another name and give that to the services"));
+            .hint("create a config with another name and update the services to use it"));
     }
     if spec.labels == config.spec.labels {
         return Ok(Vec::new());

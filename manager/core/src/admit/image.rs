@@ -4,6 +4,7 @@ use skep_api::{Error, ErrorKind, Id, IdGen, Image, ImageInfo, Meta, Result};
 
 use crate::change::{Change, Key, Object};
 use crate::store::{View, not_found};
+use crate::tenant_data::namespace;
 
 /// How many names of loaded images a swarm keeps: every manager holds all of them.
 const IMAGES_MAX: usize = 10_000;
@@ -17,15 +18,18 @@ pub fn admit_put_image(
     ids: &mut IdGen,
 ) -> Result<Vec<Change>> {
     let info = ImageInfo { tags: Vec::new(), ..info };
+    let stack = namespace(name).filter(|stack| view.tenant_of_stack(stack).is_some());
+    let owned = |meta| Meta { stack: stack.unwrap_or_default().to_owned(), ..meta };
     let object = match view.image_named(name) {
         Some(stored) if stored.info.digest == info.digest => return Ok(Vec::new()),
         Some(stored) => {
-            return Ok(vec![Change::Update(Object::Image(Image { info, ..stored.clone() }))]);
+            let meta = owned(stored.meta.clone());
+            return Ok(vec![Change::Update(Object::Image(Image { info, meta, ..stored.clone() }))]);
         }
-        None => Image { id: ids.next(), meta: Meta::default(), name: name.to_owned(), info },
+        None => Image { id: ids.next(), meta: owned(Meta::default()), name: name.to_owned(), info },
     };
     if view.images().count() >= IMAGES_MAX {
-        let message = format!("the swarm keeps {IMAGES_MAX} images, and has as many");
+        let message = format!("the swarm has reached its limit of {IMAGES_MAX} images");
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("remove some with `skep image rm`"));
     }
@@ -37,9 +41,13 @@ pub fn admit_remove_image(view: &View, id: Id<Image>) -> Result<Vec<Change>> {
     let image = view.images().find(|image| image.id == id);
     let image = image.ok_or_else(|| not_found("image", &id.to_string()))?;
     let digest = image.info.digest.to_string();
-    let others =
-        view.images().any(|other| other.id != id && other.info.digest == image.info.digest);
-    let user = view.services().find(|s| s.spec.task.component.image.ends_with(&digest));
+    // Other tenants may have the same content, which must neither keep it nor show in the error.
+    let counts =
+        |of: &Meta| image.meta.stack.is_empty() || view.is_in_scope(&image.meta.stack, &of.stack);
+    let mut names = view.images().filter(|other| counts(&other.meta));
+    let others = names.any(|other| other.id != id && other.info.digest == image.info.digest);
+    let user =
+        view.services().find(|s| counts(&s.meta) && s.spec.task.component.image.ends_with(&digest));
     match user.filter(|_| !others) {
         None => Ok(vec![Change::Remove(Key::Image(id))]),
         Some(service) => Err(Error::new(

@@ -55,8 +55,8 @@ pub(crate) fn denies_wasi_0_3(view: &View, policy: Wasi03Policy, service: &Servi
         // An image that is known to use it has passed admission. Any other could have been
         // deployed with one of the stack's credentials.
         Wasi03Policy::Admins => {
-            let stack = Some(&service.meta.stack);
-            !uses_wasi_0_3(service) && view.accesses().any(|one| one.spec.stack.as_ref() == stack)
+            let mut scopes = view.accesses().filter_map(|one| one.spec.stack.as_ref());
+            !uses_wasi_0_3(service) && scopes.any(|of| view.is_in_scope(of, &service.meta.stack))
         }
     }
 }

@@ -5,16 +5,17 @@
 //! only if all of a request is in order. If the store moved on before the changes arrive there, they
 //! fail as a whole, and the caller admits the request again.
 
-mod access;
+pub(crate) mod access;
 mod action;
 mod audit;
 mod authority;
+mod automation;
 mod config;
 mod differ;
 mod image;
 mod imports;
 mod limits;
-mod name;
+pub(crate) mod name;
 mod network;
 mod network_update;
 mod node;
@@ -24,6 +25,7 @@ mod port;
 mod port_limits;
 mod reference;
 mod rotate;
+pub(crate) mod route_secret;
 mod secret;
 mod service;
 mod settings;
@@ -39,7 +41,7 @@ mod version;
 
 pub use self::access::{admit_create_access, admit_remove_access};
 pub use self::action::{Action, Verb};
-pub use self::audit::note_deed;
+pub use self::audit::{note_deed, note_scoped_deed};
 pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
@@ -93,5 +95,5 @@ fn check_sequence(read: u64, meta: &Meta, spec_version: SpecVersion) -> Result<(
 /// The writer did not read what is stored now.
 fn out_of_sequence() -> Error {
     Error::new(ErrorKind::OutOfSequence, "update out of sequence")
-        .hint("it was changed in the meantime: look at it again, then repeat the update")
+        .hint("the object was modified concurrently: inspect it and repeat the update")
 }

@@ -10,7 +10,7 @@ const DNS_NAME_MAX: usize = 63;
 const FILE_NAME_MAX: usize = 64;
 
 /// Checks the name of a service or a network: it becomes a host name.
-pub(super) fn check_dns(name: &str) -> Result<()> {
+pub(crate) fn check_dns(name: &str) -> Result<()> {
     let inside = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if name.is_empty() {
         return Err(Error::invalid("meta: name must be provided"));

@@ -28,15 +28,15 @@ const RESERVED: [&str; 4] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.
 pub fn refuse_predefined(name: &str) -> Result<()> {
     let (why, instead) = match name {
         "host" => (
-            "a component is never on the network of its node",
+            "components cannot use the host network",
             "publish its ports on the node: `--publish published=80,target=80,mode=host`",
         ),
         "bridge" => (
-            "nodes have no bridge, and components reach the world outside without one",
+            "nodes have no bridge network; components do not need one for egress",
             "leave it out, or name an overlay network: `skep network create NAME`",
         ),
         "none" => (
-            "a service that is to reach nothing is on an internal network, or has no egress",
+            "to isolate a service, use an internal network or deny its egress",
             "`skep network create --internal NAME`, or `--label skep.egress=`",
         ),
         _ => return Ok(()),
@@ -70,7 +70,7 @@ pub(super) fn check(spec: &mut NetworkSpec) -> Result<()> {
     }
     if spec.driver != "overlay" {
         return Err(Error::invalid(format!("network driver `{}` is not supported", spec.driver))
-            .hint("leave the driver out, or say `overlay`: a network here is a set of names"));
+            .hint("omit the driver, or use `overlay`"));
     }
     if spec.name == INGRESS_NETWORK && spec.attachable {
         return Err(Error::invalid("ingress network cannot be attachable"));
@@ -87,27 +87,29 @@ fn check_ipam(view: &View, ipam: &mut Ipam) -> Result<()> {
             return Ok(());
         }
         let message = "every ip-range or gateway must have a corresponding subnet";
-        return Err(Error::invalid(message).hint("name it too: `--subnet 10.1.0.0/24`"));
+        return Err(Error::invalid(message).hint("add one, such as `--subnet 10.1.0.0/24`"));
     }
     let subnet = Subnet::parse(&ipam.subnet).ok_or_else(|| {
         refuse(format!("invalid subnet {}", ipam.subnet))
-            .hint("it is a block of IPv4 addresses, such as 10.1.0.0/24")
+            .hint("use an IPv4 CIDR block, such as 10.1.0.0/24")
     })?;
     if subnet.bits() > SUBNET_BITS_MAX {
         let message = format!("subnet {subnet} is too small for a service and its tasks");
-        return Err(refuse(message).hint(format!("it has {SUBNET_BITS_MAX} bits at most")));
+        return Err(
+            refuse(message).hint(format!("use a prefix length of at most {SUBNET_BITS_MAX}"))
+        );
     }
     let mut reserved = RESERVED.iter().filter_map(|block| Subnet::parse(block));
     if let Some(block) = reserved.find(|block| block.overlaps(subnet)) {
-        let message = format!("subnet {subnet} is in {block}, which is no network's");
-        return Err(refuse(message).hint("take a private one, such as 10.1.0.0/24"));
+        let message = format!("subnet {subnet} is in {block}, which is reserved");
+        return Err(refuse(message).hint("use a private subnet, such as 10.1.0.0/24"));
     }
     check_overlap(view, subnet)?;
     if !ipam.ip_range.is_empty() {
         let range = Subnet::parse(&ipam.ip_range).filter(|range| subnet.includes(*range));
         let range = range.ok_or_else(|| {
             refuse(format!("invalid range {}", ipam.ip_range))
-                .hint(format!("it is a part of the subnet, {subnet}"))
+                .hint(format!("it must be within the subnet, {subnet}"))
         })?;
         ipam.ip_range = range.to_string();
     }
@@ -116,7 +118,7 @@ fn check_ipam(view: &View, ipam: &mut Ipam) -> Result<()> {
         let inside = |addr: &Ipv4Addr| subnet.first() < *addr && *addr < subnet.last();
         if gateway.filter(inside).is_none() {
             return Err(refuse(format!("invalid gateway {}", ipam.gateway))
-                .hint(format!("it is an address of the subnet, {subnet}")));
+                .hint(format!("it must be an address in the subnet, {subnet}")));
         }
     }
     ipam.subnet = subnet.to_string();

@@ -6,7 +6,7 @@ use skep_api::{Error, ErrorKind, Id, Node, NodeRole, NodeSpec, NodeState, Result
 
 use super::{authority, check_sequence, name};
 use crate::change::{Change, Key, Object};
-use crate::store::{View, not_found};
+use crate::store::{View, check_heartbeat, not_found};
 
 /// Whether a node may be removed although it is there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -32,6 +32,7 @@ pub fn admit_update_node(
     let node = view.node(id).ok_or_else(|| not_found("node", &id.to_string()))?;
     check_sequence(version, &node.meta, node.status.spec_version)?;
     name::check_labels(&spec.labels)?;
+    check_heartbeat(&node.spec, &spec)?;
     match (node.spec.role, spec.role) {
         (NodeRole::Manager, NodeRole::Worker) => check_demotion(view, node, reachable)?,
         (NodeRole::Worker, NodeRole::Manager) => check_promotion(node)?,
@@ -68,9 +69,8 @@ fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result
     let Some(seat) = &node.seat else {
         // It was promoted and did not come in yet. Swarm refuses that too, so that a promotion and
         // its opposite can't overtake each other on the node.
-        return Err(Error::not_found("can't find manager in raft memberlist").hint(
-            "it is still on its way in: repeat this when `skep node ls` shows it as Reachable",
-        ));
+        return Err(Error::not_found("can't find manager in raft memberlist")
+            .hint("it is still joining: retry when `skep node ls` shows it as Reachable"));
     };
     let seats = view.nodes().filter_map(|node| node.seat.as_ref());
     let left: Vec<u64> = seats.map(|seat| seat.raft_id).filter(|id| *id != seat.raft_id).collect();
@@ -103,8 +103,9 @@ pub fn admit_remove_node(view: &View, id: Id<Node>, force: Force) -> Result<Vec<
         ));
     }
     if node.status.state == NodeState::Ready && force == Force::No {
-        return refuse(format!("node {id} is not down and can't be removed"))
-            .map_err(|error: Error| error.hint("let it leave the swarm first, or say `--force`"));
+        return refuse(format!("node {id} is not down and can't be removed")).map_err(
+            |error: Error| error.hint("run `skep swarm leave` on it first, or use `--force`"),
+        );
     }
     let mut changes = vec![Change::Remove(Key::Node(id))];
     changes.extend(authority::remember_removed(view, id));

@@ -29,7 +29,10 @@ pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
 
 /// Refuses that a service sleeps which nothing could wake, or whose tasks are not counted.
 pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
-    let label = ServiceOptions::SCALE_TO_ZERO;
+    let label = match spec.autoscale() {
+        Some(policy) if policy.min == 0 => skep_api::Autoscale::LABEL,
+        _ => ServiceOptions::SCALE_TO_ZERO,
+    };
     let refused = |why: &str, way_out: &'static str| {
         let message = format!("label {label}: the service could not be woken: {why}");
         Err(Error::invalid(message).hint(way_out))
@@ -39,11 +42,11 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
     }
     if !matches!(spec.mode, Mode::Replicated { .. }) {
         let message = format!("label {label}: a {} service does not scale", spec.mode.name());
-        return Err(Error::invalid(message).hint("it is for replicated services"));
+        return Err(Error::invalid(message).hint("this option applies to replicated services only"));
     }
     if spec.endpoint.mode == EndpointMode::DnsRoundRobin {
         return refused(
-            "without a virtual address its name leads nowhere while it has no task",
+            "without a virtual address, its name does not resolve while it has no tasks",
             "leave out the endpoint mode `dnsrr`",
         );
     }

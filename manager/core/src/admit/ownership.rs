@@ -33,13 +33,29 @@ pub fn admit_owner(view: &View, stack: Option<&str>, changes: &mut [Change]) -> 
         }
         return Ok(());
     };
-    changes.iter_mut().for_each(|change| give(change, Some(stack)));
+    changes.iter_mut().for_each(|change| give(change, Some(target(view, stack, change))));
     let made = changes.iter().filter_map(|change| match change {
         Change::Create(object) => Some(object.key()),
         _ => None,
     });
     let own = Own { view, stack, made: made.collect() };
     changes.iter().try_for_each(|change| own.check(change))
+}
+
+/// Which of the caller's stacks a new object goes to: the one that it was made for or is labelled
+/// with, else the one that its name begins with.
+fn target<'a>(view: &'a View, scope: &'a str, change: &Change) -> &'a str {
+    let (Some(tenant), Change::Create(object)) = (view.tenant_of_stack(scope), change) else {
+        return scope;
+    };
+    let label = parts(object).and_then(|(_, labels)| labels.get(STACK_LABEL));
+    let stated = tenant.stacks.get(&object.meta().stack).or_else(|| tenant.stacks.get(label?));
+    let named = || tenant.stacks.iter().rfind(|stack| has_prefix(object.name(), stack));
+    stated.or_else(named).map_or(scope, String::as_str)
+}
+
+fn has_prefix(name: &str, stack: &str) -> bool {
+    name.strip_prefix(stack).is_some_and(|rest| rest.starts_with(['_', '/']))
 }
 
 /// Gives a new object to a stack: that one, or the one that it was made for, or that its label names.
@@ -82,6 +98,9 @@ impl Own<'_> {
     }
 
     fn check_object(&self, object: &Object) -> Result<()> {
+        if matches!(object, Object::Image(o) if self.view.is_in_scope(self.stack, &o.meta.stack)) {
+            return self.expect(object.key());
+        }
         let Some((name, labels)) = parts(object) else {
             return Err(self.refusal(&object.key().to_string()));
         };
@@ -89,13 +108,13 @@ impl Own<'_> {
         if matches!(object, Object::Config(config) if is_record(config)) {
             return Ok(());
         }
-        if !self.is_named(name) {
+        if self.view.name_of(object.key()) != name && !self.is_named(name) {
             return Err(self.refusal(&format!("`{name}`")).hint(format!(
-                "what people of one stack make is called `{}_...`, as `stack deploy` does it",
+                "names of objects in this stack must have the form `{}_...`",
                 self.stack
             )));
         }
-        if labels.get(STACK_LABEL).is_some_and(|label| label != self.stack) {
+        if labels.get(STACK_LABEL).is_some_and(|label| *label != object.meta().stack) {
             return Err(self.refusal(&format!("`{name}` by its label `{STACK_LABEL}`")));
         }
         match object {
@@ -110,18 +129,26 @@ impl Own<'_> {
         component.secrets.iter().try_for_each(|of| self.expect(Key::Secret(of.id)))?;
         component.configs.iter().try_for_each(|of| self.expect(Key::Config(of.id)))?;
         networks(&service.spec).try_for_each(|id| self.expect(Key::Network(id)))?;
+        let is_tenant = self.view.tenant_of_stack(self.stack).is_some();
+        // Waiting for another owner's service would reveal its state.
+        let mut needs = skep_api::Dependency::of(&service.spec.labels).into_iter();
+        if let Some(need) = needs.find(|need| is_tenant && !self.is_named(&need.service)) {
+            return Err(self.refusal(&format!("the dependency `{}`", need.service)));
+        }
         for mount in &component.mounts {
             match &mount.kind {
                 MountKind::Volume { source: Some(name), .. } if !self.is_named(name) => {
                     return Err(self.refusal(&format!("volume `{name}`")));
                 }
-                MountKind::Bind { source } => {
-                    return Err(self.refusal(&format!("the folder `{source}` of the nodes")));
+                // A tenant's policy decides about its bind mounts.
+                MountKind::Bind { source } if !is_tenant => {
+                    return Err(self.refusal(&format!("the host directory `{source}`")));
                 }
                 _ => {}
             }
         }
-        self.check_image(&component.image)
+        // A tenant's access to an image is proved when the image is pinned.
+        if is_tenant { Ok(()) } else { self.check_image(&component.image) }
     }
 
     /// Images of registries are for those to give; one that was loaded is in none.
@@ -147,17 +174,20 @@ impl Own<'_> {
     }
 
     fn expect(&self, key: Key) -> Result<()> {
-        let is_own = self.made.contains(&key) || self.view.stack_of(key) == Some(self.stack);
+        let is_own = self.made.contains(&key)
+            || self.view.stack_of(key).is_some_and(|of| self.view.is_in_scope(self.stack, of));
         if is_own { Ok(()) } else { Err(self.refusal(&key.to_string())) }
     }
 
     /// Whether a name begins with the stack's, and not with that of another stack whose name is longer:
     /// `shop_eu_data` is not for `shop` where there is a stack `shop_eu`.
     fn is_named(&self, name: &str) -> bool {
-        let begins =
-            |stack: &str| name.strip_prefix(stack).is_some_and(|rest| rest.starts_with(['_', '/']));
-        let longer = |other: &str| other.len() > self.stack.len() && begins(other);
-        begins(self.stack) && !self.view.stacks().any(longer)
+        // Names are unique without regard to case, and tenants' names are in lower case.
+        let lower = name.to_lowercase();
+        let stacks = self.view.stacks().chain([self.stack]);
+        let matching = stacks.filter(|of| has_prefix(name, of) || has_prefix(&lower, of));
+        let longest = matching.max_by_key(|of| (of.len(), self.view.is_in_scope(self.stack, of)));
+        longest.is_some_and(|of| self.view.is_in_scope(self.stack, of) && has_prefix(name, of))
     }
 
     fn refusal(&self, what: &str) -> Error {

@@ -42,7 +42,7 @@ fn refuse_missing(kind: &str, missing: Vec<String>) -> Result<()> {
     match missing.is_empty() {
         true => Ok(()),
         false => Err(Error::invalid(format!("{kind}{plural} not found: {}", missing.join(", ")))
-            .hint(format!("make it first: `skep {kind} create NAME FILE`"))),
+            .hint(format!("create it first: `skep {kind} create NAME FILE`"))),
     }
 }
 
@@ -125,6 +125,6 @@ pub(super) fn refuse_if_used(
             "{kind} '{name}' is in use by the following {plural}: {}",
             users.join(", ")
         ))
-        .hint(format!("remove the service, or take the {kind} from it, first"))),
+        .hint(format!("first remove the service, or detach the {kind} from it"))),
     }
 }

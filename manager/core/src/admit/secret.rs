@@ -52,7 +52,7 @@ pub fn admit_update_secret(
     let same_data = spec.data.is_empty() || spec.data == secret.spec.data;
     if spec.name != secret.spec.name || !same_data {
         return Err(Error::invalid("only updates to Labels are allowed")
-            .hint("make a secret of another name and give that to the services"));
+            .hint("create a secret with another name and update the services to use it"));
     }
     if spec.labels == secret.spec.labels {
         return Ok(Vec::new());

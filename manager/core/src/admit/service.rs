@@ -7,7 +7,7 @@ use skep_api::{
     UpdateState, UpdateStatus,
 };
 
-use super::{Admitted, out_of_sequence, port, reference, spec};
+use super::{Admitted, automation, out_of_sequence, port, reference, spec};
 use crate::change::{Change, Key, Object};
 use crate::decide::outdated_slots;
 use crate::revise::revise;
@@ -98,6 +98,7 @@ pub(super) fn draft_create(
 ) -> Result<Admitted<Service>> {
     spec::check(&spec)?;
     reference::resolve(view, &mut spec)?;
+    automation::check(view, &spec)?;
     if view.service_named(&spec.name).is_some() {
         let message =
             format!("name conflicts with an existing object: service {} already exists", spec.name);
@@ -135,10 +136,12 @@ pub(super) fn draft_update(
     }
     spec::check(&spec)?;
     reference::resolve(view, &mut spec)?;
+    automation::check(view, &spec)?;
     if spec == *service.spec {
         return Ok(resumed(service).into_iter().collect());
     }
-    let job = next_iteration(service);
+    let is_forced = spec.task.force_update > service.spec.task.force_update;
+    let job = if spec.is_scheduled() && !is_forced { service.job } else { next_iteration(service) };
     let next = Service { job, ..revise(view, service, Arc::new(spec)) };
     Ok(vec![Change::Update(Object::Service(next))])
 }
@@ -160,6 +163,12 @@ pub(super) fn draft_rollback(
     spec: &ServiceSpec,
 ) -> Result<Vec<Change>> {
     let mut changes = draft_update(view, service, spec.clone())?;
+    if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
+        && next.spec.is_scheduled()
+    {
+        // The earlier spec may count more forced updates.
+        next.job = service.job;
+    }
     if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
         && !next.spec.mode.is_job()
     {
@@ -198,21 +207,21 @@ pub(super) fn revision(service: &Service, version: SpecVersion) -> Result<&Servi
         };
         let message = format!("service {name} has no spec of version {}: {has}", version.0);
         Error::new(ErrorKind::NotFound, message)
-            .hint(format!("`skep service history {name}` shows what there is to go back to"))
+            .hint(format!("`skep service history {name}` lists the available versions"))
     })
 }
 
 /// A job that is updated starts over, even if nothing of it changes (semantics part 3.7). A stack that
 /// is deployed again leaves the jobs that it does not change alone: that departs from Swarm, which
-/// runs them all again.
+/// runs them all again. A scheduled job waits for its schedule.
 fn rerun(service: &Service) -> Vec<Change> {
     let next = Service {
         spec_version: SpecVersion(service.meta.version),
         job: next_iteration(service),
         ..service.clone()
     };
-    let is_job = service.job.is_some();
-    is_job.then_some(Change::Update(Object::Service(next))).into_iter().collect()
+    let reruns = service.job.is_some() && !service.spec.is_scheduled();
+    reruns.then_some(Change::Update(Object::Service(next))).into_iter().collect()
 }
 
 /// The store says when it began.

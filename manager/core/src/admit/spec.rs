@@ -73,7 +73,7 @@ fn check_job(spec: &ServiceSpec) -> Result<()> {
     let is_job = matches!(spec.mode, Mode::ReplicatedJob { .. } | Mode::GlobalJob);
     if is_job && (spec.update.is_some() || spec.rollback.is_some()) {
         return Err(Error::invalid("Jobs may not have an update config")
-            .hint("take it out: every change of a job starts it over"));
+            .hint("remove it: any change to a job runs the job again"));
     }
     Ok(())
 }
@@ -216,7 +216,7 @@ fn check_generic(task: &TaskSpec) -> Result<()> {
     let in_kind = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if let Some(kind) = task.limits.generic.keys().next() {
         return Err(Error::invalid(format!("generic resource `{kind}` can't be limited"))
-            .hint("reserve it: what is reserved is the task's alone"));
+            .hint("reserve it instead: a reserved resource is exclusive to its task"));
     }
     match task.reservations.generic.keys().find(|k| k.is_empty() || !k.chars().all(in_kind)) {
         Some(kind) => Err(Error::invalid(format!("invalid kind of generic resource: {kind:?}"))

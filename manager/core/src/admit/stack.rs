@@ -126,12 +126,20 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
     let mut deploy = Deploy::new(view, stack);
     deploy.prune(&[]);
     let stack = deploy.stack.clone();
-    let is_part = |labels: &BTreeMap<String, String>| labels.get(STACK_LABEL) == Some(&stack);
+    // What a tenant created by hand has an owner but no label.
+    let has_tenant = view.tenant_of_stack(&stack).is_some();
+    let is_part = |meta: &skep_api::Meta, labels: &BTreeMap<String, String>| {
+        labels.get(STACK_LABEL) == Some(&stack) || (has_tenant && meta.stack == stack)
+    };
+    for service in deploy.acts.view().services().filter(|o| is_part(&o.meta, &o.spec.labels)) {
+        let key = Key::Service(service.id);
+        deploy.acts.write(Verb::Remove, key, &service.spec.name, vec![Change::Remove(key)]);
+    }
     let refused = |error: Error| {
         let message = format!("failed to remove some resources from stack: {stack}");
         Error { kind: error.kind, message, hint: Some(format!("{error}; nothing was removed")) }
     };
-    let mut secrets: Vec<_> = view.secrets().filter(|o| is_part(&o.spec.labels)).collect();
+    let mut secrets: Vec<_> = view.secrets().filter(|o| is_part(&o.meta, &o.spec.labels)).collect();
     secrets.sort_by_key(|o| &o.spec.name);
     for secret in secrets {
         let changes = secret::admit_remove_secret(&deploy.acts.view(), secret.id);
@@ -142,7 +150,7 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
             changes.map_err(refused)?,
         );
     }
-    let mut configs: Vec<_> = view.configs().filter(|o| is_part(&o.spec.labels)).collect();
+    let mut configs: Vec<_> = view.configs().filter(|o| is_part(&o.meta, &o.spec.labels)).collect();
     configs.sort_by_key(|o| &o.spec.name);
     for config in configs {
         let changes = config::admit_remove_config(&deploy.acts.view(), config.id);
@@ -153,7 +161,8 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
             changes.map_err(refused)?,
         );
     }
-    let mut networks: Vec<_> = view.networks().filter(|o| is_part(&o.spec.labels)).collect();
+    let mut networks: Vec<_> =
+        view.networks().filter(|o| is_part(&o.meta, &o.spec.labels)).collect();
     networks.sort_by_key(|o| &o.spec.name);
     for network in networks {
         // Its own tasks still live at this moment; another's service still counts.
@@ -218,6 +227,7 @@ impl Deploy {
             let same = |data: &[u8]| data == spec.data.expose();
             let mut versions = version::secrets(&view, &self.stack, &spec.name, same);
             version::compare_templating(&mut versions, &spec.labels);
+            super::route_secret::reuse_only_newest(&view, &mut versions);
             let is_taken = |name: &str| view.secret_named(name).is_some();
             let (Choice::Keep(name) | Choice::Make(name)) =
                 version::choose(&spec.name, &versions, is_taken);
@@ -390,7 +400,7 @@ fn check_external(view: &View, names: &[String]) -> Result<()> {
             "network {name:?} is declared as external, but could not be found. You need to create \
              a swarm-scoped network before the stack is deployed"
         ))
-        .hint("take `external` away, and the stack makes the network by itself")),
+        .hint("remove `external` to let the stack create the network")),
         None => Ok(()),
     }
 }

@@ -76,7 +76,7 @@ pub fn admit_update_cluster(
 ) -> Result<Vec<Change>> {
     let cluster = view.cluster().ok_or_else(|| {
         Error::new(ErrorKind::Unavailable, "This node is not part of a swarm")
-            .hint("make one: `skep swarm init`")
+            .hint("create one with `skep swarm init`")
     })?;
     // Nobody but users writes it, so that every write is one of its spec.
     if version != cluster.meta.version {
@@ -87,9 +87,11 @@ pub fn admit_update_cluster(
     let pool = |spec: &ClusterSpec| (spec.default_addr_pool.clone(), spec.subnet_size);
     if pool(&spec) != pool(&cluster.spec) {
         let (pool, bits) = pool(&cluster.spec);
-        let message = format!("the address pool is {pool} with subnets of {bits} bits, for good");
+        let message = format!(
+            "the address pool is {pool} with subnets of {bits} bits, and cannot be changed"
+        );
         return Err(Error::invalid(message)
-            .hint("it is chosen when a swarm is made: `skep swarm init --default-addr-pool`"));
+            .hint("it is set when the swarm is created: `skep swarm init --default-addr-pool`"));
     }
     if spec == cluster.spec {
         return Ok(Vec::new());

@@ -16,7 +16,7 @@ pub fn admit_kill_task(view: &View, id: Id<Task>, grace: Duration) -> Result<Vec
     if !task.is_active() || task.node.is_none() {
         let message = format!("task {id} is not running");
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
-            .hint("its service decides what becomes of it: `skep service ps`"));
+            .hint("see its state with `skep service ps`"));
     }
     if task.kill.is_some_and(|before| before <= grace) {
         return Ok(Vec::new());

@@ -3,6 +3,7 @@
 //! | the service | its tasks reach |
 //! |---|---|
 //! | is on networks, all of them internal | nothing |
+//! | belongs to a tenant | the tenant's ceiling, narrowed by `skep.egress` |
 //! | says where to (`skep.egress`) | that |
 //! | says nothing | everything, or nothing if that is the swarm's default |
 //!
@@ -24,13 +25,23 @@ pub(crate) struct Egress {
 /// The egress of tasks on these networks, whose service has these labels.
 pub(crate) fn egress(
     view: &View,
+    service: Id<skep_api::Service>,
     networks: impl Iterator<Item = Id<Network>>,
     labels: &BTreeMap<String, String>,
 ) -> Egress {
     // One that is gone was internal, for all that is known.
     let internal = networks.map(|id| view.network(id).is_none_or(|network| network.spec.internal));
     let default = view.cluster().map(|cluster| cluster.spec.default_egress).unwrap_or_default();
-    decide(internal, labels.get(ServiceOptions::EGRESS).map(String::as_str), default)
+    let stated = labels.get(ServiceOptions::EGRESS).map(String::as_str);
+    let Some(tenant) = view.tenant_of_service(service) else {
+        return decide(internal, stated, default);
+    };
+    let mut egress = decide(internal, stated, DefaultEgress::Allow);
+    if egress.why_not.is_none() {
+        egress.to = crate::tenancy::grant::egress(tenant, labels);
+        egress.why_not = egress.to.is_empty().then_some("its tenant's policy denies it");
+    }
+    egress
 }
 
 /// Takes of each network whether it is internal.

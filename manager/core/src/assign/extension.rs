@@ -18,10 +18,15 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
         *extension.health_request = check.request();
     }
     extension.templates = super::templates::templates(view, task, spec).map(Box::new);
+    extension.tenant = view.tenant_of_service(task.service).map(|of| Box::new(of.grant()));
+    *extension.storage = super::storage::grant(view, task, spec);
     let settings = view.settings();
     extension.strict_imports = settings.strict_imports;
     extension.deny_wasi_0_3 = view
         .service(task.service)
         .is_some_and(|service| denies_wasi_0_3(view, settings.wasi_0_3, service));
+    let policy = view.service(task.service).and_then(|service| service.spec.autoscale());
+    let on_cpu = policy.filter(|policy| policy.metric == skep_api::LoadMetric::Cpu);
+    extension.autoscale_nano_cpus = on_cpu.map(|policy| policy.target);
     Some(extension)
 }

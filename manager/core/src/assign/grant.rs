@@ -22,11 +22,12 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
     let spec = view.spec_of(task)?;
     let component = &spec.task.component;
     // Admission refused what does not parse.
-    let options = ServiceOptions::parse(&spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&spec.labels);
     let expander = Expander { view, task, spec };
     // Those that the service has now: changing them replaces no task.
     let labels = view.service(task.service).map_or(&spec.labels, |service| &service.spec.labels);
-    Some(Grant {
+    let networks_used = task.addresses.iter().map(|address| address.network);
+    let grant = Grant {
         image: component.image.clone(),
         args: args(component),
         env: expander.env(),
@@ -35,7 +36,7 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         dirs: expander.dirs(),
         networks: networks(view, task),
         stack: stack(view, spec),
-        egress: egress(view, task.addresses.iter().map(|address| address.network), labels).to,
+        egress: egress(view, task.service, networks_used, labels).to,
         limits: Limits {
             memory: spec.task.limits.memory,
             cpus: spec.task.limits.cpus,
@@ -49,7 +50,8 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         stop_grace: component.stop_grace_period.unwrap_or(ComponentSpec::STOP_GRACE_DEFAULT),
         offline_secrets: offline_secrets(view, task),
         log: expander.log(),
-    })
+    };
+    Some(crate::tenancy::grant::narrow(view, task, grant))
 }
 
 /// The labels that `spec` states for the named volumes of `task`.
@@ -72,7 +74,7 @@ pub(super) fn volume_labels(
 /// disks already.
 fn offline_secrets(view: &View, task: &Task) -> Option<Duration> {
     let service = view.service(task.service)?;
-    ServiceOptions::parse(&service.spec.labels).ok()?.offline_secrets
+    ServiceOptions::of_admitted(&service.spec.labels).offline_secrets
 }
 
 /// The program's name, which is the image's unless the spec has another, and the arguments.

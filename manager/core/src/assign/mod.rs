@@ -7,55 +7,46 @@
 mod egress;
 mod extension;
 mod grant;
+mod http_routes;
+mod incremental;
+mod parts;
 mod peer;
 mod policy;
 mod port_address;
 mod route;
+mod storage;
 mod templates;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use skep_api::{
     Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Id, Node, Task,
-    TaskState,
 };
 
 pub(crate) use self::egress::egress;
 pub use self::grant::grant;
+pub(crate) use self::http_routes::routed_tasks;
+pub use self::incremental::{Advance, AssignedItem, Assigner, AssignmentSet, ItemChange};
 pub use self::peer::mesh_places;
 use crate::store::View;
 
 /// All that a node is to know now.
 pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, AssignmentItem> {
-    let mut items = BTreeMap::new();
-    let mut add = |item: AssignmentItem| drop(items.insert(item.key(), item));
-    let (mut networks, mut is_called) = (BTreeSet::new(), false);
-    for task in view.tasks_on(node).filter(|task| task.status.state >= TaskState::Assigned) {
-        assignment(view, task)
-            .into_iter()
-            .for_each(|task| add(AssignmentItem::Task(Box::new(task))));
-        if !task.status.state.is_terminal() {
-            networks.extend(task.addresses.iter().map(|address| address.network));
-            is_called |= !(task.addresses.is_empty() && task.ports.is_empty());
-        }
-        // A task that was told to stop has passed its ports on to the next, and needs no more files.
-        if task.is_active() {
-            route::host_routes(view, task).into_iter().for_each(&mut add);
-            contents(view, task).into_iter().for_each(&mut add);
-            let extension = extension::extension(view, task).unwrap_or_default();
-            extension.to_item(task.id).into_iter().for_each(&mut add);
-        }
+    let own = parts::own(view, node, &port_address::of_ingress(view));
+    let mut items = own.items;
+    items.extend(own.networks.iter().flat_map(|network| parts::of_network(view, *network)));
+    items.extend(view.services().flat_map(|service| parts::ports(view, service)));
+    if own.is_extended {
+        items.extend(view.services().flat_map(|service| parts::of_service(view, service)));
+        items.extend(parts::of_swarm(view));
     }
-    networks.into_iter().filter_map(|network| route::names(view, network)).for_each(&mut add);
-    crate::stores::assignments(view, node).into_iter().for_each(&mut add);
-    route::ingress_routes(view).for_each(&mut add);
-    port_address::restrict(view, node, &mut items);
-    let peers = peer::places(view, node, items.values());
-    let removed = is_called.then(|| peer::removed(view)).into_iter().flatten();
-    // One that was removed is nowhere, whatever still leads there.
-    peers.into_iter().chain(removed).for_each(|peer| drop(items.insert(peer.key(), peer)));
+    if own.is_called {
+        items.extend(peer::removed(view));
+    }
+    let mut items: BTreeMap<_, _> = items.into_iter().map(|item| (item.key(), item)).collect();
+    items.remove(&AssignmentKey::Peer(node));
     items
 }
 

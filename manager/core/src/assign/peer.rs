@@ -12,14 +12,10 @@ pub fn mesh_places(view: &View) -> impl Iterator<Item = PeerNode> {
     view.nodes().filter_map(place)
 }
 
-/// Where the nodes are that these names and ports lead to, and those whose tasks may call by them.
-pub(super) fn places<'a>(
-    view: &View,
-    own: Id<Node>,
-    items: impl Iterator<Item = &'a AssignmentItem>,
-) -> Vec<AssignmentItem> {
+/// Adds the addresses of the nodes that the name tables and ports in `items` refer to.
+pub(super) fn with_places(view: &View, mut items: Vec<AssignmentItem>) -> Vec<AssignmentItem> {
     let mut nodes = BTreeSet::new();
-    for item in items {
+    for item in &items {
         match item {
             AssignmentItem::Names(table) => {
                 let named = table.services.iter().flat_map(|service| &service.tasks);
@@ -30,7 +26,15 @@ pub(super) fn places<'a>(
             _ => {}
         }
     }
-    nodes.remove(&own);
+    items.extend(places(view, nodes));
+    items
+}
+
+/// The addresses of `nodes`.
+pub(super) fn places(
+    view: &View,
+    nodes: impl IntoIterator<Item = Id<Node>>,
+) -> Vec<AssignmentItem> {
     let places = nodes.into_iter().filter_map(|node| place(view.node(node)?));
     places.map(AssignmentItem::Peer).collect()
 }

@@ -4,6 +4,8 @@
 //! under `--compat=swarm` nothing is sent. A restart by the node counts as an attempt of the policy
 //! like one by managers, so it is told only what its slot has left.
 
+use std::time::Duration;
+
 use skep_api::{Compat, Origin, RestartPolicy, Task};
 
 use crate::store::View;
@@ -19,8 +21,14 @@ pub(super) fn own_restart(
     if view.compat() == Compat::Swarm {
         return None;
     }
+    let mut policy = policy.clone();
+    let is_fixed = view.service(task.service).is_some_and(|service| !service.spec.backs_off());
+    if is_fixed && policy.has_default_delay() {
+        // A node backs off from exactly the default, and the released type has no field to say no.
+        policy.delay += Duration::from_nanos(1);
+    }
     if policy.max_attempts == 0 {
-        return Some(policy.clone());
+        return Some(policy);
     }
     let until = task.meta.created_at;
     let recent = |other: &&Task| {
@@ -30,6 +38,7 @@ pub(super) fn own_restart(
         .tasks_in(task.service, task.slot)
         .filter(|other| other.spec_version == task.spec_version)
         .filter(|other| other.meta.created_at <= until)
+        .filter(|other| other.job_iteration == task.job_iteration)
         .filter(recent)
         .map(|other| {
             let by_itself = if other.id == task.id { 0 } else { other.status.failures };
@@ -37,5 +46,5 @@ pub(super) fn own_restart(
         })
         .sum();
     let left = policy.max_attempts.saturating_sub(made);
-    (left > 0).then(|| RestartPolicy { max_attempts: left, ..policy.clone() })
+    (left > 0).then_some(RestartPolicy { max_attempts: left, ..policy })
 }

@@ -33,22 +33,21 @@ fn callers(view: &View, network: Id<Network>) -> Vec<CallingTask> {
     tasks.filter(is_there).filter(|task| !serves(view, task)).filter_map(caller).collect()
 }
 
-/// The ports that every node listens on.
-pub(super) fn ingress_routes(view: &View) -> impl Iterator<Item = AssignmentItem> {
-    // The index also names ports that a service asks for but was not given yet.
-    let ports = view.published().filter(|port| port.2 == PublishMode::Ingress);
-    ports.filter_map(|(protocol, published, _, service)| {
-        let service = view.service(service)?;
-        let given = service.endpoint.ports.iter();
-        let port = given
-            .filter(|port| port.mode == PublishMode::Ingress)
-            .find(|port| (port.protocol, port.published) == (protocol, published))?;
+/// The ingress ports of `service` that `is_selected` accepts.
+pub(super) fn ingress_routes(
+    view: &View,
+    service: &Service,
+    is_selected: fn(&PortConfig) -> bool,
+) -> impl Iterator<Item = AssignmentItem> {
+    let ports = service.endpoint.ports.iter();
+    let ports = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
+    ports.filter(move |port| is_selected(port)).map(move |port| {
         let tasks = serving(view, service.id)
             // A task of an older spec may not listen on that port.
             .filter(|task| task.ports.contains(port))
             .filter_map(routed)
             .collect();
-        Some(AssignmentItem::Port(port_route(view, service, port, tasks)))
+        AssignmentItem::Port(port_route(view, service, port, tasks))
     })
 }
 
@@ -62,14 +61,14 @@ pub(super) fn host_routes(view: &View, task: &Task) -> Vec<AssignmentItem> {
     ports.map(route).collect()
 }
 
-fn port_route(
+pub(super) fn port_route(
     view: &View,
     service: &Service,
     port: &PortConfig,
     tasks: Vec<RoutedTask>,
 ) -> PortRoute {
     // Admission refused what does not parse.
-    let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&service.spec.labels);
     PortRoute {
         published: port.published,
         protocol: port.protocol,
@@ -85,9 +84,12 @@ fn port_route(
     }
 }
 
+/// Makes nodes report the load of a service that sleeps or autoscales on requests.
 fn sleeps(service: &Service, options: &ServiceOptions) -> Option<Sleeps> {
-    let scale = service.scale_to_zero()?;
-    Some(Sleeps { idle: scale.idle, wait: options.wait_for_task })
+    let policy = service.spec.autoscale().filter(|p| p.metric == skep_api::LoadMetric::Requests);
+    let idle = service.scale_to_zero().map(|scale| scale.idle);
+    let idle = idle.or(policy.map(|policy| policy.scale_down_delay))?;
+    Some(Sleeps { idle, wait: options.wait_for_task })
 }
 
 fn balance(view: &View) -> Balance {
@@ -112,7 +114,7 @@ fn named_service(view: &View, service: &Service, network: Id<Network>) -> NamedS
     names.sort_unstable();
     names.dedup();
     let vips = service.endpoint.virtual_ips.iter();
-    let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&service.spec.labels);
     let tasks = serving(view, service.id).filter_map(|task| {
         let address = task.addresses.iter().find(|address| address.network == network)?;
         Some(NamedTask {
@@ -137,7 +139,7 @@ fn serving(view: &View, service: Id<Service>) -> impl Iterator<Item = &Task> {
     view.tasks_of(service).filter(|task| serves(view, task))
 }
 
-fn serves(view: &View, task: &Task) -> bool {
+pub(super) fn serves(view: &View, task: &Task) -> bool {
     task.status.state == TaskState::Running
         && (TaskState::Running..=TaskState::Complete).contains(&task.desired)
         && task.node.is_some_and(|node| !view.is_lost(node))

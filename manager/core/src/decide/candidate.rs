@@ -107,6 +107,22 @@ impl<'a> Seats<'a> {
         if want.spec.task.placement.max_replicas > 0 {
             self.count_leaving(service);
         }
+        if self.view.service(service).is_some_and(|service| service.update_status.is_some()) {
+            self.discount_replaced(service);
+        }
+    }
+
+    /// Leaves out the tasks that stop before their held successors start.
+    fn discount_replaced(&mut self, service: Id<Service>) {
+        let view = self.view;
+        let held = view.held().filter(|(_, task)| task.service == service);
+        for node in held.filter_map(|(_, task)| super::prefetch::predecessor(view, task)?.node) {
+            let Some(at) = self.find(node) else { continue };
+            let seat = &mut self.all[at];
+            seat.of_service = seat.of_service.saturating_sub(1);
+            seat.leaving = seat.leaving.saturating_sub(1);
+        }
+        self.occupied.retain(|at| self.all[*at as usize].of_service > 0);
     }
 
     fn occupy(&mut self, at: usize, tasks: u64) {

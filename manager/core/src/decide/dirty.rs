@@ -18,6 +18,8 @@ pub struct Dirty {
     pub(super) slots: BTreeSet<(Id<Service>, Slot)>,
     pub(super) nodes: BTreeSet<Id<Node>>,
     pub(super) networks: BTreeSet<Id<Network>>,
+    /// Records that were written, which may be tenants.
+    pub(super) records: BTreeSet<Id<skep_api::Config>>,
     /// The certificate authority.
     pub(super) authority: bool,
 }
@@ -53,6 +55,7 @@ impl Dirty {
             Event::Object { key: Key::Authority(_), .. } => self.authority = true,
             // Its settings say how everything is decided.
             Event::Object { key: Key::Cluster(_), .. } => self.everything = true,
+            Event::Object { key: Key::Config(id), .. } => drop(self.records.insert(id)),
             Event::Object { .. } => {}
             Event::Task(TaskEvent { service, slot, happened, .. }) => {
                 self.slots.insert((service, slot));
@@ -71,6 +74,7 @@ impl Dirty {
         self.slots.extend(&other.slots);
         self.nodes.extend(&other.nodes);
         self.networks.extend(&other.networks);
+        self.records.extend(&other.records);
         self.authority |= other.authority;
     }
 
@@ -82,6 +86,7 @@ impl Dirty {
             all.slots.extend(view.slots());
             // Tasks whose services are gone are ended by looking at those services.
             all.services.extend(view.slots().map(|(service, _)| service));
+            all.services.extend(super::schedule::recorded(view));
             all.nodes.extend(view.nodes().map(|node| node.id));
             all.nodes.extend(view.nodes_of_tasks());
             all.networks.extend(view.networks().map(|network| network.id));

@@ -42,6 +42,8 @@ enum Shortage {
     Subnet(String, String),
     #[error("network {0} not found")]
     Network(Id<Network>),
+    #[error("{0}")]
+    Tenant(String),
 }
 
 /// Gives a service the ports and virtual addresses of its spec.
@@ -70,14 +72,16 @@ pub(crate) fn allocate_tasks(view: &View) -> Allocation {
     let mut chooser = Chooser::new(view);
     let mut plans: BTreeMap<Id<Service>, Result<Vec<PortConfig>, Shortage>> = BTreeMap::new();
     let mut allocation = Allocation::default();
+    let mut budget = crate::tenancy::tasks::Budget::default();
     for task in view.fresh().filter(|task| task.is_wanted()) {
         let Some(service) = view.service(task.service) else { continue };
         let ports = plans
             .entry(service.id)
             .or_insert_with(|| plan(view, service).map(|_| service.endpoint.ports.clone()));
-        let given = ports
-            .clone()
-            .and_then(|ports| Ok(Given { ports, addresses: addresses(view, task, &mut chooser)? }));
+        let given = ports.clone().and_then(|ports| {
+            budget.charge(view, task).map_err(Shortage::Tenant)?;
+            Ok(Given { ports, addresses: addresses(view, task, &mut chooser)? })
+        });
         match given {
             Ok(given) => allocation.given.push((task.id, given)),
             Err(shortage) => {
@@ -128,7 +132,7 @@ fn ports(service: &Service, chooser: &mut Chooser<'_>) -> Result<Vec<PortConfig>
             let same = |old: &PortConfig| PortConfig { published: 0, ..old.clone() } == port;
             port.published = match had.iter().position(same) {
                 Some(old) => had.remove(old).published,
-                None => chooser.port(port.protocol)?,
+                None => chooser.port(service, port.protocol)?,
             };
         }
         if let Some(by) = holder(chooser.view, service, &port) {
@@ -212,11 +216,20 @@ impl<'a> Chooser<'a> {
         self.addresses.contains(&addr) || stored.is_some_and(|(other, _)| *other == addr)
     }
 
-    fn port(&mut self, protocol: Protocol) -> Result<u16, Shortage> {
+    fn port(&mut self, service: &Service, protocol: Protocol) -> Result<u16, Shortage> {
         let is_free = |port: u16| {
             self.view.publishers(protocol, port).next().is_none()
                 && !self.ports.contains(&(protocol, port))
         };
+        if let Some(tenant) = self.view.tenant_of_stack(&service.meta.stack) {
+            let mut own = tenant.policy.ports.iter().flat_map(|(first, last)| *first..=*last);
+            let port =
+                own.find(|port| is_free(*port) && !crate::SWARM_PORTS.contains(&(protocol, *port)));
+            let none =
+                || Shortage::Tenant(format!("all ports of tenant {} are in use", tenant.name));
+            self.ports.extend(port.map(|port| (protocol, port)));
+            return port.ok_or_else(none);
+        }
         let (first, last) = DYNAMIC_PORTS.into_inner();
         let highest = self.view.last_published(protocol, last).filter(|port| *port >= first);
         let upper = highest.map_or(first, |port| port + 1)..=last;

@@ -19,6 +19,7 @@ use crate::store::{View, host_ports};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Filter {
     Ready,
+    Tenant,
     Resources,
     Constraints,
     Platform,
@@ -36,6 +37,7 @@ impl Filter {
         };
         match self {
             Self::Ready => format!("{on} not available for new tasks"),
+            Self::Tenant => format!("tenant policy not satisfied on {on}"),
             Self::Resources => format!("insufficient resources on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
             Self::Platform => format!("unsupported platform on {on}"),
@@ -53,6 +55,7 @@ pub(super) struct Want<'a> {
     /// What the component runs on; none if nobody knows yet, then any node will do.
     pub(super) platform: Option<&'a str>,
     pub(super) ports: Vec<(Protocol, u16)>,
+    pub(super) tenant: Option<&'a skep_api::Tenant>,
     compat: Compat,
 }
 
@@ -73,6 +76,7 @@ impl<'a> Want<'a> {
             constraints: constraints.filter_map(|text| Constraint::parse(text).ok()).collect(),
             platform: platform.filter(|platform| !platform.is_empty()),
             ports: host_ports(ports).collect(),
+            tenant: view.tenant_of_service(task.service),
             compat: view.compat(),
         }
     }
@@ -88,6 +92,8 @@ impl<'a> Want<'a> {
         let node = seats.room(seat).node.as_ref();
         if !is_ready(node) {
             Some(Filter::Ready)
+        } else if !self.is_allowed(node) {
+            Some(Filter::Tenant)
         } else if !self.has_room(seats, seat) {
             Some(Filter::Resources)
         } else if !self.constraints.iter().all(|one| one.holds(node)) {
@@ -109,7 +115,14 @@ impl<'a> Want<'a> {
 
     /// Whether the node passes what no placement changes.
     pub(super) fn suits(&self, node: &Node) -> bool {
-        is_ready(node) && self.constraints.iter().all(|one| one.holds(node)) && self.runs_on(node)
+        is_ready(node)
+            && self.is_allowed(node)
+            && self.constraints.iter().all(|one| one.holds(node))
+            && self.runs_on(node)
+    }
+
+    fn is_allowed(&self, node: &Node) -> bool {
+        self.tenant.is_none_or(|tenant| crate::tenancy::tasks::allows_node(tenant, node))
     }
 
     /// A node that says nothing of what it runs takes nothing that asks for it.

@@ -70,7 +70,7 @@ fn has_started(view: &View, service: &Service) -> bool {
 fn unmet(view: &View, need: &Dependency) -> Option<String> {
     let name = &need.service;
     let Some(service) = view.service_named(name) else {
-        return Some(format!("{name}, which there is not"));
+        return Some(format!("{name}, which does not exist"));
     };
     let is_in = |states: &[TaskState]| {
         view.tasks_of(service.id).any(|task| states.contains(&task.status.state))

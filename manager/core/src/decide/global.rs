@@ -7,7 +7,7 @@
 //! |---|---|
 //! | an open node has no live task, and its slot was not given up | a task, with the node as its slot |
 //! | ... and the node still stops one of its tasks | the new one is held until that ended |
-//! | a closed node has live tasks | desired SHUTDOWN; nothing is made elsewhere |
+//! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is made elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
 //! | a paused node | none: what fails there is not restarted until the node is active |
 //! | several live tasks of one spec version on a node | all but the one that came furthest: desired SHUTDOWN |
@@ -28,13 +28,13 @@ use std::collections::BTreeSet;
 
 use skep_api::{
     Availability, Id, IdGen, Mode, Node, NodeState, Origin, Service, Slot, Task, TaskState, Time,
-    UpdateState,
+    UpdateOrder, UpdateState,
 };
 
 use super::outdated::Outdated;
 use super::replicated::removed;
 use super::restart::{self, shut};
-use super::{PASS_CHANGES_MAX, constraint, gate, update};
+use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
 use crate::store::View;
@@ -77,7 +77,11 @@ pub(crate) fn on_node(view: &View, node: Id<Node>, now: Time, ids: &mut IdGen) -
 }
 
 /// What a node is to a service.
-pub(crate) fn door(service: &Service, node: &Node) -> Door {
+pub(crate) fn door(view: &View, service: &Service, node: &Node) -> Door {
+    let tenant = view.tenant_of_stack(&service.meta.stack);
+    if tenant.is_some_and(|tenant| !crate::tenancy::tasks::allows_node(tenant, node)) {
+        return Door::Closed;
+    }
     let lost = node.status.state == NodeState::Down;
     match node.spec.availability {
         _ if lost || !constraint::all_hold(&service.spec, node) => Door::Closed,
@@ -91,7 +95,7 @@ pub(crate) fn door(service: &Service, node: &Node) -> Door {
 /// of its own can go anywhere.
 pub(crate) fn is_open(view: &View, service: &Service, slot: Slot) -> bool {
     let Some(node) = slot.node() else { return true };
-    view.node(node).is_some_and(|node| door(service, node) == Door::Open)
+    view.node(node).is_some_and(|node| door(view, service, node) == Door::Open)
 }
 
 /// A task for a slot whose other tasks are on their way out; held as long as they may still run.
@@ -121,8 +125,10 @@ fn one_node(
 ) -> Vec<Change> {
     let slot = Slot::Node(node.id);
     let wanted: Vec<_> = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).collect();
-    match door(service, node) {
-        Door::Closed => wanted.into_iter().map(shut).collect(),
+    match door(view, service, node) {
+        Door::Closed => {
+            wanted.into_iter().filter(|task| !disconnect::stays(view, task)).map(shut).collect()
+        }
         Door::Paused => surplus(&wanted).into_iter().map(shut).collect(),
         Door::Open if wanted.is_empty() => {
             let newest = view.newest_in(service.id, slot);
@@ -136,6 +142,9 @@ fn one_node(
             let mut changes: Vec<_> = surplus(&wanted).into_iter().map(shut).collect();
             // One that is up to date beside an older one is about to take over from it.
             if wanted.iter().all(|task| is_replaced(view, service, outdated, task)) {
+                if prefetch::kept(view, service, slot, &service.spec).is_some() {
+                    return update::replace(view, service, slot, UpdateOrder::StopFirst, now, ids);
+                }
                 changes.extend(wanted.iter().map(|task| shut(task)));
                 changes.push(fill(view, service, slot, now, ids));
             }
@@ -154,7 +163,13 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
         let mut tasks = view.tasks_in(service.id, task.slot);
         tasks.any(|other| update::is_made_by(service, other))
     };
-    over && outdated.is_outdated(task) && !had_turn()
+    // The node went down during its turn, which stopped the new task and left this one.
+    let was_interrupted = || {
+        let newest = view.newest_in(service.id, task.slot);
+        service.spec.stays_on_disconnect()
+            && newest.is_some_and(|newest| restart::is_restarted(view, newest, view.time()))
+    };
+    over && outdated.is_outdated(task) && (!had_turn() || was_interrupted())
 }
 
 /// The tasks of a slot that another one of the same spec version makes superfluous.

@@ -7,6 +7,8 @@
 //! | situation | change |
 //! |---|---|
 //! | a task of an older iteration | desired REMOVE, be it at work or done |
+//! | ... of a recent run of a scheduled job | told to stop, and kept as history |
+//! | a scheduled job is between two runs ([`super::schedule`]) | no new tasks |
 //! | a replicated job has fewer active slots than it may have at once, and slots left | tasks in the lowest of these, desired COMPLETE |
 //! | a global job, an open and READY node whose slot is neither done, active nor given up | a task there, desired COMPLETE |
 //! | a task of an older iteration still runs in such a slot | the new one is held until that ended |
@@ -20,11 +22,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Id, IdGen, Mode, Node, NodeState, Service, Slot, Task, TaskState, Time};
+use skep_api::{
+    Id, IdGen, Mode, Node, NodeState, RunState, ScheduleStatus, Service, Slot, Task, TaskState,
+    Time,
+};
 
 use super::global::{Door, door, fill};
 use super::replicated::removed;
-use super::{PASS_CHANGES_MAX, SlotKey, restart};
+use super::{PASS_CHANGES_MAX, SlotKey, restart, schedule};
 use crate::change::Change;
 use crate::store::View;
 
@@ -76,9 +81,12 @@ pub(crate) fn reconcile(
         tasks.into_iter().partition(|task| is_current(service, task));
     let superfluous = superfluous(view, service, &current);
     let stopped = old.iter().filter(|task| task.is_wanted()).count() + superfluous.len();
-    let mut changes: Vec<_> = old.into_iter().filter_map(removed).collect();
+    let mut changes: Vec<_> = old.into_iter().filter_map(|task| retire(service, task)).collect();
     changes.extend(superfluous.into_iter().map(restart::shut));
     changes.truncate(PASS_CHANGES_MAX);
+    if schedule::is_idle(view, service) {
+        return changes;
+    }
     // A slot gets no new task before its old ones were told to go.
     let left = PASS_CHANGES_MAX - changes.len();
     let more = match service.spec.mode {
@@ -94,6 +102,38 @@ pub(crate) fn reconcile(
     changes
 }
 
+/// How the current iteration ended, or `None` if it has work left.
+pub(super) fn outcome(view: &View, service: &Service, now: Time) -> Option<RunState> {
+    let may_fill = |slot: Slot| {
+        let node = slot.node().and_then(|node| view.node(node));
+        // A node that has yet to reconnect to a new leader still gets its turn.
+        node.is_none_or(|node| door(view, service, node) == Door::Open)
+            && needs_task(view, service, slot, now)
+    };
+    let is_suspended = service.spec.replicas_max() == Some(0);
+    if view.at_work(service.id) > 0
+        || (!is_suspended && open_slots(view, service, &Part::All).any(may_fill))
+    {
+        return None;
+    }
+    let tasks: Vec<_> = view.tasks_of(service.id).filter(|t| is_current(service, t)).collect();
+    let is_done = |tasks: &[&Task]| tasks.iter().any(|t| t.status.state == TaskState::Complete);
+    Some(match tasks.chunk_by(|a, b| a.slot == b.slot).all(is_done) {
+        true if tasks.is_empty() => RunState::Skipped,
+        true => RunState::Complete,
+        false => RunState::Failed,
+    })
+}
+
+/// Ends a task of an older iteration.
+fn retire(service: &Service, task: &Task) -> Option<Change> {
+    let age = service.job?.iteration.saturating_sub(task.job_iteration);
+    if service.spec.is_scheduled() && age < ScheduleStatus::RUNS_MAX as u64 {
+        return task.is_wanted().then(|| restart::shut(task));
+    }
+    removed(task)
+}
+
 /// The slots among which those are that want a task, the lowest first.
 pub(super) fn open_slots(
     view: &View,
@@ -102,6 +142,10 @@ pub(super) fn open_slots(
 ) -> impl Iterator<Item = Slot> {
     let (some, rest) = match (service.spec.mode, part) {
         (Mode::ReplicatedJob { total_completions, .. }, Part::All) => {
+            (BTreeSet::new(), 0..total_completions)
+        }
+        // Its runs share a spec version, so the index below cannot tell them apart.
+        (Mode::ReplicatedJob { total_completions, .. }, _) if service.spec.is_scheduled() => {
             (BTreeSet::new(), 0..total_completions)
         }
         (Mode::ReplicatedJob { total_completions, .. }, Part::Slots(slots)) => {
@@ -133,26 +177,31 @@ fn superfluous<'a>(view: &View, service: &Service, tasks: &[&'a Task]) -> Vec<&'
 /// Whether a task waits for a node that it may not go to any more. One that is on its node is judged
 /// with all others there.
 fn is_misplaced(view: &View, service: &Service, task: &Task) -> bool {
-    let closed = |node| view.node(node).is_none_or(|node| door(service, node) == Door::Closed);
+    let closed =
+        |node| view.node(node).is_none_or(|node| door(view, service, node) == Door::Closed);
     task.node.is_none() && task.slot.node().is_some_and(closed)
 }
 
-/// Whether a slot is to get a task: it is neither done, nor active, nor given up.
+/// Whether a slot is to get a task now.
 fn is_free(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
     let is_open = slot.node().is_none_or(|node| {
         view.node(node).is_some_and(|node| {
-            node.status.state == NodeState::Ready && door(service, node) == Door::Open
+            node.status.state == NodeState::Ready && door(view, service, node) == Door::Open
         })
     });
+    is_open && needs_task(view, service, slot, now)
+}
+
+/// Whether a slot is neither done, nor active, nor given up.
+fn needs_task(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
     let mut tasks = view.tasks_in(service.id, slot).filter(|task| is_current(service, task));
     let newest = tasks.clone().max_by_key(|task| (task.meta.created_at, task.id));
     let gave_up = |task: &Task| ended_by_itself(task) && !restart::is_restarted(view, task, now);
-    is_open
-        && !tasks.any(|task| task.status.state == TaskState::Complete || task.is_wanted())
+    !tasks.any(|task| task.status.state == TaskState::Complete || task.is_wanted())
         && !newest.is_some_and(gave_up)
 }
 
-fn is_current(service: &Service, task: &Task) -> bool {
+pub(super) fn is_current(service: &Service, task: &Task) -> bool {
     service.job.is_some_and(|job| job.iteration == task.job_iteration)
 }
 

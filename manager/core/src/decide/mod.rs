@@ -6,9 +6,12 @@
 //! task is running two status reports later. Applying what it returned and deciding again gives
 //! nothing new.
 
+pub(crate) mod autoscale;
+mod backoff;
 mod candidate;
 pub(crate) mod constraint;
 mod dirty;
+pub(crate) mod disconnect;
 mod endpoint;
 mod filter;
 pub(crate) mod gate;
@@ -20,6 +23,7 @@ mod nodes;
 mod order_fallback;
 mod outdated;
 mod place;
+pub(crate) mod prefetch;
 mod rank;
 mod reap;
 mod rebalance;
@@ -28,6 +32,7 @@ pub(crate) mod restart;
 mod role;
 mod rotation;
 mod scale_to_zero;
+mod schedule;
 mod subnet;
 #[cfg(test)]
 mod tests;
@@ -38,7 +43,9 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, IdGen, Mode, Node, Service, Slot, Time, UpdateState};
 
+pub use self::autoscale::cpu_demand;
 pub use self::dirty::Dirty;
+pub use self::disconnect::disconnected_nodes;
 pub(crate) use self::filter::Filter;
 pub use self::gate::unmet_dependencies;
 pub use self::outdated::is_up_to_date;
@@ -47,12 +54,14 @@ pub use self::restart::start_at;
 pub use self::role::unseated;
 pub use self::rotation::{RotationProgress, renew_at, root_digest, rotation_progress};
 pub use self::scale_to_zero::{RETURN_PERIODS, demand};
+pub use self::schedule::schedule_status;
 pub(crate) use self::subnet::first_subnet;
 pub(crate) use self::update::outdated_slots;
 pub use self::update::{UpdateReason, UpdateWait, waits_for};
 use crate::change::Change;
 use crate::draft::Draft;
 use crate::store::View;
+use crate::tenancy;
 
 /// How many changes a pass makes before it leaves the rest to the next one (a few more, since what
 /// was begun is finished): 50 raft entries, so that a service of a million tasks neither fills the
@@ -89,10 +98,14 @@ pub fn decide(view: &View, dirty: &Dirty, now: Time, ids: &mut IdGen) -> Decisio
     }
     // Before all else: an update that goes back writes its service.
     pass.updates();
-    let services = pass.services();
+    pass.tenants();
+    let mut services = pass.services();
     let nodes = pass.nodes();
     pass.level(&nodes);
     pass.slots();
+    pass.step(|view, now, _| schedule::reconcile(view, now));
+    // A new run concerns all slots of its job.
+    services.extend(&pass.dirty.services);
     // After the restarts: what these gave up makes room for the slots that wait for their turn.
     pass.jobs(&services, &nodes);
     // Again: what the restarts told to stop is no longer in flight.
@@ -114,7 +127,10 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         update::wake_at(view),
         nodes::wake_at(view),
         scale_to_zero::wake_at(view),
+        autoscale::wake_at(view),
+        schedule::wake_at(view),
         rebalance::wake_at(view),
+        tenancy::tasks::wake_at(view),
     ];
     deadlines.into_iter().flatten().min()
 }
@@ -146,7 +162,8 @@ impl Pass<'_> {
     fn step(&mut self, decide: impl FnOnce(&View, Time, &mut IdGen) -> Vec<Change>) -> usize {
         // The draft is only written in place once nobody looks at it any more.
         let view = self.draft.view();
-        let changes = decide(&view, self.draft.now(), self.ids);
+        let mut changes = decide(&view, self.draft.now(), self.ids);
+        tenancy::tasks::record_owners(&view, &mut changes);
         drop(view);
         let made = changes.len();
         for event in self.draft.add(changes) {
@@ -196,8 +213,18 @@ impl Pass<'_> {
         }
     }
 
+    /// Suspends expired tenants, and stops the tasks that their tenants may no longer run.
+    fn tenants(&mut self) {
+        self.step(|view, now, _| tenancy::tasks::expire(view, now));
+        let Dirty { records, nodes, services, .. } = &self.dirty;
+        let affected = tenancy::tasks::affected(&self.draft.view(), records, nodes, services);
+        self.step(|view, _, _| tenancy::tasks::evict(view, &affected));
+        self.dirty.services.extend(affected);
+    }
+
     /// Decides about services; returns those that it looked at.
     fn services(&mut self) -> BTreeSet<Id<Service>> {
+        self.step(|view, now, _| autoscale::reconcile(view, now));
         self.step(|view, now, _| scale_to_zero::reconcile(view, now));
         let view = self.draft.view();
         self.dirty.nodes.extend(nodes::due(&view, self.draft.now()));
@@ -220,7 +247,9 @@ impl Pass<'_> {
             });
             self.update(id);
             self.dirty.slots.extend(restart::crowded(&self.draft.view(), id));
+            self.dirty.slots.extend(disconnect::slots(&self.draft.view(), id));
             self.step(|view, _, _| endpoint::allocate(view, id));
+            self.step(|view, _, _| Vec::from_iter(schedule::clean_up(view, id)));
         }
         services
     }
@@ -301,8 +330,7 @@ impl Pass<'_> {
         let scheduled = place::schedule(&view, allocation, self.draft.now());
         if !scheduled.changes.is_empty() {
             // The next pass sees which of their tasks got no node.
-            let updates = view.updating().filter(|service| update::may_fall_back(&view, service));
-            self.left.updates.extend(updates.map(|service| service.id));
+            self.left.updates.extend(view.updating().map(|service| service.id));
         }
         drop(view);
         self.left.slots.extend(scheduled.left);

@@ -26,7 +26,7 @@ use skep_api::{
     TaskState, TaskStatus, Time, UpdateState,
 };
 
-use super::{SlotKey, constraint};
+use super::{SlotKey, constraint, disconnect};
 use crate::change::Change;
 use crate::store::View;
 
@@ -59,7 +59,7 @@ pub(crate) fn due(view: &View, now: Time) -> Vec<Id<Node>> {
 /// When the tasks of a node that is down are to be given up.
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let next = view.nodes_down().find(|(_, node)| orphans(view, *node).next().is_some());
-    next.map(|(since, _)| (since.after(DOWN_MAX), "the tasks of a node that is down are given up"))
+    next.map(|(since, _)| (since.after(DOWN_MAX), "the tasks of a down node become orphaned"))
 }
 
 /// The services with tasks of an older spec on the node, ended ones too: these were left alone as long
@@ -101,7 +101,8 @@ fn is_given_up(node: &Node, now: Time) -> bool {
 
 fn orphans(view: &View, node: Id<Node>) -> impl Iterator<Item = &Task> {
     let placed = TaskState::Assigned..=TaskState::Running;
-    view.tasks_on(node).filter(move |task| placed.contains(&task.status.state))
+    view.tasks_on(node)
+        .filter(move |task| placed.contains(&task.status.state) && !disconnect::stays(view, task))
 }
 
 /// The tasks that an active node can't have any more.
@@ -124,7 +125,8 @@ fn misfits<'a>(view: &'a View, node: &Node) -> Vec<&'a Task> {
 /// Whether a node meets the constraints that count for a task. One that is being replaced may stay
 /// until then if it meets those of either spec.
 fn suits(view: &View, task: &Task, own: &ServiceSpec, node: &Node) -> bool {
-    let Some(service) = view.service(task.service) else {
+    // An update of a scheduled job leaves its active run alone.
+    let Some(service) = view.service(task.service).filter(|s| !s.spec.is_scheduled()) else {
         return constraint::all_hold(own, node);
     };
     constraint::all_hold(&service.spec, node)

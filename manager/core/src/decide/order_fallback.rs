@@ -3,6 +3,7 @@
 //! | a new task of an update has no node | result |
 //! |---|---|
 //! | the spec states the order | it waits |
+//! | its tenant has no quota for it beside its predecessor | the slot is replaced stop-first |
 //! | it fits on some node by now | the scheduler places it |
 //! | it would fit on its predecessor's node without the predecessor | the slot is replaced stop-first |
 //! | it would not fit then either | it waits, and the predecessor keeps serving |
@@ -19,7 +20,13 @@ use crate::store::View;
 
 /// Those of the `new` tasks, all of one spec, that only their predecessors keep from a node.
 pub(super) fn blocked<'a>(view: &'a View, new: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
-    let pending = new.filter(|task| task.status.state == TaskState::Pending);
+    let (over_quota, new): (Vec<_>, Vec<_>) = new.partition(|task| {
+        crate::tenancy::tasks::waits_for_quota(task) && predecessor(view, task).is_some()
+    });
+    if !over_quota.is_empty() {
+        return over_quota;
+    }
+    let pending = new.into_iter().filter(|task| task.status.state == TaskState::Pending);
     let mut pairs: Vec<_> =
         pending.filter_map(|task| Some((task, predecessor(view, task)?))).collect();
     let Some(&(sample, _)) = pairs.first() else { return Vec::new() };

@@ -25,6 +25,7 @@ use super::SlotKey;
 use super::candidate::Seats;
 use super::endpoint::{Allocation, Given};
 use super::filter::{Filter, Want, is_stranded};
+use super::prefetch;
 use super::rank::Ranking;
 use crate::change::Change;
 use crate::store::{Room, View};
@@ -175,18 +176,22 @@ impl<'a> Pass<'a, '_> {
         Vec::new()
     }
 
-    /// Places a task where the one before it holds its host port, if it can; else gives it back.
+    /// Places a task on the node of its predecessor if it takes over a host port or fetches its
+    /// image there. Returns a task that is to go elsewhere.
     fn inherit(&mut self, waiting: Waiting<'a>, want: &Want<'a>) -> Option<Waiting<'a>> {
         let before = want.predecessor(self.view, waiting.task);
-        let at = before.and_then(|task| task.node).and_then(|node| self.seats.find(node));
-        let at = at.filter(|at| want.first_failure(self.seats, *at, before).is_none());
-        match at {
-            Some(at) => {
-                self.assign(waiting, at, want, ASSIGNED);
-                None
+        let preferred = prefetch::preferred_node(self.view, waiting.task);
+        let node = preferred.or(before.and_then(|task| task.node));
+        let Some(at) = node.and_then(|node| self.seats.find(node)) else { return Some(waiting) };
+        match want.first_failure(self.seats, at, before) {
+            None => self.assign(waiting, at, want, ASSIGNED),
+            // The predecessor makes room next.
+            Some(Filter::Resources) if preferred.is_some() => {
+                self.wait(waiting, Filter::Resources.explain(1));
             }
-            None => Some(waiting),
+            Some(_) => return Some(waiting),
         }
+        None
     }
 
     /// Says why no node takes these tasks: what most nodes failed at comes first.

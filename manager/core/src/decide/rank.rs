@@ -35,7 +35,8 @@ pub(super) const FAILURES_WINDOW: Duration = Duration::from_secs(5 * 60);
 pub(super) fn field(seats: &Seats<'_>, view: &View, want: &Want<'_>) -> Arc<Field> {
     let labels = labels(want.spec).map(str::to_owned).collect();
     let constraints = want.spec.task.placement.constraints.clone();
-    let key = FieldKey { constraints, platform: want.platform.map(str::to_owned), labels };
+    let tenant = want.tenant.map(|of| [of.policy.nodes.clone(), of.policy.constraints.clone()]);
+    let key = FieldKey { constraints, tenant, platform: want.platform.map(str::to_owned), labels };
     view.field(key, |key| {
         let rooms = seats.rooms();
         let mut field =
@@ -215,7 +216,7 @@ impl Measure {
         }
         failures.retain(|_, count| *count >= FAILURES_MAX);
         // Admission refuses labels that don't parse.
-        let strategy = ServiceOptions::parse(&spec.labels).unwrap_or_default().strategy;
+        let strategy = ServiceOptions::of_admitted(&spec.labels).strategy;
         let image = spec.task.component.image.rsplit_once('@');
         let image: Option<Digest> = image.and_then(|(_, digest)| digest.parse().ok());
         let compiled = image.map_or_else(Vec::new, |image| compiled(view, seats, image));

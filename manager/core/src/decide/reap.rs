@@ -12,7 +12,7 @@
 //! - the newest task of a slot: it says that the slot was given up;
 //! - tasks that count as attempts of the slot's spec version, as many as there may be;
 //! - the task that the last update made: that one may be under way, and count its failures;
-//! - what a job completed.
+//! - what a job completed in the slot's latest iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails for ever must
 //! not fill the managers' memory. With `--compat=swarm`, they all stay until the next iteration.
@@ -70,11 +70,14 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
 /// is the one that its attempts are counted under: a new spec changes nothing in a slot by itself.
 fn limit(view: &View, newest: &Task) -> Option<usize> {
     let spec = view.spec_of(newest)?;
-    if spec.mode.is_job() && view.compat() == Compat::Swarm {
+    if spec.mode.is_job() && !spec.is_scheduled() && view.compat() == Compat::Swarm {
         return None;
     }
+    let history = view.cluster().map_or(HISTORY_DEFAULT, |c| c.spec.task_history_limit);
     let limit = match spec.task.restart.max_attempts {
-        0 => view.cluster().map_or(HISTORY_DEFAULT, |cluster| cluster.spec.task_history_limit),
+        0 => history,
+        // The attempts of the current run stay in any case.
+        _ if spec.is_scheduled() => history,
         attempts => i64::try_from(attempts.saturating_add(1)).unwrap_or(i64::MAX),
     };
     // A negative limit keeps all.
@@ -103,11 +106,17 @@ impl<'a> Kept<'a> {
     }
 
     fn is_watched(&self, task: &Task) -> bool {
-        let by_update =
-            task.origin == Origin::Update && task.spec_version == self.newest.spec_version;
+        let is_of_update = |task: &Task| {
+            task.origin == Origin::Update && task.spec_version == self.newest.spec_version
+        };
+        // An update that a disconnection interrupted makes another task.
+        let mut later = self.view.tasks_in(task.service, task.slot);
+        let by_update = is_of_update(task)
+            && !later.any(|t| is_of_update(t) && t.meta.created_at > task.meta.created_at);
         // Whatever was wanted of it in the end: its slot is done.
-        let is_job = self.view.service(task.service).is_some_and(|service| service.job.is_some());
-        by_update || (is_job && task.status.state == TaskState::Complete)
+        let is_current = self.view.service(task.service).is_some_and(|s| s.job.is_some())
+            && task.job_iteration == self.newest.job_iteration;
+        by_update || (is_current && task.status.state == TaskState::Complete)
     }
 }
 

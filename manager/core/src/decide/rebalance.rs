@@ -67,7 +67,7 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 
 /// Whether the service asks for it, and nothing else is to be done with it.
 fn may_move(view: &View, service: &Service) -> bool {
-    let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&service.spec.labels);
     let update = service.update_status.as_ref().map(|status| status.state);
     let is_done = matches!(
         update,
@@ -80,6 +80,7 @@ fn may_move(view: &View, service: &Service) -> bool {
         // Nobody has more of it than any other could have: asked before its tasks are.
         && view.spread_of(service.id).any(|(_, count)| count > 1)
         && is_settled(view, service)
+        && super::disconnect::staying(view, service).next().is_none()
 }
 
 /// Whether every slot of a service has one task, of its current spec, that runs, and nothing else of

@@ -5,12 +5,13 @@
 //!
 //! | situation | change |
 //! |---|---|
-//! | a wanted task ended, or its node is gone, down or drained | it is told to stop |
-//! | ... and the policy lets another one follow | a new task in the slot, to start after the delay |
+//! | a wanted task ended, or its node is gone, down or drained | it is told to stop, unless it stays ([`super::disconnect`]) |
+//! | ... and the policy lets another one follow | a new task in the slot, to start after the delay ([`super::backoff`]) |
 //! | ... and it ended while its own start was still held | nothing until that moment: no tight loop |
 //! | ... and another wanted task of the slot is as new, or up to date | nothing more: the slot has its task |
 //! | ... and the slot's node may get no new task | nothing more: a global service fills it again later |
 //! | a held task's moment came, and the tasks told to stop ended, or are on lost nodes, or a minute passed | desired RUNNING, COMPLETE for a job |
+//! | ... and it fetched its image beside the old task ([`super::prefetch`]) | the old task is told to stop first |
 //! | ... and the service waits for others before its first start ([`super::gate`]) | nothing until then |
 //! | an up-to-date task runs, or finished as a one-shot, beside older or out-of-date wanted ones | these are told to stop: start-first |
 //! | a job's task is COMPLETE | nothing |
@@ -41,7 +42,7 @@ use skep_api::{
 };
 
 use super::gate::{self, Gates};
-use super::{SlotKey, global, nodes, outdated::Outdated};
+use super::{SlotKey, backoff, disconnect, global, nodes, outdated::Outdated, prefetch};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
 use crate::store::{View, held_until};
@@ -66,6 +67,8 @@ pub(crate) fn reconcile(
     let (lost, live): (Vec<_>, Vec<_>) = wanted.partition(|task| is_lost(view, task, now));
 
     let mut changes: Vec<_> = lost.iter().map(|task| shut(task)).collect();
+    // Before any other change to these tasks: it writes them whole.
+    changes.extend(live.iter().filter_map(|task| backoff::cut_short(view, task, now)));
     changes.extend(succeeded(view, service, &live, &lost).map(shut));
     let last = lost.iter().max_by_key(|task| (task.meta.created_at, task.id));
     if let Some(last) = last.filter(|last| {
@@ -77,7 +80,8 @@ pub(crate) fn reconcile(
     }
     for task in live {
         if start_at(view, task).is_some_and(|start| start <= now) {
-            changes.push(Change::TaskDesired { task: task.id, desired: service.goal() });
+            let start = Change::TaskDesired { task: task.id, desired: service.goal() };
+            changes.push(prefetch::predecessor(view, task).map_or(start, shut));
         }
     }
     changes
@@ -114,16 +118,24 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 
 /// From when a held task may start, at the latest: after its restart's delay, and once the tasks
 /// before it stopped or a minute passed. None if it is not held, or if its service waits for others
-/// before it starts for the first time.
+/// before it starts for the first time, or while it fetches its image beside the old task.
 pub fn start_at(view: &View, task: &Task) -> Option<Time> {
     let earliest = held_until(task)?;
     if view.service(task.service).is_some_and(|service| gate::is_closed(view, service)) {
         return None;
     }
-    if view.tasks_in(task.service, task.slot).any(|other| stops(view, other)) {
-        return Some(earliest.max(task.meta.created_at.after(STOP_WAIT_MAX)));
+    if let Some(old) = prefetch::predecessor(view, task) {
+        return prefetch::is_finished(view, task, old).then_some(earliest);
     }
-    Some(earliest)
+    let told_at = |old: &Task| match view.spec_of(task) {
+        // It kept running during the fetch.
+        Some(spec) if prefetch::changes_image(view, old, spec) => {
+            old.meta.updated_at.max(task.meta.created_at)
+        }
+        _ => task.meta.created_at,
+    };
+    let stopping = view.tasks_in(task.service, task.slot).filter(|other| stops(view, other));
+    Some(stopping.map(|old| told_at(old).after(STOP_WAIT_MAX)).fold(earliest, Time::max))
 }
 
 /// Those of these slots that have what they are to have: one task, which is wanted, lives and is not
@@ -309,7 +321,7 @@ fn is_lost(view: &View, task: &Task, now: Time) -> bool {
     if task.status.state.is_terminal() {
         return held_until(task).is_none_or(|time| time <= now);
     }
-    task.home().is_some_and(|node| !view.is_sound(node))
+    task.home().is_some_and(|node| !view.is_sound(node)) && !disconnect::stays(view, task)
 }
 
 fn is_drained(view: &View, node: Id<Node>) -> bool {
@@ -358,8 +370,10 @@ fn follow(
     // Wanted tasks beside it are no reason to wait: it is to take over from them.
     let stops = |task: &Task| stops(view, task) || lost.iter().any(|lost| lost.id == task.id);
     let waits = view.tasks_in(service.id, last.slot).any(|t| stops(t) && may_run(view, t));
+    let fetches = prefetch::stops_first(view, service)
+        && prefetch::kept(view, service, last.slot, &service.spec).is_some();
     // If nothing holds it, a task that may start at once is not held to begin with.
-    let free = start_after <= now && !waits && !gate::is_closed(view, service);
+    let free = start_after <= now && !waits && !fetches && !gate::is_closed(view, service);
     let desired = if free { service.goal() } else { TaskState::Ready };
     let origin = if fate(last) == Fate::Ended { Origin::Restart } else { Origin::Move };
     let making = Making { slot: last.slot, origin, desired, start_after: Some(start_after) };
@@ -373,7 +387,7 @@ fn delay(view: &View, task: &Task) -> Duration {
         is_drained(view, node) || (view.is_lost(node) && view.compat() == Compat::Skep)
     });
     match view.spec_of(task) {
-        Some(spec) if !spared => spec.task.restart.delay,
+        Some(spec) if !spared => backoff::delay(view, task, &spec.task.restart),
         _ => Duration::ZERO,
     }
 }

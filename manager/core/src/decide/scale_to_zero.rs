@@ -12,15 +12,17 @@
 //! | ... but a node was not heard for long enough, or is not back since another manager leads | none: who is silent may still use it |
 //! | ... but a task does not run yet, or has not for as long and the time that updates watch it | none: it is to be seen whether it runs |
 //! | ... or an update is under way, or was stopped | none: which task has which spec would be lost |
+//! | ... or it autoscales and is above its minimum | none: [`super::autoscale`] steps down first |
 //! | it sleeps, and a user writes it | none: it is awake by that, with its replicas |
 
 use std::time::Duration;
 
 use skep_api::{
-    ClusterSpec, Id, NodeState, Service, ServiceOptions, TaskState, Time, UpdateConfig,
+    ClusterSpec, Id, LoadMetric, NodeState, Service, ServiceOptions, TaskState, Time, UpdateConfig,
     UpdateState, WorkloadKind,
 };
 
+use super::autoscale;
 use crate::change::Change;
 use crate::store::View;
 
@@ -29,18 +31,21 @@ use crate::store::View;
 const OPEN_DEFAULT: u32 = 128;
 /// How often use is noted in the time after which a service sleeps: often enough that it never does so
 /// between two notes, and seldom enough that a busy service costs nothing.
-const NOTES: u32 = 4;
+pub(super) const NOTES: u32 = 4;
 /// How many periods of their heartbeat nodes have to come back to a manager that just began to lead. As long
 /// as that, silence does not say that nobody uses a service, however short its `idle`: a node with clients of
 /// it may be on its way back, or be cut off and not yet taken for down.
 pub const RETURN_PERIODS: u32 = 6;
 
 /// What is noted of a service whose clients have so much open with it, on all nodes, or wait for it; none if
-/// that is nothing new, or it never sleeps.
+/// that is nothing new, or it neither sleeps nor autoscales.
 pub fn demand(view: &View, service: Id<Service>, open: u64, now: Time) -> Option<Change> {
     let service = view.service(service)?;
+    if let Some(policy) = service.spec.autoscale() {
+        return autoscale::on_load(service, &policy, (LoadMetric::Requests, open), now);
+    }
     let scale = service.scale_to_zero()?;
-    let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+    let options = ServiceOptions::of_admitted(&service.spec.labels);
     let each = match options.max_concurrency {
         0 => OPEN_DEFAULT,
         stated => stated,
@@ -69,22 +74,22 @@ pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
 /// When the next service sleeps, unless somebody uses it.
 pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let next = view.sleepers().filter_map(|service| sleeps_at(view, service)).min();
-    next.map(|at| (at.max(heard_at(view)), "a service that nobody uses sleeps"))
+    next.map(|at| (at.max(heard_at(view)), "an idle service scales to zero"))
 }
 
-const fn note(service: &Service, tasks: u64) -> Change {
+pub(super) const fn note(service: &Service, tasks: u64) -> Change {
     Change::ServiceDemand { service: service.id, tasks }
 }
 
 /// How long a node may be silent and still have clients of a service.
-fn silence_max(view: &View) -> Duration {
+pub(super) fn silence_max(view: &View) -> Duration {
     let period = view.cluster().map(|cluster| cluster.spec.heartbeat_period);
     let period = period.unwrap_or_else(|| ClusterSpec::default().heartbeat_period);
     period.saturating_mul(RETURN_PERIODS)
 }
 
 /// When every node that is not down will have had the time to tell of what it uses.
-fn heard_at(view: &View) -> Time {
+pub(super) fn heard_at(view: &View) -> Time {
     let since = view.nodes().filter_map(|node| match node.status.state {
         NodeState::Down => None,
         NodeState::Ready => Some(node.status.since),
@@ -104,7 +109,9 @@ fn sleeps_at(view: &View, service: &Service) -> Option<Time> {
     let update = service.update_status.as_ref().map(|status| status.state);
     let is_settled =
         matches!(update, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted));
-    if !is_settled || service.replicas()? == 0 {
+    let tasks = service.replicas()?;
+    let is_scaled_up = service.spec.autoscale().is_some_and(|policy| tasks > policy.floor());
+    if !is_settled || tasks == 0 || is_scaled_up {
         return None;
     }
     let watched = service.spec.update.as_ref().map(|update| update.monitor);

@@ -6,11 +6,13 @@
 //! | a spec was written and slots are out of date | UPDATING, with how many they are |
 //! | a slot is out of date, and fewer are in flight than may be | a new task in it |
 //! | ... stop-first | the old tasks are told to stop, the new one is held until they did, or for a minute |
+//! | ... stop-first, to another image | the same once the image is fetched: see [`super::prefetch`] |
 //! | ... start-first | the new one is to run at once; [`super::restart`] tells the old one to stop once it does |
 //! | ... start-first by default, and the new one does not fit beside the old | stop-first: see [`super::order_fallback`] |
 //! | more of the new tasks failed than may | paused, or back to the spec before |
 //! | a rollback's tasks fail | paused, whatever its config says |
 //! | no slot is out of date, and the last new task was watched for long enough | COMPLETED |
+//! | ... but a replica stays on a node that is down | it waits for the node: see [`super::disconnect`] |
 //! | paused, completed, or no update | nothing, until the spec is written |
 //!
 //! Nothing is remembered between two calls. What an update has still to do are the slots whose newest
@@ -34,7 +36,7 @@ use skep_api::{
 
 use super::outdated::{Difference, Outdated};
 use super::update_progress::{Flights, Pace};
-use super::{global, order_fallback, restart};
+use super::{disconnect, global, order_fallback, prefetch, restart};
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
 use crate::revise::revise;
@@ -94,11 +96,6 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
 /// Whether the update of a service has something to do.
 pub(crate) fn is_due(view: &View, service: &Service, now: Time) -> bool {
     !matches!(next(view, service, now), Next::Nothing | Next::Wait(_))
-}
-
-/// Whether the update of a service is start-first only by default.
-pub(crate) fn may_fall_back(view: &View, service: &Service) -> bool {
-    Pace::of(view, service).is_some_and(|pace| pace.may_fall_back)
 }
 
 /// When the next update that waits for a moment goes on.
@@ -222,6 +219,8 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
         let takes_over = flights.overtaken(now).any(|slot| is_due(&slot));
         let takeover = takes_over.then(|| flights.takeover_at(&pace, now)).flatten();
         takeover.into_iter().chain(flights.room_at(&pace, now)).min()
+    } else if let Some(reason) = disconnected(view, service, &outdated) {
+        return Next::Wait(UpdateWait { reason, until: flights.fails_at(&pace) });
     } else if flights.is_over(&pace, now) {
         let missed = slots(view, service).filter(is_due);
         let missed: Vec<_> = missed.take(pace.parallelism.min(STEP_SLOTS_MAX)).collect();
@@ -237,6 +236,13 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
     };
     let until = until.into_iter().chain(flights.fails_at(&pace)).min();
     Next::Wait(UpdateWait { reason, until })
+}
+
+/// The out-of-date replicas that an update cannot reach. A global service catches up by itself.
+fn disconnected(view: &View, service: &Service, outdated: &Outdated<'_>) -> Option<UpdateReason> {
+    service.replicas()?;
+    let mut tasks = disconnect::staying(view, service).filter(|task| outdated.is_outdated(task));
+    Some(UpdateReason::Tasks { first: tasks.next()?.id, more: tasks.count() })
 }
 
 /// The first slots that are still to be updated. Where each task of a spec has to be looked at, it
@@ -283,7 +289,7 @@ fn is_work(view: &View, service: &Service, outdated: &Outdated<'_>, slot: Slot, 
     let mut tasks = view.tasks_in(service.id, slot);
     let mut wanted = tasks.clone().filter(|task| task.is_wanted()).peekable();
     let needs = if wanted.peek().is_some() {
-        wanted.all(|task| outdated.is_outdated(task))
+        wanted.all(|task| outdated.is_outdated(task) && !disconnect::stays(view, task))
     } else {
         view.newest_in(service.id, slot).is_some_and(|newest| {
             newest.desired < TaskState::Remove
@@ -335,7 +341,7 @@ pub(crate) fn is_relieved(view: &View, service: Id<Service>, changes: &[Change])
 }
 
 /// Puts a new task into a slot.
-fn replace(
+pub(super) fn replace(
     view: &View,
     service: &Service,
     slot: Slot,
@@ -352,6 +358,10 @@ fn replace(
         let keep = keep.max_by_key(|task| (task.status.state, task.meta.created_at, task.id));
         let keep = keep.map(|task| task.id);
         old.retain(|task| Some(task.id) != keep);
+    } else if order == UpdateOrder::StopFirst
+        && let Some(kept) = prefetch::kept(view, service, slot, &service.spec)
+    {
+        old.retain(|task| task.id != kept.id);
     }
     let (desired, start_after) = match order {
         UpdateOrder::StopFirst if !restart::is_clear(view, service.id, slot) => {
@@ -375,7 +385,9 @@ fn fall_back(
 ) -> Vec<Change> {
     let mut changes = replace(view, service, blocked.slot, UpdateOrder::StopFirst, now, ids);
     changes.retain(|change| *change != restart::shut(blocked));
-    changes.insert(0, Change::Remove(Key::Task(blocked.id)));
+    // There is no room to fetch the image beside the old task either.
+    let kept = prefetch::kept(view, service, blocked.slot, &service.spec).map(restart::shut);
+    changes.splice(..0, [Change::Remove(Key::Task(blocked.id))].into_iter().chain(kept));
     changes
 }
 

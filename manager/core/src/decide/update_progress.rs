@@ -57,7 +57,7 @@ impl Pace {
         };
         let compat = view.compat();
         let config = stated.cloned().unwrap_or_default();
-        let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
+        let options = ServiceOptions::of_admitted(&service.spec.labels);
         let deadline = options.start_deadline;
         let order = service.update_order(stated, compat);
         Some(Self {

@@ -58,7 +58,7 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
     }
     tasks.sort();
     let tasks = tasks.into_iter().map(|(_, _, id, lines)| (id, lines)).collect();
-    let egress = egress(view, networks(&service.spec), &service.spec.labels).words();
+    let egress = egress(view, service.id, networks(&service.spec), &service.spec.labels).words();
     Explanation { tasks, update: update::lines(view, service, now), egress }
 }
 

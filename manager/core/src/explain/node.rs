@@ -53,7 +53,7 @@ impl<'a> Asked<'a> {
 /// The nodes that lack the least, and how many there are besides.
 fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
     if verdicts.is_empty() {
-        return vec!["the swarm has no node for it".to_owned()];
+        return vec!["no node is available".to_owned()];
     }
     let mut nodes: Vec<_> = verdicts.iter().collect();
     // The filters are asked in order: who fails at a later one has more of what is wanted.
@@ -71,7 +71,7 @@ fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
 fn line(view: &View, task: &Task, (node, filter): &Verdict<'_>) -> String {
     let reason = match (filter, view.spec_of(task)) {
         (Some(filter), Some(spec)) => reason(view, task, spec, node, *filter),
-        _ => "has room, and takes it next".to_owned(),
+        _ => "has capacity and will be chosen next".to_owned(),
     };
     format!("{}: {reason}", node.description.hostname)
 }
@@ -89,6 +89,10 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
                 texts.filter(|text| Constraint::parse(text).is_ok_and(|one| !one.holds(node)));
             format!("does not meet {}", failing.next().map_or("a constraint", String::as_str))
         }
+        Filter::Tenant if node.description.level < crate::RECORDS_LEVEL => {
+            "needs an upgrade to run the tasks of tenants".to_owned()
+        }
+        Filter::Tenant => "is not allowed by the tenant's policy".to_owned(),
         Filter::Platform => {
             let workload = view.service(task.service).and_then(|service| service.workload.as_ref());
             let platform = workload.map_or("this component", |workload| &workload.platform);

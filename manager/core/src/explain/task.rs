@@ -8,7 +8,7 @@ use skep_api::{
 };
 
 use super::node;
-use crate::decide::{gate, global, restart};
+use crate::decide::{disconnect, gate, global, prefetch, restart};
 use crate::store::{View, held_until};
 
 /// Whether the scheduler looks for a node for it.
@@ -20,7 +20,7 @@ pub(super) fn waits_for_a_node(task: &Task) -> bool {
 pub(super) fn unallocated(task: &Task) -> Option<String> {
     let waits = task.is_wanted() && task.status.state == TaskState::New;
     let said = waits && !task.status.err.is_empty();
-    said.then(|| format!("has no place yet: {}", task.status.err))
+    said.then(|| format!("is not scheduled yet: {}", task.status.err))
 }
 
 /// When a held task starts, and what it waits for.
@@ -32,6 +32,9 @@ pub(super) fn held(view: &View, task: &Task, now: Time) -> Option<String> {
     let waits = gate::waits_for(view, view.service(task.service)?);
     if !waits.is_empty() {
         return Some(format!("waits for {}", waits.join(", and for ")));
+    }
+    if task.status.state < TaskState::Ready && prefetch::predecessor(view, task).is_some() {
+        return Some("the previous task runs until the image is fetched".to_owned());
     }
     let start = restart::start_at(view, task)?;
     if start > earliest {
@@ -110,7 +113,10 @@ pub(super) fn on_its_node(view: &View, task: &Task) -> Vec<String> {
     }
     if matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected) {
         let state = node.status.state.name().to_lowercase();
-        lines.push(format!("node {name} is {state}: what is known of the task may be old"));
+        lines.push(format!("node {name} is {state}: the task's status may be stale"));
+    }
+    if disconnect::stays(view, task) {
+        lines.push(format!("node {name} is down: the task stays there until the node is drained"));
     }
     if task.status.restarts > 0 {
         let (restarts, failures) = (task.status.restarts, task.status.failures);

@@ -112,7 +112,7 @@ fn a_task_for_which_there_is_no_node_at_all_says_so() {
     explains(
         "svc web\ndecide",
         expect![[r#"
-        web.1 the swarm has no node for it
+        web.1 no node is available
     "#]],
     );
 }
@@ -150,7 +150,7 @@ fn a_task_that_finds_no_address_says_which_network_is_full() {
     let text = said(&cluster);
     assert_eq!(
         text.lines().last(),
-        Some("web.254 has no place yet: no address left on network front (10.0.1.0/24)")
+        Some("web.254 is not scheduled yet: no address left on network front (10.0.1.0/24)")
     );
 }
 
@@ -274,7 +274,7 @@ fn a_task_says_what_its_node_did_by_itself() {
     cluster.apply(vec![Change::TaskStatus { task: task.id, status }]);
     cluster.run("node n1 unknown");
     expect![[r#"
-        web.1 node n1 is unknown: what is known of the task may be old
+        web.1 node n1 is unknown: the task's status may be stale
         web.1 its node restarted it 3 times, 2 after a failure
     "#]]
     .assert_eq(&said(&cluster));
@@ -301,13 +301,13 @@ fn a_paused_update_says_what_stopped_it_and_how_it_goes_on() {
     stands(&mut cluster, UpdateState::Paused, "update paused due to failure of task 1");
     expect![[r#"
         update update paused due to failure of task 1
-        update it goes on with the next update of the service; `skep service rollback` goes back
+        update update the service again to resume, or revert it with `skep service rollback`
     "#]]
     .assert_eq(&said(&cluster));
     stands(&mut cluster, UpdateState::RollbackPaused, "rollback paused");
     expect![[r#"
         update rollback paused
-        update it goes on with the next update of the service
+        update update the service again to resume
     "#]]
     .assert_eq(&said(&cluster));
     stands(&mut cluster, UpdateState::Completed, "update completed");

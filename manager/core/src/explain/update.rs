@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_api::{Id, Service, Task, Time, UpdateState, format_duration};
 
 use super::task::left;
-use crate::decide::{UpdateReason, UpdateWait, waits_for};
+use crate::decide::{UpdateReason, UpdateWait, disconnect, waits_for};
 use crate::store::View;
 
 /// What is under way, what stopped; nothing if there is no update, or it is done.
@@ -19,9 +19,9 @@ pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
         }
         UpdateState::Completed | UpdateState::RollbackCompleted => return Vec::new(),
         UpdateState::Paused => {
-            "it goes on with the next update of the service; `skep service rollback` goes back"
+            "update the service again to resume, or revert it with `skep service rollback`"
         }
-        UpdateState::RollbackPaused => "it goes on with the next update of the service",
+        UpdateState::RollbackPaused => "update the service again to resume",
     };
     vec![status.message.clone(), way_on.to_owned()]
 }
@@ -50,6 +50,9 @@ fn waits(view: &View, service: &Service, wait: UpdateWait, now: Time) -> Vec<Str
 fn starting(view: &View, service: &Service, id: Id<Task>, now: Time) -> String {
     let Some(task) = view.task(id) else { return format!("task {id} to run") };
     let name = task.short_name(&service.spec.name);
+    if disconnect::stays(view, task) {
+        return format!("the node of {name} to reconnect");
+    }
     let state = task.status.state.name();
     let since = Duration::from_secs(now.since(task.meta.created_at).as_secs());
     let err = match task.status.err.as_str() {

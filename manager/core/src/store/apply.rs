@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    Demand, Id, JobStatus, Meta, Node, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState,
+    Id, JobStatus, Meta, Node, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState,
     TaskStatus, Time,
 };
 
 use super::eligibility::Fields;
 use super::table::{Record, Table};
-use super::{SharedSpec, Tables};
+use super::{SharedSpec, Tables, automation};
 use crate::change::{Change, Key, Object};
 
 /// Why an entry was not applied. Nothing of it was.
@@ -180,7 +180,10 @@ impl Tables {
             }
             Object::Network(o) => create(&mut self.networks, o, meta)?,
             Object::Secret(o) => create(&mut self.secrets, o, meta)?,
-            Object::Config(o) => create(self.config_table(o), o, meta)?,
+            Object::Config(o) => {
+                create(self.config_table(o), o, meta)?;
+                self.index_tenant(o.id);
+            }
             Object::Image(o) => create(&mut self.images, o, meta)?,
             Object::Access(o) => create(&mut self.accesses, o, meta)?,
             Object::Deed(o) => create(&mut self.deeds, o, meta)?,
@@ -226,14 +229,21 @@ impl Tables {
             }
             Object::Network(o) => update(&mut self.networks, o, meta)?,
             Object::Secret(o) => update(&mut self.secrets, o, meta)?,
-            Object::Config(o) => update(self.config_table(o), o, meta)?,
+            Object::Config(o) => {
+                update(self.config_table(o), o, meta)?;
+                self.index_tenant(o.id);
+            }
             Object::Image(o) => update(&mut self.images, o, meta)?,
             Object::Access(o) => update(&mut self.accesses, o, meta)?,
             Object::Deed(o) => update(&mut self.deeds, o, meta)?,
             Object::Service(o) => {
                 let stored = self.services.check_update(o)?;
-                let same = stored.spec_version == o.spec_version;
-                let (meta, before, demand) = (meta(&stored.meta), stored.job, stored.demand);
+                // Any write wakes a sleeping service, which then needs tasks.
+                let same = stored.spec_version == o.spec_version
+                    && !stored.is_asleep()
+                    && stored.job.map(|job| job.iteration) == o.job.map(|job| job.iteration);
+                let (meta, before) = (meta(&stored.meta), stored.job);
+                let demand = automation::kept_demand(stored, o);
                 let job = o.job.map(|job| match before {
                     Some(before) if before.iteration == job.iteration => before,
                     _ => JobStatus { last_execution: self.time, ..job },
@@ -271,7 +281,10 @@ impl Tables {
             }
             Key::Network(id) => drop(self.networks.remove(id)?),
             Key::Secret(id) => drop(self.secrets.remove(id)?),
-            Key::Config(id) => drop(self.configs.remove(id).or_else(|| self.records.remove(id))?),
+            Key::Config(id) => {
+                self.configs.remove(id).or_else(|| self.records.remove(id))?;
+                self.index_tenant(id);
+            }
             Key::Image(id) => drop(self.images.remove(id)?),
             Key::Access(id) => drop(self.accesses.remove(id)?),
             Key::Deed(id) => drop(self.deeds.remove(id)?),
@@ -315,7 +328,7 @@ impl Tables {
 
     fn service_demand(&mut self, id: Id<Service>, tasks: u64) -> Option<Event> {
         let mut service = Service::clone(self.services.get(id)?);
-        service.demand = Some(Demand { tasks, at: self.time });
+        service.demand = Some(automation::demand(&service, tasks, self.time));
         self.put_service(service);
         Some(Event::Object { key: Key::Service(id), happened: Happened::Used })
     }

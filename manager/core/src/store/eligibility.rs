@@ -19,6 +19,8 @@ const FIELDS_MAX: usize = 64;
 pub(crate) struct FieldKey {
     pub(crate) constraints: Vec<String>,
     pub(crate) platform: Option<String>,
+    /// The nodes and constraints of the policy, for a tenant's tasks.
+    pub(crate) tenant: Option<[Vec<String>; 2]>,
     /// The labels whose values make the branches.
     pub(crate) labels: Vec<String>,
 }

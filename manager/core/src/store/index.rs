@@ -47,10 +47,16 @@ pub(crate) struct Indexes {
     pub(crate) attached: Counts<(Id<Network>, Id<Service>)>,
     /// Published ports: those of the specs, and those that were chosen.
     pub(crate) published: Counts<(Protocol, u16, PublishMode, Id<Service>)>,
+    /// HTTP routes.
+    pub(crate) routes: super::routes::RouteIndex,
     /// Services that ask to be rebalanced.
     pub(crate) rebalanced: Set<Id<Service>>,
     /// Services that sleep while nobody uses them.
     pub(crate) sleepers: Set<Id<Service>>,
+    /// Services that autoscale.
+    pub(crate) autoscaled: Set<Id<Service>>,
+    /// Jobs with a schedule.
+    pub(crate) scheduled: Set<Id<Service>>,
     /// Tasks that were moved, by when they ran, ended, or were made.
     pub(crate) moved: Set<(Id<Service>, Time, Id<Task>)>,
     /// Tasks that failed or were rejected on a node that the scheduler chose, by when.
@@ -113,6 +119,7 @@ pub(crate) fn held_until(task: &Task) -> Option<Time> {
 
 impl Indexes {
     pub(crate) fn add_service(&mut self, service: &Service) {
+        self.routes.add(service);
         for (address, network) in vips(service) {
             self.addresses.add((address, network));
         }
@@ -134,9 +141,16 @@ impl Indexes {
         if service.scale_to_zero().is_some() {
             self.sleepers.add(service.id);
         }
+        if service.spec.autoscale().is_some() {
+            self.autoscaled.add(service.id);
+        }
+        if service.spec.is_scheduled() {
+            self.scheduled.add(service.id);
+        }
     }
 
     pub(crate) fn take_service(&mut self, service: &Service) {
+        self.routes.take(service);
         for (address, network) in vips(service) {
             self.addresses.take(&(address, network));
         }
@@ -157,6 +171,12 @@ impl Indexes {
         }
         if service.scale_to_zero().is_some() {
             self.sleepers.take(&service.id);
+        }
+        if service.spec.autoscale().is_some() {
+            self.autoscaled.take(&service.id);
+        }
+        if service.spec.is_scheduled() {
+            self.scheduled.take(&service.id);
         }
     }
 
@@ -290,7 +310,7 @@ fn compiled(node: &Node) -> impl Iterator<Item = (Digest, Id<Node>)> {
 }
 
 fn is_rebalanced(service: &Service) -> bool {
-    ServiceOptions::parse(&service.spec.labels).is_ok_and(|options| options.rebalance)
+    ServiceOptions::of_admitted(&service.spec.labels).rebalance
 }
 
 /// Where a task stands in [`Indexes::failed`].

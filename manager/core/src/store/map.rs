@@ -6,9 +6,13 @@
 //! `BTreeMap` would be copied whole; the persistent maps on crates.io are under the MPL and bring
 //! far more than this needs.
 
+mod diff;
+
 use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
+
+pub(crate) use self::diff::Versions;
 
 /// Entries in a leaf, and children of an inner node. A write after a copy clones one leaf (a
 /// kilobyte, or 32 counters if the values are counted) and three inner nodes at a million entries;

@@ -7,14 +7,19 @@
 //! state only moves forward, and a task's spec is there as long as the task.
 
 mod apply;
+mod automation;
+mod difference;
 mod eligibility;
+mod heartbeat;
 mod index;
 mod map;
 mod records;
+mod routes;
 mod snapshot;
 mod stack_view;
 mod table;
 mod tasks;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -27,8 +32,11 @@ use skep_api::{
 };
 
 pub use apply::{ApplyError, Event, Happened, TaskEvent, TaskHappened};
+pub(crate) use difference::Difference;
 pub(crate) use eligibility::{Field, FieldBranch, FieldKey, Room};
+pub(crate) use heartbeat::check_heartbeat;
 pub(crate) use index::{Load, Progress, held_until, host_ports, networks};
+pub(crate) use map::{Counts, Map};
 pub use records::RECORDS_LEVEL;
 pub(crate) use records::is_record;
 pub use snapshot::{KeptSpec, RestoreError, Snapshot};
@@ -37,7 +45,6 @@ pub use view::View;
 
 use self::eligibility::Fields;
 use self::index::Indexes;
-use self::map::Map;
 use self::table::Table;
 use self::tasks::Tasks;
 use crate::change::{Change, Entry};
@@ -64,6 +71,7 @@ pub(crate) struct Tables {
     secrets: Table<Secret>,
     configs: Table<Config>,
     records: Table<Config>,
+    tenants: tenants::Tenants,
     images: Table<Image>,
     accesses: Table<Access>,
     deeds: Table<Deed>,

@@ -29,9 +29,15 @@ impl View {
 
     /// All records of this kind with their keys, in no particular order.
     pub fn records<T: Record>(&self) -> impl Iterator<Item = (&str, T)> {
-        self.tables().records.iter().filter_map(|stored| {
-            let key = stored.spec.name.strip_prefix(T::KIND)?.strip_prefix('/')?;
+        self.encoded_records::<T>().filter_map(|(key, stored)| {
             Some((key, serde_json::from_slice(&stored.spec.data).ok()?))
+        })
+    }
+
+    /// Like [`Self::records`], without decoding them.
+    pub(crate) fn encoded_records<T: Record>(&self) -> impl Iterator<Item = (&str, &Config)> {
+        self.tables().records.iter().filter_map(|stored| {
+            Some((stored.spec.name.strip_prefix(T::KIND)?.strip_prefix('/')?, &**stored))
         })
     }
 

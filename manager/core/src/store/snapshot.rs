@@ -36,7 +36,7 @@ pub struct KeptSpec {
 
 /// Why a snapshot is not a store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the snapshot contradicts itself")]
+#[error("the snapshot is inconsistent")]
 pub struct RestoreError(#[source] ApplyError);
 
 impl View {
@@ -115,7 +115,10 @@ impl Tables {
             }
             Object::Network(o) => restore(&mut self.networks, o),
             Object::Secret(o) => restore(&mut self.secrets, o),
-            Object::Config(o) => restore(self.config_table(&o), o),
+            Object::Config(o) => {
+                let id = o.id;
+                restore(self.config_table(&o), o).map(|()| self.index_tenant(id))
+            }
             Object::Image(o) => restore(&mut self.images, o),
             Object::Access(o) => restore(&mut self.accesses, o),
             Object::Deed(o) => restore(&mut self.deeds, o),

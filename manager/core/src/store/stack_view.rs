@@ -20,15 +20,18 @@ impl View {
             clusters: all.clusters.clone(),
             authorities: all.authorities.clone(),
             nodes: all.nodes.clone(),
-            images: all.images.clone(),
             index: all.index.of_nodes(),
             ..Tables::default()
         };
-        let is_own = |meta: &Meta| meta.stack == stack;
+        let is_own = |meta: &Meta| self.is_in_scope(stack, &meta.stack);
         for network in all.networks.iter() {
             if is_own(&network.meta) || network.spec.name == INGRESS_NETWORK {
                 part.networks.put(Arc::clone(network));
             }
+        }
+        let sees_all = self.tenant_of_stack(stack).is_none();
+        for image in all.images.iter().filter(|image| sees_all || is_own(&image.meta)) {
+            part.images.put(Arc::clone(image));
         }
         for secret in all.secrets.iter().filter(|secret| is_own(&secret.meta)) {
             part.secrets.put(Arc::clone(secret));
@@ -39,6 +42,7 @@ impl View {
         let settings = super::records::settings_id();
         for record in all.records.iter().filter(|r| is_own(&r.meta) || r.id == settings) {
             part.records.put(Arc::clone(record));
+            part.index_tenant(record.id);
         }
         for service in self.services().filter(|service| is_own(&service.meta)) {
             part.put_service(service.clone());
@@ -52,6 +56,11 @@ impl View {
             }
         }
         Self::new(Arc::new(part))
+    }
+
+    /// Whether a credential for the stack `scope` covers `stack`. A tenant's covers all its stacks.
+    pub fn is_in_scope(&self, scope: &str, stack: &str) -> bool {
+        scope == stack || self.tenant_of_stack(scope).is_some_and(|of| of.stacks.contains(stack))
     }
 
     /// The stack that an object belongs to, empty if it is none's; of a task, its service's. None if the
@@ -93,6 +102,7 @@ impl View {
         let networks = all.networks.iter().map(|o| o.meta.stack.as_str());
         let secrets = all.secrets.iter().map(|o| o.meta.stack.as_str());
         let configs = all.configs.iter().map(|o| o.meta.stack.as_str());
-        accesses.chain(services).chain(networks).chain(secrets).chain(configs)
+        let tenants = self.tenants().flat_map(|tenant| &tenant.stacks).map(String::as_str);
+        accesses.chain(tenants).chain(services).chain(networks).chain(secrets).chain(configs)
     }
 }

@@ -8,7 +8,7 @@ use skep_api::{
 };
 
 use super::ApplyError;
-use super::map::Map;
+use super::map::{Map, Versions};
 use crate::change::Key;
 
 /// An object that has a table.
@@ -86,6 +86,14 @@ impl<T: Record> Table<T> {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<T>> + Clone {
         self.rows.iter().map(|(_, row)| row)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn changed_since<'a>(&'a self, old: &'a Self) -> Vec<Versions<'a, T>> {
+        self.rows.changed_since(&old.rows)
     }
 
     /// Whether the object may be written: its id is there or free, and its name is its own.

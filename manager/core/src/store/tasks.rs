@@ -9,7 +9,7 @@ use std::sync::Arc;
 use skep_api::{Error, Id, Service, Slot, SpecVersion, Task, Time};
 
 use super::ApplyError;
-use super::map::{Finder, Map, Set};
+use super::map::{Finder, Map, Set, Versions};
 use super::table::{begins_with, check_version, pick};
 use crate::change::Key;
 
@@ -60,6 +60,12 @@ impl Tasks {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Task>> + Clone {
         let places = self.places.iter().chain(self.drafted.iter().flat_map(Map::iter));
         places.filter_map(|(id, (service, slot))| self.of(*service).tasks.get(&(*slot, *id)))
+    }
+
+    pub(crate) fn changed_since<'a>(&'a self, old: &'a Self) -> Vec<Versions<'a, Task>> {
+        let services = self.services.changed_since(&old.services).into_iter();
+        let services = services.map(|versions| versions.map(|slots| slots.unwrap_or(&self.none)));
+        services.flat_map(|[old, new]| new.tasks.changed_since(&old.tasks)).collect()
     }
 
     /// Those of a service.

@@ -91,6 +91,11 @@ impl View {
         self.0.nodes.iter().map(Arc::as_ref)
     }
 
+    /// How many nodes there are.
+    pub fn nodes_len(&self) -> usize {
+        self.0.nodes.len()
+    }
+
     /// The node that a user means: by id, by host name, or by the first characters of its id. Host
     /// names are not unique.
     pub fn find_node(&self, input: &str) -> Result<&Node, Error> {

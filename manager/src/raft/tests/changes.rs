@@ -109,7 +109,7 @@ async fn followers_and_leaders_are_taken_out() {
     // The leader hands over, and the next one takes it out.
     let error = swarm.one(first).remove_member(swarm.one(first).raft_id()).await;
     let error = error.expect_err("not itself");
-    assert!(error.message.contains("hands the lead over"), "{error}");
+    assert!(error.message.contains("leadership transfer"), "{error}");
     let last = (1..=3).find(|n| ![first, follower].contains(n)).expect("a third");
     wait_for("next leader", || swarm.one(last).leads()).await;
     swarm.one(last).remove_member(swarm.one(first).raft_id()).await.expect("taken out");

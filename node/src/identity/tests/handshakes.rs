@@ -165,7 +165,7 @@ async fn roots_that_the_nodes_own_certificate_does_not_lead_to_are_not_taken() {
     let (swarm, other) = (Swarm::new().await, Swarm::new().await);
     let node = swarm.first();
     let error = node.trust(&other.roots()).expect_err("refused");
-    assert!(error.message.contains("leads to no root that it trusts"), "{error}");
+    assert!(error.message.contains("does not chain to a trusted root"), "{error}");
     node.trust(&[]).expect("nothing was said");
     assert_eq!(node.current().roots, swarm.roots());
     swarm.manager.shutdown().await;

@@ -89,7 +89,7 @@ async fn behaviour_151_a_root_that_is_not_the_tokens_is_refused() {
     let error = request_certificate(&port.addr, root, &token, Availability::Active).await;
     let error = error.expect_err("refused");
     assert_eq!(error.kind, ErrorKind::PermissionDenied);
-    assert!(error.message.contains("can't prove to be a manager of that swarm"), "{error}");
+    assert!(error.message.contains("cannot prove that it is a manager of that swarm"), "{error}");
     swarm.manager.shutdown().await;
     other.manager.shutdown().await;
 }
@@ -152,8 +152,8 @@ async fn an_address_that_is_closed_or_wrong_is_named_with_what_to_open() {
         });
         let error = said(&addr).await;
         match answer {
-            Some(_) => assert!(error.message.starts_with("what answers at"), "{error}"),
-            None => assert!(error.message.ends_with("no answer within 5 s"), "{error}"),
+            Some(_) => assert!(error.message.starts_with("the server at"), "{error}"),
+            None => assert!(error.message.ends_with("no response within 5 s"), "{error}"),
         }
         serving.abort();
     }

@@ -114,7 +114,7 @@ async fn there_are_reasons_to_renew_and_telling_twice_is_none() {
     assert_eq!(why(None, half), Some("it runs out"));
     assert_eq!(why(told(&swarm, NodeRole::Worker, false), now), None);
     let promoted = told(&swarm, NodeRole::Manager, false);
-    assert_eq!(why(promoted, now), Some("the role is another"));
+    assert_eq!(why(promoted, now), Some("the node's role changed"));
     assert_eq!(why(told(&swarm, NodeRole::Worker, true), now), None, "it comes from there already");
     swarm.rotate().await;
     node.trust(&swarm.roots()).expect("both");

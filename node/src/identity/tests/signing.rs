@@ -12,14 +12,14 @@ async fn what_a_manager_signed_is_believed_and_nobody_elses() {
     let refused = |bytes: &[u8], proof: &pb::CodeProof| {
         judge.check_manager(bytes, proof).expect_err("refused").message
     };
-    assert_eq!(refused(b"mode", &proof), "the signature is for something else");
-    for (who, why) in [(&worker, "not valid for name"), (&stranger, "it is no manager's")] {
+    assert_eq!(refused(b"mode", &proof), "the signature does not match");
+    for (who, why) in [(&worker, "not valid for name"), (&stranger, "it is not a manager's")] {
         let theirs = who.current().sign(b"made").expect("signed");
         let told = refused(b"made", &theirs);
         assert!(told.contains(why), "{told}");
         // Whoever shows a manager's certificate lacks its key.
         let stolen = pb::CodeProof { chain: proof.chain.clone(), ..theirs };
-        assert_eq!(refused(b"made", &stolen), "the signature is for something else");
+        assert_eq!(refused(b"made", &stolen), "the signature does not match");
     }
     assert_eq!(refused(b"made", &pb::CodeProof::default()), "nobody signed it");
     swarm.manager.shutdown().await;

@@ -93,7 +93,7 @@ fn code(code: Code) -> ErrorCode {
         Code::ConnectionAborted => ErrorCode::ConnectionAborted,
         Code::DatagramTooLarge => ErrorCode::DatagramTooLarge,
         Code::NewSocketLimit => {
-            ErrorCode::Other(Some("the task has as many sockets as it may".to_owned()))
+            ErrorCode::Other(Some("the task has reached its socket limit".to_owned()))
         }
         Code::Unknown
         | Code::WouldBlock

@@ -11,7 +11,7 @@ use crate::group::Applied;
 
 #[derive(Default)]
 pub(super) struct Attempts {
-    made: BTreeMap<(Id<Service>, Slot, SpecVersion), u64>,
+    made: BTreeMap<(Id<Service>, Slot, SpecVersion, u64), u64>,
 }
 
 impl Attempts {
@@ -19,7 +19,7 @@ impl Attempts {
         let view = &applied.after;
         for (before, after) in applied.tasks() {
             let Some(task) = after else { continue };
-            let key = (task.service, task.slot, task.spec_version);
+            let key = (task.service, task.slot, task.spec_version, task.job_iteration);
             let failures = |task: Option<&Task>| task.map_or(0, |task| task.status.failures);
             let by_itself = failures(after) - failures(before);
             let made = self.made.entry(key).or_default();

@@ -9,6 +9,7 @@
 
 mod addresses;
 mod attempts;
+mod autoscaling;
 mod awake;
 mod deadlines;
 mod explained;
@@ -20,9 +21,11 @@ mod placing;
 mod release;
 mod reservations;
 mod runs;
+mod schedules;
 mod secrets;
 mod slots;
 mod start_first;
+mod staying;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -80,6 +83,7 @@ pub(crate) enum Rest {
 pub(crate) struct Invariants {
     attempts: attempts::Attempts,
     runs: runs::Runs,
+    schedules: schedules::Schedules,
     /// The store's version and the time when a leader was seen to rest last.
     rested: (u64, Time),
     /// Those that are not looked at.
@@ -102,6 +106,10 @@ impl Invariants {
         self.named("host_ports", host_ports::check(applied))?;
         self.named("addresses", addresses::check(&applied.after))?;
         self.named("parallelism", parallelism::check(applied))?;
+        self.named("autoscaling", autoscaling::check(applied))?;
+        self.named("staying", staying::check(applied))?;
+        let checked = self.schedules.check(applied);
+        self.named("schedules", checked)?;
         let checked = self.attempts.check(applied);
         self.named("attempts", checked)?;
         self.runs.applied(applied, now);
@@ -151,6 +159,8 @@ impl Invariants {
                 self.named("history", history::at_rest(view))?;
                 self.named("reservations", reservations::at_rest(view))?;
                 self.named("explained", explained::at_rest(view))?;
+                self.named("autoscaling", autoscaling::at_rest(view))?;
+                self.named("schedules", schedules::at_rest(view, time))?;
             }
         }
         Ok(())

@@ -11,6 +11,10 @@ pub(super) fn check(applied: &Applied) -> Checked {
         let made = |task: &&Task| before.is_none() && task.origin == Origin::Update;
         let Some(task) = after.filter(made) else { continue };
         let Some(service) = view.service(task.service) else { continue };
+        // Nodes that missed the update of a global service catch up as they return.
+        if service.update_status.as_ref().is_some_and(|status| status.completed_at.is_some()) {
+            continue;
+        }
         let most = config(service).map_or(1, |config| config.parallelism);
         let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
         // One that took too long is a failure, and no longer on its way.

@@ -35,6 +35,10 @@ pub(super) fn check(applied: &Applied) -> Checked {
         };
         let runs = |other: &Task| other.is_wanted() && other.status.state == TaskState::Running;
         let successors: Vec<_> = others(view, task).filter(newer).collect();
+        // A held successor was created stop-first, before the order changed.
+        if successors.iter().any(|other| other.desired == TaskState::Ready) {
+            continue;
+        }
         // The same goes for one that ran when it was decided.
         if successors.iter().any(|other| !known(other.meta.version)) {
             continue;

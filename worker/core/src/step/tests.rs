@@ -415,6 +415,9 @@ fn a_node_on_its_own_restarts_a_failed_task_as_the_policy_allows() {
         (policy(OnFailure, 0, 0, 0), vec![], 0, format!("{RESTART} restarts 1 failures 1")),
         (policy(None, 0, 0, 0), vec![], 0, FAILED.to_owned()),
         (policy(Any, 5, 0, 0), vec![], 0, "wait 5s".to_owned()),
+        // Only the default delay backs off.
+        (policy(Any, 5, 0, 0), vec![70, 80, 100], 3, "wait 40s".to_owned()),
+        (policy(Any, 4, 0, 0), vec![70, 80, 100], 3, "wait 4s".to_owned()),
         (policy(Any, 0, 2, 0), vec![], 1, format!("{RESTART} restarts 1 failures 2")),
         (policy(Any, 0, 2, 0), vec![], 2, format!("{FAILED} failures 2")),
         // Only attempts within the window count, however many there were in all.

@@ -2,6 +2,7 @@
 
 use rustls::pki_types::ServerName;
 use skep_api::Id;
+use tokio::net::TcpListener;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use prost::Message;
-use skep_runtime::{HttpBody, HttpError};
+use skep_runtime::{HttpBody, HttpError, PIPE_BUFFER_MAX};
 use skep_wire::pb::MeshHead;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::io::poll_read_buf;
@@ -129,7 +129,8 @@ impl Heard {
 
     fn make_room(&mut self) {
         if self.buffer.capacity() - self.buffer.len() < ROOM_MIN {
-            self.buffer.reserve(READ_BYTES);
+            let announced = if let At::Piece(left) = self.at { left } else { 0 };
+            self.buffer.reserve(announced.clamp(READ_BYTES, PIPE_BUFFER_MAX));
         }
     }
 

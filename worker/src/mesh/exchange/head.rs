@@ -7,7 +7,7 @@ use hyper::body::Body;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use prost::Message;
-use skep_runtime::HttpBody;
+use skep_runtime::{Forwarded, HttpBody};
 use skep_wire::pb::{MeshHead, MeshHeader};
 
 /// Writes the head of a request, with its length before it.
@@ -15,6 +15,7 @@ pub(super) fn put_request(request: &Request<HttpBody>, out: &mut BytesMut) {
     let head = MeshHead {
         method: request.method().to_string(),
         uri: request.uri().to_string(),
+        forwarded: request.extensions().get::<Forwarded>().is_some(),
         ..head(request.headers(), request.body())
     };
     put(&head, out);
@@ -58,6 +59,9 @@ pub(super) fn request(head: MeshHead, body: HttpBody) -> io::Result<Request<Http
     *request.method_mut() = Method::from_bytes(head.method.as_bytes()).map_err(odd)?;
     *request.uri_mut() = Uri::try_from(head.uri).map_err(odd)?;
     *request.headers_mut() = headers(head.headers)?;
+    if head.forwarded {
+        request.extensions_mut().insert(Forwarded);
+    }
     Ok(request)
 }
 

@@ -78,7 +78,7 @@ impl Links {
             Ok((way, true)) => Ok(Box::new(way)),
             Ok((_, false)) => Err(NetworkError::ConnectionRefused),
             Err(error) => {
-                tracing::debug!(%node, %addr, %error, "a node is not reached over TCP any more");
+                tracing::debug!(%node, %addr, %error, "the TCP link to a node closed");
                 if let Some(other) = self.0.nodes().get_mut(&node) {
                     other.around_until = None;
                 }
@@ -119,7 +119,7 @@ impl Links {
                 let met = tokio::time::timeout(CONNECT_TIMEOUT, accepting).await;
                 drop(permit);
                 let Ok(Ok((node, io))) = met else {
-                    return tracing::debug!(%peer, "not let into the mesh over TCP");
+                    return tracing::debug!(%peer, "rejected a mesh connection over TCP");
                 };
                 // One that was removed, or has too many, is let go.
                 let (Some(line), Ok(_room)) = (links.0.line(node), connections.try_acquire())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use skep_api::{DurationCounts, Durations, Id, Node};
@@ -69,8 +70,8 @@ impl Counted {
     /// A link is closed.
     pub(super) fn add(&mut self, link: &Link) {
         let stats = link.connection.stats();
-        self.sent += stats.udp_tx.bytes;
-        self.received += stats.udp_rx.bytes;
+        self.sent += stats.udp_tx.bytes + link.bulk_sent.load(Ordering::Relaxed);
+        self.received += stats.udp_rx.bytes + link.bulk_received.load(Ordering::Relaxed);
         self.lost += stats.path.lost_packets;
     }
 }
@@ -82,8 +83,8 @@ impl Other {
         let mut load = PeerLoad { calls, failures, sent, received, lost, round_trip: None };
         for link in &self.links {
             let stats = link.connection.stats();
-            load.sent += stats.udp_tx.bytes;
-            load.received += stats.udp_rx.bytes;
+            load.sent += stats.udp_tx.bytes + link.bulk_sent.load(Ordering::Relaxed);
+            load.received += stats.udp_rx.bytes + link.bulk_received.load(Ordering::Relaxed);
             load.lost += stats.path.lost_packets;
             load.round_trip = Some(stats.path.rtt);
         }

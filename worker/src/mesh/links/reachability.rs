@@ -10,6 +10,7 @@ use skep_wire::pb;
 
 use super::fallback::KNOCK_TIMEOUT;
 use super::{CONNECT_TIMEOUT, Links, Other};
+use crate::mesh::link::Path;
 use crate::mesh::message;
 use crate::mesh::tcp_fallback::{self, Lifeline};
 
@@ -29,10 +30,21 @@ impl Links {
     /// Tries the way from here to each of these nodes.
     pub(crate) async fn try_ways(&self, others: Vec<PeerNode>) -> Vec<pb::Way> {
         let tries = self.places(others).map(|(node, addr)| async move {
-            let kind = self.try_way(node, addr).await.into();
-            pb::Way { from: String::new(), to: node.to_string(), addr: addr.to_string(), kind }
+            let kind = self.try_way(node, addr).await;
+            let indirect = kind == pb::WayKind::WayNone && self.request_call_back(node).await;
+            let (to, addr) = (node.to_string(), addr.to_string());
+            pb::Way { from: String::new(), to, addr, kind: kind.into(), indirect }
         });
         stream::iter(tries).buffer_unordered(TRIES_MAX).collect().await
+    }
+
+    /// Whether each of these nodes accepts connections. TCP comes first, because it leaves no link open.
+    pub(crate) async fn probe(&self, others: Vec<PeerNode>) -> Vec<(PeerNode, bool)> {
+        let probes = self.places(others).map(|(node, addr)| async move {
+            let accepts = self.accepts_tcp(node, addr).await || self.dial(node, addr).await.is_ok();
+            (PeerNode { node, place: PeerPlace::At(addr) }, accepts)
+        });
+        stream::iter(probes).buffer_unordered(TRIES_MAX).collect().await
     }
 
     /// Tells these nodes that a manager is there.
@@ -59,17 +71,18 @@ impl Links {
     async fn try_way(&self, node: Id<Node>, addr: SocketAddr) -> pb::WayKind {
         // A link that the other node opened says nothing of this direction.
         let is_open = self.0.nodes().get(&node).is_some_and(|other| {
-            let mut links = other.links.iter();
+            let mut links = other.links.iter().filter(|link| link.path == Path::Direct);
             links.any(|link| link.is_open() && link.connection.side() == Side::Client)
         });
         if is_open || self.dial(node, addr).await.is_ok() {
             return pb::WayKind::WayUdp;
         }
+        if self.accepts_tcp(node, addr).await { pb::WayKind::WayTcp } else { pb::WayKind::WayNone }
+    }
+
+    async fn accepts_tcp(&self, node: Id<Node>, addr: SocketAddr) -> bool {
         let line = Lifeline::default();
         let connecting = tcp_fallback::connect((node, addr), &*self.0.passport, &line);
-        match tokio::time::timeout(KNOCK_TIMEOUT, connecting).await {
-            Ok(Ok(_)) => pb::WayKind::WayTcp,
-            _ => pb::WayKind::WayNone,
-        }
+        matches!(tokio::time::timeout(KNOCK_TIMEOUT, connecting).await, Ok(Ok(_)))
     }
 }

@@ -114,7 +114,7 @@ async fn a_handler_is_asked_for_a_page() {
 #[tokio::test]
 async fn a_server_is_asked_for_a_connection_where_it_listens() {
     let silent = patient(WorkloadKind::Command, "", &[]);
-    let listens_nowhere = Err("it listens at no port".to_owned());
+    let listens_nowhere = Err("it is not listening on any port".to_owned());
     assert_eq!(silent.ask(&Probe::Default).await, listens_nowhere);
     let _other = silent.member.listen(([127, 0, 0, 1], 5432).into()).expect("listens");
     assert_eq!(silent.ask(&Probe::Default).await, Ok(()));

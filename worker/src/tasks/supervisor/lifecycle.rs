@@ -8,6 +8,7 @@ use skep_runtime::Plan;
 use skep_worker_core::{Pressure, Run};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::storage::report_progress;
 use super::{Event, Prepared, Supervisor, check_health, health_of, prepare, refused};
 use crate::tasks::engine::Engine;
 use crate::tasks::health::Patient;
@@ -25,24 +26,30 @@ impl<E: Engine> Supervisor<E> {
         entry.seen.run = Run::Preparing;
         self.parts.volumes.hold(id, &task.grant.dirs);
         entry.held.clear();
-        entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+        entry.set_notice(self.parts.publisher.notice_for(task));
         let work = prepare(
             self.parts.engine.clone(),
             (self.parts.volumes.clone(), self.parts.binds.clone()),
             self.preparing.clone(),
             task.clone(),
             files,
-            self.wanted.extension(id).unwrap_or_default().volume_labels,
+            self.wanted.extension(id).unwrap_or_default(),
         );
         let sender = self.sender.clone();
+        let (engine, image) = (self.parts.engine.clone(), task.grant.image.clone());
         entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            let result = work.await;
+            let result = tokio::select! {
+                result = work => result,
+                never = report_progress(&*engine, (id, &image), &sender) => match never {},
+            };
             // The loop is gone only when the node stops.
             let _ = sender.send(Event::Prepared(id, result)).await;
         })));
     }
 
     pub(super) fn start(&mut self, id: Id<Task>) {
+        // Preparing applied the quotas from when it began.
+        self.update_quotas(id);
         let (Some(entry), Some(task)) = (self.tasks.get_mut(&id), self.wanted.task(id)) else {
             return;
         };
@@ -95,6 +102,14 @@ impl<E: Engine> Supervisor<E> {
                 self.parts.fabric.leave(id);
                 self.parts.volumes.release(id);
             }
+        }
+    }
+
+    /// Applies the current quotas of a task's tenant to its running processes.
+    pub(super) fn update_quotas(&self, id: Id<Task>) {
+        let grant = self.wanted.extension(id).ok().and_then(|extension| extension.tenant);
+        if let Some((tenants, grant)) = self.parts.engine.tenants().zip(grant) {
+            tenants.get(&grant);
         }
     }
 

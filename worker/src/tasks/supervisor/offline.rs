@@ -95,7 +95,9 @@ impl Keeper {
         let Some(writing) = &mut self.writing else { return };
         match writing.await {
             Ok(keep) => self.keep = Some(keep),
-            Err(panic) => tracing::error!(%panic, "nothing is kept for a start without managers"),
+            Err(panic) => {
+                tracing::error!(%panic, "assignments are not cached for an offline start")
+            }
         }
         self.writing = None;
         self.rest_until = Instant::now() + (self.began.elapsed() * REST_TIMES).max(REST_MIN);
@@ -109,7 +111,7 @@ impl Keeper {
         let Some(mut keep) = self.keep.take() else { return };
         self.writing = Some(tokio::task::spawn_blocking(move || {
             if let Err(error) = keep.write(&kept) {
-                tracing::warn!(%error, "this node can't keep what it would start by without managers");
+                tracing::warn!(%error, "cannot cache the assignments for an offline start");
             }
             keep
         }));
@@ -156,7 +158,7 @@ impl<E: Engine> Supervisor<E> {
         let Some(kept) = self.keeper.read().await else { return };
         tracing::warn!(
             heard_at = %kept.heard_at,
-            "no manager is in reach: this node goes by what it was told last"
+            "no manager is reachable; running the cached assignments"
         );
         self.keeper.judged.go_on_from(kept.stored_at);
         self.keeper.changed = true;

@@ -33,7 +33,7 @@ impl<E: Engine> Supervisor<E> {
             let held = entry.pressure.look(now, running.usage(), &task.grant.limits);
             if held != entry.held {
                 entry.held = held;
-                entry.set_notice(self.parts.publisher.trouble_of(&task.ports));
+                entry.set_notice(self.parts.publisher.notice_for(task));
                 changed.push(*id);
             }
         }

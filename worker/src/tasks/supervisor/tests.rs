@@ -231,7 +231,7 @@ async fn a_secret_that_did_not_come_rejects_the_task() {
     task.grant.files = vec![FileGrant { path: "/run/secrets/pw".to_owned(), mode: 0o400, source }];
     swarm.assign(vec![item(task.clone())]);
     let err = swarm.reaches(1, TaskState::Rejected).await.err;
-    assert!(err.contains("`/run/secrets/pw` did not come"), "{err}");
+    assert!(err.contains("`/run/secrets/pw` is missing"), "{err}");
 
     let secret = AssignmentItem::Secret(Id::from_u128(5), SecretBytes::new(b"hunter2".to_vec()));
     task.task = Id::from_u128(2);
@@ -472,7 +472,7 @@ async fn a_task_that_is_held_back_says_so_while_it_is() {
     swarm.assign(vec![wanted(1)]);
     swarm.reaches(1, TaskState::Running).await;
     swarm.run(0).is_full.store(true, Ordering::Relaxed);
-    let says = |r: &TaskReport| r.status.err.contains("writes more than its output takes");
+    let says = |r: &TaskReport| r.status.err.contains("its log rate limit");
     swarm.managers.told("what holds it back", |told| told.last().is_some_and(says)).await;
     swarm.run(0).is_full.store(false, Ordering::Relaxed);
     let free = |told: &[TaskReport]| told.last().is_some_and(|r| r.status.err.is_empty());

@@ -19,8 +19,9 @@ use crate::storage::volumes::Volumes;
 use crate::stores::NodeStores;
 use crate::telemetry::history::History;
 
-/// How many readings one node serves at once: each has files open.
-const READINGS_MAX: usize = 64;
+/// How many readings one node serves at once: all that the leader admits, so that tenants cannot
+/// crowd each other out.
+const READINGS_MAX: usize = 256 + 2048;
 /// How many volumes one message has: far below gRPC's 4 MiB.
 const VOLUMES_MAX: usize = 1000;
 
@@ -43,7 +44,8 @@ impl Kept {
         history: &History,
         stores: &Arc<NodeStores>,
     ) -> Self {
-        let (logs, volumes, history) = (logs.clone(), volumes.clone(), history.clone());
+        let history = history.clone().with_disk(volumes);
+        let (logs, volumes) = (logs.clone(), volumes.clone());
         Self { logs, volumes, links: links.cloned(), history, stores: stores.clone() }
     }
 }
@@ -62,7 +64,7 @@ pub(crate) async fn serve(
         }
         for pb::Subscription { id, request } in message.begin {
             if readings.len() >= READINGS_MAX {
-                tracing::warn!(id, "too many read this node's logs");
+                tracing::warn!(id, "too many concurrent log streams on this node");
                 continue;
             }
             let (kept, broker) = (kept.clone(), broker.clone());

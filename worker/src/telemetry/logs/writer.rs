@@ -76,7 +76,7 @@ impl TaskLog {
             state.file = None;
             state.lost += 1;
             if state.lost == 1 {
-                tracing::warn!(task = %self.task, %error, "the task's lines can't be written");
+                tracing::warn!(task = %self.task, %error, "cannot write the task's log");
             }
             return;
         }

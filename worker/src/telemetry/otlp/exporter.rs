@@ -182,7 +182,7 @@ impl Inner {
             };
             // The first failure is news; that it goes on is not.
             if failures == 0 {
-                tracing::warn!(signal, "the OpenTelemetry collector takes nothing: {why}");
+                tracing::warn!(signal, "cannot export to the OpenTelemetry collector: {why}");
             }
             if !is_passing || self.stop.is_cancelled() {
                 counts.dropped.fetch_add(count, Ordering::Relaxed);
@@ -215,8 +215,8 @@ impl Collector {
         let base = address.trim_end_matches('/').to_owned();
         let url = Url::parse(&base).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
         let url = url.filter(Url::has_host).ok_or_else(|| {
-            Error::invalid(format!("`{address}` is no address of an OpenTelemetry collector"))
-                .hint("give the one for OTLP over HTTP, as in `http://127.0.0.1:4318`")
+            Error::invalid(format!("`{address}` is not a valid OpenTelemetry collector address"))
+                .hint("use its OTLP/HTTP address, such as `http://127.0.0.1:4318`")
         })?;
         // An error says that somebody did it before, with the same provider: there is only one.
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -227,7 +227,7 @@ impl Collector {
             _ => builder,
         };
         let client = builder.build().map_err(|error| {
-            Error::internal(format!("the OpenTelemetry collector can't be asked: {error}"))
+            Error::internal(format!("cannot create the OpenTelemetry client: {error}"))
         })?;
         Ok(Self { client, base })
     }

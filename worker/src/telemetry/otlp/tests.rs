@@ -124,6 +124,6 @@ async fn what_a_collector_refuses_is_not_sent_again() {
 async fn an_address_that_is_none_is_refused_at_once() {
     for address in ["collector:4318", "udp://collector", "http://", ""] {
         let error = Exporter::start(address).expect_err(address);
-        assert!(error.message.contains("no address of an OpenTelemetry collector"), "{error}");
+        assert!(error.message.contains("not a valid OpenTelemetry collector"), "{error}");
     }
 }

@@ -151,7 +151,7 @@ fn addresses_of_a_network_are_checked_and_overlaps_are_named() {
             "127.1.0.0/16",
             "",
             "",
-            "ipam configuration: subnet 127.1.0.0/16 is in 127.0.0.0/8, which is no network's",
+            "ipam configuration: subnet 127.1.0.0/16 is in 127.0.0.0/8, which is reserved",
         ),
         ("10.1.0.0/24", "10.2.0.0/28", "", "ipam configuration: invalid range 10.2.0.0/28"),
         ("10.1.0.0/24", "", "10.1.0.255", "ipam configuration: invalid gateway 10.1.0.255"),
@@ -172,9 +172,9 @@ fn networks_that_only_dockers_hosts_have_are_refused_with_the_reason() {
     check(
         "svc web net=host\nsvc web net=bridge\nsvc web net=none",
         expect![[r#"
-            NotFound: network host not found: a component is never on the network of its node
-            NotFound: network bridge not found: nodes have no bridge, and components reach the world outside without one
-            NotFound: network none not found: a service that is to reach nothing is on an internal network, or has no egress
+            NotFound: network host not found: components cannot use the host network
+            NotFound: network bridge not found: nodes have no bridge network; components do not need one for egress
+            NotFound: network none not found: to isolate a service, use an internal network or deny its egress
         "#]],
     );
 }

@@ -33,7 +33,7 @@ fn behaviour_90_bad_values_are_refused_in_swarms_words() {
         ("env==x", r#"invalid environment variable: "=x""#),
         (
             "env=A={{.Nope}}",
-            "environment variable A: template `{{.Nope}}` names nothing that is known",
+            "environment variable A: template `{{.Nope}}` refers to an unknown field",
         ),
         ("replicas=2000000", "replicas must be between 0 and 1000000, got 2000000"),
         ("replicas=18446744073709551615", "Number of replicas must be non-negative"),

@@ -54,7 +54,7 @@ fn behaviour_110_there_is_one_swarm_and_its_settings_are_checked() {
     let fast = updated(|spec| spec.heartbeat_period = Duration::from_millis(1));
     assert_eq!(fast, refused("heartbeat period must be at least 10ms, got 1ms"));
     let pool = updated(|spec| spec.default_addr_pool = "10.9.0.0/16".to_owned());
-    let text = "the address pool is 10.0.0.0/8 with subnets of 24 bits, for good";
+    let text = "the address pool is 10.0.0.0/8 with subnets of 24 bits, and cannot be changed";
     assert_eq!(pool, refused(text));
     assert_eq!(
         message(admit_update_cluster(&Store::new().view(), 1, ClusterSpec::default(), &secret(9))),

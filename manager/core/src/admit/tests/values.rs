@@ -67,7 +67,7 @@ fn a_log_driver_that_no_node_has_is_refused() {
     assert_eq!(log("journald", "{{.Service.Name}}"), "admitted");
     assert_eq!(
         log("journald", "{{.Name}}"),
-        "InvalidArgument: log option `tag`: template `{{.Name}}` names nothing that is known"
+        "InvalidArgument: log option `tag`: template `{{.Name}}` refers to an unknown field"
     );
     assert_eq!(log("syslog", "x"), "InvalidArgument: log driver `syslog` is not known");
 }

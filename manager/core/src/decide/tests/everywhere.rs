@@ -112,7 +112,7 @@ fn check_global(view: &View, service: &Service) {
         let slot = Slot::Node(node.id);
         let live = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).count();
         let newest = view.newest_in(service.id, slot);
-        match door(service, node) {
+        match door(view, service, node) {
             Door::Open if live == 0 => {
                 // Swarm's policy decides about tasks that managers ended too.
                 let given_up = |task| ended_by_itself(task) || view.compat() == Compat::Swarm;

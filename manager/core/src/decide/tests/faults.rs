@@ -125,7 +125,7 @@ fn an_image_that_can_not_be_had_is_tried_again_no_faster_than_the_delay() {
             web.1 rejected n1 desired=shutdown "no such image"
             web.1 assigned n1 desired=ready
             --
-            wake in 5.0
+            wake in 10.0
         "#]],
     );
 }

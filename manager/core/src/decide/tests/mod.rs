@@ -2,6 +2,8 @@
 
 mod addresses;
 mod amid;
+mod autoscaling;
+mod edge;
 mod enforcer;
 mod everywhere;
 mod faults;
@@ -22,6 +24,7 @@ mod restarts;
 mod rollback;
 mod rolling;
 mod rotations;
+mod schedules;
 mod sleeping;
 mod updates;
 mod waiting;

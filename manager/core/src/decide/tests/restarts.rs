@@ -301,7 +301,7 @@ fn a_task_that_fails_while_it_is_held_waits_for_its_own_moment() {
             web.1 rejected n1 desired=shutdown "no such image"
             web.1 assigned n1 desired=ready
             --
-            wake in 5.0
+            wake in 10.0
         "#]],
     );
 }

@@ -144,7 +144,7 @@ fn a_service_goes_back_to_any_spec_that_it_kept() {
         expect![[r#"
             web: web:2 web:3 web:4 web:5, before: web:4
             web: web:3 web:4 web:5 web:2, before: web:5
-            NotFound: service web has no spec of version 4711: it has 9, 15, 21
+            NotFound: service web has no spec of version 4711: it has 9, 16, 23
             web: rollback_started 1 "manually requested rollback", watching the new tasks for failures for 5.0
         "#]],
     );

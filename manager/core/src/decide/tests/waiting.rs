@@ -174,7 +174,7 @@ fn a_task_says_what_its_service_waits_for() {
     let view = cluster.view();
     let lines = explain_task(&view, &cluster.find("web.1"), cluster.now);
     expect![
-        "waits for db to be healthy, and for cache, which there is not, and for job to complete"
+        "waits for db to be healthy, and for cache, which does not exist, and for job to complete"
     ]
     .assert_eq(&lines.join("\n"));
     drop(view);

@@ -1,0 +1,200 @@
+//! TLS certificates of routes: how managers store them and nodes receive them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use zeroize::ZeroizeOnDrop;
+
+use crate::{Error, Id, Record, Result, Secret, Time};
+
+/// Where a certificate came from.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum CertificateSource {
+    /// The swarm's local CA.
+    #[default]
+    Local,
+    /// The ACME server with this directory URL.
+    Acme(String),
+    /// The secret with this id.
+    Secret(String),
+}
+
+impl CertificateSource {
+    /// `local`, `acme` or `secret`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Acme(_) => "acme",
+            Self::Secret(_) => "secret",
+        }
+    }
+}
+
+/// Text that contains a private key. It is never printed, and is overwritten when dropped.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, ZeroizeOnDrop)]
+pub struct KeyText(pub String);
+
+impl fmt::Debug for KeyText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "KeyText({} bytes)", self.0.len())
+    }
+}
+
+/// The certificate that nodes serve for a host. Its record's key is the host.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RouteCertificate {
+    /// The host as its routes name it, which may be a wildcard.
+    pub host: String,
+    /// Where it came from.
+    pub source: CertificateSource,
+    /// The issuer's name, for display.
+    pub issuer: String,
+    /// The start of its validity, in seconds since 1970.
+    pub not_before: u64,
+    /// The end of its validity, in seconds since 1970.
+    pub not_after: u64,
+    /// The chain and the private key in PEM.
+    pub pem: KeyText,
+    /// The response to the pending HTTP-01 challenge: `TOKEN.THUMBPRINT`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub challenge: Option<String>,
+}
+
+impl Record for RouteCertificate {
+    const KIND: &'static str = "certificate";
+}
+
+impl RouteCertificate {
+    /// Nodes receive the certificates as JSON arrays in this many secret items. One item would be
+    /// sent again for each renewal, and an item per host would lock a memory page for each.
+    pub const SHARDS: usize = 64;
+
+    /// The shard that carries the certificate of `host`. Managers and workers must agree on it.
+    pub fn shard(host: &str) -> usize {
+        host.bytes().fold(0, |sum, byte| (sum * 37 + usize::from(byte)) % Self::SHARDS)
+    }
+
+    /// The id of the secret item that carries a shard.
+    pub fn shard_id(shard: usize) -> Id<Secret> {
+        Id::from_u128(u128::from_be_bytes(*b"\0\0\0certificates\0") + shard as u128)
+    }
+}
+
+/// The state of a host's certificate, for display.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct CertificateStatus {
+    /// `acme`, `secret` or `local`; empty while the host has no certificate.
+    pub source: String,
+    /// The issuer's name.
+    pub issuer: String,
+    /// When it expires.
+    pub expires_at: Option<Time>,
+    /// When the swarm next tries to replace it.
+    pub renews_at: Option<Time>,
+    /// Why the wanted certificate could not be obtained; empty if nothing failed.
+    pub error: String,
+}
+
+/// How a swarm orders certificates.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AcmeSettings {
+    /// The server's directory URL. ACME is off while it is empty.
+    pub directory: String,
+    /// The account's contact address, if any.
+    pub email: String,
+    /// Root certificates in PEM that the server is verified against, instead of the system's.
+    pub ca: String,
+}
+
+impl AcmeSettings {
+    /// Room for a few dozen roots; the settings are decoded for every grant.
+    const VALUE_BYTES_MAX: usize = 64 << 10;
+
+    /// Whether nothing is set.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<()> {
+        if value.len() > Self::VALUE_BYTES_MAX {
+            return Err(Error::invalid(format!("{name} must be at most 64 KiB")));
+        }
+        let invalid = |rule| Error::invalid(format!("{name} must be {rule}, got `{value}`"));
+        let is_word = |text: &str| {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~:/[]%+=?&'".contains(c);
+            !text.is_empty() && !text.starts_with(['/', ':']) && text.chars().all(is_plain)
+        };
+        match name {
+            "acme-directory" => {
+                self.directory = match value {
+                    "" | "off" => "",
+                    "letsencrypt" => "https://acme-v02.api.letsencrypt.org/directory",
+                    "letsencrypt-staging" => {
+                        "https://acme-staging-v02.api.letsencrypt.org/directory"
+                    }
+                    url if url.strip_prefix("https://").is_some_and(is_word) => url,
+                    _ => {
+                        return Err(invalid(
+                            "an https:// URL, `letsencrypt`, `letsencrypt-staging` or `off`",
+                        ));
+                    }
+                }
+                .to_owned();
+            }
+            "acme-email" => {
+                let parts = value.split_once('@');
+                if !value.is_empty() && !parts.is_some_and(|(a, b)| is_word(a) && is_word(b)) {
+                    return Err(invalid("one address such as admin@example.com"));
+                }
+                self.email = value.to_owned();
+            }
+            _ => {
+                // Every user of the swarm can read the settings.
+                let is_pem = value.contains("-----BEGIN CERTIFICATE-----");
+                if !value.is_empty() && (!is_pem || value.contains("PRIVATE KEY")) {
+                    return Err(Error::invalid(format!(
+                        "{name} must contain certificates in PEM format and no private key"
+                    )));
+                }
+                self.ca = value.to_owned();
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = (String, String)> {
+        [("acme-directory", &self.directory), ("acme-email", &self.email), ("acme-ca", &self.ca)]
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_acme_settings_change_nothing() {
+        let mut settings = AcmeSettings::default();
+        for (name, value) in [
+            ("acme-directory", "http://ca.test/dir"),
+            ("acme-directory", "https://"),
+            ("acme-directory", "https://user:password@ca.test/"),
+            ("acme-directory", "https://ca.test/a b"),
+            ("acme-email", "admin"),
+            ("acme-email", "a@b.test,c@d.test"),
+            ("acme-ca", "text"),
+            ("acme-ca", "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----"),
+        ] {
+            assert!(settings.set(name, value).is_err(), "{value}");
+        }
+        assert!(settings.is_empty());
+    }
+}

@@ -1,0 +1,46 @@
+//! How a service recovers from failures: crash-loop back-off, and staying on a disconnected node.
+
+use std::time::Duration;
+
+use crate::{RestartPolicy, ServiceSpec};
+
+impl RestartPolicy {
+    /// The service label that marks a delay as stated although it equals the default. It lacks the
+    /// `skep.` prefix because older managers refuse unknown options.
+    pub const FIXED_DELAY_LABEL: &'static str = "io.skep.fixed-restart-delay";
+    /// The longest back-off. It limits a crash loop to 144 restarts a day, which spares flash.
+    pub const BACKOFF_MAX: Duration = Duration::from_secs(600);
+
+    /// Whether the delay equals the default, which is the only delay that backs off.
+    pub fn has_default_delay(&self) -> bool {
+        self.delay == Self::default().delay
+    }
+
+    /// The delay after a run that was delayed by `previous` and lasted for `ran`. It doubles until
+    /// starts are [`Self::BACKOFF_MAX`] apart, so a run of that length resets it.
+    pub fn backoff(&self, previous: Duration, ran: Duration) -> Duration {
+        previous.saturating_mul(2).min(Self::BACKOFF_MAX.saturating_sub(ran)).max(self.delay)
+    }
+}
+
+impl ServiceSpec {
+    /// Whether the service leaves its restart delay to Skep.
+    pub fn backs_off(&self) -> bool {
+        self.task.restart.has_default_delay()
+            && self.labels.get(RestartPolicy::FIXED_DELAY_LABEL).is_none_or(|v| v == "false")
+    }
+
+    /// Records that the user stated the spec's restart delay.
+    pub fn fix_restart_delay(&mut self) {
+        if self.task.restart.has_default_delay() {
+            self.labels.insert(RestartPolicy::FIXED_DELAY_LABEL.to_owned(), "true".to_owned());
+        } else {
+            self.labels.remove(RestartPolicy::FIXED_DELAY_LABEL);
+        }
+    }
+
+    /// `skep.stay_on_disconnect`: whether running tasks keep their slots while their node is down.
+    pub fn stays_on_disconnect(&self) -> bool {
+        self.labels.get("skep.stay_on_disconnect").is_some_and(|value| value == "true")
+    }
+}

@@ -1,0 +1,134 @@
+//! How routes reach nodes: two config items per service, the same for every node.
+//!
+//! [`ServiceRoutes`] changes with the service's label and [`RouteBackend`] with its tasks, so a task
+//! change neither resends nor rebuilds any route. The lower half of an item's id, by which ids sort,
+//! is a tag, so a node finds the items by range.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::RouteSpec;
+use crate::{
+    AssignmentItem, Balance, Config, Id, Node, PortRoute, Protocol, RoutedTask, Service, Sleeps,
+    Task, WorkloadKind,
+};
+
+/// Generated ids have the top bit of their lower half clear.
+const ROUTES_TAG: u64 = u64::from_be_bytes(*b"\xffroutes\0");
+const BACKEND_TAG: u64 = u64::from_be_bytes(*b"\xffbackend");
+
+/// The routes of one service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ServiceRoutes {
+    /// The service.
+    pub service: Id<Service>,
+    /// Its routes.
+    pub routes: Vec<RouteSpec>,
+}
+
+/// The tasks behind a service's routes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteBackend {
+    /// Whether a request can start a task while there is none.
+    pub scales_to_zero: bool,
+    service: Id<Service>,
+    name: String,
+    is_handler: bool,
+    round_robin: bool,
+    wait: Duration,
+    idle: Option<Duration>,
+    tasks: Vec<(Id<Task>, Id<Node>)>,
+}
+
+impl ServiceRoutes {
+    /// The ids of all such items.
+    pub const IDS: RangeInclusive<Id<Config>> = ids(ROUTES_TAG);
+
+    /// The `routes` of `service`.
+    pub fn new(service: Id<Service>, routes: Vec<RouteSpec>) -> Self {
+        Self { service, routes }
+    }
+
+    /// The id of the item for `service`.
+    pub fn id(service: Id<Service>) -> Id<Config> {
+        tagged(service, ROUTES_TAG)
+    }
+
+    /// The item that carries this as JSON.
+    pub fn to_item(&self) -> AssignmentItem {
+        item(Self::id(self.service), self)
+    }
+}
+
+impl RouteBackend {
+    /// The ids of all such items.
+    pub const IDS: RangeInclusive<Id<Config>> = ids(BACKEND_TAG);
+
+    /// The id of the item for `service`.
+    pub fn id(service: Id<Service>) -> Id<Config> {
+        tagged(service, BACKEND_TAG)
+    }
+
+    /// The item that carries this as JSON.
+    pub fn to_item(&self) -> AssignmentItem {
+        item(Self::id(self.service), self)
+    }
+
+    /// The node of each task.
+    pub fn nodes(&self) -> impl Iterator<Item = Id<Node>> {
+        self.tasks.iter().map(|(_, node)| *node)
+    }
+}
+
+impl From<PortRoute> for RouteBackend {
+    fn from(port: PortRoute) -> Self {
+        Self {
+            scales_to_zero: false,
+            service: port.service,
+            name: port.name,
+            is_handler: port.kind == Some(WorkloadKind::Http),
+            round_robin: port.balance == Balance::RoundRobin,
+            wait: port.wait,
+            idle: port.sleeps.map(|sleeps| sleeps.idle),
+            tasks: port.tasks.iter().map(|task| (task.task, task.node)).collect(),
+        }
+    }
+}
+
+/// Nodes balance a backend like a published port with the number 0.
+impl From<RouteBackend> for PortRoute {
+    fn from(backend: RouteBackend) -> Self {
+        let RouteBackend { service, name, is_handler, round_robin, wait, idle, tasks, .. } =
+            backend;
+        Self {
+            published: 0,
+            protocol: Protocol::Tcp,
+            target: 0,
+            service,
+            name,
+            kind: is_handler.then_some(WorkloadKind::Http),
+            balance: if round_robin { Balance::RoundRobin } else { Balance::LeastLoaded },
+            wait,
+            proxy_protocol: false,
+            sleeps: idle.map(|idle| Sleeps { idle, wait }),
+            tasks: tasks.into_iter().map(|(task, node)| RoutedTask { task, node }).collect(),
+        }
+    }
+}
+
+const fn ids(tag: u64) -> RangeInclusive<Id<Config>> {
+    Id::from_u128(tag as u128)..=Id::from_u128((u128::MAX << 64) | tag as u128)
+}
+
+fn tagged(service: Id<Service>, tag: u64) -> Id<Config> {
+    let folded = service.as_u128() ^ (service.as_u128() >> 64);
+    Id::from_u128((folded << 64) | u128::from(tag))
+}
+
+fn item(id: Id<Config>, value: &impl Serialize) -> AssignmentItem {
+    AssignmentItem::Config(id, Arc::new(serde_json::to_vec(value).expect("there are no maps")))
+}

@@ -1,0 +1,181 @@
+//! Parses and validates the label `skep.routes`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+
+use super::{RateLimit, RouteSpec, RouteTls, normalize_url_path};
+use crate::{Bytes, Error, Result, ServiceOption, excerpt, parse_duration};
+
+/// The limits of DNS.
+const HOST_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
+/// Enough for a canary with a hundredth of a percent.
+const WEIGHT_MAX: u32 = 10_000;
+/// Nodes count in memory, so a longer period would not be enforced reliably.
+const RATE_PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
+
+pub(super) fn list(text: &str) -> Result<Vec<RouteSpec>> {
+    let text = text.trim();
+    let routes: Vec<RouteSpec> = if text.starts_with(['[', '{']) {
+        let rule = r#"JSON such as `[{"host": "example.com", "port": 8080}]`"#;
+        match serde_json::from_str(text).map_err(|_| refused("the long form", text, rule))? {
+            Value::Array(entries) => entries.iter().map(entry).collect::<Result<_>>()?,
+            single => vec![entry(&single)?],
+        }
+    } else if text.is_empty() {
+        Vec::new()
+    } else {
+        text.split(',').map(short).collect::<Result<_>>()?
+    };
+    let mut seen = BTreeSet::new();
+    if let Some(twice) = routes.iter().find(|route| !seen.insert((&route.host, &route.path))) {
+        return Err(refused("route", &twice.to_string(), "listed only once"));
+    }
+    Ok(routes)
+}
+
+fn entry(value: &Value) -> Result<RouteSpec> {
+    match value {
+        Value::String(text) => short(text),
+        Value::Object(fields) => long(fields),
+        other => Err(refused("route", &other.to_string(), "`HOST[/PATH]` or a mapping")),
+    }
+}
+
+fn short(text: &str) -> Result<RouteSpec> {
+    let text = text.trim();
+    let (name, prefix) = text.split_at(text.find('/').unwrap_or(text.len()));
+    if name.contains(':') {
+        return Err(refused("route", text, "`HOST[/PATH]`, without a scheme or a port")
+            .hint("to set the service's port, write `{host: example.com, port: 8080}`"));
+    }
+    Ok(RouteSpec { host: host(name)?, path: path(prefix)?, ..RouteSpec::default() })
+}
+
+fn long(fields: &Map<String, Value>) -> Result<RouteSpec> {
+    let Some(Value::String(host)) = fields.get("host") else {
+        let written = Value::Object(fields.clone()).to_string();
+        return Err(refused("route", &written, "a mapping with a `host`"));
+    };
+    let mut route = short(host)?;
+    for (key, value) in fields {
+        // Interpolated numbers and booleans are strings.
+        let text = ServiceOption::label_value(value);
+        let invalid = |rule: &str| refused(key, &text, rule);
+        match key.as_str() {
+            "host" => {}
+            "path" if route.path.is_empty() => route.path = path(&text)?,
+            "path" => return Err(invalid("left out when `host` includes a path")),
+            "port" => {
+                let port = text.parse().ok().filter(|port| *port > 0);
+                route.port = Some(port.ok_or_else(|| invalid("between 1 and 65535"))?);
+            }
+            "strip_prefix" => {
+                route.strip_prefix = text.parse().map_err(|_| invalid("`true` or `false`"))?;
+            }
+            "weight" => {
+                let weight = text.parse().ok().filter(|weight| *weight <= WEIGHT_MAX);
+                let rule = format!("a whole number between 0 and {WEIGHT_MAX}");
+                route.weight = Some(weight.ok_or_else(|| invalid(&rule))?);
+            }
+            "max_body" => {
+                let size = text.parse::<Bytes>().ok().map(|size| size.0).filter(|size| *size > 0);
+                let rule = "a size above zero, such as `10MB`";
+                route.max_body_bytes = Some(size.ok_or_else(|| invalid(rule))?);
+            }
+            "rate_limit" => {
+                let rule = "like `100/s` or `20/5m`, above zero and with a period of at most 24h";
+                route.rate_limit = Some(rate(&text).ok_or_else(|| invalid(rule))?);
+            }
+            "tls" => {
+                let rule = "`auto`, `acme`, `local`, `off` or `{secret: NAME}`";
+                route.tls = tls(value).ok_or_else(|| invalid(rule))?;
+            }
+            _ => {
+                let rule = "host, path, port, strip_prefix, weight, max_body, rate_limit or tls";
+                return Err(refused("key", key, rule));
+            }
+        }
+    }
+    Ok(route)
+}
+
+fn host(text: &str) -> Result<String> {
+    if !text.is_ascii() {
+        return Err(refused("host", text, "ASCII").hint("write it in Punycode, with `xn--`"));
+    }
+    let host = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+    let is_label = |label: &str| {
+        (1..=LABEL_BYTES_MAX).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let domain = host.strip_prefix("*.").unwrap_or(&host);
+    if host.len() > HOST_BYTES_MAX || !domain.split('.').all(is_label) {
+        let rule = "a DNS name such as `shop.example.com` or `*.example.com`";
+        return Err(refused("host", text, rule));
+    }
+    if domain.rsplit('.').take(1).flat_map(str::bytes).all(|byte| byte.is_ascii_digit()) {
+        return Err(refused("host", text, "a DNS name, not an IP address")
+            .hint("to reach a service by address, publish a port"));
+    }
+    Ok(host)
+}
+
+fn path(text: &str) -> Result<String> {
+    let is_allowed =
+        |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()+;=:@".contains(&byte);
+    let is_escape =
+        |rest: &str| rest.get(..2).is_some_and(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
+    if text.len() > RouteSpec::PATH_BYTES_MAX {
+        return Err(refused(
+            "path",
+            text,
+            &format!("at most {} bytes long", RouteSpec::PATH_BYTES_MAX),
+        ));
+    }
+    let prefix = text.strip_suffix('/').unwrap_or(text);
+    let is_valid = (prefix.is_empty() || prefix.starts_with('/'))
+        && prefix.bytes().all(is_allowed)
+        && prefix.split('%').skip(1).all(is_escape)
+        && prefix
+            .split('/')
+            .skip(1)
+            .all(|segment| normalize_url_path(&format!("/{segment}")) != "/");
+    if !is_valid {
+        return Err(refused("path", text, "a prefix such as `/api/v1`").hint(
+            "a prefix covers everything below it, without `*`; percent-encode special characters",
+        ));
+    }
+    Ok(normalize_url_path(prefix).into_owned())
+}
+
+fn rate(text: &str) -> Option<RateLimit> {
+    let (requests, period) = text.split_once('/').unwrap_or((text, "s"));
+    let period = match period.trim() {
+        unit @ ("s" | "m" | "h") => parse_duration(&format!("1{unit}")),
+        period => parse_duration(period),
+    };
+    Some(RateLimit {
+        requests: requests.trim().parse().ok().filter(|requests| *requests > 0)?,
+        period: period.ok().filter(|period| !period.is_zero() && *period <= RATE_PERIOD_MAX)?,
+    })
+}
+
+fn tls(value: &Value) -> Option<RouteTls> {
+    match ServiceOption::label_value(value).as_str() {
+        "true" => Some(RouteTls::Auto),
+        "false" => Some(RouteTls::Off),
+        _ => {
+            let tls = serde_json::from_value(value.clone()).ok();
+            tls.filter(|tls| *tls != RouteTls::Secret(String::new()))
+        }
+    }
+}
+
+fn refused(subject: &str, value: &str, rule: &str) -> Error {
+    let label = RouteSpec::LABEL;
+    Error::invalid(format!("label {label}: {subject} `{}` must be {rule}", excerpt(value)))
+}

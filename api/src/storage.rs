@@ -1,0 +1,90 @@
+//! What nodes are told about the owners of the images, volumes and stores on their disks.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Config, Id, Quota, Record, StoreRecord, Tenant};
+
+/// How a node stores the image and the volumes of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StorageGrant {
+    /// The stack that owns the volumes which the task creates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
+    /// The digests of the service's earlier images, most recent first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub previous_images: Vec<String>,
+    /// The tenant that owns the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<TenantStorage>,
+}
+
+/// A tenant as the owner of data on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TenantStorage {
+    /// The tenant's id. A later tenant of the same name has another.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Its disk quota; `u64::MAX` if it has none.
+    pub disk_bytes: u64,
+    /// The registries that it may use. If empty, those in the daemon's configuration.
+    pub registries: Vec<String>,
+}
+
+impl Tenant {
+    /// The tenant as the owner of data on nodes.
+    pub fn storage(&self) -> TenantStorage {
+        TenantStorage {
+            id: self.id.clone(),
+            name: self.name.clone(),
+            disk_bytes: self.quotas.limit(Quota::Disk).unwrap_or(u64::MAX),
+            registries: self.policy.registries.clone(),
+        }
+    }
+}
+
+/// The removed tenants whose data may still be on some node, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Tombstones(pub Vec<Tombstone>);
+
+/// Tells nodes to delete the data of a removed tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Tombstone {
+    /// The tenant's id.
+    pub tenant: String,
+    /// The stacks that it owned at its removal.
+    pub stacks: Vec<String>,
+    /// The stores of those stacks.
+    pub stores: Vec<Id<StoreRecord>>,
+    /// The time of its removal, in seconds since 1970.
+    pub removed_secs: u64,
+}
+
+impl Tombstones {
+    /// The key of the swarm's one record.
+    pub const KEY: &'static str = "tenants";
+    /// The id of the config item that carries the record's JSON to nodes.
+    pub const ID: Id<Config> = Id::from_u128(u128::from_be_bytes(*b"\0\0\0\0\0\0tombstones"));
+}
+
+impl Record for Tombstones {
+    const KIND: &'static str = "tombstones";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_of_tombstones_is_stable() {
+        let stored = r#"[{"tenant":"t1","stacks":["shop"],"stores":[],"removed_secs":7}]"#;
+        let parsed: Tombstones = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&parsed).unwrap(), stored);
+    }
+}

@@ -1,0 +1,56 @@
+//! The daemon's settings for joining a swarm, and for its addresses there.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde::Deserialize;
+use skep_api::SecretBytes;
+use skep_node::NodeOptions;
+
+use super::Settings;
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct JoinFlags {
+    /// Manager to join if this node is not in a swarm, retrying until it is reachable
+    #[arg(long, value_name = "HOST[:PORT]")]
+    join: Vec<String>,
+    /// Token for --join; prefer the config file, because other users can see a command line
+    #[arg(long, value_name = "TOKEN")]
+    join_token: Option<String>,
+    /// File that contains the token for --join
+    #[arg(long, value_name = "FILE")]
+    join_token_file: Option<PathBuf>,
+    /// IP address, interface or DNS name to advertise to other nodes
+    #[arg(long, value_name = "IP|IF|NAME[:PORT]")]
+    advertise_addr: Option<String>,
+    /// Listen address for swarm traffic (default 0.0.0.0:2377)
+    #[arg(long, value_name = "IP|IF[:PORT]")]
+    listen_addr: Option<String>,
+}
+
+/// The value of `join` in a config file.
+#[derive(Debug, Deserialize)]
+#[serde(untagged, expecting = "`join` must be a manager's address or a list of them")]
+pub(super) enum Managers {
+    One(String),
+    Many(Vec<String>),
+}
+
+impl JoinFlags {
+    pub(super) fn apply(self, file: &Settings, options: &mut NodeOptions) {
+        options.join = self.join;
+        match &file.join {
+            Some(Managers::One(addr)) => options.join.push(addr.clone()),
+            Some(Managers::Many(addrs)) => options.join.extend_from_slice(addrs),
+            None => {}
+        }
+        let (token, token_file) = match (self.join_token, self.join_token_file) {
+            (None, None) => (file.join_token.clone(), file.join_token_file.clone()),
+            flags => flags,
+        };
+        options.join_token = token.map(|token| SecretBytes::new(token.into_bytes()));
+        options.join_token_file = token_file;
+        options.advertise_addr = self.advertise_addr.or_else(|| file.advertise_addr.clone());
+        options.listen_addr = self.listen_addr.or_else(|| file.listen_addr.clone());
+    }
+}

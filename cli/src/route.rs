@@ -1,0 +1,98 @@
+//! `skep route`: the host names and paths at which nodes serve services.
+
+use skep_api::Time;
+use skep_wire::pb;
+
+use crate::args::{self, ListArgs};
+use crate::client::Client;
+use crate::error::CliResult;
+use crate::filter;
+use crate::out::{self, Column, List, row};
+
+const COLUMNS: &[Column] = &[
+    ("Route", "ROUTE"),
+    ("Service", "SERVICE"),
+    ("Weight", "WEIGHT"),
+    ("Tasks", "TASKS"),
+    ("Certificate", "CERTIFICATE"),
+    ("Expires", "EXPIRES"),
+    ("Status", "STATUS"),
+    ("Error", "ERROR"),
+];
+const FURTHER: &[Column] = &[
+    ("Host", "HOST"),
+    ("Path", "PATH"),
+    ("Port", "PORT"),
+    ("Stack", "STACK"),
+    ("Issuer", "ISSUER"),
+    ("Renews", "RENEWS"),
+];
+
+pub(crate) async fn run(client: &Client, verb: args::Route) -> CliResult<()> {
+    match verb {
+        args::Route::Ls(args) => ls(client, &args).await,
+        args::Route::Ca => {
+            let root = client.certificates().get_local_ca(pb::GetLocalCaRequest {}).await?;
+            root.get_ref().pem.lines().try_for_each(out::line)
+        }
+        args::Route::Renew { host } => {
+            client.certificates().renew_certificate(pb::RenewCertificateRequest { host }).await?;
+            out::line("Renewal requested. `skep route ls` shows the result.")
+        }
+    }
+}
+
+async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
+    let filters = filter::pairs(&args.filters, &["host", "service", "stack", "status"])?;
+    let matches = |route: &pb::RouteStatus, key: &str, value: &str| match key {
+        "host" => route.host.eq_ignore_ascii_case(value),
+        "service" => route.service_name == value || route.service_id == value,
+        "stack" => route.stack == value,
+        _ => status(route).eq_ignore_ascii_case(value),
+    };
+    let mut batches = client.routes().list_routes(pb::ListRoutesRequest {}).await?.into_inner();
+    let mut routes = Vec::new();
+    while let Some(batch) = batches.message().await? {
+        routes.extend(batch.routes);
+    }
+    // As in Docker, filters with the same key are alternatives.
+    for (wanted, _) in &filters {
+        routes.retain(|route| {
+            filters.iter().any(|(key, value)| key == wanted && matches(route, key, value))
+        });
+    }
+    let time = |ns: Option<u64>| text(ns.map(|ns| Time::from_secs(ns / 1_000_000_000)));
+    let rows = routes.into_iter().map(|route| {
+        row([
+            ("Route", format!("{}{}", route.host, route.path).into()),
+            ("Status", status(&route).into()),
+            ("Service", route.service_name.into()),
+            ("Weight", text(route.weight).into()),
+            ("Tasks", route.tasks.to_string().into()),
+            ("Certificate", route.certificate.into()),
+            ("Expires", time(route.certificate_expires_ns).into()),
+            ("Error", route.errors.join("; ").into()),
+            ("Host", route.host.into()),
+            ("Path", route.path.into()),
+            ("Port", text(route.port).into()),
+            ("Stack", route.stack.into()),
+            ("Issuer", route.certificate_issuer.into()),
+            ("Renews", time(route.certificate_renews_ns).into()),
+        ])
+    });
+    let list =
+        List { columns: COLUMNS, further: FURTHER, quiet_key: "Route", rows: rows.collect() };
+    list.print(args.format.as_deref(), args.quiet)
+}
+
+fn status(route: &pb::RouteStatus) -> &'static str {
+    match (route.errors.is_empty(), route.asleep) {
+        (false, _) => "Failing",
+        (true, true) => "Asleep",
+        (true, false) => "Ready",
+    }
+}
+
+fn text(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}

@@ -1,0 +1,173 @@
+//! The tenants that brought images into the store.
+//!
+//! An empty file `owners/TENANT/DIGEST` is a *claim*. It charges the image to the tenant's disk
+//! quota, and has it deleted when the tenant is removed. It grants no access: managers decide that.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use skep_api::{Digest, Quota, TenantStorage};
+use tokio::sync::OwnedMutexGuard;
+
+use super::tidy::{age, is_loaded};
+use super::{ImageStore, Inner, Job, Pruned, lock, on_files};
+use crate::ImageError;
+use crate::blobs::digest_of;
+use crate::index::Key;
+
+/// The least that an image is charged, because the entries of the index are limited too.
+const CHARGE_MIN: u64 = 1 << 20;
+/// A claim this recent is kept: its deployment may still be under way.
+const RECENT: Duration = Duration::from_secs(30);
+/// An image that is still in use this long after its tenant's removal has another user.
+const REMOVAL_TIME_MAX: Duration = Duration::from_secs(3600);
+
+impl ImageStore {
+    /// The same store, acting for a tenant. It contacts only the tenant's registries, does not use
+    /// the daemon's logins, and charges what it loads and pulls to the tenant.
+    pub fn for_tenant(&self, tenant: &TenantStorage) -> Self {
+        let settings = self.inner.settings.restricted(&tenant.registries);
+        let (shared, tenant) = (self.inner.shared.clone(), Some(tenant.clone()));
+        Self { inner: Arc::new(Inner { shared, settings, tenant }) }
+    }
+
+    /// Records that the tenant uses an image that is here.
+    pub async fn claim(&self, image: Digest) -> Result<(), ImageError> {
+        on_files(&self.inner, move |inner| inner.claim(image)).await
+    }
+
+    /// Whether the tenant with this id loaded, pulled or ran an image here.
+    pub fn is_claimed(&self, tenant: &str, image: &Digest) -> bool {
+        self.inner.claims_directory(tenant).join(image.hex()).exists()
+    }
+
+    /// Once the tenant uses half of its quota, withdraws its claims on images that are not `needed`.
+    /// Deletes those that no one else claims, unless they are `in_use`.
+    pub async fn make_room(
+        &self,
+        needed: BTreeSet<Digest>,
+        in_use: BTreeSet<Digest>,
+    ) -> Result<Pruned, ImageError> {
+        on_files(&self.inner, move |inner| {
+            let tenant = inner.tenant.as_ref();
+            let Some(tenant) = tenant.filter(|of| inner.charged(of, None) > of.disk_bytes / 2)
+            else {
+                return Ok(Pruned::default());
+            };
+            let mut claims = claims(&inner.claims_directory(&tenant.id));
+            claims.retain(|(image, path)| !needed.contains(image) && age(path) > RECENT);
+            inner.withdraw(claims, &in_use)
+        })
+        .await
+    }
+
+    /// Marks the images of a removed tenant for [`Self::remove_abandoned`].
+    pub fn abandon(&self, tenant: &str) {
+        let directory = self.inner.claims_directory(tenant);
+        if directory.exists() {
+            lock(&self.inner.abandoned).entry(directory).or_insert_with(Instant::now);
+        }
+    }
+
+    /// Whether a removed tenant still has images here.
+    pub fn has_abandoned(&self) -> bool {
+        !lock(&self.inner.abandoned).is_empty()
+    }
+
+    /// Deletes the images of removed tenants. One that is `in_use` waits for a later call.
+    pub async fn remove_abandoned(&self, in_use: BTreeSet<Digest>) -> Result<Pruned, ImageError> {
+        on_files(&self.inner, move |inner| {
+            let (abandoned, mut due) = (lock(&inner.abandoned).clone(), Vec::new());
+            for (directory, since) in abandoned {
+                let is_late = since.elapsed() > REMOVAL_TIME_MAX;
+                let claims = claims(&directory).into_iter();
+                due.extend(claims.filter(|(image, _)| is_late || !in_use.contains(image)));
+            }
+            let pruned = inner.withdraw(due, &in_use)?;
+            lock(&inner.abandoned).retain(|directory, _| fs::remove_dir(directory).is_err());
+            Ok(pruned)
+        })
+        .await
+    }
+}
+
+impl Inner {
+    /// Blocks.
+    pub(super) fn claim(&self, image: Digest) -> Result<(), ImageError> {
+        let Some(tenant) = &self.tenant else { return Ok(()) };
+        let directory = self.claims_directory(&tenant.id);
+        let path = directory.join(image.hex());
+        if path.exists() {
+            return Ok(());
+        }
+        let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, ""));
+        written.map_err(ImageError::io("write", path))
+    }
+
+    /// A tenant adds one image at a time, so that its quota holds.
+    pub(super) async fn tenant_turn(&self) -> Option<OwnedMutexGuard<Option<Digest>>> {
+        Some(self.flight(Job::Tenant(self.tenant.as_ref()?.id.clone())).lock_owned().await)
+    }
+
+    /// The tenant's whole quota, which bounds an image whose size is not known yet.
+    pub(super) fn quota(&self) -> u64 {
+        self.tenant.as_ref().map_or(u64::MAX, |tenant| tenant.disk_bytes)
+    }
+
+    /// Refuses an image of `bytes` that does not fit beside the tenant's other images.
+    pub(super) fn check_quota(&self, image: Option<Digest>, bytes: u64) -> Result<(), ImageError> {
+        let Some(tenant) = &self.tenant else { return Ok(()) };
+        let used = self.charged(tenant, image);
+        let wanted = used.saturating_add(bytes.max(CHARGE_MIN));
+        if wanted > tenant.disk_bytes {
+            let refusal = Quota::Disk.exceeded(&tenant.name, used, wanted, tenant.disk_bytes);
+            return Err(ImageError::Setting(refusal.message));
+        }
+        if self.room() < bytes {
+            return Err(ImageError::io("store", "the image")(crate::files::reserve_reached()));
+        }
+        Ok(())
+    }
+
+    fn charged(&self, tenant: &TenantStorage, except: Option<Digest>) -> u64 {
+        let (index, claims) = (self.index(), claims(&self.claims_directory(&tenant.id)));
+        let others = claims.iter().filter(|(image, _)| Some(*image) != except);
+        let images = others.filter_map(|(image, _)| index.images.get(&Key(*image)));
+        images.map(|image| (image.size + image.unpacked_size.unwrap_or(0)).max(CHARGE_MIN)).sum()
+    }
+
+    /// Removes claims, and the images that nothing else keeps. Blocks.
+    fn withdraw(
+        &self,
+        withdrawn: Vec<(Digest, PathBuf)>,
+        in_use: &BTreeSet<Digest>,
+    ) -> Result<Pruned, ImageError> {
+        let (index, mut unused) = (self.index(), Vec::new());
+        for (image, path) in withdrawn {
+            // Another request may have removed it.
+            let _ = fs::remove_file(path);
+            let mut owners = fs::read_dir(self.root.join("owners")).into_iter().flatten().flatten();
+            let is_claimed = owners.any(|owner| owner.path().join(image.hex()).exists());
+            if !is_claimed && !in_use.contains(&image) && !is_loaded(&index, Key(image)) {
+                unused.push(image);
+            }
+        }
+        self.delete(&unused)
+    }
+
+    /// Hashed, so that no id can be a path.
+    fn claims_directory(&self, tenant: &str) -> PathBuf {
+        self.root.join("owners").join(digest_of(tenant.as_bytes()).hex())
+    }
+}
+
+fn claims(directory: &Path) -> Vec<(Digest, PathBuf)> {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten();
+    let claim = |file: fs::DirEntry| {
+        Some((format!("sha256:{}", file.file_name().to_str()?).parse().ok()?, file.path()))
+    };
+    files.filter_map(claim).collect()
+}

@@ -1,0 +1,52 @@
+//! The calls that a download makes.
+
+use async_trait::async_trait;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use skep_wire::pb;
+use skep_wire::pb::blobs_client::BlobsClient;
+use skep_wire::pb::transfers_client::TransfersClient;
+use tonic::transport::Channel;
+use tonic::{Code, Result, Status};
+
+/// A manager.
+#[async_trait]
+pub(super) trait Peer: Send + Sync {
+    async fn open(&self, request: pb::OpenTransferRequest) -> Result<pb::TransferPayload>;
+
+    async fn read(&self, request: pb::ReadTransferRequest) -> Result<Vec<u8>>;
+
+    /// The plain stream that managers of the first release offer instead.
+    async fn stream(&self, request: pb::GetBlobRequest) -> Result<Pieces>;
+}
+
+pub(super) type Pieces = BoxStream<'static, Result<pb::BlobPiece>>;
+
+#[async_trait]
+impl Peer for Channel {
+    async fn open(&self, request: pb::OpenTransferRequest) -> Result<pb::TransferPayload> {
+        Ok(TransfersClient::new(self.clone()).open(request).await?.into_inner())
+    }
+
+    async fn read(&self, request: pb::ReadTransferRequest) -> Result<Vec<u8>> {
+        Ok(TransfersClient::new(self.clone()).read(request).await?.into_inner().data)
+    }
+
+    async fn stream(&self, request: pb::GetBlobRequest) -> Result<Pieces> {
+        Ok(BlobsClient::new(self.clone()).get(request).await?.into_inner().boxed())
+    }
+}
+
+/// Whether the connection failed. A status that a manager sent has no source.
+pub(super) fn is_interruption(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+        || matches!(status.code(), Code::Unknown | Code::Cancelled | Code::DeadlineExceeded)
+}
+
+/// Whether the manager predates the transfer service.
+pub(super) fn is_unsupported(status: &Status) -> bool {
+    // Its authorisation refuses unknown methods by name.
+    let is_unknown =
+        status.code() == Code::PermissionDenied && status.message().contains("/skep.v1.Transfers/");
+    is_unknown || status.code() == Code::Unimplemented
+}

@@ -1,0 +1,58 @@
+//! Checks of schedules and autoscaling that need the whole spec or the swarm.
+
+use skep_api::{Autoscale, Error, ErrorKind, Mode, Result, Schedule, ServiceSpec};
+
+use super::REPLICAS_MAX;
+use crate::cron::Timetable;
+use crate::store::{RECORDS_LEVEL, View};
+
+pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+    if let Some(text) = spec.labels.get(Schedule::LABEL) {
+        check_level(view, Schedule::LABEL)?;
+        check_schedule(view, spec, &Schedule::parse(text)?)?;
+    }
+    if let Some(policy) = Autoscale::of(spec)? {
+        check_level(view, Autoscale::LABEL)?;
+        check_autoscale(spec, &policy)?;
+    }
+    if spec.stays_on_disconnect() {
+        check_level(view, "skep.stay_on_disconnect")?;
+    }
+    Ok(())
+}
+
+/// An older manager that became the leader would ignore the option.
+fn check_level(view: &View, label: &str) -> Result<()> {
+    let level = view.level();
+    if level >= RECORDS_LEVEL {
+        return Ok(());
+    }
+    let message =
+        format!("label {label} needs feature level {RECORDS_LEVEL}, and the swarm has {level}");
+    Err(Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade all managers first"))
+}
+
+fn check_schedule(view: &View, spec: &ServiceSpec, schedule: &Schedule) -> Result<()> {
+    let (label, mode, cron) = (Schedule::LABEL, spec.mode.name(), &schedule.cron);
+    if !spec.mode.is_job() {
+        return Err(Error::invalid(format!("label {label}: a {mode} service is not a job"))
+            .hint("set the mode to `replicated-job` or `global-job`"));
+    }
+    Timetable::new(schedule)?.after(view.time()).map(drop).ok_or_else(|| {
+        Error::invalid(format!("label {label}: `{cron}` matches no date"))
+            .hint("check the day and the month")
+    })
+}
+
+fn check_autoscale(spec: &ServiceSpec, policy: &Autoscale) -> Result<()> {
+    let (label, mode, max) = (Autoscale::LABEL, spec.mode.name(), policy.max);
+    if !matches!(spec.mode, Mode::Replicated { .. }) {
+        return Err(Error::invalid(format!("label {label}: a {mode} service does not scale"))
+            .hint("set the mode to `replicated`"));
+    }
+    if max > REPLICAS_MAX {
+        let message = format!("label {label}: `max` must be at most {REPLICAS_MAX}, got {max}");
+        return Err(Error::invalid(message));
+    }
+    Ok(())
+}

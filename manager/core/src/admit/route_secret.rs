@@ -1,0 +1,86 @@
+//! The secrets that routes take their certificates from. Tasks never receive them.
+
+use skep_api::{Error, Result, RouteSpec, RouteTls, Secret, Service};
+
+use super::action::Actions;
+use super::version::{self, Version};
+use crate::change::{Change, Key, Object};
+use crate::store::View;
+
+/// Refuses changes that leave a route without a usable certificate source. `stack` is the only stack
+/// that the caller may use, and `check` verifies the content of a secret for a host.
+pub fn admit_route_secrets(
+    view: &View,
+    stack: Option<&str>,
+    changes: &[Change],
+    check: impl Fn(&str, &Secret) -> Result<()>,
+) -> Result<()> {
+    let is_relevant = |change: &Change| match change {
+        Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) => {
+            service.spec.labels.contains_key(RouteSpec::LABEL)
+        }
+        Change::Create(Object::Secret(_))
+        | Change::Update(Object::Secret(_))
+        | Change::Remove(Key::Secret(_)) => view.routed_services().next().is_some(),
+        _ => false,
+    };
+    if !changes.iter().any(is_relevant) {
+        return Ok(());
+    }
+    let mut draft = Actions::new(view);
+    draft.add(changes.to_vec());
+    let after = draft.view();
+    for (service, route) in after.routes() {
+        if route.tls == RouteTls::Acme && route.wildcard_domain().is_some() {
+            return Err(Error::invalid(format!(
+                "route {route}: ACME's HTTP-01 challenge cannot validate a wildcard"
+            ))
+            .hint("list the hosts, or use `tls: {secret: NAME}`"));
+        }
+        let RouteTls::Secret(name) = &route.tls else { continue };
+        let secret = resolve(&after, service, name);
+        let existed =
+            view.routes_at(&route.host).any(|(s, old)| s.id == service.id && old.tls == route.tls);
+        if existed && resolve(view, service, name).map(|old| old.id) == secret.map(|new| new.id) {
+            continue;
+        }
+        match secret
+            .filter(|secret| stack.is_none_or(|stack| view.is_in_scope(stack, &secret.meta.stack)))
+        {
+            Some(secret) => check(&route.host, secret)?,
+            None if existed => {
+                return Err(Error::invalid(format!("secret '{name}' is in use by route {route}"))
+                    .hint("remove the route or change its `tls` first"));
+            }
+            None => {
+                return Err(Error::invalid(format!("route {route}: secret not found: {name}"))
+                    .hint("declare it in the stack, or run `skep secret create NAME FILE`"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The newest version of the secret that a route of `service` calls `name`: its stack's, or else one
+/// that belongs to no stack.
+pub(crate) fn resolve<'a>(view: &'a View, service: &Service, name: &str) -> Option<&'a Secret> {
+    let stack = service.meta.stack.as_str();
+    let scoped = format!("{stack}_{name}");
+    [(stack, scoped.as_str()), (stack, name), ("", name)].into_iter().find_map(|(stack, name)| {
+        let versions = version::secrets(view, stack, name, |_| false);
+        let secret = view.secret_named(versions.first().map_or(name, |newest| &newest.name))?;
+        (!versions.is_empty() || secret.meta.stack == stack).then_some(secret)
+    })
+}
+
+/// Routes use a secret's newest version, so going back to earlier content must create a new one.
+pub(super) fn reuse_only_newest(view: &View, versions: &mut [Version]) {
+    let Some((newest, older)) = versions.split_first_mut() else { return };
+    let mut used = view.routes().filter_map(|(service, route)| match &route.tls {
+        RouteTls::Secret(name) => resolve(view, service, name),
+        _ => None,
+    });
+    if older.iter().any(|old| old.same) && used.any(|used| Key::Secret(used.id) == newest.key) {
+        older.iter_mut().for_each(|old| old.same = false);
+    }
+}

@@ -1,0 +1,98 @@
+//! The parts that a node's assignments consist of.
+//!
+//! The dispatcher computes a part again only when one of its inputs changes, so each function here
+//! states its inputs. All may also read the swarm's settings, authority, records, credentials, images,
+//! networks, secrets and configs. Parts that produce the same key must produce the same item.
+
+use std::collections::BTreeSet;
+
+use skep_api::{AssignmentItem, Id, Network, Node, NodeExtension, PortAddress, Service, TaskState};
+
+use super::{assignment, contents, extension, peer, port_address, route};
+use crate::store::{RECORDS_LEVEL, View};
+
+/// The items for one node alone, and the shared parts that concern it.
+#[derive(Default)]
+pub(super) struct Own {
+    pub(super) items: Vec<AssignmentItem>,
+    /// The networks of its tasks.
+    pub(super) networks: BTreeSet<Id<Network>>,
+    /// Whether other nodes may call its tasks.
+    pub(super) is_called: bool,
+    /// Whether it reads extensions, and so receives [`of_service`] and [`of_swarm`].
+    pub(super) is_extended: bool,
+}
+
+/// A service's items for every node that reads extensions. Inputs: the service, its tasks and their
+/// nodes.
+pub(super) fn of_service(view: &View, service: &Service) -> Vec<AssignmentItem> {
+    let mut items = super::http_routes::items(view, service);
+    // A node of an earlier release would open these ports on every address.
+    items.extend(route::ingress_routes(view, service, |port| port.host_ip().is_some()));
+    peer::with_places(view, items)
+}
+
+/// The swarm's items for every node that reads extensions. It reads no service, task or node.
+pub(super) fn of_swarm(view: &View) -> Vec<AssignmentItem> {
+    let mut items = crate::certificates::assignments(view);
+    items.extend(super::storage::tombstones(view));
+    items
+}
+
+/// A node's items that belong to no single task. Inputs: those of [`own`].
+fn of_node(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
+    crate::stores::assignments(view, node)
+}
+
+/// Inputs: those of [`own`].
+fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> NodeExtension {
+    let mut extension = NodeExtension::default();
+    extension.trusted_proxies = view.settings().trusted_proxies;
+    extension.port_addresses = ingress.to_vec();
+    extension.port_addresses.extend(port_address::of_host(view, node));
+    extension
+}
+
+/// A service's ports for nodes of every release. Inputs: the service, its tasks and their nodes.
+pub(super) fn ports(view: &View, service: &Service) -> Vec<AssignmentItem> {
+    let routes = route::ingress_routes(view, service, |port| port.host_ip().is_none());
+    peer::with_places(view, routes.collect())
+}
+
+/// The items for the nodes with a task on a network. Inputs: the services that are on it or leaving
+/// it, their tasks and their nodes.
+pub(super) fn of_network(view: &View, network: Id<Network>) -> Vec<AssignmentItem> {
+    peer::with_places(view, Vec::from_iter(route::names(view, network)))
+}
+
+/// Inputs: the node, its tasks, the other tasks of their slots, their services, and the home nodes of
+/// stores. A home node also reads all services, tasks and nodes.
+pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
+    let is_extended = view.node(node).is_some_and(|node| node.description.level >= RECORDS_LEVEL);
+    let mut own = Own { is_extended, ..Own::default() };
+    for task in view.tasks_on(node).filter(|task| task.status.state >= TaskState::Assigned) {
+        own.items.extend(assignment(view, task).map(|task| AssignmentItem::Task(Box::new(task))));
+        if !task.status.state.is_terminal() {
+            own.networks.extend(task.addresses.iter().map(|address| address.network));
+            own.is_called |= !(task.addresses.is_empty() && task.ports.is_empty());
+            own.is_called |= !view.routes_of(task.service).is_empty();
+        }
+        // A task that was told to stop needs no more files.
+        if task.is_active() {
+            own.items.extend(contents(view, task));
+            own.items.extend(extension::extension(view, task).unwrap_or_default().to_item(task.id));
+        }
+    }
+    // Of two tasks with the same host port, the serving one comes last and so gets the port.
+    let mut active = Vec::from_iter(view.tasks_on(node).filter(|task| task.is_active()));
+    active.retain(|task| task.status.state >= TaskState::Assigned && !task.ports.is_empty());
+    active.sort_by_key(|task| route::serves(view, task));
+    own.items.extend(active.into_iter().flat_map(|task| route::host_routes(view, task)));
+    own.items.extend(of_node(view, node));
+    if is_extended {
+        own.items.extend(node_extension(view, node, ingress).to_item());
+    } else {
+        port_address::withhold(view, node, &mut own.items);
+    }
+    own
+}

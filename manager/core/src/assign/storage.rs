@@ -1,0 +1,29 @@
+//! What nodes are told about the owners of their images and volumes.
+
+use std::sync::Arc;
+
+use skep_api::{AssignmentItem, ServiceSpec, StorageGrant, Task, Tenant, Tombstones};
+
+use crate::store::View;
+use crate::tenant_data::{image_history, pinned_digest};
+
+/// The earlier images that a node may use as the base of a delta. It may have missed some updates.
+const PREVIOUS_IMAGES_MAX: usize = 3;
+
+pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGrant {
+    let (mut grant, component) = (StorageGrant::default(), &spec.task.component);
+    let Some(service) = view.service(task.service) else { return grant };
+    let stack = &service.meta.stack;
+    grant.stack = (!stack.is_empty() && !component.mounts.is_empty()).then(|| stack.clone());
+    grant.tenant = view.tenant_of_stack(stack).map(Tenant::storage);
+    let own = pinned_digest(&component.image);
+    let earlier =
+        image_history(service).into_iter().skip_while(|image| Some(*image) != own).skip(1);
+    grant.previous_images = earlier.take(PREVIOUS_IMAGES_MAX).map(|d| d.to_string()).collect();
+    grant
+}
+
+pub(super) fn tombstones(view: &View) -> Option<AssignmentItem> {
+    let json = serde_json::to_vec(&view.record::<Tombstones>(Tombstones::KEY)?).ok()?;
+    Some(AssignmentItem::Config(Tombstones::ID, Arc::new(json)))
+}

@@ -1,0 +1,89 @@
+//! The TLS certificates of routes: which host needs which, and when.
+//!
+//! All state is in records, so a new leader continues where the last one stopped. The shell
+//! generates keys and talks to the ACME server. Times are in seconds since 1970, as in certificates.
+
+mod plan;
+mod records;
+#[cfg(test)]
+mod tests;
+mod wanted;
+
+use std::collections::BTreeMap;
+
+use skep_api::{
+    AssignmentItem, CertificateSource, CertificateStatus, Config, Id, Record, RouteCertificate,
+    SecretBytes, Time,
+};
+
+pub use self::plan::{Plan, inputs, plan};
+use self::records::Renewal;
+pub use self::records::{
+    AcmeAccount, Failure, LocalCa, PendingOrder, admit_renewal, fail, install, pending_order,
+    save_order,
+};
+pub use crate::admit::route_secret::admit_route_secrets;
+use crate::change::Key;
+use crate::store::View;
+
+/// The state of the certificate of `host`, as its routes write it.
+pub fn status(view: &View, host: &str) -> CertificateStatus {
+    let time = |seconds| Time::ZERO.after(std::time::Duration::from_secs(seconds));
+    let mut status = CertificateStatus::default();
+    let Some(certificate) = view.record::<RouteCertificate>(host) else { return status };
+    let renewal: Renewal = view.record(host).unwrap_or_default();
+    status.source = certificate.source.name().to_owned();
+    status.expires_at = Some(time(certificate.not_after));
+    status.renews_at = match certificate.source {
+        _ if renewal.retry_at > 0 => Some(time(renewal.retry_at)),
+        CertificateSource::Secret(_) => None,
+        _ => Some(time(renew_at(&certificate))),
+    };
+    (status.issuer, status.error) = (certificate.issuer, renewal.error);
+    status
+}
+
+/// The items that carry all certificates and challenges to a node.
+pub(crate) fn assignments(view: &View) -> Vec<AssignmentItem> {
+    let mut shards = BTreeMap::<usize, Vec<&[u8]>>::new();
+    for (host, stored) in view.encoded_records::<RouteCertificate>() {
+        let parts = shards.entry(RouteCertificate::shard(host)).or_default();
+        let separator: &[u8] = if parts.is_empty() { b"[" } else { b"," };
+        parts.extend([separator, stored.spec.data.as_slice()]);
+    }
+    let item = |(shard, mut parts): (usize, Vec<&[u8]>)| {
+        parts.push(b"]");
+        AssignmentItem::Secret(RouteCertificate::shard_id(shard), SecretBytes::new(parts.concat()))
+    };
+    shards.into_iter().map(item).collect()
+}
+
+/// The event for a written record: its kind, action, host and attributes.
+pub(crate) fn event(
+    before: &View,
+    after: &View,
+    id: Id<Config>,
+) -> Option<(&'static str, &'static str, String, BTreeMap<String, String>)> {
+    let (kind, host) = after.name_of(Key::Config(id)).split_once('/')?;
+    let (action, key, value) = if kind == Renewal::KIND {
+        let [old, new] = [before, after].map(|v| v.record::<Renewal>(host).unwrap_or_default());
+        let is_new = (old.failures, &old.error) != (new.failures, &new.error);
+        (is_new && !new.error.is_empty()).then_some(("fail", "error", new.error))?
+    } else if kind == RouteCertificate::KIND {
+        // Every route starts with a local certificate, which is not worth an event.
+        let [old, new] = [before, after].map(|view| {
+            view.record::<RouteCertificate>(host).filter(|c| c.source != CertificateSource::Local)
+        });
+        let new = new.filter(|new| old.as_ref().is_none_or(|old| old.pem != new.pem))?;
+        (if old.is_some() { "renew" } else { "issue" }, "source", new.source.name().to_owned())
+    } else {
+        return None;
+    };
+    let attributes = [("name".to_owned(), host.to_owned()), (key.to_owned(), value)];
+    Some(("certificate", action, host.to_owned(), attributes.into()))
+}
+
+/// A certificate is renewed when a third of its lifetime is left.
+fn renew_at(certificate: &RouteCertificate) -> u64 {
+    certificate.not_after - certificate.not_after.saturating_sub(certificate.not_before) / 3
+}

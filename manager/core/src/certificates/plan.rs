@@ -1,0 +1,196 @@
+//! Decides the next step for each host.
+//!
+//! | situation | step |
+//! |---|---|
+//! | no route wants TLS | remove the certificate; retire one from ACME until it expires |
+//! | the route names a secret with other content | import it |
+//! | ACME is wanted, and a retired certificate is valid | restore it |
+//! | the host has no certificate, or a local one is due | sign a local one |
+//! | ACME is wanted, and the certificate is another or due | order, after back-off and rate limits |
+//! | the source is unavailable, or the secret has expired | report it, and keep the certificate |
+
+use std::collections::BTreeSet;
+
+use skep_api::{
+    AcmeSettings, CertificateSource, Record, Result, RouteCertificate, Secret, SwarmSettings,
+};
+
+use super::records::{AcmeAccount, Renewal, Retired, install, put, retire};
+use super::renew_at;
+use super::wanted::{Wanted, wanted};
+use crate::change::Change;
+use crate::store::View;
+
+/// How many orders run at once; ACME servers limit requests per second too.
+const ORDERS_MAX: usize = 4;
+
+/// What the leader has to do now.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Plan {
+    /// Changes to commit first.
+    pub changes: Vec<Change>,
+    /// The hosts that need a certificate from the local CA.
+    pub sign: Vec<String>,
+    /// The hosts to start or resume an ACME order for.
+    pub order: Vec<String>,
+    /// When to plan again if the [`inputs`] stay the same.
+    pub wake_at: Option<u64>,
+}
+
+/// The versions of everything that [`plan`] reads. They cost far less to compare than planning does.
+pub fn inputs(view: &View) -> Vec<u64> {
+    fn versions<T: Record>(view: &View) -> impl Iterator<Item = u64> {
+        view.encoded_records::<T>().map(|(_, stored)| stored.meta.version)
+    }
+    let services = view.routed_services().map(|service| service.meta.version);
+    let secrets = view.secrets().map(|secret| secret.meta.version);
+    let records = versions::<RouteCertificate>(view).chain(versions::<Renewal>(view));
+    let settings = view.record_meta::<SwarmSettings>(SwarmSettings::KEY).map(|meta| meta.version);
+    services.chain(secrets).chain(records).chain(settings).collect()
+}
+
+/// Plans for all hosts. `ordering` has those with a running order, and `import` reads a host's
+/// certificate from a secret.
+pub fn plan(
+    view: &View,
+    now: u64,
+    ordering: &BTreeSet<String>,
+    import: &dyn Fn(&str, &Secret) -> Result<RouteCertificate>,
+) -> Plan {
+    let mut hosts: BTreeSet<_> = view.routes().map(|(_, route)| route.host.as_str()).collect();
+    hosts.extend(view.encoded_records::<RouteCertificate>().map(|(host, _)| host));
+    hosts.extend(view.encoded_records::<Renewal>().map(|(host, _)| host));
+    hosts.extend(view.encoded_records::<Retired>().map(|(host, _)| host));
+    let acme = view.settings().acme;
+    let mut planner = Planner { view, now, acme, import, plan: Plan::default(), due: Vec::new() };
+    hosts.into_iter().for_each(|host| planner.host(host));
+    planner.start_orders(ordering)
+}
+
+struct Planner<'a> {
+    view: &'a View,
+    now: u64,
+    acme: AcmeSettings,
+    import: &'a dyn Fn(&str, &Secret) -> Result<RouteCertificate>,
+    plan: Plan,
+    /// The hosts to order for. Renewals sort first, then the hosts with the fewest failures.
+    due: Vec<(bool, usize, &'a str)>,
+}
+
+impl<'a> Planner<'a> {
+    fn host(&mut self, host: &'a str) {
+        let view = self.view;
+        let retired = view.record::<Retired>(host).map(|retired| retired.0);
+        if retired.as_ref().is_some_and(|retired| self.reached(retired.not_after)) {
+            self.plan.changes.extend(view.remove_record::<Retired>(host));
+            self.plan.wake_at = Some(self.now);
+            return;
+        }
+        let current = view.record::<RouteCertificate>(host);
+        let renewal: Renewal = view.record(host).unwrap_or_default();
+        let (source, is_due) = match &current {
+            Some(current) => (current.source.name(), self.reached(renew_at(current))),
+            None => ("local", true),
+        };
+        let needs_fallback = source == "local" && is_due;
+        let mut error = String::new();
+        let sign = match wanted(view, &self.acme, host) {
+            None => {
+                self.plan.changes.extend(retire(view, host));
+                self.plan.changes.extend(view.remove_record::<RouteCertificate>(host));
+                false
+            }
+            Some(Wanted::Acme) => return self.acme(host, current, retired),
+            Some(Wanted::Local) => source != "local" || is_due || renewal.requested,
+            Some(Wanted::LocalOrIssued) => source == "secret" || is_due || renewal.requested,
+            Some(Wanted::Secret(secret)) => {
+                let wanted = CertificateSource::Secret(secret.id.to_string());
+                match current.filter(|current| current.source == wanted) {
+                    Some(current) if self.reached(current.not_after) => {
+                        error = "the certificate has expired; rotate its secret".to_owned();
+                    }
+                    Some(_) => {}
+                    None => match (self.import)(host, secret) {
+                        Ok(new) => return self.plan.changes.extend(install(view, &new, self.now)),
+                        Err(invalid) => error = invalid.message,
+                    },
+                }
+                needs_fallback
+            }
+            Some(Wanted::Unavailable(reason)) => {
+                error = reason;
+                needs_fallback
+            }
+        };
+        if sign {
+            self.plan.sign.push(host.to_owned());
+        } else {
+            self.report(host, renewal, error);
+        }
+    }
+
+    /// Sets the error of a host that orders nothing. Its back-off is kept until it ends, so that
+    /// removing and adding a route does not evade it.
+    fn report(&mut self, host: &str, renewal: Renewal, error: String) {
+        if error.is_empty() && self.reached(renewal.retry_at) {
+            self.plan.changes.extend(self.view.remove_record::<Renewal>(host));
+        } else if error != renewal.error {
+            self.plan.changes.extend(put(self.view, host, &Renewal { error, ..renewal }));
+        }
+    }
+
+    fn acme(
+        &mut self,
+        host: &'a str,
+        current: Option<RouteCertificate>,
+        retired: Option<RouteCertificate>,
+    ) {
+        let source = CertificateSource::Acme(self.acme.directory.clone());
+        let is_first = current.as_ref().is_none_or(|current| current.source != source);
+        if let Some(retired) = retired.filter(|retired| is_first && retired.source == source) {
+            self.plan.changes.extend(put(self.view, host, &retired));
+            return self.plan.changes.extend(self.view.remove_record::<Retired>(host));
+        }
+        let is_due = current.as_ref().is_none_or(|current| self.reached(renew_at(current)));
+        if is_due && current.is_none_or(|current| current.source == CertificateSource::Local) {
+            return self.plan.sign.push(host.to_owned());
+        }
+        let renewal = Renewal::under(self.view, &self.acme, host);
+        if !(is_first || is_due || renewal.requested) {
+            self.plan.changes.extend(self.view.remove_record::<Renewal>(host));
+        } else if self.reached(renewal.retry_at) {
+            self.due.push((is_first, renewal.failures, host));
+        } else if renewal.error.is_empty() {
+            let error = format!("an earlier order failed; `skep route renew {host}` retries now");
+            self.report(host, renewal, error);
+        }
+    }
+
+    fn start_orders(mut self, ordering: &BTreeSet<String>) -> Plan {
+        let mut account: AcmeAccount = self.view.record(&self.acme.directory).unwrap_or_default();
+        // The first order registers the account that the others use.
+        let running_max = if account.url.is_empty() { 1 } else { ORDERS_MAX };
+        let mut due = std::mem::take(&mut self.due);
+        due.retain(|(.., host)| !ordering.contains(*host));
+        due.sort_unstable();
+        for (.., host) in due.into_iter().take(running_max.saturating_sub(ordering.len())) {
+            if self.reached(account.next_order_at()) {
+                account.count_order(self.now);
+                self.plan.order.push(host.to_owned());
+            }
+        }
+        if !self.plan.order.is_empty() {
+            self.plan.changes.push(self.view.put_record(&self.acme.directory, "", &account));
+        }
+        self.plan
+    }
+
+    /// Whether `time` has come. If not, the plan wakes up then.
+    fn reached(&mut self, time: u64) -> bool {
+        if time > self.now {
+            self.plan.wake_at = Some(self.plan.wake_at.map_or(time, |other| other.min(time)));
+        }
+        time <= self.now
+    }
+}

@@ -1,0 +1,100 @@
+//! A stop-first update fetches and compiles the new image while the old task still runs.
+//!
+//! | situation | result |
+//! |---|---|
+//! | a running task is replaced by one with another image digest | the new task is held beside it |
+//! | the new task is prepared | the old task is told to stop; the new one starts after that |
+//! | the new task is rejected | the old task keeps running |
+//! | the old task stays on a node that is down | the new one is held until the node returns |
+//! | no node has room for the new task beside the old one | the old task is told to stop |
+//! | `--compat=swarm` | the old task is told to stop at once |
+
+use skep_api::{
+    Compat, Id, Node, NodeState, Origin, Service, ServiceSpec, Slot, Task, TaskState, UpdateOrder,
+    UpdateState,
+};
+
+use super::filter::Filter;
+use super::place::verdicts;
+use super::{disconnect, is_up_to_date, restart};
+use crate::store::View;
+
+/// The running task of `slot` that stays until a task of `spec` is prepared.
+pub(super) fn kept<'a>(
+    view: &'a View,
+    service: &Service,
+    slot: Slot,
+    spec: &ServiceSpec,
+) -> Option<&'a Task> {
+    view.tasks_in(service.id, slot).find(|old| {
+        (old.desired, old.status.state) == (TaskState::Running, TaskState::Running)
+            && (restart::may_run(view, old) || disconnect::stays(view, old))
+            && changes_image(view, old, spec)
+            && !is_up_to_date(view, service, old)
+    })
+}
+
+/// The running task that must stop before the held `task` starts, and was not told to yet.
+pub(crate) fn predecessor<'a>(view: &'a View, task: &Task) -> Option<&'a Task> {
+    if task.desired != TaskState::Ready {
+        return None;
+    }
+    let service = view.service(task.service)?;
+    let old = kept(view, service, task.slot, view.spec_of(task)?)?;
+    (task.origin == Origin::Update || stops_first(view, service)).then_some(old)
+}
+
+/// Whether `task` is prepared, or cannot be while `old` runs.
+pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
+    if disconnect::stays(view, old) {
+        return false;
+    }
+    if task.node.is_some() || task.status.err.is_empty() {
+        return task.status.state >= TaskState::Ready;
+    }
+    if task.status.state == TaskState::New {
+        // The old task may hold the network's last address.
+        return true;
+    }
+    let nodes = verdicts(view, task);
+    let Some((node, filter)) = nodes.iter().find(|(node, _)| Some(node.id) == old.node) else {
+        return false;
+    };
+    let is_bound = task.slot.node().is_some()
+        || (*filter == Some(Filter::Resources) && preferred_node(view, task).is_some());
+    node.status.state == NodeState::Ready
+        && filter.is_some()
+        && (is_bound || nodes.iter().all(|(_, filter)| filter.is_some()))
+}
+
+/// The node of the task's predecessor, which has its volumes and the previous image. `None` if the
+/// update is a chance to place the task better.
+pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
+    let old = predecessor(view, task)?;
+    let (before, after) = (&view.spec_of(old)?.task, &view.spec_of(task)?.task);
+    let is_same = before.placement == after.placement && before.reservations == after.reservations;
+    let has_mounts = !after.component.mounts.is_empty();
+    old.node.filter(|node| is_same && (has_mounts || view.spread(task.service, *node) == 1))
+}
+
+/// Whether `spec` is pinned to another image than `old`.
+pub(super) fn changes_image(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
+    view.compat() == Compat::Skep
+        && digest(spec).is_some()
+        && view.spec_of(old).is_some_and(|old| digest(old) != digest(spec))
+}
+
+/// Whether the service's latest update or rollback is stop-first.
+pub(super) fn stops_first(view: &View, service: &Service) -> bool {
+    let config = match service.update_status.as_ref().map(|status| status.state) {
+        None | Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Completed) => {
+            &service.spec.update
+        }
+        Some(_) => &service.spec.rollback,
+    };
+    service.update_order(config.as_ref(), view.compat()) == UpdateOrder::StopFirst
+}
+
+fn digest(spec: &ServiceSpec) -> Option<&str> {
+    spec.task.component.image.rsplit_once('@').map(|(_, digest)| digest)
+}

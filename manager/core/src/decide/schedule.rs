@@ -1,0 +1,174 @@
+//! Jobs that run on a schedule (`skep.schedule`).
+//!
+//! A run is an iteration of the job. It is first written to the job's [`ScheduleStatus`], together
+//! with the next due time, and the iteration follows that record. Each step is one change, so a run
+//! starts once wherever a leader fails. [`super::job`] fills slots only while a run is active.
+//!
+//! | situation | change |
+//! |---|---|
+//! | the schedule is new or changed | the next run is its first time after now |
+//! | a run is due | it starts; one run stands for all that are overdue |
+//! | ... for over a minute, with `missed: skip` | it is recorded as missed |
+//! | ... and the active run only waits for a retry or a node | that run has failed, and the new one starts |
+//! | ... and the active run works | by `overlap`: skipped, queued, or it replaces that run |
+//! | a user forced an update | a run starts, and replaces the active one |
+//! | the active run has nothing left to do | complete or failed; a queued run starts |
+//! | the schedule or the service is gone | the record is removed |
+
+use std::time::Duration;
+
+use skep_api::{
+    Id, JobStatus, Origin, Overlap, RunState, Schedule, ScheduleStatus, Service, Task, TaskState,
+    Time,
+};
+
+use super::{disconnect, job};
+use crate::change::{Change, Object};
+use crate::cron::Timetable;
+use crate::store::View;
+
+/// How late a run may start before it counts as missed: longer than an election or a restart.
+const LATE_MAX: Duration = Duration::from_secs(60);
+
+/// The runs of a scheduled job, as stored or, for a new schedule, as they are about to be.
+pub fn schedule_status(view: &View, service: &Service, now: Time) -> Option<ScheduleStatus> {
+    let schedule = schedule_of(service)?;
+    let mut status = stored(view, service.id).unwrap_or_default();
+    adopt(&mut status, &schedule, now);
+    Some(status)
+}
+
+/// Starts and ends the runs of all scheduled jobs.
+pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for service in view.scheduled() {
+        let (Some(schedule), Some(job)) = (schedule_of(service), service.job) else { continue };
+        let before = stored(view, service.id);
+        let mut status = before.clone().unwrap_or_else(|| first_status(view, service, job, now));
+        adopt(&mut status, &schedule, now);
+        if status.iteration < job.iteration {
+            start(&mut status, now, now);
+            status.iteration = job.iteration;
+        }
+        if status.iteration == job.iteration {
+            advance(view, service, &schedule, &mut status, now);
+        }
+        if before.as_ref() != Some(&status) {
+            changes.push(view.put_record(&service.id.to_string(), &service.meta.stack, &status));
+        }
+        if status.iteration > job.iteration {
+            let job = Some(JobStatus { iteration: status.iteration, ..job });
+            changes.push(Change::Update(Object::Service(Service { job, ..service.clone() })));
+        }
+    }
+    changes
+}
+
+/// Removes the record of a service that is gone or has no schedule.
+pub(super) fn clean_up(view: &View, id: Id<Service>) -> Option<Change> {
+    let is_unused = view.service(id).is_none_or(|s| s.job.is_some() && !s.spec.is_scheduled());
+    is_unused.then(|| view.remove_record::<ScheduleStatus>(&id.to_string()))?
+}
+
+/// The services that have a record, including removed ones.
+pub(super) fn recorded(view: &View) -> impl Iterator<Item = Id<Service>> {
+    view.records::<ScheduleStatus>().filter_map(|(key, _)| key.parse().ok())
+}
+
+/// When the next run is due.
+pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
+    let next = view.scheduled().filter_map(|service| stored(view, service.id)?.next).min();
+    next.map(|at| (at, "a scheduled run is due"))
+}
+
+/// Whether a job has a schedule and is between two runs.
+pub(super) fn is_idle(view: &View, service: &Service) -> bool {
+    service.spec.is_scheduled() && !stored(view, service.id).is_some_and(|s| s.is_running())
+}
+
+fn schedule_of(service: &Service) -> Option<Schedule> {
+    Schedule::parse(service.spec.labels.get(Schedule::LABEL)?).ok()
+}
+
+fn stored(view: &View, service: Id<Service>) -> Option<ScheduleStatus> {
+    view.record(&service.to_string())
+}
+
+/// A job that gains a schedule finishes the iteration that it is working on.
+fn first_status(view: &View, service: &Service, job: JobStatus, now: Time) -> ScheduleStatus {
+    let mut status = ScheduleStatus::default();
+    status.iteration = job.iteration;
+    let is_requested = job.iteration > 0
+        && view.tasks_of(service.id).all(|task| task.job_iteration < job.iteration);
+    if is_requested || view.at_work(service.id) > 0 {
+        status.add_run(job.last_execution, RunState::Running, now);
+    }
+    status
+}
+
+/// Computes the next run if the expression or the time zone is new.
+fn adopt(status: &mut ScheduleStatus, schedule: &Schedule, now: Time) {
+    if (&status.cron, &status.timezone) != (&schedule.cron, &schedule.timezone) {
+        status.cron.clone_from(&schedule.cron);
+        status.timezone.clone_from(&schedule.timezone);
+        status.next = next_after(schedule, now);
+    }
+}
+
+fn next_after(schedule: &Schedule, time: Time) -> Option<Time> {
+    Timetable::new(schedule).ok()?.after(time)
+}
+
+fn advance(
+    view: &View,
+    service: &Service,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    now: Time,
+) {
+    if status.is_running()
+        && let Some(outcome) = job::outcome(view, service, now)
+    {
+        status.end_run(outcome, now);
+    }
+    let due = take_due(schedule, status, now);
+    if due.is_some() && is_stalled(view, service) {
+        status.end_run(RunState::Failed, now);
+    }
+    for due in status.queued.take().into_iter().chain(due) {
+        match schedule.overlap {
+            _ if !status.is_running() => start(status, due, now),
+            Overlap::Replace => start(status, due, now),
+            Overlap::Queue if status.queued.is_none() => status.queued = Some(due),
+            _ => status.add_run(due, RunState::Skipped, now),
+        }
+    }
+}
+
+/// Moves `status.next` past `now`, and returns the due time of the run to start, if any.
+fn take_due(schedule: &Schedule, status: &mut ScheduleStatus, now: Time) -> Option<Time> {
+    let due = status.next.filter(|due| *due <= now)?;
+    status.next = next_after(schedule, now);
+    if schedule.catches_up || now.since(due) <= LATE_MAX {
+        return Some(due);
+    }
+    status.add_run(due, RunState::Missed, now);
+    next_after(schedule, due.after(now.since(due) - LATE_MAX)).filter(|recent| *recent <= now)
+}
+
+fn start(status: &mut ScheduleStatus, due: Time, now: Time) {
+    status.end_run(RunState::Replaced, now);
+    status.add_run(due, RunState::Running, now);
+    status.iteration += 1;
+}
+
+/// Whether all remaining tasks wait for a retry or a node. Such a run might never end.
+fn is_stalled(view: &View, service: &Service) -> bool {
+    let waits = |task: &Task| {
+        task.node.is_none()
+            || (task.desired == TaskState::Ready && task.origin != Origin::Fill)
+            || (task.slot.node().is_some() && disconnect::stays(view, task))
+    };
+    let mut wanted = view.tasks_of(service.id).filter(|task| task.is_wanted()).peekable();
+    wanted.peek().is_some() && wanted.all(|task| job::is_current(service, task) && waits(task))
+}

@@ -1,0 +1,185 @@
+//! Checks routes against the state that a whole request leaves, so one deploy can move a route between
+//! services or replace a published port with a route.
+//!
+//! | a write adds | result |
+//! |---|---|
+//! | the host and path of another service | refused, unless both routes have a weight |
+//! | a route on the host of a service that the caller cannot see | refused, without naming it |
+//! | a second certificate source for a host | refused |
+//! | a route, while a service publishes a node's HTTP or HTTPS port | refused |
+//! | such a published port, while a route exists | refused |
+//! | a route to a job | refused |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_api::{Error, ErrorKind, Id, Protocol, Result, RoutePorts, RouteSpec, RouteTls, Service};
+
+use super::conflict;
+use crate::change::{Change, Key, Object};
+use crate::store::{RECORDS_LEVEL, View};
+
+/// Every node holds all routes, at about 1 KB each.
+const ROUTES_MAX: usize = 50_000;
+
+/// The services after a request.
+struct Outcome<'a> {
+    view: &'a View,
+    visible: &'a View,
+    /// `None` for a removed service.
+    written: BTreeMap<Id<Service>, Option<(&'a Service, Vec<RouteSpec>)>>,
+}
+
+/// Checks the routes and published ports that `changes` add. `visible` is the caller's part of `view`.
+pub fn admit_routes(view: &View, visible: &View, changes: &[Change]) -> Result<()> {
+    let written = changes.iter().filter_map(|change| match change {
+        Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) => {
+            let service: &Service = service;
+            Some((service.id, Some((service, RouteSpec::declared(&service.spec.labels)))))
+        }
+        Change::Remove(Key::Service(id)) => Some((*id, None)),
+        _ => None,
+    });
+    let outcome = Outcome { view, visible, written: written.collect() };
+    let mut hosts: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    let mut added = Vec::new();
+    for (service, routes) in outcome.written.values().flatten() {
+        outcome.check_published(service)?;
+        let stored = view.routes_of(service.id).iter();
+        let stored: BTreeMap<_, _> = stored.map(|old| ((&old.host, &old.path), old)).collect();
+        for route in routes {
+            hosts.entry(&route.host).or_default().push((*service, route));
+            if stored.get(&(&route.host, &route.path)) != Some(&route) {
+                added.push((*service, route));
+            }
+        }
+    }
+    let Some((_, first)) = added.first() else { return Ok(()) };
+    outcome.check_swarm(first)?;
+    for (host, routes) in &mut hosts {
+        routes.extend(view.routes_at(host).filter(|(other, _)| outcome.is_unchanged(other.id)));
+    }
+    added.iter().try_for_each(|(service, route)| {
+        outcome.check_route(service, route, &hosts[route.host.as_str()])
+    })
+}
+
+impl Outcome<'_> {
+    fn check_route(
+        &self,
+        service: &Service,
+        route: &RouteSpec,
+        on_host: &[(&Service, &RouteSpec)],
+    ) -> Result<()> {
+        let name = &service.spec.name;
+        let refused =
+            |why: String| Error::invalid(format!("route {route} of service {name}: {why}"));
+        if service.spec.mode.is_job() {
+            return Err(refused("a job cannot have routes".into())
+                .hint("use a replicated or global service"));
+        }
+        for (owner, other) in on_host {
+            let is_rival = owner.id != service.id;
+            if is_rival && !self.is_visible(owner) {
+                return Err(refused(format!("the host is already in use by {}", self.name(owner)))
+                    .hint("use another host name, or ask an administrator"));
+            }
+            if is_rival && conflict(route, other) {
+                return Err(refused(format!("it is already in use by {}", self.name(owner))).hint(
+                    "use another host or path; to share the traffic, give both routes a `weight`",
+                ));
+            }
+            if route.tls != other.tls && ![&route.tls, &other.tls].contains(&&RouteTls::Auto) {
+                return Err(refused(format!(
+                    "{} sets another `tls` for this host",
+                    self.name(owner)
+                ))
+                .hint("a host has one certificate: set `tls` on only one of its routes"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the swarm can serve more routes, such as `route`.
+    fn check_swarm(&self, route: &RouteSpec) -> Result<()> {
+        if self.view.level() < RECORDS_LEVEL {
+            return Err(Error::new(ErrorKind::FailedPrecondition, "routes need feature level 4")
+                .hint("upgrade every manager; `skep node ls` shows their versions"));
+        }
+        if self.route_counts().sum::<usize>() > ROUTES_MAX {
+            return Err(Error::invalid(format!(
+                "route {route}: a swarm has at most {ROUTES_MAX} routes"
+            ))
+            .hint("replace many host names with a wildcard, such as `*.example.com`"));
+        }
+        for (port, flag) in self.route_ports() {
+            let stored =
+                self.view.publishers(Protocol::Tcp, port).filter(|(_, id)| self.is_unchanged(*id));
+            let stored = stored.filter_map(|(_, id)| self.view.service(id));
+            let written = self.written.values().flatten().map(|(service, _)| *service);
+            if let Some(owner) =
+                stored.chain(written.filter(|service| publishes(service, port))).next()
+            {
+                let owner = self.name(owner);
+                return Err(Error::invalid(format!("route {route} needs port {port}, which {owner} publishes"))
+                    .hint(format!("replace that published port with a route, or start the daemons with another `{flag}`")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a newly published port on which nodes serve routes.
+    fn check_published(&self, service: &Service) -> Result<()> {
+        if service.spec.endpoint.ports.is_empty() || !self.route_counts().any(|count| count > 0) {
+            return Ok(());
+        }
+        let stored = self.view.service(service.id);
+        let is_new =
+            |port| publishes(service, port) && !stored.is_some_and(|old| publishes(old, port));
+        let Some((port, flag)) = self.route_ports().into_iter().find(|(port, _)| is_new(*port))
+        else {
+            return Ok(());
+        };
+        let name = &service.spec.name;
+        Err(Error::invalid(format!(
+            "service {name} cannot publish port {port}: nodes serve routes on it"
+        ))
+        .hint(format!(
+            "use a route, which needs no published port, or start the daemons with another `{flag}`"
+        )))
+    }
+
+    fn route_counts(&self) -> impl Iterator<Item = usize> {
+        let stored = self.view.routed_services().filter(|service| self.is_unchanged(service.id));
+        let written = self.written.values().flatten().map(|(_, routes)| routes.len());
+        stored.map(|service| self.view.routes_of(service.id).len()).chain(written)
+    }
+
+    fn route_ports(&self) -> BTreeSet<(u16, &'static str)> {
+        let nodes = self.view.nodes().filter(|node| node.description.level >= RECORDS_LEVEL);
+        nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
+    }
+
+    fn is_unchanged(&self, service: Id<Service>) -> bool {
+        !self.written.contains_key(&service)
+    }
+
+    fn is_visible(&self, service: &Service) -> bool {
+        !self.is_unchanged(service.id) || self.visible.service(service.id).is_some()
+    }
+
+    fn name(&self, service: &Service) -> String {
+        match self.is_visible(service) {
+            true => format!("service {}", service.spec.name),
+            false => "another service".to_owned(),
+        }
+    }
+}
+
+fn publishes(service: &Service, number: u16) -> bool {
+    service
+        .spec
+        .endpoint
+        .ports
+        .iter()
+        .any(|port| (port.protocol, port.published) == (Protocol::Tcp, number))
+}

@@ -1,0 +1,95 @@
+//! Explains why a route is failing.
+
+use std::collections::BTreeMap;
+
+use skep_api::{Node, NodeState, RoutePorts, RouteSpec, Service, ServiceSpec};
+
+use super::conflict;
+use crate::admit::open_port;
+use crate::assign::routed_tasks;
+use crate::explain::name_some;
+use crate::store::{RECORDS_LEVEL, View};
+
+/// Nodes write these errors, and every route repeats them.
+const NODE_ERRORS_MAX: usize = 4;
+const NODE_ERROR_CHARS_MAX: usize = 500;
+
+/// A route and its state.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RouteStatus<'a> {
+    /// The route.
+    pub route: &'a RouteSpec,
+    /// Its service.
+    pub service: &'a Service,
+    /// How many tasks receive its requests.
+    pub tasks: usize,
+    /// Why it is failing, apart from its certificate.
+    pub errors: Vec<String>,
+}
+
+/// The routes in `visible`, the caller's part of `view`, sorted by host and path.
+pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>> {
+    let of_nodes = node_errors(view, reported_error);
+    // Nodes resolve a conflict in favour of the first service.
+    let mut first = BTreeMap::new();
+    for (service, route) in view.routes() {
+        first.entry((&route.host, &route.path)).or_insert((service.id, route));
+    }
+    let mut all = Vec::new();
+    for service in visible.routed_services() {
+        let (tasks, name) = (routed_tasks(view, service).count(), &service.spec.name);
+        for route in visible.routes_of(service.id) {
+            let mut errors = of_nodes.clone();
+            if tasks == 0 && !service.is_asleep() {
+                errors.push(format!("no healthy task; see `skep service ps {name}`"));
+            }
+            let winner = first.get(&(&route.host, &route.path));
+            if winner.is_some_and(|(id, other)| *id != service.id && conflict(route, other)) {
+                errors.push("another service has this route; remove one of the two".to_owned());
+            }
+            all.push(RouteStatus { route, service, tasks, errors });
+        }
+    }
+    all.sort_by_key(|&RouteStatus { route, service, .. }| {
+        (&route.host, &route.path, &service.spec.name)
+    });
+    all
+}
+
+/// Warnings for a deploy of `spec` about nodes that will not serve its routes.
+pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
+    if RouteSpec::declared(&spec.labels).is_empty() {
+        return Vec::new();
+    }
+    node_errors(view, |node| {
+        reported_error(node).or_else(|| {
+            let (port, flag) = RoutePorts::of(&node.description).enabled().min()?;
+            (port < node.description.lowest_port).then(|| {
+                format!("routes need port {port}: run `{}`, or set `{flag}`", open_port(port))
+            })
+        })
+    })
+}
+
+fn reported_error(node: &Node) -> Option<String> {
+    if node.description.level < RECORDS_LEVEL {
+        return Some("this version of Skep has no routes; upgrade it".to_owned());
+    }
+    let error = node.description.engine_labels.get(RoutePorts::ERROR_LABEL)?;
+    Some(error.chars().take(NODE_ERROR_CHARS_MAX).collect())
+}
+
+/// Each distinct error, with the ready nodes that have it.
+fn node_errors(view: &View, error: impl Fn(&Node) -> Option<String>) -> Vec<String> {
+    let mut errors: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for node in view.nodes().filter(|node| node.status.state == NodeState::Ready) {
+        if let Some(error) = error(node) {
+            errors.entry(error).or_default().push(node.description.hostname.clone());
+        }
+    }
+    let errors = errors.into_iter().take(NODE_ERRORS_MAX);
+    errors
+        .filter_map(|(error, nodes)| Some(format!("on {}: {error}", name_some(nodes.into_iter())?)))
+        .collect()
+}

@@ -1,0 +1,110 @@
+use std::sync::Arc;
+
+use skep_api::{AssignmentKey, RouteBackend, RoutePorts};
+
+use super::*;
+use crate::change::{Change, Key, Object};
+use crate::testing::{Cluster, cluster};
+use crate::{View, assignments, diff};
+
+/// A swarm at feature level 4 with one node, which reports `labels`.
+fn swarm(labels: &[(&str, &str)], script: &str) -> Cluster {
+    let mut swarm = cluster("node n1");
+    let mut node = swarm.view().nodes().next().unwrap().clone();
+    node.description.level = 4;
+    node.description.engine_labels =
+        labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+    swarm.apply(vec![Change::Level(4), Change::Update(Object::Node(node))]);
+    swarm.run(script);
+    swarm
+}
+
+fn write(view: &View, name: &str, routes: &str) -> Change {
+    let mut service = view.service_named(name).unwrap().clone();
+    Arc::make_mut(&mut service.spec).labels.insert(RouteSpec::LABEL.into(), routes.into());
+    Change::Update(Object::Service(service))
+}
+
+fn refusal(view: &View, visible: &View, changes: &[Change]) -> String {
+    admit_routes(view, visible, changes).expect_err("refused").message
+}
+
+#[test]
+fn conflicts_are_judged_on_the_outcome_of_the_whole_request() {
+    let view = swarm(&[], "svc old label=skep.routes:a.test\nsvc new").view();
+    let weighted = r#"{"host": "a.test", "weight": 1}"#;
+    for (old, new, expected) in [
+        (None, "a.test/api,*.a.test", None),
+        (None, "A.test/", Some("already in use by service old")),
+        (None, weighted, Some("already in use")),
+        (Some(weighted), weighted, None),
+        (Some(""), "a.test", None),
+        (Some("b.test"), "b.test", Some("already in use")),
+        (None, r#"{"host": "a.test/a", "tls": "off"}"#, None),
+        (
+            Some(r#"{"host": "a.test", "tls": "local"}"#),
+            r#"{"host": "a.test/a", "tls": "off"}"#,
+            Some("another `tls`"),
+        ),
+    ] {
+        let mut changes = vec![write(&view, "new", new)];
+        changes.extend(old.map(|old| write(&view, "old", old)));
+        match expected {
+            None => assert_eq!(admit_routes(&view, &view, &changes), Ok(()), "{new}"),
+            Some(text) => assert!(refusal(&view, &view, &changes).contains(text), "{new}"),
+        }
+    }
+    let message = refusal(&view, &view.of_stack("other"), &[write(&view, "new", "a.test/login")]);
+    assert_eq!(
+        message,
+        "route a.test/login of service new: the host is already in use by another service"
+    );
+}
+
+#[test]
+fn a_service_keeps_the_port_that_routes_would_need() {
+    let script = "svc proxy port=443:443\nsvc web\nsvc job mode=global-job";
+    let view = swarm(&[], script).view();
+    let mut changes = vec![write(&view, "web", "a.test")];
+    assert_eq!(
+        refusal(&view, &view, &changes),
+        "route a.test needs port 443, which service proxy publishes"
+    );
+    assert!(!refusal(&view, &view.of_stack("other"), &changes).contains("proxy"));
+    changes.push(Change::Remove(Key::Service(view.service_named("proxy").unwrap().id)));
+    assert_eq!(admit_routes(&view, &view, &changes), Ok(()));
+
+    let view = swarm(&[("skep.routes.https_port", "8443")], script).view();
+    assert_eq!(admit_routes(&view, &view, &[write(&view, "web", "a.test")]), Ok(()));
+    assert!(refusal(&view, &view, &[write(&view, "job", "a.test")]).contains("a job cannot"));
+}
+
+#[test]
+fn a_task_change_sends_no_routes() {
+    let mut swarm = swarm(&[], "svc web label=skep.routes:a.test\nrun");
+    let before = swarm.view();
+    let (node, web) = (before.nodes().next().unwrap().id, before.service_named("web").unwrap().id);
+    swarm.run("state web.1 failed");
+    let sent = diff(&assignments(&before, node), &assignments(&swarm.view(), node));
+    let configs = sent
+        .set
+        .iter()
+        .map(|item| item.key())
+        .filter(|key| matches!(key, AssignmentKey::Config(_)));
+    assert_eq!(configs.collect::<Vec<_>>(), [AssignmentKey::Config(RouteBackend::id(web))]);
+}
+
+#[test]
+fn a_failing_route_says_why() {
+    let script = "node n2\nsvc a label=skep.routes:a.test\nsvc b label=skep.routes:a.test";
+    let view = swarm(&[(RoutePorts::ERROR_LABEL, "port 80 is in use")], script).view();
+    let expected = [
+        "on n1: port 80 is in use",
+        "on n2: this version of Skep has no routes; upgrade it",
+        "no healthy task; see `skep service ps b`",
+        "another service has this route; remove one of the two",
+    ];
+    assert_eq!(route_statuses(&view, &view)[1].errors, expected);
+    assert_eq!(route_warnings(&view, &view.service_named("a").unwrap().spec), expected[..2]);
+    assert!(route_statuses(&view, &view.of_stack("other")).is_empty());
+}

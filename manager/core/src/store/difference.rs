@@ -1,0 +1,48 @@
+//! The objects that differ between two views.
+
+use skep_api::{Node, Service, Task};
+
+use super::View;
+use super::map::Versions;
+use super::table::{Record, Table};
+
+/// The changes between two views that can affect assignments.
+pub(crate) struct Difference<'a> {
+    pub(crate) nodes: Vec<Versions<'a, Node>>,
+    pub(crate) services: Vec<Versions<'a, Service>>,
+    pub(crate) tasks: Vec<Versions<'a, Task>>,
+    /// Whether the swarm's spec, authority or feature level changed.
+    pub(crate) swarm: bool,
+    /// Whether another object changed that any task may depend on.
+    pub(crate) other: bool,
+}
+
+impl View {
+    /// What changed since `old`.
+    pub(crate) fn difference<'a>(&'a self, old: &'a Self) -> Difference<'a> {
+        let (new, old) = (self.tables(), old.tables());
+        Difference {
+            nodes: new.nodes.changed_since(&old.nodes),
+            services: new.services.changed_since(&old.services),
+            tasks: new.tasks.changed_since(&old.tasks),
+            swarm: new.level != old.level
+                || differs(&new.clusters, &old.clusters)
+                || differs(&new.authorities, &old.authorities),
+            other: differs(&new.records, &old.records)
+                || differs(&new.accesses, &old.accesses)
+                || differs(&new.images, &old.images)
+                || is_rewritten(&new.networks, &old.networks)
+                || is_rewritten(&new.secrets, &old.secrets)
+                || is_rewritten(&new.configs, &old.configs),
+        }
+    }
+}
+
+fn differs<T: Record>(new: &Table<T>, old: &Table<T>) -> bool {
+    !new.changed_since(old).is_empty()
+}
+
+/// Ignores new objects, to which only a changed service or task can refer.
+fn is_rewritten<T: Record>(new: &Table<T>, old: &Table<T>) -> bool {
+    new.changed_since(old).iter().any(|[before, _]| before.is_some())
+}

@@ -1,0 +1,51 @@
+//! Narrows the grant of a tenant's task to the tenant's current policy.
+
+use std::collections::BTreeMap;
+
+use skep_api::{
+    Bytes, Destination, Grant, LogFiles, LogGrant, Quota, ServiceOptions, Task, Tenant,
+};
+
+use crate::store::View;
+
+/// A task's logs may take one part in this many of the disk quota. By default, ten slots with five
+/// old tasks each then keep less than half as much as the quota.
+const LOG_PARTS: u64 = 128;
+/// The log files of one task. Each reader keeps all of them open.
+pub(super) const LOG_FILES_MAX: u32 = 5;
+
+/// Applies the limits that the spec does not state.
+pub(crate) fn narrow(view: &View, task: &Task, mut grant: Grant) -> Grant {
+    match view.tenant_of_service(task.service) {
+        Some(tenant) => {
+            if let (LogGrant::Files(files), Some(limit)) = (&mut grant.log, log_bytes(tenant)) {
+                *files = fit_log(*files, limit);
+            }
+        }
+        // A tenant's task whose service was removed must not get the swarm's default while it stops.
+        None if !task.meta.stack.is_empty() => grant.egress.clear(),
+        None => {}
+    }
+    grant
+}
+
+/// The tenant's egress ceiling, narrowed by a service's labels.
+pub(crate) fn egress(tenant: &Tenant, labels: &BTreeMap<String, String>) -> Vec<Destination> {
+    let ceiling = tenant.policy.egress_ceiling();
+    let Some(stated) = labels.get(ServiceOptions::EGRESS) else { return ceiling };
+    let stated = Destination::parse_list(stated).unwrap_or_default();
+    let both = stated.iter().flat_map(|to| ceiling.iter().filter_map(|max| max.intersect(to)));
+    both.take(Destination::LIST_MAX).collect()
+}
+
+/// How much log one task may keep.
+pub(super) fn log_bytes(tenant: &Tenant) -> Option<Bytes> {
+    tenant.quotas.limit(Quota::Disk).map(|disk| Bytes(disk / LOG_PARTS))
+}
+
+/// Log files that hold at most `limit` together.
+pub(super) fn fit_log(files: LogFiles, limit: Bytes) -> LogFiles {
+    let count = files.count.unwrap_or(2).clamp(1, LOG_FILES_MAX);
+    let largest = Bytes(limit.0 / u64::from(count));
+    LogFiles { size: Some(files.size.unwrap_or(Bytes::mib(1)).min(largest)), count: Some(count) }
+}

@@ -1,0 +1,296 @@
+//! Creating, changing and removing tenants.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use skep_api::{
+    AccessSpec, Digest, Error, ErrorKind, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults,
+    Time, excerpt, parse_duration,
+};
+
+use super::{policy, quota_use, tasks};
+use crate::admit::access::{admit_create_access, adopted};
+use crate::admit::name::check_dns;
+use crate::change::{Change, Key, Object};
+use crate::decide::constraint::Constraint;
+use crate::draft::Draft;
+use crate::store::{View, networks};
+
+/// Each tenant has a credential, and a swarm keeps as many of those.
+const TENANTS_MAX: usize = 1000;
+/// Leaves room for `NAME_SERVICE` in the 63 characters of a service name.
+const NAME_BYTES_MAX: usize = 40;
+/// Where default ports come from: below the dynamic ports and the kernel's ephemeral ones.
+const DEFAULT_PORTS: Range<u16> = 20_000..30_000;
+/// How many of them a tenant gets.
+const PORTS_EACH: u16 = 5;
+
+/// A tenant to create or change.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct TenantRequest {
+    /// Its name.
+    pub name: String,
+    /// The settings to change: `expires`, and those of [`Tenant::set`].
+    pub settings: BTreeMap<String, String>,
+    /// The digest of its first token, if it is new.
+    pub proof: Option<Digest>,
+    /// Whether to suspend or resume it.
+    pub suspended: Option<bool>,
+}
+
+/// The tenant with this name or ID.
+pub fn find_tenant<'a>(view: &'a View, name: &str) -> Result<&'a Tenant> {
+    let found = view.tenant(name).or_else(|| view.tenants().find(|tenant| tenant.id == name));
+    found.ok_or_else(|| {
+        Error::not_found(format!("tenant {} not found", excerpt(name)))
+            .hint("`skep tenant ls` lists the tenants")
+    })
+}
+
+/// Admits all requests or none. Returns the changes, the state after them, and warnings.
+pub fn admit_put_tenants(
+    view: &View,
+    requests: &[TenantRequest],
+    now: Time,
+    ids: &mut IdGen,
+) -> Result<(Vec<Change>, View, Vec<String>)> {
+    let (mut draft, mut names) = (Draft::new(view, now), BTreeSet::new());
+    for request in requests {
+        let result = match names.insert(&request.name) {
+            true => put(&mut draft, request, ids),
+            false => Err(Error::invalid("the name is given twice")),
+        };
+        result.map_err(|error| Error {
+            message: format!("tenant {}: {}", excerpt(&request.name), error.message),
+            ..error
+        })?;
+    }
+    let after = draft.view();
+    let warnings = warnings(&after, |tenant| names.contains(&tenant.name));
+    Ok((draft.finish(), after, warnings))
+}
+
+/// Admits new settings for future tenants. An empty value restores the built-in default.
+pub fn admit_tenant_defaults(
+    view: &View,
+    settings: &BTreeMap<String, String>,
+    now: Time,
+) -> Result<(Vec<Change>, TenantDefaults)> {
+    let mut defaults: TenantDefaults = view.record(TenantDefaults::KEY).unwrap_or_default();
+    if settings.is_empty() {
+        return Ok((Vec::new(), defaults));
+    }
+    if settings.contains_key("stacks") {
+        return Err(Error::invalid("stacks cannot have a default, because each has one owner"));
+    }
+    defaults.0.extend(settings.clone());
+    defaults.0.retain(|_, value| !value.is_empty());
+    configure(Tenant::default(), &defaults.0, now)?;
+    Ok((vec![view.put_record(TenantDefaults::KEY, "", &defaults)], defaults))
+}
+
+/// Admits the removal of a tenant with everything that it owns.
+///
+/// Its credentials go first and its record last, so an interrupted removal can be repeated.
+pub fn admit_remove_tenant(view: &View, tenant: &Tenant) -> Result<Vec<Change>> {
+    let owned = view.owned_by(|stack| tenant.stacks.contains(stack));
+    for service in view.services().filter(|o| !tenant.stacks.contains(&o.meta.stack)) {
+        let component = &service.spec.task.component;
+        let mut used = (networks(&service.spec).map(Key::Network))
+            .chain(component.secrets.iter().map(|of| Key::Secret(of.id)))
+            .chain(component.configs.iter().map(|of| Key::Config(of.id)));
+        if let Some(key) = used.find(|key| owned.contains(key)) {
+            let (kind, name, user) = (key.parts().0, view.name_of(key), &service.spec.name);
+            return Err(refused(format!("{kind} {name} is in use by service {user}"))
+                .hint("update or remove that service first; nothing was removed"));
+        }
+    }
+    let mut changes: Vec<_> = owned.into_iter().map(Change::Remove).collect();
+    // First, because a long removal takes several entries and this one reads the store records.
+    changes.insert(0, crate::tenant_data::tombstone(view, tenant));
+    changes.extend(view.remove_record::<Tenant>(&tenant.name));
+    Ok(changes)
+}
+
+fn put(draft: &mut Draft, request: &TenantRequest, ids: &mut IdGen) -> Result<()> {
+    let (view, now, name) = (draft.view(), draft.now(), &request.name);
+    let old = view.tenant(name);
+    let mut tenant = match old {
+        Some(old) => configure(old.clone(), &request.settings, now)?,
+        None => create(&view, request, now, ids)?,
+    };
+    if request.suspended == Some(false) && tenant.is_expired(now) {
+        return Err(refused("it has expired".to_owned())
+            .hint(format!("set a new time or `never`: skep tenant resume --expires 1d {name}")));
+    }
+    tenant.suspended = request.suspended.unwrap_or(tenant.suspended);
+    if old == Some(&tenant) {
+        return Ok(());
+    }
+    let had = old.map(|old| old.stacks.clone()).unwrap_or_default();
+    had.difference(&tenant.stacks).try_for_each(|stack| check_empty(&view, stack))?;
+    for stack in tenant.stacks.difference(&had) {
+        draft.add(adopt(&view, stack)?);
+    }
+    draft.add(vec![view.put_record(name, name, &tenant)]);
+    if let Some(proof) = request.proof.filter(|_| old.is_none()) {
+        let is_taken = view.accesses().any(|access| access.spec.name.eq_ignore_ascii_case(name));
+        let spec = AccessSpec {
+            name: if is_taken { format!("tenant.{name}") } else { name.clone() },
+            role: Role::Operator,
+            stack: Some(name.clone()),
+            proof,
+            expires_at: None,
+        };
+        draft.add(admit_create_access(&draft.view(), spec, now, ids)?.changes);
+    }
+    Ok(())
+}
+
+fn create(view: &View, request: &TenantRequest, now: Time, ids: &mut IdGen) -> Result<Tenant> {
+    check_name(view, &request.name)?;
+    if view.tenants().count() >= TENANTS_MAX {
+        return Err(refused(format!("a swarm has at most {TENANTS_MAX} tenants"))
+            .hint("remove some with `skep tenant rm`"));
+    }
+    let tenant = Tenant::new(ids.next::<Tenant>().to_string(), &request.name);
+    let TenantDefaults(mut settings) = view.record(TenantDefaults::KEY).unwrap_or_default();
+    settings.extend(request.settings.clone());
+    let mut tenant = configure(tenant, &settings, now)?;
+    if !settings.contains_key("ports") {
+        let services = view.services().filter(|o| tenant.stacks.contains(&o.meta.stack));
+        let published = services.flat_map(|o| &o.endpoint.ports).map(|port| port.published);
+        let published: BTreeSet<_> = published.map(|port| (port, port)).collect();
+        tenant.policy.ports = [free_ports(view)?].into_iter().chain(published).collect();
+    }
+    Ok(tenant)
+}
+
+/// The name becomes part of image references and of a host name.
+fn check_name(view: &View, name: &str) -> Result<()> {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(is_plain);
+    if name.len() > NAME_BYTES_MAX || !name.split(['-', '_']).all(is_word) {
+        return Err(Error::invalid(format!(
+            "a name has 1 to {NAME_BYTES_MAX} lower-case letters and digits, with single `-` or \
+             `_` between them"
+        )));
+    }
+    if ["library", "localhost"].contains(&name) {
+        return Err(Error::invalid("the name is reserved in image references"));
+    }
+    let host = name.replace('_', "-");
+    match view.tenants().find(|other| other.name.replace('_', "-") == host) {
+        Some(other) => Err(refused(format!("tenant {} has the same host name", other.name))),
+        None => Ok(()),
+    }
+}
+
+fn configure(mut tenant: Tenant, settings: &BTreeMap<String, String>, now: Time) -> Result<Tenant> {
+    for (name, value) in settings {
+        if name != "expires" {
+            tenant.set(name, value)?;
+            continue;
+        }
+        let at = expiry(value, now)?;
+        if at != tenant.expires_at() && at.is_some_and(|at| at <= now) {
+            return Err(Error::invalid(format!("expires: `{value}` is not in the future"))
+                .hint("use `skep tenant suspend` to suspend a tenant now"));
+        }
+        tenant.expires_at_ns = at.map(Time::as_nanos);
+    }
+    for text in &tenant.policy.constraints {
+        Constraint::parse(text)
+            .map_err(|error| Error::invalid(format!("constraints: `{text}`: {error}")))?;
+    }
+    tenant.policy.signing_keys.iter().try_for_each(|pem| SigningKey::parse(pem).map(drop))?;
+    Ok(tenant)
+}
+
+/// Parses `never`, a duration, an RFC 3339 time, or a date, which means its start in UTC.
+fn expiry(text: &str, now: Time) -> Result<Option<Time>> {
+    if text == "never" {
+        return Ok(None);
+    }
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
+    let days = days.map(|days| Duration::from_secs(u64::from(days) * 24 * 3600));
+    let relative = days.or_else(|| parse_duration(text).ok()).map(|time| now.after(time));
+    let absolute = |text: &str| {
+        let nanos = chrono::DateTime::parse_from_rfc3339(text).ok()?.timestamp_nanos_opt()?;
+        u64::try_from(nanos).ok().map(Time::from_nanos)
+    };
+    let at = relative.or_else(|| absolute(text)).or_else(|| absolute(&format!("{text}T00:00:00Z")));
+    at.map(Some).ok_or_else(|| {
+        Error::invalid(format!("expires: `{}` is not a duration or a time", excerpt(text)))
+            .hint("for example `8h`, `30d`, `2040-06-30`, `2040-06-30T18:00:00+02:00` or `never`")
+    })
+}
+
+/// The first block of ports that no tenant may publish and no service does.
+fn free_ports(view: &View) -> Result<(u16, u16)> {
+    let granted = view.tenants().flat_map(|tenant| tenant.policy.ports.iter().copied());
+    let taken: BTreeSet<_> = granted.chain(view.published().map(|of| (of.1, of.1))).collect();
+    let mut first = DEFAULT_PORTS.start;
+    for (from, to) in taken {
+        if from < first.saturating_add(PORTS_EACH) && to >= first {
+            first = to.saturating_add(1);
+        }
+    }
+    let last = first.saturating_add(PORTS_EACH - 1);
+    DEFAULT_PORTS.contains(&last).then_some((first, last)).ok_or_else(|| {
+        let Range { start, end } = DEFAULT_PORTS;
+        refused(format!("no ports are free from {start} to {}", end - 1))
+            .hint("choose its ports, such as `--ports 18000-18999`")
+    })
+}
+
+/// Records the owner of a stack's objects that have none, as the stack goes to a tenant.
+fn adopt(view: &View, stack: &str) -> Result<Vec<Change>> {
+    check_dns(stack)?;
+    let owns = |of: &&Tenant| of.stacks.iter().any(|own| own.eq_ignore_ascii_case(stack));
+    if let Some(owner) = view.tenants().find(owns) {
+        return Err(refused(format!("stack {stack} belongs to tenant {}", owner.name)));
+    }
+    let prefix = format!("{stack}/");
+    let images = view.images().filter(|o| o.meta.stack.is_empty() && o.name.starts_with(&prefix));
+    let images = images.cloned().map(|mut image| {
+        stack.clone_into(&mut image.meta.stack);
+        Change::Update(Object::Image(image))
+    });
+    Ok(images.chain(adopted(view, stack)).collect())
+}
+
+/// A stack that leaves its tenant must be empty, or its services and tokens would lose their limits.
+fn check_empty(view: &View, stack: &str) -> Result<()> {
+    let Some(key) = view.owned_by(|of| of == stack).into_iter().next() else { return Ok(()) };
+    Err(refused(format!("stack {stack} still has {}", view.name_of(key)))
+        .hint("remove its services, stores, images and credentials first, or keep it in `stacks`"))
+}
+
+/// Where the selected tenants already exceed their settings.
+fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (tenant, used) in quota_use(view, select) {
+        let name = &tenant.name;
+        for (quota, used) in used {
+            if let Some(limit) = tenant.quotas.limit(quota).filter(|limit| used > *limit) {
+                let [used, limit] = [used, limit].map(|amount| quota.format(Some(amount)));
+                let quota = quota.name();
+                warnings.push(format!("tenant {name} is over quota `{quota}`: {used} of {limit}"));
+            }
+        }
+        let services = view.services().filter(|o| tenant.stacks.contains(&o.meta.stack));
+        let errors = services.filter_map(|o| policy::check(view, tenant, &o.spec).err());
+        warnings.extend(errors.map(|error| format!("{error}; update or remove the service")));
+        let is_unknown = |name: &&String| !view.nodes().any(|node| tasks::is_named(node, name));
+        let unknown = tenant.policy.nodes.iter().filter(is_unknown);
+        warnings.extend(unknown.map(|node| format!("tenant {name}: there is no node {node}")));
+    }
+    warnings
+}
+
+fn refused(message: String) -> Error {
+    Error::new(ErrorKind::FailedPrecondition, message)
+}

@@ -1,0 +1,53 @@
+//! Decisions about tenants: their lifecycle, policy and quotas.
+//!
+//! Policy and quotas follow an object's recorded owner, so they also bind an administrator who
+//! writes to a tenant's stack.
+
+mod conceal;
+pub(crate) mod grant;
+mod lifecycle;
+mod policy;
+mod quota;
+pub(crate) mod tasks;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use skep_api::{Error, Result, Tenant};
+
+pub use self::conceal::conceal_names;
+pub use self::lifecycle::{
+    TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults, find_tenant,
+};
+pub use self::quota::{QuotaUse, quota_use};
+use crate::change::{Change, Object};
+use crate::store::{Trial, View};
+
+/// Checks `changes`, whose owners are set, against the policy and quotas of those owners.
+pub fn admit_tenant_limits(view: &View, changes: &[Change]) -> Result<()> {
+    let written = changes.iter().filter_map(|change| match change {
+        Change::Create(object) | Change::Update(object) => {
+            Some((view.tenant_of_stack(&object.meta().stack)?, object))
+        }
+        _ => None,
+    });
+    if written.clone().next().is_none() {
+        return Ok(());
+    }
+    let mut trial = Trial::new(view, view.time());
+    for change in changes {
+        trial.change(change).map_err(|error| Error::internal(error.to_string()))?;
+    }
+    let (after, mut owners) = (trial.view(), BTreeSet::new());
+    // A change to the tenant itself gets warnings instead.
+    for (tenant, object) in written.filter(|(of, _)| after.tenant(&of.name) == Some(of)) {
+        owners.insert(tenant.name.as_str());
+        if let Object::Service(service) = object
+            && view.service(service.id).is_none_or(|old| old.spec != service.spec)
+        {
+            policy::check(&after, tenant, &service.spec)?;
+        }
+    }
+    quota::check(view, &after, |tenant: &Tenant| owners.contains(tenant.name.as_str()))
+}

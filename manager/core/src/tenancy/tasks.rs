@@ -1,0 +1,134 @@
+//! Which of a tenant's tasks may run, and where.
+//!
+//! | situation | change |
+//! |---|---|
+//! | a tenant's expiry time has passed | it is suspended |
+//! | a task's tenant is suspended, or may not use the task's node | the task is stopped and replaced |
+//! | a new task's tenant is suspended | the task stays NEW and says why |
+//! | a new task would exceed a quota, counting tasks that are still stopping | the same |
+//!
+//! Admission cannot foresee the last case: nodes join under a global service, updates overlap old
+//! and new tasks, and a rollback restores a larger spec.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_api::{Config, Id, Node, Service, Task, TaskState, Tenant, Time};
+
+use super::quota::{QuotaUse, add, check_growth, task_cost};
+use crate::change::{Change, Object};
+use crate::decide::constraint::Constraint;
+use crate::decide::restart::may_run;
+use crate::store::{RECORDS_LEVEL, View};
+
+/// Whether `node` may run tasks of `tenant`. Older nodes would run them unconfined.
+pub(crate) fn allows_node(tenant: &Tenant, node: &Node) -> bool {
+    let policy = &tenant.policy;
+    let holds = |text: &String| Constraint::parse(text).is_ok_and(|one| one.holds(node));
+    node.description.level >= RECORDS_LEVEL
+        && (policy.nodes.is_empty() || policy.nodes.iter().any(|name| is_named(node, name)))
+        && policy.constraints.iter().all(holds)
+}
+
+pub(super) fn is_named(node: &Node, name: &str) -> bool {
+    node.description.hostname.eq_ignore_ascii_case(name) || name.parse() == Ok(node.id)
+}
+
+/// Suspends the tenants that have expired.
+pub(crate) fn expire(view: &View, now: Time) -> Vec<Change> {
+    let due = view.tenants().filter(|tenant| !tenant.suspended && tenant.is_expired(now));
+    let suspend = |mut tenant: Tenant| {
+        tenant.suspended = true;
+        view.put_record(&tenant.name, &tenant.name, &tenant)
+    };
+    due.cloned().map(suspend).collect()
+}
+
+/// When the next tenant expires.
+pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
+    let active = view.tenants().filter(|tenant| !tenant.suspended);
+    active.filter_map(Tenant::expires_at).min().map(|at| (at, "a tenant expires"))
+}
+
+/// The services to reconcile after these records, nodes and services changed.
+pub(crate) fn affected(
+    view: &View,
+    records: &BTreeSet<Id<Config>>,
+    nodes: &BTreeSet<Id<Node>>,
+    services: &BTreeSet<Id<Service>>,
+) -> BTreeSet<Id<Service>> {
+    if view.tenants().next().is_none() {
+        return BTreeSet::new();
+    }
+    let changed = records.iter().filter_map(|id| view.tenant_of_record(*id));
+    let owned =
+        changed.flat_map(|of| view.services().filter(|o| of.stacks.contains(&o.meta.stack)));
+    let barred = nodes.iter().flat_map(|id| view.tasks_on(*id)).filter(|t| is_barred(view, t));
+    let written = services.iter().copied().filter(|id| view.tenant_of_service(*id).is_some());
+    owned.map(|o| o.id).chain(barred.map(|task| task.service)).chain(written).collect()
+}
+
+/// Stops the tasks of `services` that may no longer run. Their reconcilers replace them.
+pub(crate) fn evict(view: &View, services: &BTreeSet<Id<Service>>) -> Vec<Change> {
+    let tasks = services.iter().flat_map(|id| view.tasks_of(*id));
+    let stop = |task: &Task| Change::TaskDesired { task: task.id, desired: TaskState::Remove };
+    tasks.filter(|task| is_barred(view, task)).map(stop).collect()
+}
+
+fn is_barred(view: &View, task: &Task) -> bool {
+    let Some(tenant) = view.tenant_of_service(task.service) else { return false };
+    let node = task.node.and_then(|id| view.node(id));
+    // It was created before its stack had a tenant, so it runs unconfined.
+    let is_unconfined = task.meta.stack.is_empty();
+    task.is_active()
+        && (is_unconfined
+            || (tenant.suspended && task.status.state > TaskState::New)
+            || node.is_some_and(|node| !allows_node(tenant, node)))
+}
+
+/// Records the owner in each new task of a tenant, because a task outlives its service.
+pub(crate) fn record_owners(view: &View, changes: &mut [Change]) {
+    for change in changes {
+        if let Change::Create(Object::Task(task)) = change
+            && let Some(tenant) = view.tenant_of_service(task.service)
+        {
+            task.meta.stack.clone_from(&tenant.name);
+        }
+    }
+}
+
+/// Whether [`Budget::charge`] refused a task for a quota.
+pub(crate) fn waits_for_quota(task: &Task) -> bool {
+    task.status.state == TaskState::New && task.status.err.starts_with("quota ")
+}
+
+/// What the live tasks of each tenant hold during one pass. It is counted on first use.
+#[derive(Default)]
+pub(crate) struct Budget<'a>(Option<BTreeMap<&'a str, QuotaUse>>);
+
+impl<'a> Budget<'a> {
+    /// Charges a new task to its tenant, if it has one, or says why it must wait.
+    pub(crate) fn charge(&mut self, view: &'a View, task: &Task) -> Result<(), String> {
+        let Some(tenant) = view.tenant(&task.meta.stack) else { return Ok(()) };
+        if tenant.suspended {
+            return Err(format!("tenant {} is suspended", tenant.name));
+        }
+        let used = self.0.get_or_insert_with(|| held(view)).entry(&tenant.name).or_default();
+        let mut wanted = used.clone();
+        add(&mut wanted, view.spec_of(task).into_iter().flat_map(|spec| task_cost(spec)));
+        check_growth(tenant, used, &wanted).map_err(|error| error.message)?;
+        *used = wanted;
+        Ok(())
+    }
+}
+
+fn held(view: &View) -> BTreeMap<&str, QuotaUse> {
+    let mut held = BTreeMap::<&str, QuotaUse>::new();
+    for task in view.tasks().filter(|task| !task.meta.stack.is_empty()) {
+        let is_live =
+            task.status.state > TaskState::New && (task.is_active() || may_run(view, task));
+        if is_live && let Some(spec) = view.spec_of(task) {
+            add(held.entry(&task.meta.stack).or_default(), task_cost(spec));
+        }
+    }
+    held
+}

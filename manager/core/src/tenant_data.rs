@@ -1,0 +1,169 @@
+//! The images that tenants own, and the deletion of a removed tenant's data.
+//!
+//! A loaded image belongs to the stack in its `meta`, which is set when its name is written.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skep_api::{
+    Digest, Error, ErrorKind, IdGen, Image, ImageInfo, NodeState, Reference, Result, Service,
+    Tenant, Tombstone, Tombstones, excerpt,
+};
+
+use crate::admit::admit_put_image;
+use crate::change::Change;
+use crate::store::View;
+use crate::stores::StoreName;
+
+/// The size of the tombstones, which share one Raft entry: enough for some 5,000 tenants.
+const TOMBSTONES_BYTES_MAX: usize = 512 << 10;
+/// After this time, a node that is Ready has acted on a tombstone.
+const DELIVERY_TIME_MAX: Duration = Duration::from_secs(3600);
+
+impl View {
+    /// The loaded images of a tenant.
+    pub fn images_of<'a>(&'a self, tenant: &'a Tenant) -> impl Iterator<Item = &'a Image> {
+        self.images().filter(|image| tenant.stacks.contains(&image.meta.stack))
+    }
+
+    /// The tenant's loaded image that `reference` means: by digest if it has one, else by name.
+    pub fn image_of<'a>(&'a self, tenant: &'a Tenant, reference: &str) -> Option<&'a Image> {
+        let (name, digest) = (tagged(reference), pinned_digest(reference));
+        let matches =
+            |image: &&Image| digest.map_or(image.name == name, |d| image.info.digest == d);
+        self.images_of(tenant).filter(matches).max_by_key(|image| image.name == name)
+    }
+
+    /// The images that are listed, or that services run or would roll back to: those of one tenant,
+    /// or all.
+    pub fn images_needed(&self, tenant: Option<&Tenant>) -> BTreeSet<Digest> {
+        let counts = |stack: &String| tenant.is_none_or(|tenant| tenant.stacks.contains(stack));
+        let listed = self.images().filter(|image| counts(&image.meta.stack));
+        let services = self.services().filter(|service| counts(&service.meta.stack));
+        let run = services.flat_map(|service| image_history(service).into_iter().take(2));
+        listed.map(|image| image.info.digest).chain(run).collect()
+    }
+
+    /// The stack that owns an image which `tenant` loads as `name`. Besides `STACK/...`, it may use
+    /// the names that builds produce, such as `STACK-web`, unless another owner has them.
+    pub fn image_stack<'a>(&self, tenant: &'a Tenant, name: &str) -> Result<&'a str> {
+        let begins = |stack: &str| {
+            name.strip_prefix(stack)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '_', '-', ':']))
+        };
+        let own =
+            tenant.stacks.iter().filter(|stack| begins(stack)).max_by_key(|stack| stack.len());
+        let is_free = |own: &&String| {
+            !self.stacks().any(|other| other.len() > own.len() && begins(other))
+                && name.split_once('/').is_none_or(|(first, _)| first == *own)
+                && Reference::parse(name).is_none_or(|parsed| parsed.host.is_none())
+                && self
+                    .image_named(&tagged(name))
+                    .is_none_or(|old| tenant.stacks.contains(&old.meta.stack))
+        };
+        own.filter(is_free).map(String::as_str).ok_or_else(|| {
+            let (name, tenant) = (excerpt(name), &tenant.name);
+            let message =
+                format!("Permission denied: tenant {tenant} does not own the name `{name}`");
+            Error::new(ErrorKind::PermissionDenied, message)
+                .hint(format!("name the image like `{tenant}/app:1`"))
+        })
+    }
+}
+
+/// Admits an image that a tenant has loaded.
+pub fn admit_tenant_image(
+    view: &View,
+    tenant: &Tenant,
+    (name, info): (&str, ImageInfo),
+    ids: &mut IdGen,
+) -> Result<Vec<Change>> {
+    let stack = view.image_stack(tenant, name)?;
+    let mut changes = admit_put_image(view, name, info, ids)?;
+    if let [Change::Create(image) | Change::Update(image)] = changes.as_mut_slice() {
+        stack.clone_into(&mut image.meta_mut().stack);
+    }
+    Ok(changes)
+}
+
+/// The digest in a pinned reference, or a bare digest.
+pub fn pinned_digest(reference: &str) -> Option<Digest> {
+    reference.rsplit('@').next()?.parse().ok()
+}
+
+/// The distinct images of a service, most recent first.
+pub(crate) fn image_history(service: &Service) -> Vec<Digest> {
+    let earlier = service.history.iter().rev().map(|revision| &revision.spec);
+    let specs = [&service.spec].into_iter().chain(&service.previous).chain(earlier);
+    let mut seen = BTreeSet::new();
+    let images = specs.filter_map(|spec| pinned_digest(&spec.task.component.image));
+    images.filter(|image| seen.insert(*image)).collect()
+}
+
+/// The `STACK` of an image named `STACK/...`.
+pub(crate) fn namespace(image: &str) -> Option<&str> {
+    let parsed = Reference::parse(image).filter(|parsed| parsed.host.is_none())?;
+    Some(parsed.path.split_once('/')?.0)
+}
+
+/// Has every node delete the data of a tenant that is being removed.
+pub(crate) fn tombstone(view: &View, tenant: &Tenant) -> Change {
+    let stores = StoreName::all(view).filter(|(name, _)| tenant.stacks.contains(name.stack()));
+    let mut tombstone = Tombstone::default();
+    tombstone.tenant.clone_from(&tenant.id);
+    tombstone.stacks = tenant.stacks.iter().cloned().collect();
+    tombstone.stores = stores.map(|(_, record)| record.id).collect();
+    tombstone.removed_secs = view.time().as_nanos() / 1_000_000_000;
+
+    let mut all: Tombstones = view.record(Tombstones::KEY).unwrap_or_default();
+    if view.nodes().all(|node| node.status.state == NodeState::Ready) {
+        all.0.retain(|old| old.removed_secs + DELIVERY_TIME_MAX.as_secs() > tombstone.removed_secs);
+    }
+    while serde_json::to_vec(&all).is_ok_and(|json| json.len() > TOMBSTONES_BYTES_MAX) {
+        all.0.remove(0);
+    }
+    all.0.push(tombstone);
+    view.put_record(Tombstones::KEY, "", &all)
+}
+
+/// A reference as the swarm lists it: with a tag and without a digest.
+fn tagged(reference: &str) -> String {
+    let name = reference.split('@').next().unwrap_or_default();
+    match Reference::parse(name).and_then(|parsed| parsed.tag) {
+        Some(_) => name.to_owned(),
+        None => format!("{name}:latest"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::cluster;
+
+    #[test]
+    fn a_tenant_names_images_within_its_own_stacks_only() {
+        let mut swarm = cluster("node n1");
+        let [shop, other] = ["shop", "shop-eu"].map(|name| Tenant::new(name.to_owned(), name));
+        let view = swarm.view();
+        swarm.apply([&shop, &other].map(|of| view.put_record(&of.name, &of.name, of)).into());
+        for name in ["shop", "shop:2", "shop/web:1", "shop-web", "shop_web"] {
+            assert_eq!(swarm.view().image_stack(&shop, name), Ok("shop"), "{name}");
+        }
+        for name in ["web", "shopping", "shop-eu", "shop-eu-web", "shop-us/web", "shop:5000/web"] {
+            assert!(swarm.view().image_stack(&shop, name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_tombstone_stays_while_a_node_is_down() {
+        for (nodes, kept) in [("node n1", 1), ("node n1\nnode n2 down", 2)] {
+            let mut swarm = cluster(nodes);
+            for name in ["a", "b"] {
+                swarm.run(&format!("wait 7200\nsecret {name}"));
+                swarm.apply(vec![tombstone(&swarm.view(), &Tenant::new(name.to_owned(), name))]);
+            }
+            let Tombstones(all) = swarm.view().record(Tombstones::KEY).unwrap();
+            assert_eq!(all.len(), kept, "{nodes}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Readmitting a node whose certificate has expired.
+//!
+//! It takes both an administrator's approval and a signature by the expired certificate's key. An approval
+//! certifies one new key. The node may repeat that request, because a response can be lost.
+
+use std::time::Duration;
+
+use rcgen::PublicKeyData;
+use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
+use serde::{Deserialize, Serialize};
+use skep_api::{Error, ErrorKind, Id, Node, NodeRole, NodeState, Peer, Record, Result, Time};
+use skep_manager_core::{Change, View};
+use skep_wire::pb;
+use x509_parser::parse_x509_certificate;
+
+use super::{authority, leaf, may_renew, role_name};
+use crate::access::proof_of;
+
+/// The approval for a node, stored under its id.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Approval {
+    pub(super) until_ns: u64,
+    /// The digest of the public key that it was used for.
+    pub(super) used_for: Option<String>,
+}
+
+impl Record for Approval {
+    const KIND: &'static str = "readmission";
+}
+
+/// The bytes that a node signs with its old key to have the key in `csr` certified.
+pub fn readmission_challenge(csr: &[u8]) -> Vec<u8> {
+    [b"skep readmission\0", csr].concat()
+}
+
+/// Approves a node for the time `within`; zero withdraws the approval. Also deletes lapsed approvals.
+pub(crate) fn approve(view: &View, name: &str, within: Duration, now: Time) -> Result<Vec<Change>> {
+    let node = view.find_node(name)?;
+    let key = node.id.to_string();
+    if within.is_zero() {
+        return Ok(Vec::from_iter(view.remove_record::<Approval>(&key)));
+    }
+    if node.status.state == NodeState::Ready {
+        let message = format!("node {name} is ready: only a disconnected node can be readmitted");
+        return Err(Error::new(ErrorKind::FailedPrecondition, message)
+            .hint("a connected node renews its certificate automatically"));
+    }
+    let approval = Approval { until_ns: now.after(within).as_nanos(), used_for: None };
+    let lapsed = view
+        .records::<Approval>()
+        .filter(|(other, old)| *other != key && old.until_ns <= now.as_nanos());
+    let removals = lapsed.filter_map(|(other, _)| view.remove_record::<Approval>(other));
+    Ok(removals.chain([view.put_record(&key, "", &approval)]).collect())
+}
+
+/// The node that may have the requested certificate, and the changes to commit first.
+pub(crate) fn redeem(
+    view: &View,
+    request: &pb::ReissueRequest,
+    now: Time,
+) -> Result<(Id<Node>, Vec<Change>)> {
+    let new_key = proof_of(leaf::public_key(&request.csr)?.der_bytes()).hex();
+    let peer = signer(&authority(view)?.roots(), request).ok_or_else(|| {
+        let message =
+            "the request is not signed by a node certificate under this swarm's current root";
+        Error::new(ErrorKind::PermissionDenied, message)
+            .hint("run `skep swarm leave --force` on the node and join again")
+    })?;
+    let node = may_renew(view, peer)?;
+    let key = node.to_string();
+    match view.record::<Approval>(&key).filter(|approval| now.as_nanos() < approval.until_ns) {
+        Some(Approval { until_ns, used_for: None }) => {
+            let used = Approval { until_ns, used_for: Some(new_key) };
+            Ok((node, vec![view.put_record(&key, "", &used)]))
+        }
+        Some(approval) if approval.used_for == Some(new_key) => Ok((node, Vec::new())),
+        _ => {
+            let message =
+                format!("node {node} is not approved: run `skep node readmit {node}` on a manager");
+            Err(Error::new(ErrorKind::PermissionDenied, message))
+        }
+    }
+}
+
+/// The subject of the request's certificate, if a root issued it and its key signed the request.
+fn signer(roots: &[Vec<u8>], request: &pb::ReissueRequest) -> Option<Peer> {
+    let (_, certificate) = parse_x509_certificate(&request.certificate).ok()?;
+    let mut roots = roots.iter().filter_map(|root| parse_x509_certificate(root).ok());
+    roots.find(|(_, root)| certificate.verify_signature(Some(root.public_key())).is_ok())?;
+    let key = &certificate.public_key().subject_public_key.data;
+    UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
+        .verify(&readmission_challenge(&request.csr), &request.signature)
+        .ok()?;
+    let subject = certificate.subject();
+    let unit = subject.iter_organizational_unit().next()?.as_str().ok()?;
+    Some(Peer {
+        node: subject.iter_common_name().next()?.as_str().ok()?.parse().ok()?,
+        cluster: subject.iter_organization().next()?.as_str().ok()?.parse().ok()?,
+        role: [NodeRole::Manager, NodeRole::Worker]
+            .into_iter()
+            .find(|role| role_name(*role) == unit)?,
+    })
+}

@@ -1,0 +1,65 @@
+//! Readmission needs both the approval and the old key.
+
+use rcgen::SigningKey;
+
+use super::*;
+use crate::ca::readmission::{Approval, approve, readmission_challenge, redeem};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn csr_for(key: &KeyPair) -> Vec<u8> {
+    CertificateParams::default().serialize_request(key).unwrap().der().to_vec()
+}
+
+/// A request for a fresh key.
+fn reissue(certificate: &[u8], signer: &KeyPair) -> pb::ReissueRequest {
+    let csr = csr_for(&KeyPair::generate().unwrap());
+    let signature = signer.sign(&readmission_challenge(&csr)).unwrap();
+    pb::ReissueRequest { csr, certificate: certificate.to_vec(), signature }
+}
+
+#[tokio::test]
+async fn an_approval_certifies_one_key_for_the_holder_of_the_old_one() {
+    let (world, old) = (World::new().await, KeyPair::generate().unwrap());
+    let token = world.token(NodeRole::Worker);
+    let joined = world.ask(Caller::Stranger, &token, csr_for(&old)).await.unwrap();
+    let (view, now) = (|| world.manager.view(), world.manager.view().time());
+    let commit = async |changes| world.manager.group.propose(changes).await.unwrap();
+    let approval = |within| approve(&view(), &joined.node_id, within, now).unwrap();
+    let refusal = |request: &_, at| redeem(&view(), request, at).unwrap_err().message;
+    let (certificate, node) = (&joined.chain[0], joined.node_id.parse().unwrap());
+    let request = reissue(certificate, &old);
+    assert!(refusal(&request, now).contains("not approved"));
+    commit(approval(HOUR)).await;
+    assert!(refusal(&request, now.after(HOUR)).contains("not approved"));
+
+    let other_ca = found(&mut IdGen::from_u64(1), now).unwrap();
+    let subject = Peer { node, cluster: world.cluster(), role: NodeRole::Worker };
+    let foreign = issue(&other_ca, &csr_for(&old), subject, now, HOUR).unwrap();
+    for invalid in [
+        reissue(certificate, &KeyPair::generate().unwrap()),
+        reissue(&foreign[0], &old),
+        reissue(b"not a certificate", &old),
+        pb::ReissueRequest { csr: csr_for(&old), ..request.clone() },
+    ] {
+        assert!(refusal(&invalid, now).contains("not signed"));
+    }
+
+    commit(redeem(&view(), &request, now).unwrap().1).await;
+    assert_eq!(redeem(&view(), &request, now).unwrap(), (node, Vec::new()), "a retry");
+    assert!(refusal(&reissue(certificate, &old), now).contains("not approved"));
+    commit(approval(Duration::ZERO)).await;
+    assert!(refusal(&request, now).contains("not approved"));
+    commit(approval(HOUR)).await;
+    commit(vec![Change::Remove(Key::Node(node))]).await;
+    assert!(refusal(&request, now).contains("removed from swarm"));
+}
+
+#[tokio::test]
+async fn the_stored_form_of_an_approval_is_stable() {
+    let approval = Approval { until_ns: 7, used_for: Some("ab".to_owned()) };
+    let change = World::new().await.manager.view().put_record("n", "", &approval);
+    let Change::Create(Object::Config(stored)) = change else { panic!("{change:?}") };
+    assert_eq!(stored.spec.name, "readmission/n");
+    assert_eq!(*stored.spec.data, br#"{"until_ns":7,"used_for":"ab"}"#);
+}

@@ -1,0 +1,132 @@
+//! The leader's loop that obtains and renews the certificates of routes, as the core plans it.
+
+mod acme;
+mod local_ca;
+mod transport;
+mod x509;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use skep_api::{Error, Result, Time};
+use skep_manager_core::certificates::{admit_route_secrets, inputs, install, plan};
+use skep_manager_core::{Change, RECORDS_LEVEL, View};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::local_ca::local_ca;
+use crate::raft::{Group, ProposeError};
+
+/// The longest sleep between plans, because the wall clock can jump.
+const SLEEP_MAX: Duration = Duration::from_secs(3600);
+/// The delay after a plan that could not be committed.
+const RETRY: Duration = Duration::from_secs(1);
+/// How many local certificates one pass signs, so that the first of thousands are served early.
+const SIGNED_MAX: usize = 1000;
+/// How often a write is repeated after a conflict with another writer.
+const WRITES_MAX: usize = 20;
+
+/// Runs until `stop`, which also cancels the running orders. The next leader resumes them.
+pub(crate) async fn run(group: Arc<Group>, stop: CancellationToken) {
+    let issuer = Issuer { group, orders: JoinSet::new(), ordering: BTreeSet::new() };
+    stop.run_until_cancelled(Box::pin(issuer.run())).await;
+}
+
+/// Refuses changes that give a route an unusable certificate.
+pub(crate) fn admit(view: &View, stack: Option<&str>, changes: &[Change]) -> Result<()> {
+    let now = seconds(crate::clock::wall());
+    admit_route_secrets(view, stack, changes, |host, secret| {
+        x509::import(host, secret, now).map(drop)
+    })
+}
+
+/// Seconds since 1970. Cluster time alone lags after a suspend or a late clock synchronisation.
+pub(crate) fn now(group: &Group) -> u64 {
+    seconds(group.board().clock.now().max(crate::clock::wall()))
+}
+
+struct Issuer {
+    group: Arc<Group>,
+    orders: JoinSet<String>,
+    ordering: BTreeSet<String>,
+}
+
+impl Issuer {
+    async fn run(mut self) {
+        let mut moved = self.group.board().watch();
+        loop {
+            let view = moved.borrow_and_update().view.clone();
+            let seen = (view.level(), inputs(&view));
+            let wait = self.pass(view).await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "cannot update route certificates; retrying");
+                RETRY
+            });
+            let changed = async {
+                while moved.changed().await.is_ok() {
+                    let (view, began) = (moved.borrow_and_update().view.clone(), Instant::now());
+                    if (view.level(), inputs(&view)) != seen {
+                        return;
+                    }
+                    // Most writes concern tasks. Checking them takes a small share of a core.
+                    tokio::time::sleep((began.elapsed() * 50).min(RETRY)).await;
+                }
+            };
+            tokio::select! {
+                () = changed => {}
+                () = tokio::time::sleep(wait) => {}
+                Some(Ok(host)) = self.orders.join_next() => drop(self.ordering.remove(&host)),
+            }
+        }
+    }
+
+    /// Performs one plan, and returns the time until the next is due.
+    async fn pass(&mut self, view: View) -> Result<Duration> {
+        if view.level() < RECORDS_LEVEL {
+            return Ok(SLEEP_MAX);
+        }
+        let (now, ordering, settings) = (now(&self.group), self.ordering.clone(), view.settings());
+        let has_routes = view.routed_services().next().is_some();
+        let ca = if has_routes { Some(local_ca(&self.group).await?) } else { None };
+        let prepare = move || -> Result<_> {
+            let mut plan = plan(&view, now, &ordering, &|host, pem| x509::import(host, pem, now));
+            plan.sign.truncate(SIGNED_MAX);
+            if let Some(ca) = ca {
+                let signed = local_ca::sign(&ca, &plan.sign, now)?;
+                plan.changes.extend(signed.iter().flat_map(|new| install(&view, new, now)));
+            }
+            Ok(plan)
+        };
+        let plan = match has_routes {
+            true => tokio::task::spawn_blocking(prepare).await.map_err(internal)??,
+            false => prepare()?,
+        };
+        self.group.propose(plan.changes).await?;
+        for host in plan.order {
+            self.ordering.insert(host.clone());
+            self.orders.spawn(acme::order(self.group.clone(), settings.acme.clone(), host));
+        }
+        let wait = plan.wake_at.map_or(SLEEP_MAX, |at| Duration::from_secs(at.saturating_sub(now)));
+        Ok(wait.min(SLEEP_MAX))
+    }
+}
+
+/// Commits the changes that `decide` derives from the current state.
+async fn write(group: &Group, decide: impl Fn(&View) -> Vec<Change>) -> Result<()> {
+    let mut attempts = 1;
+    loop {
+        let changes = decide(&group.board().view());
+        match group.propose(changes).await {
+            Err(ProposeError::Refused(_)) if attempts < WRITES_MAX => attempts += 1,
+            result => return Ok(result.map(drop)?),
+        }
+    }
+}
+
+fn seconds(time: Time) -> u64 {
+    time.since(Time::ZERO).as_secs()
+}
+
+fn internal(error: impl std::fmt::Display) -> Error {
+    Error::internal(format!("cannot create a certificate: {error}"))
+}

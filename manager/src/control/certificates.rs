@@ -1,0 +1,29 @@
+//! The `Certificates` service.
+
+use skep_manager_core::certificates::admit_renewal;
+use skep_wire::{pb, to_status};
+use tonic::Request;
+
+use super::Control;
+use crate::certificates::{local_ca, now};
+use crate::response::{Answer, answer};
+
+#[tonic::async_trait]
+impl pb::certificates_server::Certificates for Control {
+    async fn get_local_ca(&self, _: Request<pb::GetLocalCaRequest>) -> Answer<pb::LocalCa> {
+        answer(local_ca(&self.0.group).await.map(|ca| pb::LocalCa { pem: ca.certificate }))
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<pb::RenewCertificateRequest>,
+    ) -> Answer<pb::RenewCertificateResponse> {
+        let control =
+            self.for_caller(request.extensions(), "RenewCertificate").map_err(|e| to_status(&e))?;
+        let host = request.get_ref().host.trim_end_matches('.').to_ascii_lowercase();
+        let written = control.0.write(|view, _| {
+            Ok((admit_renewal(view, &host, now(&self.0.group))?, pb::RenewCertificateResponse {}))
+        });
+        answer(written.await)
+    }
+}

@@ -1,0 +1,49 @@
+//! The `Readmission` service.
+
+use std::time::Duration;
+
+use skep_wire::{pb, to_status};
+use tonic::Request;
+
+use super::Control;
+use crate::ca::{issue_to, readmission};
+use crate::response::{Answer, answer};
+
+/// Anyone can call this service. A certificate, a signing request and a signature take about 1 KB.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+
+impl Control {
+    pub(crate) fn readmission_server(&self) -> pb::readmission_server::ReadmissionServer<Self> {
+        pb::readmission_server::ReadmissionServer::new(self.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+}
+
+#[tonic::async_trait]
+impl pb::readmission_server::Readmission for Control {
+    async fn readmit_node(
+        &self,
+        request: Request<pb::ReadmitNodeRequest>,
+    ) -> Answer<pb::ReadmitNodeResponse> {
+        let control =
+            self.for_caller(request.extensions(), "ReadmitNode").map_err(|e| to_status(&e))?;
+        let pb::ReadmitNodeRequest { node, within_ns } = request.into_inner();
+        let (within, now) = (Duration::from_nanos(within_ns), self.0.group.board().clock.now());
+        let written = control.0.write(|view, _| {
+            Ok((readmission::approve(view, &node, within, now)?, pb::ReadmitNodeResponse {}))
+        });
+        answer(written.await)
+    }
+
+    async fn reissue(&self, request: Request<pb::ReissueRequest>) -> Answer<pb::IssueResponse> {
+        let (group, request) = (&self.0.group, request.get_ref());
+        let issued = async {
+            let (view, now) = (group.board().view(), group.board().clock.now());
+            let (node, changes) = readmission::redeem(&view, request, now)?;
+            group.propose(changes).await?;
+            tracing::info!(%node, "a node was readmitted");
+            issue_to(&view, node, &request.csr, now)
+        };
+        answer(issued.await)
+    }
+}

@@ -1,0 +1,63 @@
+//! Lists routes with their certificates and errors.
+
+use futures_util::{StreamExt, stream};
+use skep_api::Time;
+use skep_manager_core::{RouteStatus, View, certificates, route_statuses};
+use skep_wire::{pb, to_status};
+use tonic::Request;
+
+use super::Control;
+use crate::response::{Answer, Messages, answer};
+
+/// The routes in one message: below gRPC's 4 MiB even if each has every error.
+const BATCH_MAX: usize = 250;
+
+#[tonic::async_trait]
+impl pb::routes_server::Routes for Control {
+    type ListRoutesStream = Messages<pb::ListRoutesResponse>;
+
+    async fn list_routes(
+        &self,
+        request: Request<pb::ListRoutesRequest>,
+    ) -> Answer<Self::ListRoutesStream> {
+        self.0.group.read().await.map_err(|error| to_status(&error.into()))?;
+        let caller = self
+            .for_caller(request.extensions(), "ListRoutes")
+            .map_err(|error| to_status(&error))?;
+        let (visible, view) = (caller.view(), self.0.group.board().view());
+        let rows: Vec<_> =
+            route_statuses(&view, &visible).into_iter().map(|status| row(&view, status)).collect();
+        let batches =
+            stream::iter(rows).chunks(BATCH_MAX).map(|routes| pb::ListRoutesResponse { routes });
+        answer(Ok(batches.map(Ok).boxed()))
+    }
+}
+
+fn row(view: &View, status: RouteStatus<'_>) -> pb::RouteStatus {
+    let RouteStatus { route, service, tasks, mut errors, .. } = status;
+    let certificate = certificates::status(view, &route.host);
+    if !certificate.error.is_empty() {
+        errors.push(format!("certificate: {}", certificate.error));
+    }
+    pb::RouteStatus {
+        host: route.host.clone(),
+        path: route.path.clone(),
+        service_id: service.id.to_string(),
+        service_name: service.spec.name.clone(),
+        stack: service
+            .spec
+            .labels
+            .get(skep_api::STACK_LABEL)
+            .unwrap_or(&service.meta.stack)
+            .clone(),
+        port: route.port.map(u32::from),
+        weight: route.weight,
+        tasks: tasks as u64,
+        asleep: service.is_asleep(),
+        certificate: certificate.source,
+        certificate_issuer: certificate.issuer,
+        certificate_expires_ns: certificate.expires_at.map(Time::as_nanos),
+        certificate_renews_ns: certificate.renews_at.map(Time::as_nanos),
+        errors,
+    }
+}

@@ -1,0 +1,233 @@
+//! The `Tenants` service.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use skep_api::{Digest, Error, ErrorKind, IdGen, Quota, Result, Tenant, Time};
+use skep_manager_core::{
+    TenantRequest, View, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
+    find_tenant, quota_use,
+};
+use skep_wire::{from_status, pb, to_status};
+use tonic::{Request, Status};
+
+use super::{Control, Inner};
+use crate::logs::Logs;
+use crate::response::{Answer, answer};
+
+/// How long nodes have to report their usage. They measure for two seconds.
+const USAGE_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// Serves administrators and tenants. Cheap to copy.
+#[derive(Clone)]
+pub(crate) struct TenantService {
+    pub(crate) control: Control,
+    pub(crate) logs: Logs,
+}
+
+impl TenantService {
+    /// The control service with the caller's rights, once it sees every acknowledged write.
+    async fn called(
+        &self,
+        caller: &http::Extensions,
+        call: &str,
+    ) -> std::result::Result<Control, Status> {
+        self.control.0.group.read().await.map_err(|error| to_status(&error.into()))?;
+        self.control.for_caller(caller, call).map_err(|error| to_status(&error))
+    }
+
+    /// Adds what the nodes measure to `list`.
+    async fn measure(
+        &self,
+        caller: &http::Extensions,
+        list: &mut pb::ListTenantsResponse,
+    ) -> Result<()> {
+        let usage = pb::UsageOf::UsageNow.into();
+        let mut request = Request::new(pb::LogsRequest { usage, ..Default::default() });
+        request.extensions_mut().extend(caller.clone());
+        let reading = pb::logs_server::Logs::read(&self.logs, request).await;
+        let mut messages = reading.map_err(|status| from_status(&status))?.into_inner();
+        let mut nodes = Vec::new();
+        let collect = async {
+            while let Some(Ok(message)) = messages.next().await {
+                list.warnings.extend(message.warnings);
+                nodes.extend(message.usage);
+            }
+        };
+        if tokio::time::timeout(USAGE_WAIT_MAX, collect).await.is_err() {
+            list.warnings.push("some nodes did not report their usage in time".to_owned());
+        }
+        list.tenants.iter_mut().for_each(|tenant| add_usage(tenant, &nodes));
+        Ok(())
+    }
+}
+
+impl Inner {
+    fn list_tenants(&self, names: &[String]) -> Result<pb::ListTenantsResponse> {
+        let view = self.view();
+        let named = names.iter().map(|name| Ok(&find_tenant(&view, name)?.name));
+        let named = named.collect::<Result<Vec<_>>>()?;
+        let now = self.group.board().clock.now();
+        let tenants = describe(&view, now, |of| named.is_empty() || named.contains(&&of.name));
+        Ok(pb::ListTenantsResponse { tenants, warnings: Vec::new() })
+    }
+
+    async fn put_tenants(&self, put: pb::PutTenantsRequest) -> Result<pb::PutTenantsResponse> {
+        let now = self.group.board().clock.now();
+        let admit = |view: &View, ids: &mut IdGen| {
+            let requests = put.tenants.iter().map(|change| request(view, &put, change));
+            let requests = requests.collect::<Result<Vec<_>>>()?;
+            let (changes, after, warnings) = admit_put_tenants(view, &requests, now, ids)?;
+            let tenants = describe(&after, now, |of| requests.iter().any(|r| r.name == of.name));
+            let names = requests.into_iter().map(|request| request.name);
+            let changed = names.filter(|name| view.tenant(name) != after.tenant(name));
+            let (created, updated) = changed.partition(|name| view.tenant(name).is_none());
+            let response = pb::PutTenantsResponse { tenants, created, updated, warnings };
+            Ok((if put.dry_run { Vec::new() } else { changes }, response))
+        };
+        self.write(admit).await
+    }
+}
+
+fn request(
+    view: &View,
+    put: &pb::PutTenantsRequest,
+    change: &pb::TenantChange,
+) -> Result<TenantRequest> {
+    let mut request = TenantRequest::default();
+    request.name = match find_tenant(view, &change.name) {
+        Ok(tenant) if put.update => tenant.name.clone(),
+        Ok(Tenant { name, .. }) => {
+            return Err(Error::new(
+                ErrorKind::AlreadyExists,
+                format!("tenant {name} already exists"),
+            )
+            .hint(format!("for a new token: skep access create --role operator --stack {name}")));
+        }
+        Err(_) if put.create => change.name.clone(),
+        Err(error) => return Err(error),
+    };
+    if !change.proof.is_empty() {
+        let proof = change.proof.as_slice().try_into();
+        request.proof = Some(Digest(proof.map_err(|_| Error::invalid("a proof has 32 bytes"))?));
+    }
+    request.settings.clone_from(&change.settings);
+    request.suspended = change.suspended;
+    Ok(request)
+}
+
+fn describe(view: &View, now: Time, select: impl Fn(&Tenant) -> bool) -> Vec<pb::Tenant> {
+    let tenant_domain = view.settings().tenant_domain;
+    let described = quota_use(view, select).into_iter().map(|(tenant, used)| {
+        let quotas = Quota::ALL.iter().map(|quota| pb::QuotaUse {
+            name: quota.name().to_owned(),
+            used: used.get(quota).copied(),
+            limit: tenant.quotas.limit(*quota),
+        });
+        let state = match (tenant.is_expired(now), tenant.suspended) {
+            (true, _) => "expired",
+            (_, true) => "suspended",
+            _ => "active",
+        };
+        let meta = view.record_meta::<Tenant>(&tenant.name);
+        pb::Tenant {
+            id: tenant.id.clone(),
+            name: tenant.name.clone(),
+            stacks: tenant.stacks.iter().cloned().collect(),
+            state: state.to_owned(),
+            created_at_ns: meta.map_or(0, |meta| meta.created_at.as_nanos()),
+            expires_at_ns: tenant.expires_at_ns,
+            quotas: quotas.collect(),
+            policy: tenant.policy_values().into_iter().map(|(k, v)| (k.to_owned(), v)).collect(),
+            domains: tenant.domains(&tenant_domain),
+            usage: None,
+        }
+    });
+    described.collect()
+}
+
+/// Sums the usage over `nodes`. A quota that applies per node shows the node that uses most.
+fn add_usage(tenant: &mut pb::Tenant, nodes: &[pb::NodeUsage]) {
+    type Field = fn(&pb::TenantUsage) -> u64;
+    let parts: Vec<_> = nodes.iter().filter_map(|node| node.tenants.get(&tenant.id)).collect();
+    let sum = |field: Field| parts.iter().copied().map(field).fold(0, u64::saturating_add);
+    tenant.usage = Some(pb::TenantUsage {
+        nano_cpus: sum(|of| of.nano_cpus),
+        memory_bytes: sum(|of| of.memory_bytes),
+        disk_bytes: sum(|of| of.disk_bytes),
+        cpu_ns: sum(|of| of.cpu_ns),
+        requests: sum(|of| of.requests),
+        received_bytes: sum(|of| of.received_bytes),
+        sent_bytes: sum(|of| of.sent_bytes),
+        log_bytes: sum(|of| of.log_bytes),
+        compile_ns: sum(|of| of.compile_ns),
+    });
+    for quota in &mut tenant.quotas {
+        let field: Field = match Quota::named(&quota.name) {
+            Some(Quota::Cpus) => |of| of.nano_cpus,
+            Some(Quota::Memory) => |of| of.memory_bytes,
+            Some(Quota::Disk) => |of| of.disk_bytes,
+            _ => continue,
+        };
+        quota.used = Some(parts.iter().copied().map(field).max().unwrap_or(0));
+    }
+}
+
+#[tonic::async_trait]
+impl pb::tenants_server::Tenants for TenantService {
+    async fn list_tenants(
+        &self,
+        request: Request<pb::ListTenantsRequest>,
+    ) -> Answer<pb::ListTenantsResponse> {
+        let control = self.called(request.extensions(), "ListTenants").await?;
+        answer(control.0.list_tenants(&request.get_ref().names))
+    }
+
+    async fn get_tenant_usage(
+        &self,
+        request: Request<pb::ListTenantsRequest>,
+    ) -> Answer<pb::ListTenantsResponse> {
+        let caller = request.extensions().clone();
+        let mut list = self.list_tenants(request).await?.into_inner();
+        if list.tenants.is_empty() {
+            return answer(Ok(list));
+        }
+        answer(self.measure(&caller, &mut list).await.map(|()| list))
+    }
+
+    async fn put_tenants(
+        &self,
+        request: Request<pb::PutTenantsRequest>,
+    ) -> Answer<pb::PutTenantsResponse> {
+        let control = self.called(request.extensions(), "PutTenants").await?;
+        answer(control.0.put_tenants(request.into_inner()).await)
+    }
+
+    async fn remove_tenant(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+        let control = self.called(request.extensions(), "RemoveTenant").await?;
+        let removed = control.0.write(|view, _| {
+            let tenant = find_tenant(view, &request.get_ref().name)?;
+            let removed = pb::Removed { id: tenant.id.clone(), name: tenant.name.clone() };
+            Ok((admit_remove_tenant(view, tenant)?, removed))
+        });
+        answer(removed.await)
+    }
+
+    async fn update_tenant_defaults(
+        &self,
+        request: Request<pb::TenantSettings>,
+    ) -> Answer<pb::TenantSettings> {
+        let control = self.called(request.extensions(), "UpdateTenantDefaults").await?;
+        let (now, settings) = (control.0.group.board().clock.now(), request.into_inner().values);
+        let written = control.0.write(|view, _| admit_tenant_defaults(view, &settings, now)).await;
+        let built_in = |quota: &Quota| {
+            (quota.name().to_owned(), quota.format(Tenant::default().quotas.limit(*quota)))
+        };
+        answer(written.map(|defaults| {
+            let mut values: BTreeMap<_, _> = Quota::ALL.iter().map(built_in).collect();
+            values.extend(defaults.0);
+            pb::TenantSettings { values }
+        }))
+    }
+}

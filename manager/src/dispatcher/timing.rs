@@ -1,0 +1,40 @@
+//! How long nodes get to reconnect, and how long their connections may be silent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_api::{Id, Node};
+use skep_manager_core::View;
+
+use crate::storage::Board;
+
+/// Reconnections are spread so that managers get at most 500 per second.
+const JITTER_PER_NODE: Duration = Duration::from_millis(2);
+/// A connection outlives its session, which ends after three periods.
+const SILENT_PERIODS_MAX: u32 = 4;
+/// Covers a node's pause between two attempts to open a session, and the wait for a leader.
+const SILENCE_MIN: Duration = Duration::from_secs(7);
+
+/// The time over which nodes spread their reconnections. It changes only when the swarm's size
+/// doubles or halves, because every node must be told.
+pub(super) fn jitter(view: &View) -> Duration {
+    let nodes = view.nodes_len().next_power_of_two();
+    JITTER_PER_NODE.saturating_mul(u32::try_from(nodes).unwrap_or(u32::MAX))
+}
+
+/// A response extension that marks a connection as carrying a node's heartbeats. The server can then
+/// detect a dead connection without pings.
+#[derive(Clone)]
+pub struct Heartbeats {
+    pub(crate) board: Arc<Board>,
+    pub(crate) node: Id<Node>,
+}
+
+impl Heartbeats {
+    /// How long the connection may go without such a response, at the node's current period.
+    pub fn silence_max(&self) -> Duration {
+        let view = self.board.view();
+        let period = view.heartbeat_period(self.node);
+        period.saturating_mul(SILENT_PERIODS_MAX).max(SILENCE_MIN).saturating_add(jitter(&view))
+    }
+}

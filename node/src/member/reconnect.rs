@@ -1,0 +1,94 @@
+//! What keeps members in contact: announcing the leader, probing the mesh, and readmission.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_api::{ErrorKind, Result};
+use tokio::time::sleep;
+
+use super::{Common, Member};
+use crate::identity::NodeKey;
+use crate::swarm::place::Place;
+
+/// How often the leader contacts lost nodes and probes new ones. A node that is off costs a packet.
+const CONTACT_EVERY: Duration = Duration::from_secs(5);
+/// The first and the longest pause between requests for readmission.
+const READMISSION_RETRY_MIN: Duration = Duration::from_secs(1);
+const READMISSION_RETRY_MAX: Duration = Duration::from_secs(60);
+
+impl Member {
+    /// Announces a new address to the swarm. Tasks keep running.
+    pub(crate) async fn advertise(&self, place: Place) {
+        let old = self.common.place.send_replace(place.clone());
+        if old.ip() != place.ip() {
+            // A connection from the old address would stay silent until the next heartbeat.
+            self.common.remotes.look_elsewhere();
+            self.common.addr.send_replace(place.ip().to_string());
+        }
+        if let Some(manager) = self.manager().await {
+            manager.advertise(&place.advertise_addr);
+        }
+    }
+
+    /// How to replace the certificate, if it has expired.
+    pub(crate) fn expiry_hint(&self) -> Option<String> {
+        self.common.identity.check_expiry().err()?.hint
+    }
+}
+
+/// While this node leads: tells lost nodes where it is, because they may know no remaining manager, and
+/// probes the mesh ports of the others. The first round starts before lost nodes' tasks are rescheduled.
+pub(super) async fn contact_nodes(common: Arc<Common>) {
+    let mut seated = common.seated.subscribe();
+    while seated.wait_for(|seated| *seated).await.is_ok() {
+        let manager = common.seat.lock().await.as_ref().map(|seat| seat.manager.clone());
+        if let Some(manager) = manager {
+            common
+                .worker
+                .tell_manager(manager.lost_nodes(), common.place().addressing.resolved)
+                .await;
+            manager.record_mesh_probes(&common.worker.probe_mesh(manager.mesh_probes_due()).await);
+        }
+        sleep(CONTACT_EVERY).await;
+    }
+}
+
+/// Requests readmission while the node has no session. It does so, less often, even if the certificate
+/// looks valid: a device without a real-time clock cannot tell.
+pub(super) async fn seek_readmission(common: Arc<Common>) {
+    // The key stays the same across attempts, in case a response is lost.
+    let (mut retry, mut key, mut logged) = (READMISSION_RETRY_MIN, None, None);
+    loop {
+        let is_expired = common.identity.check_expiry().is_err();
+        sleep(if is_expired { retry } else { READMISSION_RETRY_MAX }).await;
+        retry = (retry + READMISSION_RETRY_MIN).min(READMISSION_RETRY_MAX);
+        if common.worker.is_managed() {
+            continue;
+        }
+        key = key.or_else(|| NodeKey::generate().ok());
+        let Some(new_key) = &key else { continue };
+        match Box::pin(request_readmission(&common, new_key)).await {
+            Ok(()) => {
+                tracing::info!("this node was readmitted and has a new certificate");
+                (key, logged) = (None, None);
+            }
+            Err(error) if is_expired && logged.as_ref() != Some(&error) => {
+                tracing::error!(%error, hint = error.hint, "this node's certificate has expired");
+                logged = Some(error);
+            }
+            Err(error) => tracing::debug!(%error, "this node was not readmitted"),
+        }
+    }
+}
+
+/// Tries each manager until one accepts.
+async fn request_readmission(common: &Common, key: &NodeKey) -> Result<()> {
+    let mut outcome = Err(skep_api::Error::new(ErrorKind::Unavailable, "no manager is known"));
+    for manager in common.remotes.candidates() {
+        outcome = common.identity.request_readmission(&manager, key).await;
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
+}

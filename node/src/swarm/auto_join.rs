@@ -1,0 +1,84 @@
+//! Joins a swarm from the daemon's settings, retrying until a manager is reachable.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_api::{Availability, Error, Result, decode_text};
+use skep_manager::JoinToken;
+
+use crate::NodeOptions;
+use crate::identity::{download_root, remote_address};
+use crate::swarm::{Join, State, Swarm};
+
+/// Each pause is this much longer than the last, up to the maximum.
+const RETRY_STEP: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Rejects settings that no retry can fix. A member needs no token, so its absence is not one of them.
+pub(crate) fn check(options: &NodeOptions) -> Result<()> {
+    options.join.iter().try_for_each(|addr| remote_address(addr).map(drop))?;
+    match (&options.join_token, &options.join_token_file) {
+        (None, None) => Ok(()),
+        (Some(_), Some(_)) => Err(Error::invalid("join-token and join-token-file are both set")
+            .hint("remove one of them")),
+        _ if options.join.is_empty() => {
+            Err(Error::invalid("a join token is set without a manager")
+                .hint("also set `join` to a manager's address, such as manager.example:2377"))
+        }
+        (Some(_), None) => token(options).map(drop),
+        (None, Some(_)) => Ok(()),
+    }
+}
+
+/// Tries until the node is in a swarm. It does not rejoin after a later `swarm leave`.
+pub(crate) async fn run(swarm: &Arc<Swarm>) -> Infallible {
+    let (managers, mut pause) = (&swarm.machine().options.join, Duration::ZERO);
+    for manager in managers.iter().cycle() {
+        if !matches!(*swarm.state().await, State::Outside) {
+            break;
+        }
+        let Err(error) = Box::pin(join(swarm, manager)).await else {
+            tracing::info!(manager, "joined the swarm");
+            break;
+        };
+        let warning = format!("cannot join the swarm yet, retrying: {error}");
+        if swarm.join_warning.send_replace(Some(warning.clone())).as_ref() != Some(&warning) {
+            tracing::warn!(hint = error.hint, "{warning}");
+        }
+        pause = (pause + RETRY_STEP).min(RETRY_MAX);
+        tokio::time::sleep(pause).await;
+    }
+    swarm.join_warning.send_replace(None);
+    std::future::pending().await
+}
+
+async fn join(swarm: &Arc<Swarm>, manager: &str) -> Result<()> {
+    let (token, remote_addr) = (token(&swarm.machine().options)?, remote_address(manager)?);
+    // A join blocks the node's API, so it starts only once the manager responds.
+    download_root(&remote_addr, &token).await?;
+    let (advertise_addr, listen_addr) = Default::default();
+    let (token, availability) = (token.reveal(), Availability::Active);
+    swarm
+        .join(Join { remote_addr, token, advertise_addr, listen_addr, availability })
+        .await
+        .map(drop)
+}
+
+/// The file is read for each attempt, because provisioning may write it later.
+fn token(options: &NodeOptions) -> Result<JoinToken> {
+    let parse = |bytes: &[u8], origin: &dyn std::fmt::Display| {
+        decode_text(bytes).ok().and_then(|text| text.trim().parse().ok()).ok_or_else(|| {
+            Error::invalid(format!("{origin} does not contain a valid join token"))
+                .hint("`skep swarm join-token -q worker` on a manager prints one")
+        })
+    };
+    match (&options.join_token, &options.join_token_file) {
+        (Some(token), _) => parse(token.expose(), &"join-token"),
+        (None, Some(path)) => match std::fs::read(path) {
+            Ok(bytes) => parse(&bytes, &path.display()),
+            Err(error) => Err(Error::invalid(format!("cannot read {}: {error}", path.display()))),
+        },
+        (None, None) => Err(Error::invalid("`join` is set without join-token or join-token-file")),
+    }
+}

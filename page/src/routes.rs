@@ -1,0 +1,53 @@
+//! `GET /api/routes`: the routes that the caller may see, with their certificates and failures.
+
+use axum::Json;
+use axum::extract::State;
+use serde_json::{Value, json};
+use skep_api::{Node, RoutePorts};
+use skep_wire::pb;
+
+use crate::api::Api;
+use crate::failure::{Failure, refused};
+
+pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Failure> {
+    let ports = own_ports(&api).await.unwrap_or_default();
+    let batches = api.routes().list_routes(pb::ListRoutesRequest::default()).await;
+    let (mut batches, mut rows) = (batches.map_err(refused)?.into_inner(), Vec::new());
+    while let Some(batch) = batches.message().await.map_err(refused)? {
+        rows.extend(batch.routes.iter().map(|route| {
+            json!({
+                "name": format!("{}{}", route.host, route.path),
+                "url": url(route, ports),
+                "service": route.service_id,
+                "serviceName": route.service_name,
+                "weight": route.weight,
+                "tasks": route.tasks,
+                "asleep": route.asleep,
+                "certificate": route.certificate,
+                "expires": route.certificate_expires_ns.map(|nanos| nanos / 1_000_000),
+                "errors": route.errors,
+            })
+        }));
+    }
+    Ok(Json(rows))
+}
+
+/// The ports on which this node serves routes.
+async fn own_ports(api: &Api) -> Option<RoutePorts> {
+    let name = api.node().info(pb::InfoRequest {}).await.ok()?.into_inner().node_id?;
+    let node = api.control().get_node(pb::ByName { name }).await.ok()?.into_inner();
+    Some(RoutePorts::of(&Node::try_from(node).ok()?.description))
+}
+
+/// Uses HTTPS where browsers trust the certificate, or where there is no HTTP.
+fn url(route: &pb::RouteStatus, ports: RoutePorts) -> Option<String> {
+    let is_trusted = matches!(route.certificate.as_str(), "acme" | "secret");
+    let (scheme, port, default) = match ports {
+        _ if route.host.starts_with('*') => return None,
+        RoutePorts { http: 0, https: 0 } => return None,
+        RoutePorts { http, https: https @ 1.. } if is_trusted || http == 0 => ("https", https, 443),
+        RoutePorts { http, .. } => ("http", http, 80),
+    };
+    let port = if port == default { String::new() } else { format!(":{port}") };
+    Some(format!("{scheme}://{}{port}{}", route.host, route.path))
+}

@@ -1,0 +1,55 @@
+//! `GET /api/tenants` and `/api/tenants/usage`. Managers decide which tenants the caller sees.
+
+use axum::Json;
+use axum::extract::State;
+use serde_json::{Value, json};
+use skep_api::Quota;
+use skep_wire::pb;
+
+use crate::api::Api;
+use crate::failure::{Failure, refused};
+
+/// Responds at once, with the use that managers know.
+pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    let response = api.tenants().list_tenants(pb::ListTenantsRequest::default()).await;
+    Ok(show(response.map_err(refused)?.get_ref()))
+}
+
+/// Adds what the nodes measure.
+pub(crate) async fn usage(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    let response = api.tenants().get_tenant_usage(pb::ListTenantsRequest::default()).await;
+    Ok(show(response.map_err(refused)?.get_ref()))
+}
+
+fn show(response: &pb::ListTenantsResponse) -> Json<Value> {
+    let tenants: Vec<_> = response.tenants.iter().map(tenant).collect();
+    Json(json!({ "tenants": tenants, "warnings": response.warnings }))
+}
+
+fn tenant(tenant: &pb::Tenant) -> Value {
+    let traffic = tenant.usage.as_ref().map(|usage| {
+        json!({ "requests": usage.requests, "received": usage.received_bytes, "sent": usage.sent_bytes })
+    });
+    json!({
+        "name": tenant.name,
+        "state": tenant.state,
+        "stacks": tenant.stacks,
+        "domains": tenant.domains,
+        "expires": tenant.expires_at_ns.map(|nanos| nanos / 1_000_000),
+        "policy": tenant.policy,
+        "quotas": tenant.quotas.iter().filter_map(quota).collect::<Vec<_>>(),
+        "traffic": traffic,
+    })
+}
+
+fn quota(row: &pb::QuotaUse) -> Option<Value> {
+    let quota = Quota::named(&row.name)?;
+    let step = if matches!(quota, Quota::Cpus) { 1_000_000 } else { 1 };
+    let rounded = row.used.map(|used| used - used % step);
+    let text = match rounded {
+        Some(_) => format!("{} of {}", quota.format(rounded), quota.format(row.limit)),
+        None => format!("limit {}", quota.format(row.limit)),
+    };
+    let (name, help) = (quota.name(), quota.help());
+    Some(json!({ "name": name, "help": help, "used": row.used, "limit": row.limit, "text": text }))
+}

@@ -1,0 +1,109 @@
+//! Calls to the daemon on behalf of one task.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
+
+use rustls::pki_types::CertificateDer;
+
+use super::{CHILD, Child};
+use crate::confined::channel::{Frame, Stream};
+use crate::confined::lock;
+use crate::confined::protocol::{Blob, Call, RunId, ToDaemon};
+
+/// Disk space that is requested ahead of need, so that most writes need no call.
+const LEASE_BYTES: u64 = 256 << 10;
+
+#[derive(Clone, Copy)]
+pub(super) struct Client {
+    pub(super) child: &'static Child,
+    pub(super) run: RunId,
+}
+
+/// Disk space of a mount that the daemon has granted. The daemon keeps the limit, because other
+/// processes may write to the same volume.
+pub(crate) struct SpaceLease {
+    client: Client,
+    space: usize,
+    unused: Mutex<u64>,
+}
+
+impl Client {
+    pub(super) fn open(self, call: Call) -> Stream {
+        self.child.channel.open(&ToDaemon::Task(self.run, call))
+    }
+
+    pub(super) fn next_id(self) -> u64 {
+        self.child.last_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub(super) fn lease(self, space: usize) -> SpaceLease {
+        SpaceLease { client: self, space, unused: Mutex::default() }
+    }
+}
+
+impl SpaceLease {
+    /// Whether there was room. May block.
+    pub(crate) fn take(&self, bytes: u64) -> bool {
+        let mut unused = lock(&self.unused);
+        if let Some(missing @ 1..) = bytes.checked_sub(*unused) {
+            let is_granted = |&bytes: &u64| {
+                let stream = self.client.open(Call::TakeSpace { space: self.space, bytes });
+                block_on(stream.receive()) == Some(true)
+            };
+            let sizes = [missing.saturating_add(LEASE_BYTES), missing];
+            let Some(granted) = sizes.into_iter().find(is_granted) else { return false };
+            *unused = unused.saturating_add(granted);
+        }
+        *unused -= bytes;
+        true
+    }
+}
+
+impl fmt::Debug for SpaceLease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a lease of {} bytes", lock(&self.unused))
+    }
+}
+
+/// In a tenant's process, the machine's certificate authorities. Blocks.
+pub(crate) fn root_certificates() -> Option<Vec<CertificateDer<'static>>> {
+    let stream = CHILD.get()?.channel.open(&ToDaemon::RootCertificates);
+    let encoded = block_on(async { read_exact(&stream, stream.receive().await?).await })?;
+    let certificates: Vec<Blob> = postcard::from_bytes(&encoded).ok()?;
+    Some(certificates.into_iter().map(|Blob(der)| der.into()).collect())
+}
+
+/// Reads what the daemon sent with one write.
+pub(super) async fn read_exact(stream: &Stream, len: usize) -> Option<Vec<u8>> {
+    let mut content = Vec::with_capacity(len);
+    while content.len() < len {
+        let Frame::<()>::Data(data) = stream.next().await? else { return None };
+        content.extend_from_slice(&data);
+    }
+    Some(content)
+}
+
+/// Waits for the daemon inside a synchronous host call, as a system call waits for the kernel.
+/// tokio's own `block_on` refuses to run on a runtime's threads.
+pub(super) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    let mut future = pin!(tokio::task::coop::unconstrained(future));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => std::thread::park(),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Runs one task, until it ends or the daemon closes its stream.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cap_std::fs::Dir;
+use http::StatusCode;
+use skep_api::{Bytes, Error, Grant, GrantExtension, SecretBytes};
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+
+use super::client::{Client, read_exact};
+use crate::component::{Received, load_received};
+use crate::confined::channel::Stream;
+use crate::confined::http::{RequestHead, ResponseHead, send_body};
+use crate::confined::protocol::{
+    Blob, Command, Directory, Ending, Event, MountSource, MountSpec, PartSpec, Status, TaskSpec,
+};
+use crate::confined::{lock, relay};
+use crate::http::plain;
+use crate::{
+    AppPart, Component, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan,
+    PlanDir, PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit, lock_secret,
+};
+
+/// How often a task's counters are reported, if they have changed.
+const STATUS_PERIOD: Duration = Duration::from_millis(250);
+
+type Commands = mpsc::UnboundedReceiver<(Command, Stream)>;
+
+pub(super) async fn run(
+    client: Client,
+    runtime: Runtime,
+    spec: Box<TaskSpec>,
+    control: Stream,
+    commands: Commands,
+) {
+    let control = Arc::new(control);
+    let life = Box::pin(async {
+        let outcome = match start(client, &runtime, *spec, &control).await {
+            Ok(sandbox) => serve(Arc::new(sandbox), &control, commands).await,
+            Err(error) => Outcome::Failed(error.message),
+        };
+        control.send(&Event::Ended(Ending::new(outcome)));
+    });
+    control.while_open(life).await;
+}
+
+async fn start(
+    client: Client,
+    runtime: &Runtime,
+    spec: TaskSpec,
+    control: &Arc<Stream>,
+) -> Result<Sandbox, Error> {
+    let (mut files, mut parts) = (Vec::new(), Vec::new());
+    for file in spec.files {
+        let content = content(control, file.len).await?;
+        let data = match file.is_secret {
+            true => FileData::Secret(lock_secret(&SecretBytes::new(content))),
+            false => FileData::Public(Arc::new(content)),
+        };
+        files.push(PlanFile { path: file.path, mode: file.mode, data });
+    }
+    for part in &spec.parts {
+        let open = |files| ImageFiles::of_directory(directory(client, files)?, Arc::new(()));
+        let files = part.files.as_ref().map(open).transpose().map_err(cannot_mount)?;
+        parts.push(AppPart::new(load(client, runtime, part, control).await?, files));
+    }
+    let dirs = spec.mounts.into_iter().map(|spec| mount(client, spec));
+    let TaskSpec { args, env, cwd, limits, open_stdin, instance_reuse, .. } = spec;
+    let plan = Plan {
+        grant: Grant { args, env, cwd, limits, open_stdin, instance_reuse, ..Grant::default() },
+        files,
+        dirs: dirs.collect::<Result<_, _>>().map_err(cannot_mount)?,
+        network: Arc::new(client),
+        output: control.clone(),
+        tracer: None,
+    };
+    let mut extension = PlanExtension {
+        grant: GrantExtension::decode(spec.extension.as_bytes())?,
+        stores: Some(Arc::new(client)),
+        ..PlanExtension::default()
+    };
+    if let Some(app) = &spec.app {
+        return runtime.start_app(app, parts, plan, extension);
+    }
+    let part = parts.pop().ok_or_else(|| Error::invalid("the image has no component"))?;
+    part.component.check_policy(&extension.grant)?;
+    extension.image_files = part.files;
+    Ok(runtime.start_extended(&part.component, plan, extension)?)
+}
+
+async fn content(control: &Stream, len: usize) -> Result<Vec<u8>, Error> {
+    read_exact(control, len).await.ok_or_else(|| Error::internal("the start was cancelled"))
+}
+
+async fn load(
+    Client { child, .. }: Client,
+    runtime: &Runtime,
+    part: &PartSpec,
+    control: &Stream,
+) -> Result<Component, Error> {
+    let code = match child.has_code_files {
+        true => Received::File(part.code_name.as_ref()),
+        false => Received::Bytes(content(control, part.code_len).await?),
+    };
+    let mut loaded = lock(&child.components);
+    if let Some(prepared) = loaded.get(&part.digest).and_then(Weak::upgrade) {
+        return Ok(Component(prepared));
+    }
+    let component = load_received(runtime.engines(), &code, part.digest)?;
+    loaded.retain(|_, prepared| prepared.strong_count() > 0);
+    loaded.insert(part.digest, Arc::downgrade(&component.0));
+    Ok(component)
+}
+
+fn mount(client: Client, spec: MountSpec) -> std::io::Result<PlanDir> {
+    let source = match &spec.source {
+        MountSource::Memory(size) => PlanDirSource::Memory(Bytes(*size)),
+        MountSource::Host { directory: granted, space } => {
+            let directory = directory(client, granted)?;
+            let space = Space::leased(&directory, client.lease(*space))?;
+            PlanDirSource::HostDir(directory, space)
+        }
+    };
+    Ok(PlanDir { path: spec.path, source, read_only: spec.read_only })
+}
+
+fn directory(client: Client, directory: &Directory) -> std::io::Result<Dir> {
+    Dir::reopen_dir(client.child.directories.get(directory).ok_or(std::io::ErrorKind::NotFound)?)
+}
+
+fn cannot_mount(error: std::io::Error) -> Error {
+    Error::internal(format!("cannot open a mounted directory: {error}"))
+}
+
+async fn serve(sandbox: Arc<Sandbox>, control: &Stream, mut commands: Commands) -> Outcome {
+    let (mut received, mut reported) = (0, Status::default());
+    let mut ticks = tokio::time::interval(STATUS_PERIOD);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ended = pin!(sandbox.wait());
+    loop {
+        let outcome = tokio::select! {
+            Some((command, stream)) = commands.recv() => {
+                received += 1;
+                execute(&sandbox, command, stream);
+                continue;
+            }
+            _ = ticks.tick() => None,
+            outcome = &mut ended => Some(outcome),
+        };
+        let idle_after = sandbox.is_stateless().then_some(received);
+        let status = Status::new(&sandbox.stats(), idle_after);
+        if status != reported {
+            control.send(&Event::Status(status.clone()));
+            reported = status;
+        }
+        if let Some(outcome) = outcome {
+            return outcome;
+        }
+    }
+}
+
+/// Admits a request before returning, so that a later stop waits for it.
+fn execute(sandbox: &Arc<Sandbox>, command: Command, stream: Stream) {
+    let sandbox = sandbox.clone();
+    match command {
+        Command::Request(head, peer) => {
+            let (Ok(visit), stream) = (sandbox.enter(), Arc::new(stream)) else { return };
+            tokio::spawn(async move {
+                stream.while_open(pin!(respond(visit, head, peer, &stream))).await;
+            });
+        }
+        Command::Serve { peer, is_health_check } => {
+            let Ok(visit) = sandbox.enter() else { return };
+            let visit = if is_health_check { visit.for_health_check() } else { visit };
+            tokio::spawn(visit.serve(relay::pipe(stream, ()), peer));
+        }
+        Command::RunAgain(args) => {
+            tokio::spawn(async move {
+                if let Some((outcome, text)) =
+                    stream.while_open(pin!(sandbox.run_again(args))).await
+                {
+                    stream.send(&(Ending::new(outcome), text));
+                }
+            });
+        }
+        Command::Stop(grace) => {
+            tokio::spawn(async move { stream.while_open(sandbox.stop(grace)).await });
+        }
+    }
+}
+
+async fn respond(
+    visit: Visit,
+    head: Box<RequestHead>,
+    peer: SocketAddr,
+    stream: &Arc<Stream>,
+) -> Option<()> {
+    let busy = |_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait already\n");
+    let response = visit.answer(head.into_request(stream)?, peer).await.unwrap_or_else(busy);
+    stream.send(&ResponseHead::of(&response));
+    send_body(response.into_body(), stream).await
+}
+
+impl Output for Stream {
+    fn line(&self, stream: OutputStream, text: &[u8]) {
+        self.send(&Event::Line(stream, Blob(text[..text.len().min(LINE_MAX)].to_vec())));
+    }
+}

@@ -1,0 +1,243 @@
+//! Serves the calls of a confined process.
+//!
+//! A call can name only a task that runs in the calling process, and goes through that task's own
+//! network and stores, which check it as they would for a guest in the daemon.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use serde::Serialize;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::process::{Lease, Process};
+use crate::confined::channel::{Stream, encode};
+use crate::confined::protocol::{Blob, Call, Executed, KeyValueCall, RunId, ToChild, ToDaemon};
+use crate::confined::{lock, relay};
+use crate::http::ROOTS_AGE_MAX;
+use crate::{
+    Connection, DATAGRAM_MAX, Inbox, Listener, Network, NetworkError, Pipe, Space, SqlConnection,
+    SqlValue, StoreError, StoreResult, Stores,
+};
+
+/// How long the connections of an ended task may take to deliver what it wrote.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(60);
+/// The memory of one decoded list item, besides its content.
+const ITEM_COST: usize = 96;
+
+/// What the daemon holds on behalf of a task.
+pub(super) struct Host {
+    pub(super) network: Arc<dyn Network>,
+    pub(super) stores: Option<Arc<dyn Stores>>,
+    pub(super) spaces: Vec<Arc<Space>>,
+    pub(super) sockets: Semaphore,
+    pub(super) reserved_bytes: u64,
+    /// The listeners that may still have connections to pass on.
+    pub(super) listeners: TaskTracker,
+}
+
+/// One start of a task in a process.
+pub(super) struct Run {
+    pub(super) id: RunId,
+    pub(super) process: Lease,
+    pub(super) host: Arc<Host>,
+    pub(super) ended: CancellationToken,
+    pub(super) sql: Mutex<BTreeMap<u64, Arc<dyn SqlConnection>>>,
+}
+
+pub(super) fn accept(process: &Process, call: ToDaemon, stream: Stream) {
+    let ToDaemon::Task(id, call) = call else {
+        tokio::spawn(send_root_certificates(stream));
+        return;
+    };
+    let Some(run) = lock(&process.runs).get(&id).and_then(Weak::upgrade) else { return };
+    stream.charge(call.items() * ITEM_COST);
+    tokio::spawn(async move {
+        let serve = std::pin::pin!(run.serve(call, &stream));
+        let served = run.ended.run_until_cancelled(stream.while_open(serve)).await;
+        if let Some((pipe, _permit)) = served.flatten().flatten() {
+            run.relay(pipe, &stream).await;
+        }
+    });
+}
+
+impl Run {
+    /// Returns the connection that the stream carries from now on, if there is one.
+    async fn serve(
+        self: &Arc<Self>,
+        call: Call,
+        stream: &Stream,
+    ) -> Option<(Pipe, SemaphorePermit<'_>)> {
+        let network = &self.host.network;
+        match call {
+            Call::Resolve(name) => stream.send(&network.resolve(&name).await),
+            Call::Connect(to) => {
+                let permit = self.socket(stream)?;
+                let open =
+                    respond(stream, network.connect(to).await, |open| (open.local, open.peer))?;
+                return Some((open.pipe, permit));
+            }
+            Call::Listen { listener, at } => self.listen(listener, at, stream).await?,
+            Call::ReceiveAt(at) => self.receive_at(at, stream).await?,
+            Call::Send { data, .. } if data.0.len() > DATAGRAM_MAX => {}
+            Call::Send { from, to, data } => stream.send(&network.send(from, to, data.0.into())),
+            Call::TakeSpace { space, bytes } => {
+                let space = self.host.spaces.get(space)?;
+                // The process does not report what it deletes.
+                space.removed();
+                stream.send(&space.take(bytes).await.is_ok());
+            }
+            Call::KeyValue(name, call) => {
+                if let Err(error) = self.key_value(&name, call, stream).await {
+                    stream.send(&Err::<(), _>(error));
+                }
+            }
+            Call::OpenSql(id, name) => {
+                let opened = async { self.stores()?.open_sql(&name).await }.await;
+                let _open = opened.as_ref().ok().map(|open| OpenSql::new(self, id, open.clone()));
+                respond(stream, opened, |_| ())?;
+                std::future::pending::<()>().await;
+            }
+            Call::ExecuteSql(id, text, values) => {
+                stream.send(&self.execute(id, text, values).await)
+            }
+        }
+        None
+    }
+
+    fn socket(&self, stream: &Stream) -> Option<SemaphorePermit<'_>> {
+        let permit = self.host.sockets.try_acquire();
+        permit.inspect_err(|_| stream.send(&Err::<(), _>(NetworkError::LimitReached))).ok()
+    }
+
+    async fn listen(self: &Arc<Self>, id: u64, at: SocketAddr, stream: &Stream) -> Option<()> {
+        let _held = (self.socket(stream)?, self.host.listeners.token());
+        let listener = bind(stream, respond(stream, self.host.network.listen(at), Listener::addr)?);
+        loop {
+            let Connection { pipe, local, peer } = next(&listener, Listener::poll_accept).await?;
+            let accepted =
+                self.process.channel.open(&ToChild::Accept { listener: id, local, peer });
+            let run = self.clone();
+            tokio::spawn(async move { run.relay(pipe, &accepted).await });
+        }
+    }
+
+    async fn receive_at(&self, at: SocketAddr, stream: &Stream) -> Option<()> {
+        let _permit = self.socket(stream)?;
+        let inbox = bind(stream, respond(stream, self.host.network.receive_at(at), Inbox::addr)?);
+        loop {
+            stream.writable().await?;
+            let datagram = next(&inbox, Inbox::poll_receive).await?;
+            stream.send(&(datagram.peer, Blob(datagram.data.into())));
+        }
+    }
+
+    pub(super) async fn relay(&self, pipe: Pipe, stream: &Stream) {
+        stream.meter();
+        let overdue = async {
+            self.ended.cancelled().await;
+            tokio::time::sleep(DRAIN_TIME_MAX).await;
+        };
+        relay::join(pipe, stream, overdue).await;
+    }
+
+    fn stores(&self) -> StoreResult<&dyn Stores> {
+        self.host.stores.as_deref().ok_or(StoreError::NoSuchStore)
+    }
+
+    async fn key_value(&self, name: &str, call: KeyValueCall, stream: &Stream) -> StoreResult<()> {
+        let store = self.stores()?.open_key_value(name).await?;
+        match call {
+            KeyValueCall::Open => stream.send(&StoreResult::Ok(())),
+            KeyValueCall::Exists(key) => stream.send(&store.exists(key).await),
+            KeyValueCall::List(cursor) => stream.send(&store.list_keys(cursor).await),
+            KeyValueCall::Increment(key, delta) => stream.send(&store.increment(key, delta).await),
+            KeyValueCall::Swap(key, old, new) => {
+                stream.send(&store.compare_and_swap(key, old.map(|old| old.0), new.0).await);
+            }
+            KeyValueCall::Get(keys) => stream.send(&store.get_many(keys).await),
+            KeyValueCall::Set(entries) => {
+                let entries = entries.into_iter().map(|(key, value)| (key, value.0)).collect();
+                stream.send(&store.set_many(entries).await);
+            }
+            KeyValueCall::Delete(keys) => stream.send(&store.delete_many(keys).await),
+        }
+        Ok(())
+    }
+
+    async fn execute(&self, id: u64, text: String, values: Vec<SqlValue>) -> StoreResult<Executed> {
+        let connection = lock(&self.sql).get(&id).cloned().ok_or(StoreError::NoSuchStore)?;
+        let rows = connection.execute(text, values).await?;
+        Ok((rows, connection.last_insert_rowid(), connection.changes()))
+    }
+}
+
+/// Lists a connection in [`Run::sql`] until it is dropped.
+struct OpenSql<'a>(&'a Run, u64);
+
+impl<'a> OpenSql<'a> {
+    fn new(run: &'a Run, id: u64, connection: Arc<dyn SqlConnection>) -> Self {
+        lock(&run.sql).insert(id, connection);
+        Self(run, id)
+    }
+}
+
+impl Drop for OpenSql<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.sql).remove(&self.1);
+    }
+}
+
+/// Sends the error, or a description of the value.
+fn respond<T, D: Serialize>(
+    stream: &Stream,
+    result: Result<T, impl Serialize>,
+    describe: impl FnOnce(&T) -> D,
+) -> Option<T> {
+    stream.send(&result.as_ref().map(describe));
+    result.ok()
+}
+
+/// Ties a socket to its stream, so that its address is free for the call after the stream closes.
+fn bind<S: Send + 'static>(stream: &Stream, socket: S) -> Weak<Mutex<Option<S>>> {
+    struct Unbind<S>(Arc<Mutex<Option<S>>>);
+
+    impl<S> Drop for Unbind<S> {
+        fn drop(&mut self) {
+            lock(&self.0).take();
+        }
+    }
+
+    let socket = Arc::new(Mutex::new(Some(socket)));
+    stream.keep(Unbind(socket.clone()));
+    Arc::downgrade(&socket)
+}
+
+async fn next<S, T>(
+    socket: &Weak<Mutex<Option<S>>>,
+    poll: fn(&mut S, &mut Context<'_>) -> Poll<Option<T>>,
+) -> Option<T> {
+    let socket = socket.upgrade()?;
+    poll_fn(|cx| lock(&socket).as_mut().map_or(Poll::Ready(None), |socket| poll(socket, cx))).await
+}
+
+async fn send_root_certificates(stream: Stream) -> Option<()> {
+    static CACHED: tokio::sync::Mutex<Option<(Instant, Bytes)>> =
+        tokio::sync::Mutex::const_new(None);
+    let encoded = match &mut *CACHED.lock().await {
+        Some((since, encoded)) if since.elapsed() < ROOTS_AGE_MAX => encoded.clone(),
+        cached => {
+            let found = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs);
+            let roots = found.await.ok()?.certs.into_iter().map(|der| Blob(der.to_vec()));
+            cached.insert((Instant::now(), encode(&roots.collect::<Vec<_>>()))).1.clone()
+        }
+    };
+    stream.send(&encoded.len());
+    stream.write(encoded).await
+}

@@ -1,0 +1,253 @@
+//! The thread that starts, measures, pauses and reaps confined processes.
+//!
+//! It uses the kernel's counters and signals, so it needs neither cgroups nor the cooperation of a
+//! process. Only this thread reaps, so it never signals a reused process ID.
+
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use skep_api::Bytes;
+use tokio::sync::oneshot;
+
+use super::process::Process;
+use super::quota::{CpuAccount, fair_share};
+use super::tenant::Tenant;
+use crate::confined::lock;
+use crate::confined::protocol::{ToChild, VERB};
+use crate::memory::Charge;
+use crate::outcome::spaced;
+use crate::{Outcome, Runtime};
+
+/// How often processes are measured while a tenant is busy, and otherwise.
+const BUSY_PERIOD: Duration = Duration::from_millis(20);
+const QUIET_PERIOD: Duration = Duration::from_millis(100);
+/// The memory of a process that does not count against the quota: the runtime itself.
+const PROCESS_ALLOWANCE_BYTES: u64 = 8 << 20;
+/// How far a tenant may exceed its memory quota before a process is killed. Guests are refused
+/// memory earlier; this covers buffers and SQL.
+const OVERDRAFT_BYTES_MAX: u64 = 64 << 20;
+/// How much of a dead process's standard error is logged.
+const STDERR_BYTES_MAX: u64 = 2048;
+
+pub(super) enum Order {
+    /// Starts a process on this socket.
+    Launch(Arc<Tenant>, Arc<Process>, OwnedFd),
+    Shutdown(oneshot::Sender<()>),
+}
+
+/// The processes of one tenant.
+struct Group {
+    tenant: Arc<Tenant>,
+    members: Vec<Member>,
+    account: CpuAccount,
+}
+
+struct Member {
+    process: Arc<Process>,
+    child: Child,
+    cpu: Duration,
+    is_paused: bool,
+    anonymous_bytes: u64,
+    /// The memory quota and its available part, as last sent.
+    announced: (u64, u64),
+    /// Its reservation and its charge in the node's memory ledger.
+    charge: Option<(u64, Charge)>,
+}
+
+pub(super) fn start(runtime: Runtime) -> io::Result<mpsc::Sender<Order>> {
+    let (sender, orders) = mpsc::channel();
+    std::thread::Builder::new()
+        .name("skep-tenants".into())
+        .spawn(move || run(&runtime, &orders))?;
+    Ok(sender)
+}
+
+fn run(runtime: &Runtime, orders: &mpsc::Receiver<Order>) {
+    let (mut groups, mut measured, mut period) = (Vec::new(), Instant::now(), BUSY_PERIOD);
+    let _done = loop {
+        let wait = period.saturating_sub(measured.elapsed());
+        match orders.recv_timeout(if groups.is_empty() { Duration::MAX } else { wait }) {
+            Ok(Order::Launch(tenant, process, socket)) => {
+                launch(&mut groups, tenant, process, socket)
+            }
+            Ok(Order::Shutdown(done)) => break Some(done),
+            Err(RecvTimeoutError::Disconnected) => break None,
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        if measured.elapsed() >= period {
+            let elapsed = std::mem::replace(&mut measured, Instant::now()).elapsed();
+            period = govern(runtime, &mut groups, elapsed);
+        }
+    };
+    for mut member in groups.into_iter().flat_map(|group| group.members) {
+        member.process.end(Outcome::Killed);
+        let _ = member.child.kill().and_then(|()| member.child.wait());
+    }
+}
+
+fn launch(groups: &mut Vec<Group>, tenant: Arc<Tenant>, process: Arc<Process>, socket: OwnedFd) {
+    let mut command = Command::new("/proc/self/exe");
+    // The name is only for `ps`.
+    command.arg0("skep").args([VERB, &tenant.grant().name]).env_clear().process_group(0);
+    let child = match command.stdin(socket).stdout(Stdio::null()).stderr(Stdio::piped()).spawn() {
+        Ok(child) => child,
+        Err(error) => return process.end(Outcome::Failed(super::cannot_start(error).message)),
+    };
+    let (cpu, is_paused, anonymous_bytes, announced, charge) = Default::default();
+    let member = Member { process, child, cpu, is_paused, anonymous_bytes, announced, charge };
+    match groups.iter_mut().find(|group| Arc::ptr_eq(&group.tenant, &tenant)) {
+        Some(group) => group.members.push(member),
+        None => {
+            groups.push(Group { tenant, members: vec![member], account: CpuAccount::default() })
+        }
+    }
+}
+
+/// Applies all quotas, and returns when to do so again.
+fn govern(runtime: &Runtime, groups: &mut Vec<Group>, elapsed: Duration) -> Duration {
+    let (cores, mut period) = (runtime.config().threads, QUIET_PERIOD);
+    let demands = groups.iter().map(|group| group.account.demand(group.tenant.cpu_quota(cores)));
+    let share = fair_share(cores as f64, demands.collect());
+    groups.retain_mut(|group| {
+        let used: Duration = group.members.iter_mut().map(Member::measure).sum();
+        let quota = group.tenant.cpu_quota(cores);
+        let is_paused =
+            group.account.charge(used.as_secs_f64(), elapsed.as_secs_f64(), quota, share);
+        if is_paused || group.account.demand(quota) >= quota.min(share) {
+            period = BUSY_PERIOD;
+        }
+        group.members.iter_mut().for_each(|member| member.set_paused(is_paused));
+        group.limit_memory(runtime);
+        group.reap();
+        let mut load = lock(&group.tenant.load);
+        load.cpu += used;
+        load.throttled += if is_paused { elapsed } else { Duration::ZERO };
+        for (received, sent) in group.members.iter().map(|it| it.process.channel.take_traffic()) {
+            load.received_bytes += received;
+            load.sent_bytes += sent;
+        }
+        load.processes = group.members.len();
+        load.memory = Bytes(group.members.iter().map(Member::memory).sum());
+        is_paused || !group.members.is_empty()
+    });
+    period
+}
+
+impl Group {
+    fn limit_memory(&mut self, runtime: &Runtime) {
+        let quota = self.tenant.memory_quota();
+        let live = self.members.iter_mut().filter(|member| member.process.outcome.get().is_none());
+        let counted = |member: &Member| member.memory().saturating_sub(PROCESS_ALLOWANCE_BYTES);
+        let mut live: Vec<_> = live.map(|member| (counted(member), member)).collect();
+        let total: u64 = live.iter().map(|(bytes, _)| bytes).sum();
+        if total.saturating_sub(quota) > OVERDRAFT_BYTES_MAX
+            && let Some((_, largest)) = live.iter().max_by_key(|(bytes, _)| *bytes)
+        {
+            let (total, quota) = (spaced(Bytes(total)), spaced(Bytes(quota)));
+            let reason = format!("the tenant used {total} of its memory quota of {quota}");
+            return largest.process.kill(reason);
+        }
+        for (own, member) in &mut live {
+            // Whole mebibytes, so that small changes send no message.
+            let available = quota.saturating_sub((total - *own) >> 20 << 20);
+            if std::mem::replace(&mut member.announced, (quota, available)) != (quota, available) {
+                member.process.channel.open(&ToChild::Memory { quota, available });
+            }
+            member.charge_node(runtime);
+        }
+    }
+
+    fn reap(&mut self) {
+        lock(&self.tenant.processes).retain(|_, process| {
+            if process.is_unused() {
+                process.end(Outcome::Stopped);
+            }
+            process.outcome.get().is_none()
+        });
+        self.members.retain_mut(|Member { process, child, .. }| {
+            let Some(outcome) = process.outcome.get() else { return true };
+            let Some(status) = child.kill().and_then(|()| child.try_wait()).transpose() else {
+                return true;
+            };
+            if let (false, Ok(status), Some(pipe)) =
+                (outcome.is_success(), status, child.stderr.take())
+            {
+                let (tenant, mut stderr) = (self.tenant.grant().name.clone(), Vec::new());
+                // Without seccomp, a descendant could hold the pipe open.
+                if rustix::io::ioctl_fionbio(&pipe, true).is_ok() {
+                    let _ = pipe.take(STDERR_BYTES_MAX).read_to_end(&mut stderr);
+                }
+                let stderr = String::from_utf8_lossy(&stderr);
+                tracing::warn!(tenant, %status, %outcome, ?stderr, "a tenant's process ended");
+            }
+            false
+        });
+    }
+}
+
+impl Member {
+    /// Returns the CPU time since the last call.
+    fn measure(&mut self) -> Duration {
+        let used = cpu_time(&self.child).unwrap_or_default().saturating_sub(self.cpu);
+        if !used.is_zero() {
+            self.cpu += used;
+            self.anonymous_bytes = anonymous_bytes(&self.child).unwrap_or(self.anonymous_bytes);
+        }
+        used
+    }
+
+    fn memory(&self) -> u64 {
+        self.anonymous_bytes + self.process.channel.buffered_bytes() as u64
+    }
+
+    fn set_paused(&mut self, is_paused: bool) {
+        let signal = if is_paused { Signal::STOP } else { Signal::CONT };
+        if is_paused != self.is_paused && kill_process(Pid::from_child(&self.child), signal).is_ok()
+        {
+            self.is_paused = is_paused;
+        }
+    }
+
+    /// The process competes for the node's memory like one task with all its tasks' reservations.
+    fn charge_node(&mut self, runtime: &Runtime) {
+        let (reserved, memory) = (self.process.reserved_bytes(), self.memory());
+        let (process, (_, limit)) = (self.process.clone(), runtime.engines().guest_memory());
+        let evict = move || process.end(Outcome::OutOfGuestMemory { limit });
+        let charged = match self.charge.take().filter(|(before, _)| *before == reserved) {
+            Some((_, mut charge)) => charge.resize(memory).map(|()| charge),
+            None => {
+                runtime.engines().memory(limit, Bytes(reserved), evict.clone()).charge_node(memory)
+            }
+        };
+        match charged {
+            Ok(charge) => self.charge = Some((reserved, charge)),
+            Err(_) => evict(),
+        }
+    }
+}
+
+#[expect(unsafe_code, reason = "rustix cannot read the CPU clock of another process")]
+fn cpu_time(child: &Child) -> Option<Duration> {
+    let (mut clock, mut time) = (0, std::mem::MaybeUninit::<libc::timespec>::zeroed());
+    // SAFETY: both pointers are valid for writing, and zeroes are a valid `timespec`.
+    let time = unsafe {
+        (libc::clock_getcpuclockid(child.id().cast_signed(), &raw mut clock) == 0
+            && libc::clock_gettime(clock, time.as_mut_ptr()) == 0)
+            .then(|| time.assume_init())?
+    };
+    Some(Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?))
+}
+
+/// Resident memory that no file backs.
+fn anonymous_bytes(child: &Child) -> Option<u64> {
+    let statm = std::fs::read_to_string(format!("/proc/{}/statm", child.id())).ok()?;
+    let mut pages = statm.split(' ').skip(1).flat_map(str::parse::<u64>);
+    let (resident, file_backed) = (pages.next()?, pages.next()?);
+    Some(resident.saturating_sub(file_backed) * rustix::param::page_size() as u64)
+}

@@ -1,0 +1,236 @@
+//! Prepares what a confined process needs to start a task. The daemon never loads a tenant's code.
+
+use std::any::Any;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use bytes::Bytes;
+use skep_api::{App, Digest, Error, ErrorKind, Grant, WorkloadKind};
+use tokio::sync::Semaphore;
+
+use super::calls::Host;
+use super::process::{describe, open_directory};
+use super::{TenantRuntime, cannot_start};
+use crate::confined::channel::Stream;
+use crate::confined::protocol::{Directory, FileSpec, MountSource, MountSpec, PartSpec, TaskSpec};
+use crate::confined::{Confinement, DirectoryAccess, lock};
+use crate::files::Tree;
+use crate::runtime::Maker;
+use crate::{
+    CompileElsewhere, FileData, Output, Plan, PlanDir, PlanDirSource, PlanExtension, PrepareError,
+    Space, Tracer,
+};
+
+const HOUR_SECONDS: f64 = 3600.0;
+/// Sockets beyond a task's limit that the daemon tolerates, because it learns of closes later.
+const CLOSING_SOCKETS_MAX: usize = 256;
+
+/// A tenant's compiled component.
+pub struct ConfinedPart {
+    spec: PartSpec,
+    /// A hard link, which keeps the code even if the cache drops it.
+    code: PathBuf,
+}
+
+/// The compiled components of a tenant's image.
+pub struct ConfinedImage {
+    pub(super) kind: WorkloadKind,
+    app: Option<App>,
+    parts: Vec<ConfinedPart>,
+    _owner: Arc<dyn Any + Send + Sync>,
+}
+
+/// A plan, divided into what a process is sent and what stays in the daemon.
+pub(super) struct Launch {
+    pub(super) image: Arc<ConfinedImage>,
+    pub(super) spec: Box<TaskSpec>,
+    pub(super) directories: Vec<Directory>,
+    files: Vec<Bytes>,
+    pub(super) host: Arc<Host>,
+    pub(super) tree: Arc<Tree>,
+    pub(super) output: Arc<dyn Output>,
+    pub(super) tracer: Option<Arc<dyn Tracer>>,
+}
+
+struct Content(FileData);
+
+impl AsRef<[u8]> for Content {
+    fn as_ref(&self) -> &[u8] {
+        self.0.bytes()
+    }
+}
+
+impl TenantRuntime {
+    /// Like [`Runtime::prepare`](crate::Runtime::prepare), within the tenant's compile time quota.
+    #[cfg(feature = "compiler")]
+    pub async fn prepare(&self, component: Digest, wasm: &Path) -> Result<ConfinedPart, Error> {
+        self.prepare_by(component, Maker::Own(wasm.to_owned())).await
+    }
+
+    /// Like [`Runtime::prepare_elsewhere`](crate::Runtime::prepare_elsewhere), within the same quota.
+    pub async fn prepare_elsewhere(
+        &self,
+        component: Digest,
+        others: Arc<dyn CompileElsewhere>,
+    ) -> Result<ConfinedPart, Error> {
+        self.prepare_by(component, Maker::Others(others)).await
+    }
+
+    async fn prepare_by(&self, digest: Digest, by: Maker) -> Result<ConfinedPart, Error> {
+        self.check_requirements()?;
+        let cached = match self.node.runtime.code_file(digest, &by).await {
+            Some(path) => path,
+            None => self.compile(digest, &by).await?,
+        };
+        let code_name = self.node.next_id().to_string();
+        let code = self.tenant.code.join(&code_name);
+        let linked = fs::create_dir_all(&self.tenant.code)
+            .and_then(|()| fs::hard_link(cached, &code))
+            .and_then(|()| code.metadata());
+        let code_len =
+            linked.map_err(|error| PrepareError::Keep(error.to_string()))?.len() as usize;
+        Ok(ConfinedPart { spec: PartSpec { digest, code_name, code_len, files: None }, code })
+    }
+
+    /// A compilation may overdraw the quota. Otherwise retries would use it up without finishing.
+    async fn compile(&self, digest: Digest, by: &Maker) -> Result<PathBuf, Error> {
+        let mut bucket = self.tenant.compiling.lock().await;
+        if let Some(path) = self.node.runtime.code_file(digest, by).await {
+            return Ok(path);
+        }
+        let quota = match self.tenant.grant().compile_seconds_per_hour {
+            0 => u64::MAX,
+            seconds => seconds,
+        };
+        let used = bucket.used(quota as f64 / HOUR_SECONDS, Instant::now()).round();
+        if used >= quota as f64 {
+            let message = format!(
+                "the tenant has used {used} s of its compile time quota of {quota} s per hour"
+            );
+            return Err(Error::new(ErrorKind::FailedPrecondition, message)
+                .hint("try again later, or ask the administrator to raise the quota"));
+        }
+        let charge = |time: Duration| {
+            bucket.take(time.as_secs_f64());
+            lock(&self.tenant.load).compile_time += time;
+        };
+        Ok(self.node.runtime.compile_file(digest, by, Duration::from_secs(quota), charge).await?)
+    }
+}
+
+impl ConfinedPart {
+    /// Gives the component the files of a directory, read-only.
+    pub fn set_files(&mut self, directory: &Path) -> Result<(), Error> {
+        let files = open_directory(directory, DirectoryAccess::Read);
+        self.spec.files = Some(files.map_err(cannot_start)?);
+        Ok(())
+    }
+}
+
+impl Drop for ConfinedPart {
+    fn drop(&mut self) {
+        // The node's next start removes what is left.
+        let _ = fs::remove_file(&self.code);
+    }
+}
+
+impl ConfinedImage {
+    /// One component, or those of `app` in order. `owner` is kept alive while a task uses them.
+    pub fn new(
+        kind: WorkloadKind,
+        app: Option<App>,
+        parts: Vec<ConfinedPart>,
+        owner: Arc<dyn Any + Send + Sync>,
+    ) -> Arc<Self> {
+        Arc::new(Self { kind, app, parts, _owner: owner })
+    }
+
+    /// What it is.
+    pub fn kind(&self) -> WorkloadKind {
+        self.kind
+    }
+}
+
+impl Launch {
+    pub(super) fn new(
+        image: Arc<ConfinedImage>,
+        plan: Plan,
+        extension: PlanExtension,
+    ) -> Result<Self, Error> {
+        let Plan { grant, files, mut dirs, network, output, tracer } = plan;
+        let Grant { args, env, cwd, limits, open_stdin, instance_reuse, .. } = grant;
+        let mut spaces = Vec::new();
+        let mounts = dirs.iter().map(|dir| mount(dir, &mut spaces)).collect::<Result<_, _>>();
+        let file_specs = files.iter().map(|file| FileSpec {
+            path: file.path.clone(),
+            mode: file.mode,
+            len: file.data.bytes().len(),
+            is_secret: matches!(file.data, FileData::Secret(_)),
+        });
+        let spec = Box::new(TaskSpec {
+            args,
+            env,
+            cwd,
+            limits,
+            open_stdin,
+            instance_reuse,
+            extension: serde_json::to_string(&extension.grant).expect("all map keys are strings"),
+            app: image.app.clone(),
+            parts: image.parts.iter().map(|part| part.spec.clone()).collect(),
+            files: file_specs.collect(),
+            mounts: mounts.map_err(cannot_start)?,
+        });
+        let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);
+        let host = Arc::new(Host {
+            network,
+            stores: extension.stores,
+            spaces,
+            sockets: Semaphore::new(sockets.min(Semaphore::MAX_PERMITS)),
+            reserved_bytes: extension.grant.reserved_memory_bytes,
+            listeners: Default::default(),
+        });
+        dirs.retain(|dir| matches!(dir.source, PlanDirSource::HostDir(..)));
+        let tree = Arc::new(Tree::new(files.clone(), dirs, "/")?);
+        let files = files.into_iter().map(|file| Bytes::from_owner(Content(file.data))).collect();
+        Ok(Self { image, directories: directories(&spec), spec, files, host, tree, output, tracer })
+    }
+
+    /// Sends the files, and the code unless the process maps it. The next read notices a closed stream.
+    pub(super) async fn send_content(&self, control: &Stream) -> io::Result<()> {
+        for file in &self.files {
+            control.write(file.clone()).await;
+        }
+        if !Confinement::available().protects_read_only_files() {
+            for part in &self.image.parts {
+                control.write(tokio::fs::read(&part.code).await?.into()).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn mount(dir: &PlanDir, spaces: &mut Vec<Arc<Space>>) -> io::Result<MountSpec> {
+    let source = match &dir.source {
+        PlanDirSource::Memory(size) => MountSource::Memory(size.0),
+        PlanDirSource::HostDir(open, space) => {
+            let access = if dir.read_only { DirectoryAccess::Read } else { DirectoryAccess::Write };
+            spaces.push(space.clone());
+            MountSource::Host { directory: describe(open, access)?, space: spaces.len() - 1 }
+        }
+    };
+    Ok(MountSpec { path: dir.path.clone(), read_only: dir.read_only, source })
+}
+
+fn directories(spec: &TaskSpec) -> Vec<Directory> {
+    let mut all: Vec<_> = spec.parts.iter().filter_map(|part| part.files.clone()).collect();
+    for mount in &spec.mounts {
+        if let MountSource::Host { directory, .. } = &mount.source {
+            all.push(directory.clone());
+        }
+    }
+    all.sort();
+    all.dedup();
+    all
+}

@@ -1,0 +1,156 @@
+//! The daemon's side of tenants' processes.
+
+mod calls;
+mod governor;
+mod image;
+mod process;
+mod quota;
+mod sandbox;
+mod tenant;
+mod visit;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
+
+use skep_api::{Error, ErrorKind, TenantGrant};
+use tokio::sync::oneshot;
+
+use self::governor::Order;
+pub use self::image::{ConfinedImage, ConfinedPart};
+pub use self::sandbox::ConfinedSandbox;
+use self::tenant::Tenant;
+pub use self::tenant::TenantLoad;
+pub use self::visit::ConfinedVisit;
+use super::protocol::ToChild;
+use super::{Confinement, DirectoryAccess, lock, relay};
+use crate::{Pipe, Runtime};
+
+/// The tenants whose counters are kept while nothing of theirs runs.
+const IDLE_TENANTS_MAX: usize = 4096;
+
+/// The tenants of a node. Cheap to clone, and starts nothing before the first one needs it.
+#[derive(Clone)]
+pub struct Tenants(Arc<Node>);
+
+struct Node {
+    runtime: Runtime,
+    /// Holds a directory for each tenant, with hard links to its entries of the code cache.
+    code: PathBuf,
+    tenants: Mutex<BTreeMap<String, Arc<Tenant>>>,
+    governor: Mutex<Option<mpsc::Sender<Order>>>,
+    last_id: AtomicU64,
+}
+
+/// Compiles and runs the components of one tenant, within its quotas.
+#[derive(Clone)]
+pub struct TenantRuntime {
+    node: Arc<Node>,
+    tenant: Arc<Tenant>,
+}
+
+impl Tenants {
+    /// Tenants that share the compiler, code cache and memory limit of `runtime`. The program's
+    /// `main` must begin with [`run_confined_if_asked`](crate::run_confined_if_asked).
+    pub fn new(runtime: Runtime) -> Self {
+        let code = runtime.config().cache_dir.join("tenants");
+        // Left by an earlier run, if it exists.
+        let _ = std::fs::remove_dir_all(&code);
+        let (tenants, governor, last_id) = Default::default();
+        Self(Arc::new(Node { runtime, code, tenants, governor, last_id }))
+    }
+
+    /// The runtime of a tenant. Its quotas follow `grant` from now on.
+    pub fn get(&self, grant: &TenantGrant) -> TenantRuntime {
+        let mut tenants = lock(&self.0.tenants);
+        if !tenants.contains_key(&grant.id) {
+            let is_full = tenants.len() >= IDLE_TENANTS_MAX;
+            let is_outdated = |old: &Tenant| is_full || old.grant().name == grant.name;
+            tenants.retain(|_, old| Arc::strong_count(old) > 1 || !is_outdated(old));
+        }
+        let create = || Arc::new(Tenant::new(self.0.code.join(self.0.next_id().to_string())));
+        let tenant = tenants.entry(grant.id.clone()).or_insert_with(create).clone();
+        tenant.grant().clone_from(grant);
+        TenantRuntime { node: self.0.clone(), tenant }
+    }
+
+    /// What each tenant has used on this node, by tenant ID.
+    pub fn loads(&self) -> BTreeMap<String, TenantLoad> {
+        lock(&self.0.tenants).iter().map(|(id, tenant)| (id.clone(), tenant.load())).collect()
+    }
+
+    /// Ends all processes and waits for them.
+    pub async fn shutdown(&self) {
+        let (governor, (done, ended)) = (lock(&self.0.governor).take(), oneshot::channel());
+        if governor.is_some_and(|governor| governor.send(Order::Shutdown(done)).is_ok()) {
+            let _ = ended.await;
+        }
+    }
+}
+
+impl fmt::Debug for Tenants {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} tenants", lock(&self.0.tenants).len())
+    }
+}
+
+impl Node {
+    fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl TenantRuntime {
+    /// Connects to the service in the tenant's process for `directory`, which may read and write
+    /// only the regular files there.
+    pub fn connect(&self, directory: &Path) -> Result<Pipe, Error> {
+        let directory = process::open_directory(directory, DirectoryAccess::WriteFiles);
+        let process = self.process(&[directory.map_err(cannot_start)?])?;
+        Ok(relay::pipe(process.channel.open(&ToChild::Service), process))
+    }
+
+    /// Refuses if this node lacks a mechanism that the tenant's policy requires.
+    pub fn check_requirements(&self) -> Result<(), Error> {
+        check_requirements(&self.tenant.grant(), Confinement::available())
+    }
+}
+
+fn check_requirements(grant: &TenantGrant, available: Confinement) -> Result<(), Error> {
+    let missing = match available {
+        Confinement { landlock: None, .. } if grant.require_landlock => "Landlock",
+        Confinement { seccomp: false, .. } if grant.require_seccomp => "seccomp",
+        _ => return Ok(()),
+    };
+    let message = format!("tenant {} requires {missing}, which this node lacks", grant.name);
+    Err(Error::new(ErrorKind::FailedPrecondition, message)
+        .hint("limit the tenant to nodes whose `skep info` lists it"))
+}
+
+fn cannot_start(error: io::Error) -> Error {
+    Error::internal(format!("cannot start the tenant's process: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_required_mechanism_is_missed() {
+        for (required, landlock, seccomp, missing) in [
+            ((false, false), None, false, None),
+            ((true, true), Some(1), true, None),
+            ((true, false), None, true, Some("Landlock")),
+            ((false, true), Some(6), false, Some("seccomp")),
+        ] {
+            let mut grant = TenantGrant::default();
+            grant.name = "ada".to_owned();
+            (grant.require_landlock, grant.require_seccomp) = required;
+            let error = check_requirements(&grant, Confinement { landlock, seccomp }).err();
+            let message = |name| format!("tenant ada requires {name}, which this node lacks");
+            assert_eq!(error.map(|error| error.message), missing.map(message));
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The arithmetic of tenants' quotas. Nothing here measures or waits.
+
+use std::time::Instant;
+
+/// The seconds of its CPU quota that a tenant can save up for a burst.
+const CPU_BURST_SECONDS: f64 = 0.2;
+/// The seconds over which recent CPU use is averaged.
+const CPU_AVERAGE_SECONDS: f64 = 0.2;
+
+/// A token bucket that starts full and can be overdrawn.
+#[derive(Default)]
+pub(super) struct Bucket {
+    used: f64,
+    refilled: Option<Instant>,
+}
+
+/// A tenant's CPU account, in seconds and CPUs.
+#[derive(Default)]
+pub(super) struct CpuAccount {
+    debt: f64,
+    recent: f64,
+}
+
+impl Bucket {
+    /// The tokens in use, after returning `rate` of them for each second since the last call.
+    pub(super) fn used(&mut self, rate: f64, now: Instant) -> f64 {
+        let elapsed = now - self.refilled.replace(now).unwrap_or(now);
+        self.used = (self.used - rate * elapsed.as_secs_f64()).max(0.0);
+        self.used
+    }
+
+    pub(super) fn take(&mut self, tokens: f64) {
+        self.used += tokens;
+    }
+}
+
+impl CpuAccount {
+    /// The CPUs that the tenant is assumed to want. Its use understates that while others crowd it
+    /// out, so this leaves it room to double.
+    pub(super) fn demand(&self, quota: f64) -> f64 {
+        quota.min(2.0 * self.recent)
+    }
+
+    /// Charges the time `used` during `elapsed`. Returns whether the tenant must pause to average
+    /// `share` CPUs.
+    pub(super) fn charge(&mut self, used: f64, elapsed: f64, quota: f64, share: f64) -> bool {
+        self.debt = (self.debt + used - elapsed * quota.min(share)).max(0.0);
+        let must_pause = self.debt > quota * CPU_BURST_SECONDS;
+        let wanted = if must_pause { quota } else { used / elapsed };
+        self.recent += (wanted - self.recent) * (elapsed / CPU_AVERAGE_SECONDS).min(1.0);
+        must_pause
+    }
+}
+
+/// The most that any tenant gets when `capacity` is divided by max-min fairness.
+pub(super) fn fair_share(mut capacity: f64, mut demands: Vec<f64>) -> f64 {
+    demands.sort_by(f64::total_cmp);
+    for (served, demand) in demands.iter().enumerate() {
+        let equal = capacity / (demands.len() - served) as f64;
+        if *demand > equal {
+            return equal;
+        }
+        capacity -= demand;
+    }
+    f64::INFINITY
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// The CPUs that tenants with these `(quota, busy threads)` get of two, if the kernel treats
+    /// all threads alike.
+    fn simulate<const N: usize>(tenants: [(f64, f64); N]) -> [f64; N] {
+        const TICK: f64 = 0.02;
+        let mut accounts = tenants.map(|_| CpuAccount::default());
+        let (mut running, mut totals) = (tenants.map(|(_, threads)| threads), [0.0; N]);
+        for _ in 0..5000 {
+            let per_thread = (2.0 / running.iter().sum::<f64>()).min(1.0) * TICK;
+            let share = fair_share(2.0, (0..N).map(|n| accounts[n].demand(tenants[n].0)).collect());
+            for (n, (quota, threads)) in tenants.into_iter().enumerate() {
+                let used = running[n] * per_thread;
+                totals[n] += used / TICK / 5000.0;
+                let must_pause = accounts[n].charge(used, TICK, quota, share);
+                running[n] = if must_pause { 0.0 } else { threads };
+            }
+        }
+        totals.map(|cpus| (cpus * 10.0).round() / 10.0)
+    }
+
+    #[test]
+    fn cpu_is_divided_between_tenants_whatever_their_threads() {
+        assert_eq!(simulate([(0.5, 10.0)]), [0.5]);
+        assert_eq!(simulate([(2.0, 10.0), (2.0, 0.0)]), [2.0, 0.0]);
+        assert_eq!(simulate([(2.0, 20.0), (2.0, 2.0)]), [1.0, 1.0]);
+        assert_eq!(simulate([(2.0, 20.0), (2.0, 2.0), (0.2, 5.0)]), [0.9, 0.9, 0.2]);
+    }
+
+    #[test]
+    fn a_bucket_refills_at_its_rate_and_saves_nothing_beyond_full() {
+        let (mut bucket, start) = (Bucket::default(), Instant::now());
+        for (second, used) in [(0, 0.0), (2, 6.0), (1000, 0.0), (1000, 10.0)] {
+            assert_eq!(bucket.used(2.0, start + Duration::from_secs(second)), used);
+            bucket.take(10.0);
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! A task that runs in a confined process.
+//!
+//! An idle HTTP task without state is unloaded, so that its process can exit. It still counts as
+//! running, and its next request loads it again.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use skep_api::{Bytes, Error, WorkloadKind};
+use tokio::sync::watch;
+use tokio_util::task::TaskTracker;
+
+use super::calls::Run;
+use super::image::Launch;
+use super::{ConfinedImage, ConfinedVisit, TenantRuntime};
+use crate::confined::channel::Stream;
+use crate::confined::lock;
+use crate::confined::protocol::{Blob, Command, Ending, Event, Status, ToChild, shorten};
+use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError};
+
+/// How long an HTTP task stays loaded without a request.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
+const IDLE_CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// How long a stop waits for the network to close the task's listeners.
+const LISTENER_WAIT_MAX: Duration = Duration::from_millis(100);
+/// How long a process may take to end a task after its grace period, pauses included.
+const STOP_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// Like a [`Sandbox`](crate::Sandbox), in a tenant's process. Dropping it ends the task.
+pub struct ConfinedSandbox(Arc<Task>);
+
+pub(super) struct Task {
+    runtime: TenantRuntime,
+    pub(super) launch: Launch,
+    pub(super) state: Mutex<State>,
+    /// The visits that have not been sent yet. Closed once the task is stopping.
+    pub(super) unsent: TaskTracker,
+    outcome: watch::Sender<Option<Outcome>>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    run: Option<Arc<Run>>,
+    /// The commands that were sent to this run.
+    commands: u64,
+    status: Status,
+    /// The counters of earlier runs, and of requests that the daemon refused.
+    pub(super) past: SandboxStats,
+    pub(super) visits: usize,
+    pub(super) last_used: Option<Instant>,
+}
+
+impl TenantRuntime {
+    /// Starts a task. A component that cannot be loaded ends it with [`Outcome::Failed`].
+    pub fn start(
+        &self,
+        image: Arc<ConfinedImage>,
+        plan: Plan,
+        extension: PlanExtension,
+    ) -> Result<ConfinedSandbox, Error> {
+        let (launch, (state, unsent, outcome)) =
+            (Launch::new(image, plan, extension)?, Default::default());
+        let task = Arc::new(Task { runtime: self.clone(), launch, state, unsent, outcome });
+        task.load(&mut lock(&task.state))?;
+        Ok(ConfinedSandbox(task))
+    }
+}
+
+impl ConfinedSandbox {
+    /// Waits for its end.
+    pub async fn wait(&self) -> Outcome {
+        let mut outcome = self.0.outcome.subscribe();
+        let ended = outcome.wait_for(Option::is_some).await;
+        ended.ok().and_then(|outcome| outcome.clone()).unwrap_or(Outcome::Killed)
+    }
+
+    /// See [`Sandbox::stop`](crate::Sandbox::stop). A process that ignores it is killed.
+    pub async fn stop(&self, grace: Duration) -> Outcome {
+        let (task, began) = (&self.0, Instant::now());
+        // What was admitted before the stop must reach the process first.
+        for (pending, limit) in
+            [(&task.unsent, grace), (&task.launch.host.listeners, LISTENER_WAIT_MAX)]
+        {
+            pending.close();
+            let _ = tokio::time::timeout(limit.min(grace), pending.wait()).await;
+        }
+        let (grace, is_loaded) =
+            (grace.saturating_sub(began.elapsed()), lock(&task.state).run.is_some());
+        match is_loaded.then(|| task.send(Command::Stop(grace))).flatten() {
+            None => task.end(Outcome::Stopped),
+            Some((run, _stream)) => {
+                let limit = grace.saturating_add(STOP_DELAY_MAX);
+                if tokio::time::timeout(limit, self.wait()).await.is_err() {
+                    run.process.kill("it did not stop a task");
+                    task.end(Outcome::Killed);
+                }
+            }
+        }
+        self.wait().await
+    }
+
+    /// See [`Sandbox::enter`](crate::Sandbox::enter).
+    pub fn enter(&self) -> Result<ConfinedVisit, ServeError> {
+        match self.0.launch.image.kind {
+            WorkloadKind::Http => ConfinedVisit::new(&self.0).ok_or(ServeError::Stopping),
+            WorkloadKind::Command => Err(ServeError::NotHttp),
+        }
+    }
+
+    /// See [`Sandbox::run_again`](crate::Sandbox::run_again).
+    pub async fn run_again(&self, args: Vec<String>) -> (Outcome, String) {
+        let ended = async {
+            let (_, stream) = self.0.send(Command::RunAgain(args))?;
+            let (ending, output): (Ending, String) = stream.receive().await?;
+            Some((ending.outcome(), shorten(&output)))
+        };
+        ended.await.unwrap_or((Outcome::Killed, String::new()))
+    }
+
+    /// The task's files, except its in-memory mounts, which only its process holds.
+    pub fn files(&self) -> FileTree {
+        FileTree(self.0.launch.tree.clone())
+    }
+
+    /// Its counters, as its process last reported them.
+    pub fn stats(&self) -> SandboxStats {
+        let mut stats = lock(&self.0.state).stats();
+        stats.memory_limit = stats.memory_limit.min(Bytes(self.0.runtime.tenant.memory_quota()));
+        stats
+    }
+}
+
+impl Drop for ConfinedSandbox {
+    fn drop(&mut self) {
+        self.0.end(Outcome::Killed);
+    }
+}
+
+impl Task {
+    /// Sends a command, after loading the task if necessary. `None` if it has ended.
+    pub(super) fn send(self: &Arc<Self>, command: Command) -> Option<(Arc<Run>, Stream)> {
+        let mut state = lock(&self.state);
+        let run = match state.run.clone() {
+            Some(run) => Ok(run),
+            None if self.outcome.borrow().is_some() => return None,
+            None => self.load(&mut state),
+        };
+        state.commands += 1;
+        drop(state);
+        let run = run.map_err(|error| self.end(Outcome::Failed(error.message))).ok()?;
+        let stream = run.process.channel.open(&ToChild::Task(run.id, command));
+        Some((run, stream))
+    }
+
+    fn load(self: &Arc<Self>, state: &mut State) -> Result<Arc<Run>, Error> {
+        let (id, host) = (self.runtime.node.next_id(), self.launch.host.clone());
+        let (process, (ended, sql)) =
+            (self.runtime.process(&self.launch.directories)?, Default::default());
+        let run = Arc::new(Run { id, process, host, ended, sql });
+        lock(&run.process.runs).insert(id, Arc::downgrade(&run));
+        let control = run.process.channel.open(&ToChild::Start(id, self.launch.spec.clone()));
+        (state.run, state.commands, state.last_used) = (Some(run.clone()), 0, Some(Instant::now()));
+        let (task, followed) = (self.clone(), run.clone());
+        tokio::spawn(async move {
+            let Run { ended, process, .. } = &*followed;
+            if ended.run_until_cancelled(task.follow(&control)).await == Some(None) {
+                process.kill("it lost track of a task");
+                task.end(process.outcome.get().cloned().unwrap_or(Outcome::Killed));
+            }
+        });
+        Ok(run)
+    }
+
+    /// Handles a run's events until it ends or is unloaded. `None` if its stream breaks.
+    async fn follow(&self, control: &Stream) -> Option<()> {
+        if let Err(error) = self.launch.send_content(control).await {
+            self.end(Outcome::Failed(format!("cannot read the compiled code: {error}")));
+            return Some(());
+        }
+        let (tenant, mut noticed) = (&self.runtime.tenant, None);
+        loop {
+            match tokio::time::timeout(IDLE_CHECK_PERIOD, control.receive()).await {
+                Ok(Some(Event::Line(stream, Blob(text)))) => {
+                    tenant.log(&*self.launch.output, (stream, &text), &mut noticed);
+                }
+                Ok(Some(Event::Status(status))) => {
+                    let served = status.stats().requests.served;
+                    let before = std::mem::replace(&mut lock(&self.state).status, status);
+                    let new = served.saturating_sub(before.stats().requests.served);
+                    let mut load = lock(&tenant.load);
+                    load.requests = load.requests.saturating_add(new);
+                }
+                Ok(Some(Event::Ended(ending))) => break self.end(ending.outcome()),
+                Ok(None) => return None,
+                Err(_) if self.unload_if_idle() => break,
+                Err(_) => {}
+            }
+        }
+        Some(())
+    }
+
+    fn unload_if_idle(&self) -> bool {
+        let mut state = lock(&self.state);
+        let is_idle = state.visits == 0
+            && !self.unsent.is_closed()
+            && state.status.idle_after == Some(state.commands)
+            && state.last_used.is_some_and(|at| at.elapsed() > IDLE_TIME_MAX);
+        if is_idle {
+            state.unload();
+        }
+        is_idle
+    }
+
+    /// The first outcome counts.
+    fn end(&self, outcome: Outcome) {
+        let mut state = lock(&self.state);
+        self.unsent.close();
+        state.unload();
+        self.outcome.send_modify(|first| *first = first.take().or(Some(outcome)));
+    }
+}
+
+impl State {
+    fn stats(&self) -> SandboxStats {
+        let mut stats = self.status.stats();
+        stats.cpu += self.past.cpu;
+        stats.throttled += self.past.throttled;
+        stats.requests += self.past.requests;
+        stats.memory_limit = stats.memory_limit.max(self.past.memory_limit);
+        stats
+    }
+
+    fn unload(&mut self) {
+        let Some(run) = self.run.take() else { return };
+        lock(&run.process.runs).remove(&run.id);
+        run.ended.cancel();
+        (self.past, self.status) = (self.stats(), Status::default());
+        self.past.requests.waiting = 0;
+    }
+}

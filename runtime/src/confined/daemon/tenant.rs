@@ -1,0 +1,118 @@
+//! What a node keeps for one tenant: its processes, counters and log quota.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use skep_api::{Bytes, TenantGrant};
+
+use super::process::Process;
+use super::quota::Bucket;
+use crate::confined::lock;
+use crate::confined::protocol::Directory;
+use crate::outcome::spaced;
+use crate::rate::LINE_COST;
+use crate::{LINE_MAX, Output, OutputStream};
+
+/// The seconds of its log quota that a tenant can write at once.
+const LOG_BURST_SECONDS: f64 = 10.0;
+/// The time between two notices about dropped lines in a task's log.
+const LOG_NOTICE_PERIOD: Duration = Duration::from_secs(1);
+
+/// What a tenant has used on a node since the node started.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TenantLoad {
+    /// The tenant's name.
+    pub name: String,
+    /// Its running processes.
+    pub processes: usize,
+    /// Their CPU time, as the kernel measured it.
+    pub cpu: Duration,
+    /// How long they were paused by the CPU quota or for other tenants.
+    pub throttled: Duration,
+    /// Their current anonymous memory, and the daemon's buffers for them.
+    pub memory: Bytes,
+    /// The HTTP requests that its handlers report.
+    pub requests: u64,
+    /// The bytes of HTTP bodies and TCP connections that its tasks received.
+    pub received_bytes: u64,
+    /// The same that they sent.
+    pub sent_bytes: u64,
+    /// The log output that was kept.
+    pub log_bytes: u64,
+    /// How long its components occupied the compiler.
+    pub compile_time: Duration,
+}
+
+pub(super) struct Tenant {
+    grant: Mutex<TenantGrant>,
+    pub(super) code: PathBuf,
+    /// By their directories and number of guest threads.
+    pub(super) processes: Mutex<BTreeMap<(Vec<Directory>, usize), Arc<Process>>>,
+    pub(super) load: Mutex<TenantLoad>,
+    /// Held while compiling, so that a tenant has one place in the compiler's queue.
+    pub(super) compiling: tokio::sync::Mutex<Bucket>,
+    logs: Mutex<Bucket>,
+}
+
+impl Tenant {
+    pub(super) fn new(code: PathBuf) -> Self {
+        let (grant, processes, load, compiling, logs) = Default::default();
+        Self { grant, code, processes, load, compiling, logs }
+    }
+
+    pub(super) fn grant(&self) -> MutexGuard<'_, TenantGrant> {
+        lock(&self.grant)
+    }
+
+    pub(super) fn load(&self) -> TenantLoad {
+        let name = self.grant().name.clone();
+        TenantLoad { name, ..*lock(&self.load) }
+    }
+
+    pub(super) fn memory_quota(&self) -> u64 {
+        Some(self.grant().memory_bytes).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn cpu_quota(&self, cores: usize) -> f64 {
+        match self.grant().nano_cpus {
+            0 => cores as f64,
+            nanos => (nanos as f64 / 1e9).min(cores as f64),
+        }
+    }
+
+    /// Writes a line if the quota allows it. `noticed` is when the log last reported a dropped line.
+    pub(super) fn log(
+        &self,
+        output: &dyn Output,
+        (stream, text): (OutputStream, &[u8]),
+        noticed: &mut Option<Instant>,
+    ) {
+        let (text, now) = (&text[..text.len().min(LINE_MAX)], Instant::now());
+        let rate = self.grant().log_bytes_per_second;
+        let mut bucket = lock(&self.logs);
+        if rate > 0 && bucket.used(rate as f64, now) > rate as f64 * LOG_BURST_SECONDS {
+            if noticed.is_none_or(|at| now - at > LOG_NOTICE_PERIOD) {
+                *noticed = Some(now);
+                let rate = spaced(Bytes(rate));
+                let notice = format!("lines dropped: the tenant's log quota is {rate} per second");
+                output.line(OutputStream::Stderr, notice.as_bytes());
+            }
+            return;
+        }
+        if rate > 0 {
+            bucket.take((text.len() as u64 + LINE_COST) as f64);
+        }
+        lock(&self.load).log_bytes += text.len() as u64;
+        output.line(stream, text);
+    }
+}
+
+impl Drop for Tenant {
+    fn drop(&mut self) {
+        // It does not exist if the tenant ran nothing.
+        let _ = std::fs::remove_dir(&self.code);
+    }
+}

@@ -1,0 +1,34 @@
+//! Runs tenants' sandboxes in confined child processes.
+//!
+//! | module | job |
+//! |---|---|
+//! | `kernel` | Landlock, seccomp and capabilities |
+//! | `channel`, `protocol`, `http`, `relay` | the messages on a process's only socket |
+//! | `daemon` | starts processes, serves their calls and enforces quotas, without trusting them |
+//! | `child` | a runtime whose network, stores and logs are calls to the daemon |
+//!
+//! Landlock rules cannot be widened, so a tenant has one process for each set of host directories
+//! that its tasks use. Quotas apply to all of them together.
+
+mod channel;
+mod child;
+mod daemon;
+mod http;
+mod kernel;
+mod protocol;
+mod relay;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use child::run_confined_if_asked;
+pub(crate) use child::{SpaceLease, is_child, memory_quota_exceeded, root_certificates};
+pub use daemon::{
+    ConfinedImage, ConfinedPart, ConfinedSandbox, ConfinedVisit, TenantLoad, TenantRuntime, Tenants,
+};
+#[cfg(feature = "compiler")]
+pub(crate) use kernel::close_inherited_descriptors;
+pub use kernel::{Confinement, DirectoryAccess};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,335 @@
+//! The messages between the daemon and a confined process. Both run the same binary, so the format
+//! needs no version.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use skep_api::{App, Bytes, Digest, Limits, NanoCpus};
+
+use super::DirectoryAccess;
+use super::http::RequestHead;
+use crate::{Outcome, OutputStream, SandboxStats, SqlRows, SqlValue};
+
+/// The first argument of a confined process.
+pub(super) const VERB: &str = "run-tenant";
+/// The items of a list that the daemon decodes: more than SQLite accepts as parameters.
+pub(super) const ITEMS_MAX: usize = 1 << 15;
+/// The reason for a task's end, which the managers store.
+const REASON_BYTES_MAX: usize = 4096;
+/// A reported counter, so that sums cannot overflow. As microseconds, it is 35 years.
+const COUNTER_MAX: u64 = 1 << 50;
+
+/// Names one start of a task in a process.
+pub(super) type RunId = u64;
+
+/// What a process needs before it confines itself. It precedes the first frame.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) directories: Vec<Directory>,
+    /// The tenant's compiled code. Without it, the code is sent with each task.
+    pub(super) code: Option<OsString>,
+    /// For guests. A process that serves a directory has none.
+    pub(super) threads: usize,
+    pub(super) default_task_memory: u64,
+    pub(super) guest_memory: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Directory {
+    pub(super) path: OsString,
+    /// Its device and inode, which show that the path still leads to it.
+    pub(super) identity: (u64, u64),
+    pub(super) access: DirectoryAccess,
+}
+
+/// Opens a stream to a process.
+#[derive(Serialize, Deserialize)]
+pub(super) enum ToChild {
+    /// The content of the files and any code follow. The process responds with [`Event`]s.
+    Start(RunId, Box<TaskSpec>),
+    Task(RunId, Command),
+    /// A connection for the listener of [`Call::Listen`].
+    Accept {
+        listener: u64,
+        local: SocketAddr,
+        peer: SocketAddr,
+    },
+    /// A connection to the service of the process's only directory.
+    Service,
+    /// The tenant's memory quota, and how much of it the other processes leave.
+    Memory {
+        quota: u64,
+        available: u64,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Command {
+    Request(Box<RequestHead>, SocketAddr),
+    Serve { peer: SocketAddr, is_health_check: bool },
+    RunAgain(Vec<String>),
+    Stop(Duration),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct TaskSpec {
+    pub(super) args: Vec<String>,
+    pub(super) env: Vec<(String, String)>,
+    pub(super) cwd: String,
+    #[serde(with = "LimitsDef")]
+    pub(super) limits: Limits,
+    pub(super) open_stdin: bool,
+    pub(super) instance_reuse: Option<bool>,
+    /// The grant's extension, as JSON.
+    pub(super) extension: String,
+    pub(super) app: Option<App>,
+    pub(super) parts: Vec<PartSpec>,
+    pub(super) files: Vec<FileSpec>,
+    pub(super) mounts: Vec<MountSpec>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct PartSpec {
+    pub(super) digest: Digest,
+    pub(super) code_name: String,
+    pub(super) code_len: usize,
+    pub(super) files: Option<Directory>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct FileSpec {
+    pub(super) path: String,
+    pub(super) mode: u32,
+    pub(super) len: usize,
+    pub(super) is_secret: bool,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct MountSpec {
+    pub(super) path: String,
+    pub(super) read_only: bool,
+    pub(super) source: MountSource,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum MountSource {
+    Host { directory: Directory, space: usize },
+    Memory(u64),
+}
+
+/// Opens a stream to the daemon.
+#[derive(Serialize, Deserialize)]
+pub(super) enum ToDaemon {
+    RootCertificates,
+    Task(RunId, Call),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Call {
+    Resolve(String),
+    Connect(SocketAddr),
+    Listen {
+        listener: u64,
+        at: SocketAddr,
+    },
+    ReceiveAt(SocketAddr),
+    Send {
+        from: SocketAddr,
+        to: SocketAddr,
+        data: Blob,
+    },
+    TakeSpace {
+        space: usize,
+        bytes: u64,
+    },
+    KeyValue(String, KeyValueCall),
+    /// The connection lasts as long as the stream.
+    OpenSql(u64, String),
+    ExecuteSql(u64, String, #[serde(deserialize_with = "bounded")] Vec<SqlValue>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum KeyValueCall {
+    Open,
+    Exists(String),
+    List(Option<u64>),
+    Increment(String, i64),
+    Swap(String, Option<Blob>, Blob),
+    Get(#[serde(deserialize_with = "bounded")] Vec<String>),
+    Set(#[serde(deserialize_with = "bounded")] Vec<(String, Blob)>),
+    Delete(#[serde(deserialize_with = "bounded")] Vec<String>),
+}
+
+/// A statement's rows, the last row ID and the number of changes.
+pub(super) type Executed = (SqlRows, i64, u64);
+
+/// What a process reports about a task.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Event {
+    Line(OutputStream, Blob),
+    Status(Status),
+    Ended(Ending),
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Status {
+    counters: [u64; 9],
+    #[serde(deserialize_with = "bounded")]
+    latencies: Vec<u64>,
+    waits_to_write: bool,
+    /// How many commands the task has received, if it could be restarted without losing anything.
+    pub(super) idle_after: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Ending(#[serde(with = "OutcomeDef")] Outcome);
+
+/// Bytes that are encoded as a block.
+pub(super) struct Blob(pub(super) Vec<u8>);
+
+impl Call {
+    /// The length of its list.
+    pub(super) fn items(&self) -> usize {
+        match self {
+            Self::KeyValue(_, KeyValueCall::Get(keys) | KeyValueCall::Delete(keys)) => keys.len(),
+            Self::KeyValue(_, KeyValueCall::Set(entries)) => entries.len(),
+            Self::ExecuteSql(_, _, parameters) => parameters.len(),
+            _ => 0,
+        }
+    }
+}
+
+impl Status {
+    pub(super) fn new(stats: &SandboxStats, idle_after: Option<u64>) -> Self {
+        let (requests, micros) = (&stats.requests, |time: Duration| time.as_micros() as u64);
+        let counters = [
+            micros(stats.cpu),
+            micros(stats.throttled),
+            stats.memory.0,
+            stats.memory_limit.0,
+            requests.served,
+            requests.failed,
+            requests.refused,
+            requests.waiting,
+            micros(requests.took.sum),
+        ];
+        let latencies = requests.took.counts.to_vec();
+        Self { counters, latencies, waits_to_write: stats.waits_to_write, idle_after }
+    }
+
+    pub(super) fn stats(&self) -> SandboxStats {
+        let [cpu, throttled, memory, limit, served, failed, refused, waiting, took] =
+            self.counters.map(|counter| counter.min(COUNTER_MAX));
+        let count = |bucket| self.latencies.get(bucket).map_or(0, |n: &u64| COUNTER_MAX.min(*n));
+        let (counts, sum) = (std::array::from_fn(count), Duration::from_micros(took));
+        let took = skep_api::DurationCounts { counts, sum };
+        SandboxStats {
+            cpu: Duration::from_micros(cpu),
+            throttled: Duration::from_micros(throttled),
+            memory: Bytes(memory),
+            memory_limit: Bytes(limit),
+            requests: crate::RequestCounts { served, failed, refused, waiting, took },
+            waits_to_write: self.waits_to_write,
+        }
+    }
+}
+
+impl Ending {
+    pub(super) fn new(mut outcome: Outcome) -> Self {
+        if let Outcome::Trapped(reason) | Outcome::Failed(reason) = &mut outcome {
+            *reason = shorten(reason);
+        }
+        Self(outcome)
+    }
+
+    pub(super) fn outcome(self) -> Outcome {
+        // The sender may not have shortened it.
+        Self::new(self.0).0
+    }
+}
+
+pub(super) fn shorten(text: &str) -> String {
+    text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
+}
+
+impl Serialize for Blob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(|bytes| Self(bytes.to_vec()))
+    }
+}
+
+/// Decodes at most [`ITEMS_MAX`] items: an empty one takes a byte to send and dozens to hold.
+pub(super) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    struct List<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "at most {ITEMS_MAX} items")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
+            let items = std::iter::from_fn(|| items.next_element().transpose());
+            match items.take(ITEMS_MAX + 1).collect::<Result<Vec<T>, _>>()? {
+                list if list.len() > ITEMS_MAX => Err(A::Error::invalid_length(list.len(), &self)),
+                list => Ok(list),
+            }
+        }
+    }
+
+    deserializer.deserialize_seq(List(PhantomData))
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Bytes")]
+struct BytesDef(u64);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "NanoCpus")]
+struct NanoCpusDef(u64);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Limits")]
+struct LimitsDef {
+    #[serde(with = "BytesDef")]
+    memory: Bytes,
+    #[serde(with = "NanoCpusDef")]
+    cpus: NanoCpus,
+    #[serde(with = "NanoCpusDef")]
+    reserved_cpus: NanoCpus,
+    requests: u32,
+    handles: u32,
+    sockets: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Outcome")]
+enum OutcomeDef {
+    Exited(i32),
+    Trapped(String),
+    OutOfMemory {
+        #[serde(with = "BytesDef")]
+        limit: Bytes,
+    },
+    OutOfGuestMemory {
+        #[serde(with = "BytesDef")]
+        limit: Bytes,
+    },
+    Stopped,
+    Killed,
+    Failed(String),
+}

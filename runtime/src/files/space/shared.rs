@@ -1,0 +1,80 @@
+//! A limit that several directories share: a tenant's disk quota.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use cap_std::fs::Dir;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use skep_api::Bytes;
+
+use super::{DiskReserve, FULL_PERIOD, Space, measure};
+
+impl Space {
+    /// A quota for directories on the disk of `root`. It starts without directories or a limit.
+    pub fn shared(root: &Path, reserve: DiskReserve) -> std::io::Result<Arc<Self>> {
+        let quota =
+            Self::new(&Dir::open_ambient_dir(root, cap_std::ambient_authority())?, None, reserve)?;
+        quota.cover(Vec::new());
+        Ok(quota)
+    }
+
+    /// Charges the writes to this space to `quota` as well.
+    pub fn share(&self, quota: Arc<Self>) {
+        self.lock().quota = Some(quota);
+    }
+
+    /// Sets the directories that a quota measures.
+    pub fn cover(&self, directories: Vec<PathBuf>) {
+        let mut state = self.lock();
+        if state.directories.as_ref() != Some(&directories) {
+            (state.directories, state.used) = (Some(directories), None);
+        }
+    }
+
+    /// Changes the limit, for running tasks too.
+    pub fn set_limit(&self, limit: Bytes) {
+        self.lock().limit = Some(limit);
+    }
+
+    /// The bytes left below the limit, measured again if the estimate is near it.
+    pub async fn available(self: &Arc<Self>) -> u64 {
+        let Some(Bytes(limit)) = self.lock().limit else { return u64::MAX };
+        let delay = {
+            let state = self.lock();
+            state.used.is_none_or(|used| used > limit / 4 * 3).then(|| state.measure_delay())
+        };
+        if let Some(delay) = delay.flatten() {
+            self.measure_after(delay).await;
+        }
+        limit.saturating_sub(self.lock().used.unwrap_or(0))
+    }
+
+    /// Records that files which are not written through a space changed their size.
+    pub fn resized(&self, before: u64, after: u64) {
+        let mut state = self.lock();
+        state.changed |= before != after;
+        state.used = state.used.map(|used| used.saturating_add(after.saturating_sub(before)));
+    }
+
+    /// The space in use, at most a few seconds ago. Blocks.
+    pub fn used(&self) -> Bytes {
+        let state = self.lock();
+        let is_old = state.measured_at.is_none_or(|at| at.elapsed() > FULL_PERIOD);
+        let is_stale = state.used.is_none() || is_old;
+        drop(state);
+        if is_stale {
+            self.measure();
+        }
+        Bytes(self.lock().used.unwrap_or(0))
+    }
+}
+
+pub(super) fn measure_all(directories: &[PathBuf]) -> Result<u64, Errno> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let one = |path: &PathBuf| match rustix::fs::open(path, flags, Mode::empty()) {
+        Err(Errno::NOENT) => Ok(0),
+        opened => measure(&opened?),
+    };
+    directories.iter().map(one).sum()
+}

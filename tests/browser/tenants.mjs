@@ -1,0 +1,101 @@
+// Tenants and routes in the web UI. `tests/tests/process/page.rs` starts it beside a swarm.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
+
+const { PACKAGES, SHOTS, SKEP, COMPONENT, PORT } = process.env;
+const require = createRequire(`${PACKAGES}/`);
+const { chromium } = require("playwright-core");
+const axe = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
+
+const skep = (line) => execFileSync(SKEP, line.split(" "), { encoding: "utf8" }).trim();
+const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox", "--no-proxy-server"] });
+
+async function open(url, viewport) {
+  const context = await browser.newContext({ reducedMotion: "reduce", viewport });
+  context.setDefaultTimeout(120_000);
+  const page = await context.newPage();
+  page.on("pageerror", assert.ifError);
+  await page.goto(url);
+  return page;
+}
+
+/** Saves a screenshot and checks accessibility. */
+async function inspect(page, name) {
+  await page.screenshot({ path: `${SHOTS}/${name}.png` });
+  await page.evaluate(axe);
+  const { violations } = await page.evaluate(() => globalThis.axe.run());
+  assert.deepEqual(violations.map(({ help, nodes }) => `${help}: ${nodes[0].html}`), []);
+}
+
+async function upload(page, name, file) {
+  await page.getByLabel("Component (.wasm)").setInputFiles(file);
+  await page.getByLabel("Service name").fill(name);
+  await page.getByRole("button", { name: "Upload and" }).click();
+}
+
+async function visit(page, name) {
+  const opened = page.context().waitForEvent("page");
+  await page.getByRole("link", { name }).click();
+  const site = await opened;
+  const url = await page.getByRole("link", { name }).getAttribute("href");
+  // The node may open the port a moment after the managers list it.
+  const deadline = Date.now() + 60_000;
+  while (!(await site.goto(url).catch(() => null))?.ok()) assert.ok(Date.now() < deadline, url);
+  await site.getByText("Hello from").waitFor();
+  await site.close();
+}
+
+const token = skep(`tenant create -q ann --ports ${PORT} --services 2`);
+skep("tenant create -q bob");
+const admin = await open(skep("ui"), { width: 1400, height: 800 });
+const { origin } = new URL(admin.url());
+
+console.log("a tenant signs in with its token, uploads a component and opens it");
+const ann = await open(origin, { width: 390, height: 800 });
+await ann.getByLabel("Code or token").fill(`${token}x`);
+await ann.keyboard.press("Enter");
+await ann.getByRole("alert").waitFor();
+await ann.getByLabel("Code or token").fill(token);
+await ann.keyboard.press("Enter");
+await ann.getByRole("link", { name: "Upload a component" }).click();
+await upload(ann, "web", { name: "text.wasm", mimeType: "application/wasm", buffer: Buffer.alloc(3 << 20, "text") });
+await ann.getByRole("alert").filter({ hasText: /WebAssembly|component/ }).waitFor();
+await upload(ann, "web", COMPONENT);
+await visit(ann, `:${PORT}`);
+await inspect(ann, "upload");
+
+console.log("the cookie, which that service has now received, is useless alone");
+assert.equal(await ann.evaluate(async () => (await fetch("/api/configs")).status), 401);
+
+console.log("with a tenant domain, the URL is a route; a quota refuses the next service");
+skep("swarm update --tenant-domain localhost");
+await upload(ann, "site", COMPONENT);
+await visit(ann, "ann.localhost");
+await upload(ann, "third", COMPONENT);
+await ann.getByRole("alert").filter({ hasText: "quota" }).waitFor();
+await upload(ann, "site", COMPONENT);
+await visit(ann, "ann.localhost");
+
+console.log("the administrator sees every tenant, and why a route fails");
+skep('service create -d --name other --replicas 0 --label skep.routes=[{"host":"other.test","tls":"acme"}] ann/web:latest');
+await admin.getByRole("link", { name: "Routes" }).click();
+await admin.locator(".rows li", { hasText: "other.test" }).getByText("ACME is off").waitFor();
+await admin.locator(".rows li", { hasText: "ann.localhost" }).getByText("Local CA certificate").waitFor();
+await inspect(admin, "routes");
+await admin.getByRole("link", { name: "Tenants" }).click();
+await admin.locator(".rows li", { hasText: "ann" }).getByText("2 of 10").waitFor();
+await admin.locator(".rows li", { hasText: "bob" }).getByRole("meter", { name: "Memory in use" }).waitFor();
+await inspect(admin, "tenants");
+
+console.log("the tenant sees only its own");
+for (const [view, text] of [["Routes", "Local CA certificate"], ["Quotas", "2 of 10"]]) {
+  await ann.getByRole("link", { name: "Close" }).click();
+  await ann.getByRole("link", { name: view }).click();
+  await ann.getByText(text).first().waitFor();
+  assert.doesNotMatch(await ann.locator("body").innerText(), /\b(bob|other)\b/);
+}
+await inspect(ann, "quotas");
+await browser.close();

@@ -1,0 +1,66 @@
+//! The dispatcher with many nodes, and heartbeat periods per node.
+
+mod agent;
+mod bench;
+mod grpc;
+mod harness;
+
+use anyhow::Result;
+use skep_tests::wait_for;
+
+use self::harness::Fleet;
+
+/// The feature levels of the first release, and of nodes that read deltas.
+const RELEASED: u32 = 3;
+const DELTAS: u32 = 4;
+
+#[test]
+fn one_more_replica_is_a_small_delta_and_a_whole_table_for_a_released_node() -> Result<()> {
+    let mut fleet = Fleet::start(1, "5m")?;
+    fleet.add(1, RELEASED)?;
+    fleet.add(4, DELTAS)?;
+    fleet.skep(&format!("node update --availability pause {}", fleet.agents[1].0))?;
+    fleet.deploy(200)?;
+    for replicas in [201, 200] {
+        let before = fleet.received();
+        fleet.skep(&format!("service scale -d web={replicas}"))?;
+        fleet.wait_routed(replicas)?;
+        let after = fleet.received();
+        assert_eq!(after[0].route, after[1].route);
+        assert_eq!(after[0].packed_items, 0);
+        let bytes = after[1].bytes - before[1].bytes;
+        assert!(bytes < 300, "{bytes} bytes");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_follower_forwards_more_streams_than_http2_allows_by_default() -> Result<()> {
+    let mut fleet = Fleet::start(2, "5m")?;
+    fleet.addresses.remove(0);
+    fleet.add(80, DELTAS)?;
+    assert!(fleet.query("node ls -q")?.lines().count() >= 82);
+    Ok(())
+}
+
+#[test]
+fn a_silent_node_is_judged_by_its_own_heartbeat_period() -> Result<()> {
+    let fleet = Fleet::start(1, "1s")?;
+    let state = |node: &str| fleet.skep(&format!("node inspect -f {{{{.Status.State}}}} {node}"));
+    let wait = |node, wanted: &str| wait_for(wanted, || state(node), |state| state == wanted);
+    let mut device = fleet.worker("device")?;
+    wait("device", "ready")?;
+    device.kill()?;
+    wait("device", "down")?;
+    fleet.skep("node update --label-add skep.heartbeat=1h device")?;
+    device.restart()?;
+    wait("device", "ready")?;
+    device.freeze()?;
+
+    let server = fleet.worker("server")?;
+    wait("server", "ready")?;
+    server.freeze()?;
+    wait("server", "down")?;
+    assert_eq!(state("device")?, "ready");
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! Restarts and upgrades keep the listening sockets, including those from systemd.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::fs::{MetadataExt, symlink};
+
+use anyhow::{Result, ensure};
+use skep_tests::load::Load;
+use skep_tests::{Daemon, Setup, binary, free_port, http, wait_for};
+
+/// Does what systemd does: opens the sockets, then executes the daemon.
+const ACTIVATE: &str = r#"
+import os, socket, sys
+tcp = socket.create_server(("127.0.0.1", int(sys.argv[1])))
+unix = socket.create_server(os.path.abspath("activated.sock"), family=socket.AF_UNIX)
+for number, copy in enumerate([os.dup(tcp.fileno()), os.dup(unix.fileno())], 3):
+    os.dup2(copy, number)
+os.execve(sys.argv[2], sys.argv[2:], dict(os.environ, LISTEN_PID=str(os.getpid()), LISTEN_FDS="2"))
+"#;
+
+fn serve(setup: Setup, port: u16) -> Result<Daemon> {
+    let daemon = Daemon::start_with(setup)?;
+    daemon.init_swarm()?;
+    daemon.load("hello-http", "web:1")?;
+    // Requests wait for a restart even where they otherwise wait for no task.
+    let create = ["service", "create", "-d", "--name", "web", "--label", "skep.wait_for_task=0s"];
+    daemon.skep(&[&create[..], &["-p", &format!("{port}:80"), "web:1"]].concat())?.ok()?;
+    wait_for("a response", || http::get(port, "/"), |response| response.status == 200)?;
+    Ok(daemon)
+}
+
+fn restart_twice_under_load(daemon: &Daemon, port: u16) -> Result<()> {
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    let load = Load::start(&[address], |client| Ok(std::thread::spawn(client)))?;
+    for _ in 0..2 {
+        daemon.skep(&["daemon", "restart"])?.ok()?;
+        load.go_on()?;
+    }
+    load.end().map(drop)
+}
+
+#[test]
+fn a_restart_fails_no_request_and_leaks_no_socket() -> Result<()> {
+    let port = free_port()?;
+    let daemon = serve(Setup::default(), port)?;
+    let identity = || fs::metadata(daemon.socket()).and_then(|m| Ok((m.ino(), m.modified()?)));
+    let before = identity()?;
+    restart_twice_under_load(&daemon, port)?;
+    assert_eq!(identity()?, before, "the API socket stays open too");
+    daemon.skep(&["service", "rm", "web"])?.ok()?;
+    let connect = || Ok(std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
+    wait_for("the port to close", connect, |open| !open).map(drop)
+}
+
+#[test]
+fn activated_sockets_are_used_and_outlive_restarts() -> Result<()> {
+    let port = free_port()?;
+    let launcher = ["python3", "-c", ACTIVATE, &port.to_string()].map(str::to_owned).to_vec();
+    let args = vec!["-H".to_owned(), "fd://".to_owned()];
+    let mut daemon = serve(Setup { launcher, args, ..Setup::default() }, port)?;
+    restart_twice_under_load(&daemon, port)?;
+    let socket = daemon.folder().join("activated.sock");
+    assert_eq!(http::get_unix(&socket, "/_ping")?.status, 200);
+    daemon.stop()?;
+    ensure!(socket.exists() && !daemon.socket().exists(), "it removes only its own socket");
+    Ok(())
+}
+
+#[test]
+fn a_binary_that_adopts_no_sockets_finds_its_ports_free() -> Result<()> {
+    let (directory, port) = (tempfile::tempdir()?, free_port()?);
+    let link = directory.path().join("skep");
+    symlink(binary()?, &link)?;
+    let mut daemon = serve(Setup { binary: Some(link.clone()), ..Setup::default() }, port)?;
+    daemon.set_binary(binary()?);
+    let script = format!(
+        "#!/bin/sh\n[ $2. = --check-socket-handover. ] && exit 125\nunset SKEP_SOCKETS\nexec '{}' \"$@\"\n",
+        binary()?.display()
+    );
+    // A file that this process wrote could still be open in a forked child, and so not executable.
+    fs::write(daemon.folder().join("script"), script)?;
+    fs::remove_file(&link)?;
+    let mut install = std::process::Command::new("install");
+    daemon.run(install.arg(daemon.folder().join("script")).arg(&link))?.ok()?;
+    daemon.skep(&["daemon", "restart"])?.ok()?;
+    ensure!(daemon.log().contains("cannot adopt sockets"));
+    wait_for("a response", || http::get(port, "/"), |response| response.status == 200).map(drop)
+}

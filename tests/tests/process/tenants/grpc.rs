@@ -1,0 +1,214 @@
+//! Calls every gRPC method as one tenant, with each reference to another tenant's objects.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message;
+use skep_tests::{files_below, repository};
+use skep_wire::pb;
+use tonic::{Code, Status};
+
+use self::Rule::{Closed, Filtered, Owned};
+use super::{Class, Neighbour};
+
+#[derive(Debug, Clone, Copy)]
+enum Rule {
+    /// Tenants may not call it.
+    Closed,
+    /// It is refused for an object of another tenant.
+    Owned,
+    /// It succeeds as if other tenants did not exist.
+    Filtered,
+}
+
+/// The rule for each method. A method that is missing here fails the test.
+#[rustfmt::skip]
+const RULES: &[(Rule, &str, &str)] = &[
+    (Closed, "Archives", "Stat Export Import"),
+    (Closed, "Blobs", "Get Hold"),
+    (Closed, "Ca", "Issue"),
+    (Filtered, "Ca", "GetRoot"),
+    (Closed, "Certificates", "RenewCertificate"),
+    (Filtered, "Certificates", "GetLocalCa"),
+    (Closed, "Control", "UpdateCluster GetJoinTokens RotateJoinToken GetUnlockKey RotateUnlockKey
+        RotateRootCa Backup UpdateNode RemoveNode CreateAccess ListAccesses RemoveAccess ListDeeds"),
+    (Owned, "Control", "CreateService UpdateService RemoveService GetService Explain GetTask KillTask
+        GetNode CreateSecret GetSecret UpdateSecret RotateSecret RemoveSecret CreateConfig GetConfig
+        UpdateConfig RotateConfig RemoveConfig CreateNetwork GetNetwork RemoveNetwork PutImage
+        RemoveImage DeployStack RemoveStack"),
+    (Filtered, "Control", "GetCluster GetRootCa ListServices ListTasks ListNodes ListSecrets
+        ListConfigs ListNetworks Watch Events"),
+    (Closed, "Dispatcher", "Session Heartbeat Assign UpdateTaskStatus TellUse Goodbye"),
+    (Closed, "LogBroker", "Subscribe Publish"),
+    (Owned, "Logs", "Read"),
+    (Closed, "NodeControl", "InitSwarm RestoreSwarm JoinSwarm LeaveSwarm UnlockSwarm Restart
+        ListTasksHere ReadLogsHere PullImage PushImage TagImage SaveImages LoadImages PruneImages
+        CreateVolume PruneVolumes DiskUsage TaskUsage PutFile GetFile"),
+    (Owned, "NodeControl", "LoadImage GetImage RemoveImage ResolveImage GetVolume RemoveVolume CheckLogin"),
+    (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes"),
+    (Closed, "Raft", "Append Vote InstallSnapshot Ping Campaign"),
+    (Closed, "RaftMembership", "Join Leave"),
+    (Closed, "Readmission", "ReadmitNode Reissue"),
+    (Closed, "Relay", "Listen CallBack Tunnel"),
+    (Filtered, "Routes", "ListRoutes"),
+    (Owned, "Stacks", "RollbackStack"),
+    (Filtered, "Stacks", "ListPrunedServices"),
+    (Closed, "StoreBroker", "CreateStore RunJob"),
+    (Owned, "Stores", "InspectStore ExportStore ImportStore RemoveStore"),
+    (Filtered, "Stores", "ListStores"),
+    (Closed, "Tenants", "PutTenants RemoveTenant UpdateTenantDefaults"),
+    (Filtered, "Tenants", "ListTenants GetTenantUsage"),
+    (Closed, "Transfers", "Open Read GetLoaded"),
+];
+
+pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
+    let own = Own {
+        service: get::<pb::Service>(class, "Control/GetService", "ann_web").await?,
+        image: get(class, "NodeControl/GetImage", "ann/app:1").await?,
+        wasm: fs::read(class.daemon.folder().join("app.wasm"))?,
+        outside: class.outside.local_addr()?.to_string(),
+    };
+    let mut failures = Vec::new();
+    for (service, method) in methods()? {
+        let path = format!("{service}/{method}");
+        let names = |list: &str| list.split_whitespace().any(|name| name == method);
+        let row = RULES.iter().find(|(_, of, list)| *of == service && names(list));
+        let rule = row.with_context(|| format!("{path} has no rule for tenants"))?.0;
+        let references = match rule {
+            Owned if service == "Stores" => vec!["neighbour/default".to_owned()],
+            Owned => neighbour.references.clone(),
+            Closed | Filtered => vec![String::new()],
+        };
+        for reference in references {
+            let (status, body) = call(class, &path, own.request(&path, &reference)).await?;
+            let hint = skep_wire::from_status(&status).hint.unwrap_or_default();
+            let text = format!("{} {hint} {}", status.message(), String::from_utf8_lossy(&body));
+            let leak = neighbour.expect_hidden(&path, &reference, &text).err();
+            failures.extend(leak.map(|error| error.to_string()));
+            let is_right = match (rule, status.code()) {
+                (Closed | Owned, Code::PermissionDenied) | (Owned, Code::NotFound) => true,
+                (Filtered, Code::Ok) => true,
+                // These are not valid names of most kinds.
+                (Owned, Code::InvalidArgument) => reference.contains('/') && service != "Stores",
+                _ => false,
+            };
+            if !is_right {
+                failures
+                    .push(format!("{path} is {rule:?}, `{reference}`: {:?} {text}", status.code()));
+            }
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+/// Every service and method in the protocol.
+fn methods() -> Result<Vec<(String, String)>> {
+    let (mut methods, mut service) = (Vec::new(), String::new());
+    for file in files_below(&repository().join("api/wire/proto"))? {
+        let text = fs::read_to_string(file)?;
+        let code = text.lines().filter_map(|line| line.split("//").next());
+        let words: Vec<_> = code.flat_map(|line| line.split([' ', '('])).collect();
+        for words in words.windows(3) {
+            match words {
+                ["service", name, "{"] => service = (*name).to_owned(),
+                ["rpc", name, _] => methods.push((service.clone(), (*name).to_owned())),
+                _ => {}
+            }
+        }
+    }
+    let listed: usize = RULES.iter().map(|(.., list)| list.split_whitespace().count()).sum();
+    ensure!(methods.len() >= listed, "a rule names a method that does not exist");
+    Ok(methods)
+}
+
+/// The caller's own objects, which make its requests valid except for the reference.
+struct Own {
+    service: pb::Service,
+    image: pb::Image,
+    wasm: Vec<u8>,
+    outside: String,
+}
+
+impl Own {
+    fn request(&self, path: &str, reference: &str) -> Vec<u8> {
+        macro_rules! message {
+            ($kind:ident { $($field:ident: $value:expr),* }) => {{
+                let mut message = Box::<pb::$kind>::default();
+                $(message.$field = $value.into();)*
+                message.encode_to_vec()
+            }};
+        }
+        let (name, spec) = (reference.to_owned(), self.service.spec.clone().unwrap_or_default());
+        let named = pb::ServiceSpec { name: name.clone(), ..spec.clone() };
+        // The messages for configs have the same fields as those for secrets.
+        let secret = pb::SecretSpec { name: name.clone(), data: vec![1], ..Default::default() };
+        match path.split_once('/').unwrap_or_default().1 {
+            "CreateService" => message!(CreateServiceRequest { spec: named }),
+            "UpdateService" => message!(UpdateServiceRequest { id: name, spec: spec }),
+            "CreateSecret" | "CreateConfig" => secret.encode_to_vec(),
+            "UpdateSecret" | "UpdateConfig" => {
+                message!(UpdateSecretRequest { id: name, spec: secret })
+            }
+            "RotateSecret" | "RotateConfig" => message!(RotateRequest { name: name, data: [1] }),
+            "DeployStack" => {
+                message!(DeployStackRequest { stack: name, services: [named], prune: true })
+            }
+            "RollbackStack" => {
+                message!(RollbackStackRequest { stack: "ann", remove: [name] })
+            }
+            "ListPrunedServices" => message!(ByName { name: "neighbour" }),
+            "Events" => message!(EventsRequest { since_ns: 1 }),
+            "Read" => message!(LogsRequest { services: [name], stdout: true }),
+            "LoadImage" => message!(LoadImageRequest { tag: name, data: self.wasm.clone() }),
+            "PutImage" => message!(PutImageRequest {
+                name: name,
+                image: self.image.clone(),
+                from: &self.outside
+            }),
+            "CheckLogin" => {
+                message!(CheckLoginRequest { registry: &self.outside, registry_auth: "e30=" })
+            }
+            // All others start with a name, or take an empty message.
+            _ => message!(ByName { name: name }),
+        }
+    }
+}
+
+async fn get<T: Message + Default>(class: &Class, path: &str, name: &str) -> Result<T> {
+    let (status, body) =
+        call(class, path, pb::ByName { name: name.into() }.encode_to_vec()).await?;
+    ensure!(status.code() == Code::Ok, "{path}: {status}");
+    Ok(T::decode(body.as_slice())?)
+}
+
+/// Sends one message, and returns the status and the first message of the response.
+async fn call(class: &Class, path: &str, message: Vec<u8>) -> Result<(Status, Vec<u8>)> {
+    let stream = tokio::net::UnixStream::connect(class.daemon.socket()).await?;
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let framed = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat();
+    let request = hyper::Request::post(format!("http://localhost/skep.v1.{path}"))
+        .header("content-type", "application/grpc")
+        .header("authorization", format!("Bearer {}", class.token))
+        .body(Full::new(Bytes::from(framed)))?;
+    let (head, mut body) = sender.send_request(request).await?.into_parts();
+    let (mut headers, mut bytes) = (head.headers, Vec::new());
+    loop {
+        if let Some(status) = Status::from_header_map(&headers) {
+            return Ok((status, bytes));
+        }
+        if let Some(([_, length @ ..], message)) = bytes.split_first_chunk::<5>()
+            && message.len() >= u32::from_be_bytes(*length) as usize
+        {
+            return Ok((Status::ok(""), message.to_vec()));
+        }
+        let frame = body.frame().await.context("a response without a status")??;
+        bytes.extend(frame.data_ref().into_iter().flatten().copied());
+        headers = frame.into_trailers().unwrap_or_default();
+    }
+}

@@ -1,0 +1,129 @@
+//! Requests every route of the Docker API and the web UI as one tenant, with each reference to
+//! another tenant's objects.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use skep_tests::http::{self, Answer};
+use skep_tests::{Visitor, files_below, repository};
+
+use super::{Class, Neighbour};
+
+/// Requests that succeed without showing another tenant.
+const FILTERED: &str = "
+    GET /_ping | GET /version | GET /info | GET /plugins | GET /nodes | GET /services | GET /tasks
+    GET /secrets | GET /configs | GET /networks | GET /volumes | GET /images/json
+    GET /containers/json | GET /events?since=1&until=NOW
+    POST /networks/prune | POST /containers/prune | POST /build/prune
+    GET /api/session | GET /api/configs | GET /api/secrets | GET /api/images | GET /api/volumes
+    GET /api/routes | GET /api/tenants | GET /api/tenants/usage | GET /api/live";
+
+/// Requests that are refused. `@` stands for each reference in turn.
+const REFUSED: &str = r#"
+    GET /system/df | GET /plugins/@ | GET /swarm | GET /swarm/unlockkey | POST /swarm/leave
+    POST /swarm/init {"ListenAddr":"OUTSIDE"} | POST /swarm/update?version=1 {}
+    POST /swarm/join {"ListenAddr":"OUTSIDE","RemoteAddrs":["OUTSIDE"],"JoinToken":"x"}
+    POST /swarm/unlock {"UnlockKey":"x"}
+    POST /auth {"username":"a","password":"b","serveraddress":"OUTSIDE"}
+    GET /nodes/@ | DELETE /nodes/@ | POST /nodes/@/update?version=1 {"Role":"worker","Availability":"drain"}
+    GET /services/@ | DELETE /services/@ | GET /services/@/logs?stdout=1
+    POST /services/create {"Name":"@","TaskTemplate":{"ContainerSpec":{"Image":"ann/app:1"}}}
+    POST /services/@/update?version=1 {"Name":"@","TaskTemplate":{"ContainerSpec":{"Image":"ann/app:1"}}}
+    GET /tasks/@ | GET /tasks/@/logs?stdout=1
+    GET /secrets/@ | DELETE /secrets/@ | POST /secrets/@/update?version=1 {"Name":"@"}
+    GET /configs/@ | DELETE /configs/@ | POST /configs/@/update?version=1 {"Name":"@"}
+    POST /secrets/create {"Name":"@","Data":"eA=="} | POST /configs/create {"Name":"@","Data":"eA=="}
+    GET /networks/@ | DELETE /networks/@ | POST /networks/create {"Name":"@","Driver":"overlay"}
+    GET /volumes/@ | DELETE /volumes/@ | POST /volumes/create {"Name":"@"} | POST /volumes/prune
+    POST /images/create?fromImage=@ | POST /images/load | POST /images/prune | GET /images/get?names=@
+    GET /images/@/json | GET /images/@/get | GET /images/@/history | DELETE /images/@
+    POST /images/@/tag?repo=ann/copy | POST /images/@/push | GET /distribution/@/json
+    DELETE /containers/@ | GET /containers/@/json | GET /containers/@/logs?stdout=1
+    GET /containers/@/stats?stream=0 | POST /containers/@/kill | POST /containers/@/stop
+    POST /containers/@/restart | POST /containers/@/wait
+    GET /api/logs?service=@ | GET /api/logs?task=@ | POST /api/upload?tag=@ x
+    POST /api/rotate/secrets/@ x | POST /api/rotate/configs/@ x
+    POST /api/act {"act":"scale","service":"@","replicas":0}
+    POST /api/act {"act":"image","service":"@","image":"ann/app:1"}
+    POST /api/act {"act":"rollback","service":"@"}
+    POST /api/deploy {"stack":"@","compose":"services: {y: {image: 'ann/app:1'}}","then":"deploy"}"#;
+
+pub(super) fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
+    expect_a_request_for_each_route()?;
+    let visitor = Visitor::enter(&class.ann("ui")?.ok()?)?;
+    let outside = class.outside.local_addr()?.to_string();
+    let now = (std::time::UNIX_EPOCH.elapsed()?.as_secs() + 1).to_string();
+    let send = |request: &str, reference: &str| -> Result<(u16, String)> {
+        let request =
+            request.replace('@', reference).replace("OUTSIDE", &outside).replace("NOW", &now);
+        let (method, rest) = request.split_once(' ').context("a method")?;
+        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        let parts = |response: Answer| (response.status, response.body);
+        let (status, text) = match path {
+            "/api/live" => {
+                let (status, stream) = visitor.follow(path)?;
+                (status, stream.events_until("ann_web")?)
+            }
+            _ if path.starts_with("/api/") => parts(visitor.ask(method, path, body)?),
+            _ => parts(docker(class, method, path, body)?),
+        };
+        neighbour.expect_hidden(&request, reference, &text)?;
+        Ok((status, format!("{request}: {status} {text}")))
+    };
+    let mut failures = Vec::new();
+    for request in requests(FILTERED) {
+        let (status, text) = send(request, "")?;
+        failures.extend((status != 200).then_some(text));
+    }
+    for request in requests(REFUSED) {
+        let references = neighbour.references.iter().map(String::as_str);
+        for reference in if request.contains('@') { references.collect() } else { vec![""] } {
+            let (status, text) = send(request, reference)?;
+            let is_malformed = reference.contains('/') && status >= 400;
+            let is_refused = [403, 404].contains(&status)
+                || ["Permission denied", "policy does not allow"]
+                    .iter()
+                    .any(|why| text.contains(why));
+            failures.extend((!is_refused && !is_malformed).then_some(text));
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+pub(super) fn docker(class: &Class, method: &str, path: &str, body: &str) -> Result<Answer> {
+    let bearer = format!("Bearer {}", class.token);
+    let headers = [("authorization", &*bearer), ("content-type", "application/json")];
+    http::send(class.api_port, method, path, &headers, body.as_bytes())
+}
+
+fn requests(table: &str) -> impl Iterator<Item = &str> {
+    table.split(['\n', '|']).map(str::trim).filter(|request| !request.is_empty())
+}
+
+/// Routers cannot be listed, so this reads the paths from their source.
+fn expect_a_request_for_each_route() -> Result<()> {
+    let directories = ["gateway/src", "page/src"].map(|path| files_below(&repository().join(path)));
+    let mut count = 0;
+    for file in directories.into_iter().collect::<Result<Vec<_>>>()?.concat() {
+        let source = fs::read_to_string(file)?.replace("&format!(\"{path}", "\"/secrets");
+        for call in source.split(".route(").skip(1) {
+            let literal = call.trim_start().strip_prefix('"').and_then(|rest| rest.split_once('"'));
+            let Some((route, _)) = literal else { continue };
+            let all = requests(FILTERED).chain(requests(REFUSED));
+            let mut paths = all.filter_map(|request| request.split([' ', '?']).nth(1));
+            ensure!(paths.any(|path| matches(route, path)), "{route} has no rule for tenants");
+            count += 1;
+        }
+    }
+    ensure!(count > 50, "only {count} routes were found");
+    Ok(())
+}
+
+fn matches(route: &str, path: &str) -> bool {
+    let mut segments = path.split('/');
+    route
+        .split('/')
+        .all(|part| segments.next().is_some_and(|is| is == part || part.starts_with('{')))
+        && (segments.next().is_none() || route.contains('*'))
+}

@@ -1,0 +1,166 @@
+//! The certificates of routes and their pending ACME challenges, as the managers sent them.
+//!
+//! Like secrets, they are held in memory only. A key is parsed at its first handshake.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use skep_api::{CertificateSource, RouteCertificate, SecretBytes};
+use skep_worker_core::WantedSet;
+use tokio_util::sync::CancellationToken;
+
+/// How long a handshake waits for the managers after the node's start: several elections.
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+
+/// The certificates of all routes. Hosts are in lower case and have no port.
+#[derive(Debug, Clone)]
+pub(crate) struct Certificates {
+    shards: Arc<[RwLock<Shard>]>,
+    loaded: CancellationToken,
+}
+
+#[derive(Debug, Default)]
+struct Shard {
+    encoded: Option<SecretBytes>,
+    hosts: HashMap<String, Arc<Entry>>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    certificate: RouteCertificate,
+    key: OnceLock<Option<Arc<CertifiedKey>>>,
+}
+
+impl Default for Certificates {
+    fn default() -> Self {
+        let shards = (0..RouteCertificate::SHARDS).map(|_| RwLock::default()).collect();
+        Self { shards, loaded: CancellationToken::new() }
+    }
+}
+
+impl Certificates {
+    /// Decodes the shards that changed.
+    pub(crate) fn update(&self, wanted: &WantedSet) {
+        let address = |bytes: &SecretBytes| bytes.expose().as_ptr();
+        for (index, shard) in self.shards.iter().enumerate() {
+            let encoded = wanted.secret(RouteCertificate::shard_id(index));
+            let mut shard = shard.write().unwrap_or_else(PoisonError::into_inner);
+            if shard.encoded.as_ref().map(address) == encoded.map(address) {
+                continue;
+            }
+            shard.encoded = encoded.cloned();
+            let json = encoded.map_or(&b"[]"[..], SecretBytes::expose);
+            match serde_json::from_slice::<Vec<RouteCertificate>>(json) {
+                Ok(all) => shard.hosts = all.into_iter().map(Entry::keyed).collect(),
+                // The error may quote a key.
+                Err(_) => tracing::error!("cannot decode route certificates; keeping the old ones"),
+            }
+        }
+        if !wanted.is_recalled() {
+            self.loaded.cancel();
+        }
+    }
+
+    /// Waits until the managers have sent the certificates. Routes can be known earlier, from the
+    /// cached assignments.
+    pub(crate) async fn loaded(&self) {
+        // After the timeout, the handshake fails for lack of a certificate.
+        let _ = tokio::time::timeout(LOAD_WAIT_MAX, self.loaded.cancelled()).await;
+    }
+
+    /// The chain and key to present for `host`.
+    pub(crate) fn key(&self, host: &str) -> Option<Arc<CertifiedKey>> {
+        let entry = self.find(host)?;
+        let key = entry.key.get_or_init(|| {
+            parse(entry.certificate.pem.0.as_bytes())
+                .inspect_err(|error| tracing::error!(host, %error, "invalid route certificate"))
+                .ok()
+        });
+        key.clone()
+    }
+
+    /// Whether clients can be expected to trust the certificate of `host`.
+    pub(crate) fn redirects(&self, host: &str) -> bool {
+        self.find(host).is_some_and(|entry| entry.certificate.source != CertificateSource::Local)
+    }
+
+    /// The response body, if `path` asks for the pending challenge of `host`.
+    pub(crate) fn challenge(&self, host: &str, path: &str) -> Option<String> {
+        let token = path.strip_prefix(CHALLENGE_PATH)?;
+        let response = self.exact(host)?.certificate.challenge.clone()?;
+        (response.split_once('.')?.0 == token).then_some(response)
+    }
+
+    fn find(&self, host: &str) -> Option<Arc<Entry>> {
+        self.exact(host).or_else(|| self.exact(&format!("*.{}", host.split_once('.')?.1)))
+    }
+
+    fn exact(&self, host: &str) -> Option<Arc<Entry>> {
+        let shard = self.shards[RouteCertificate::shard(host)].read();
+        shard.unwrap_or_else(PoisonError::into_inner).hosts.get(host).cloned()
+    }
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.key(hello.server_name()?.trim_end_matches('.'))
+    }
+}
+
+impl Entry {
+    fn keyed(certificate: RouteCertificate) -> (String, Arc<Self>) {
+        (certificate.host.clone(), Arc::new(Self { certificate, key: OnceLock::new() }))
+    }
+}
+
+fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, Box<dyn std::error::Error>> {
+    let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
+    let provider = rustls::crypto::ring::default_provider();
+    Ok(Arc::new(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(pem)?, &provider)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::{AssignmentItem, Assignments, AssignmentsKind};
+
+    use super::*;
+
+    #[test]
+    fn certificates_and_challenges_follow_the_assignments() {
+        let item = |host: &str, source| {
+            let made = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+            let mut certificate = RouteCertificate::default();
+            (certificate.host, certificate.source) = (host.to_owned(), source);
+            certificate.pem.0 = made.cert.pem() + &made.signing_key.serialize_pem();
+            certificate.challenge = Some("token.thumbprint".to_owned());
+            let json = SecretBytes::new(serde_json::to_vec(&[certificate]).unwrap());
+            AssignmentItem::Secret(RouteCertificate::shard_id(RouteCertificate::shard(host)), json)
+        };
+        let (certificates, mut wanted) = (Certificates::default(), WantedSet::default());
+        let mut assign = |set| {
+            wanted.apply(Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() });
+            certificates.update(&wanted);
+        };
+        let acme = CertificateSource::Acme(String::new());
+        assign(vec![item("a.x.test", acme.clone()), item("*.x.test", CertificateSource::Local)]);
+        let chain = |host| certificates.key(host).map(|key| key.cert.clone());
+        let first = chain("a.x.test").unwrap();
+        assert_ne!(chain("b.x.test").unwrap(), first);
+        assert_eq!(chain("x.test"), None);
+        assert!(certificates.redirects("a.x.test") && !certificates.redirects("b.x.test"));
+        let challenge =
+            |host, token| certificates.challenge(host, &format!("{CHALLENGE_PATH}{token}"));
+        assert_eq!(challenge("a.x.test", "token").unwrap(), "token.thumbprint");
+        assert_eq!([challenge("a.x.test", "tok"), challenge("b.x.test", "token")], [None, None]);
+
+        assign(vec![item("a.x.test", acme)]);
+        assert_ne!(chain("a.x.test").unwrap(), first);
+        assert_eq!(chain("b.x.test"), None);
+    }
+}

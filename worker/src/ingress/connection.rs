@@ -1,0 +1,184 @@
+//! Serves the HTTP connections of one listener: a published port, or the HTTP or HTTPS port of routes.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode, Version};
+use hyper_util::rt::TokioIo;
+use skep_api::TrustedProxies;
+use skep_runtime::{HttpError, http_server};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::clients::{Client, Clients};
+use super::forwarded::Source;
+use super::head::{self, HEAD_BYTES_MAX};
+use super::http::{AnswerBody, Requests, own_response};
+use super::response::Held;
+use super::routes::Router;
+use super::socket::ClientSocket;
+use super::websocket::{self, Handshake, Tunnel};
+use crate::sockets;
+use crate::tasks::engine::Stream;
+use crate::telemetry::traffic::Metered;
+
+/// Enough for a handshake with retransmissions on a slow link.
+const TLS_HANDSHAKE_MAX: Duration = Duration::from_secs(15);
+
+/// Where a listener's requests go.
+pub(super) enum Destination {
+    Service(Requests),
+    Routes(Arc<Router>, Option<TlsAcceptor>),
+}
+
+/// The HTTP server of a listener.
+pub(super) struct Server {
+    pub(super) destination: Destination,
+    pub(super) clients: Arc<Clients>,
+    pub(super) proxies: watch::Receiver<TrustedProxies>,
+    pub(super) closed: CancellationToken,
+}
+
+struct Connection {
+    server: Arc<Server>,
+    client: Client,
+    peer: SocketAddr,
+    local: SocketAddr,
+    /// Takes over when HTTP ends.
+    tunnel: Mutex<Option<Tunnel>>,
+}
+
+impl Server {
+    /// Serves a connection until it ends, or the listener is closed and its requests are answered.
+    pub(super) async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        (peer, local): (SocketAddr, SocketAddr),
+    ) {
+        let (socket, client) = (ClientSocket::new(stream), self.clients.add());
+        let connection =
+            Arc::new(Connection { server: self, client, peer, local, tunnel: Mutex::default() });
+        let _tracked = sockets::track_http();
+        let served = async {
+            // In a box: the state of a handshake is large, and idle connections are many.
+            let opening = Box::pin(connection.server.open(socket.clone()));
+            let Some(Some(stream)) = connection.unless_dismissed(opening).await else { return };
+            connection.serve_http(stream).await;
+            let tunnel = connection.tunnel.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let rest = async {
+                if let Some(tunnel) = tunnel {
+                    let _active = connection.client.ask();
+                    tunnel.run().await;
+                }
+                connection.unless_dismissed(socket.clone().linger()).await;
+            };
+            tokio::select! { () = Box::pin(rest) => {}, () = connection.server.closing() => {} }
+        };
+        tokio::select! { biased; () = served => {}, () = socket.abandoned() => {} }
+    }
+
+    async fn open(&self, socket: ClientSocket) -> Option<Box<dyn Stream>> {
+        match &self.destination {
+            Destination::Service(requests) => {
+                let meter = requests.route().targets.meter.clone();
+                meter.connection();
+                Some(Box::new(Metered::new(socket, meter)))
+            }
+            Destination::Routes(_, None) => Some(Box::new(socket)),
+            Destination::Routes(router, Some(tls)) => {
+                let handshake = async {
+                    router.certificates.loaded().await;
+                    timeout(TLS_HANDSHAKE_MAX, tls.accept(socket)).await
+                };
+                let stream = self.closed.run_until_cancelled(handshake).await?.ok()?;
+                let stream = stream.inspect_err(|error| tracing::debug!(%error, "TLS failed"));
+                Some(Box::new(stream.ok()?))
+            }
+        }
+    }
+
+    /// Completes when the listener has closed or the daemon restarts.
+    async fn closing(&self) {
+        // This is polled with every request, and a child token has a mutex of its own.
+        let closed = self.closed.child_token();
+        closed.run_until_cancelled(sockets::drained()).await;
+    }
+}
+
+impl Connection {
+    async fn unless_dismissed<T>(&self, future: impl Future<Output = T>) -> Option<T> {
+        tokio::select! { biased; value = future => Some(value), () = self.client.dismissed() => None }
+    }
+
+    async fn serve_http(self: &Arc<Self>, stream: Box<dyn Stream>) {
+        let service = service_fn(|request: Request<Incoming>| {
+            let (this, asking) = (self.clone(), self.client.ask());
+            // In a box: hyper reserves space for this future even while the connection is idle.
+            Box::pin(async move {
+                let version = request.version();
+                let mut response = this.respond(request).await;
+                sockets::close_if_draining(version, &mut response);
+                Ok::<_, Infallible>(response.map(|body| Held::new(body, asking)))
+            })
+        });
+        let mut builder = http_server();
+        builder.http1().half_close(true);
+        builder.http2().max_header_list_size(HEAD_BYTES_MAX as u32);
+        let mut http = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+        let log = |error: Box<dyn Error + Send + Sync>| tracing::debug!(peer = %self.peer, %error, "connection ended");
+        let must_end = tokio::select! {
+            biased;
+            ended = http.as_mut() => return ended.unwrap_or_else(log),
+            // A request may have arrived since the client was chosen.
+            () = self.client.dismissed() => !self.client.asks(),
+            () = self.server.closing() => false,
+        };
+        if !must_end {
+            http.as_mut().graceful_shutdown();
+            http.await.unwrap_or_else(log);
+        }
+    }
+
+    async fn respond(&self, mut request: Request<Incoming>) -> Response<AnswerBody> {
+        let upgrade = websocket::is_handshake(&request).then(|| hyper::upgrade::on(&mut request));
+        let (mut head, body) = request.into_parts();
+        if let Err((status, text)) = head::normalize(&mut head, self.local) {
+            let mut response = own_response(status, text);
+            if head.version < Version::HTTP_2 {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            return response;
+        }
+        if upgrade.is_some() {
+            head.extensions.insert(Handshake);
+        }
+        let is_https = matches!(self.server.destination, Destination::Routes(_, Some(_)));
+        let peer = Source { addr: self.peer, is_https, is_proxied: false };
+        let source = peer.resolve(&mut head, &self.server.proxies.borrow());
+        let request = Request::from_parts(head, body.map_err(HttpError::from).boxed_unsync());
+        let response = match &self.server.destination {
+            Destination::Service(requests) => requests.answer(request, source.addr, None).await,
+            Destination::Routes(router, _) => router.respond(request, source).await,
+        };
+        if !response.status().is_informational() {
+            return response;
+        }
+        let Some((tunnel, response)) = upgrade.and_then(|client| Tunnel::new(client, response))
+        else {
+            return own_response(StatusCode::BAD_GATEWAY, "the task sent no final response\n");
+        };
+        *self.tunnel.lock().unwrap_or_else(PoisonError::into_inner) = Some(tunnel);
+        response.map(|body| Held::new(body, None))
+    }
+}

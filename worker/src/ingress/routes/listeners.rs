@@ -1,0 +1,143 @@
+//! The HTTP and HTTPS listeners, which are open while the swarm has a route.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::crypto::ring;
+use skep_api::{NodeDescription, Protocol, RoutePorts};
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::DropGuard;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::Router;
+use crate::ingress::connection::Destination;
+use crate::ingress::{Entrance, Port, words};
+
+/// The connections of one listener, if the node has the file descriptors. All routes share them, and
+/// each takes about 40 KB with TLS.
+const CONNECTIONS_MAX: usize = 16_384;
+
+pub(in crate::ingress) struct Listeners {
+    pub(in crate::ingress) are_needed: bool,
+    entrance: Entrance,
+    router: Arc<Router>,
+    open: BTreeMap<u16, (AbortOnDropHandle<()>, DropGuard)>,
+    /// Why a port is not open; empty if all are.
+    error: watch::Sender<String>,
+}
+
+impl Listeners {
+    pub(super) fn new(entrance: Entrance, router: Arc<Router>) -> Self {
+        Self {
+            are_needed: false,
+            entrance,
+            router,
+            open: BTreeMap::new(),
+            error: watch::Sender::default(),
+        }
+    }
+
+    pub(in crate::ingress) fn ports(&self) -> impl Iterator<Item = u16> {
+        self.open.keys().copied()
+    }
+
+    pub(in crate::ingress) fn error(&self) -> String {
+        self.error.borrow().clone()
+    }
+
+    /// Opens and closes listeners. `taken` says why a port belongs to something else on this node.
+    /// Returns whether the error changed.
+    pub(in crate::ingress) async fn reconcile(
+        &mut self,
+        addr: IpAddr,
+        taken: impl Fn(u16) -> Option<&'static str>,
+    ) -> bool {
+        let mut errors = Vec::new();
+        for (port, flag) in self.router.ports.enabled() {
+            let mut error = taken(port).map(|reason| format!("port {port} is {reason}"));
+            if !self.are_needed || error.is_some() {
+                if let Some((accepting, _closed)) = self.open.remove(&port) {
+                    accepting.abort();
+                    // A published port may need the number next.
+                    let _ = accepting.await;
+                }
+            } else if !self.open.contains_key(&port) {
+                let opened = self.listen(SocketAddr::new(addr, port));
+                error = opened.err().map(|error| words((Protocol::Tcp, port), &error));
+            }
+            let error = error.filter(|_| self.are_needed);
+            errors.extend(error.map(|error| {
+                format!("{error} (`skep daemon {flag}` moves routes to another port)")
+            }));
+        }
+        let error = errors.join("; ");
+        if error == self.error() {
+            return false;
+        }
+        if !error.is_empty() {
+            tracing::warn!("cannot serve routes: {error}");
+        }
+        self.error.send_replace(error);
+        true
+    }
+
+    /// Follows the node's description and adds the ports and the error, for managers.
+    pub(in crate::ingress) fn describe(
+        &self,
+        mut node: watch::Receiver<NodeDescription>,
+    ) -> watch::Receiver<NodeDescription> {
+        let (ports, mut error) = (self.router.ports, self.error.subscribe());
+        let (sender, described) = watch::channel(labelled(&node.borrow_and_update(), ports, ""));
+        tokio::spawn(async move {
+            loop {
+                tokio::select! {
+                    Ok(()) = node.changed() => {}
+                    Ok(()) = error.changed() => {}
+                    () = sender.closed() => return,
+                }
+                sender.send_replace(labelled(&node.borrow(), ports, &error.borrow()));
+            }
+        });
+        described
+    }
+
+    fn listen(&mut self, at: SocketAddr) -> io::Result<()> {
+        let tls = (at.port() == self.router.ports.https).then(|| self.acceptor());
+        let tls = tls.transpose().map_err(io::Error::other)?;
+        let listener = crate::sockets::Listener::bind(at)?;
+        let port = Port::new(
+            &self.entrance,
+            Destination::Routes(self.router.clone(), tls),
+            CONNECTIONS_MAX,
+        );
+        let closed = port.server.closed.clone().drop_guard();
+        self.open.insert(
+            at.port(),
+            (AbortOnDropHandle::new(tokio::spawn(port.accept(listener))), closed),
+        );
+        Ok(())
+    }
+
+    fn acceptor(&self) -> Result<TlsAcceptor, rustls::Error> {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(self.router.certificates.clone()));
+        config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
+        config.ticketer = ring::Ticketer::new()?;
+        Ok(Arc::new(config).into())
+    }
+}
+
+fn labelled(node: &NodeDescription, ports: RoutePorts, error: &str) -> NodeDescription {
+    let mut node = node.clone();
+    node.engine_labels.extend(ports.labels());
+    if !error.is_empty() {
+        node.engine_labels.insert(RoutePorts::ERROR_LABEL.to_owned(), error.to_owned());
+    }
+    node
+}

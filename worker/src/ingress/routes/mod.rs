@@ -1,0 +1,190 @@
+//! Routes: services that every node serves by host name and path on its HTTP and HTTPS ports.
+//!
+//! This module keeps the [`Router`] in step with the assignments, and touches only the services whose
+//! items changed.
+
+mod access_log;
+mod listeners;
+mod metrics;
+mod rate_limit;
+mod router;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, PoisonError};
+
+use serde::de::DeserializeOwned;
+use skep_api::{
+    Config, Id, Node, PortRoute, RouteBackend, RoutePorts, RouteSpec, RoutedTask, Service,
+    ServiceRoutes, TaskState,
+};
+use skep_worker_core::WantedSet;
+use tokio::sync::watch;
+
+pub use self::access_log::AccessLog;
+use self::listeners::Listeners;
+pub use self::metrics::RouteTraffic;
+use self::rate_limit::RateLimiter;
+pub(crate) use self::router::Router;
+use self::table::{Entry, Table};
+use super::Entrance;
+use super::http::Requests;
+use super::route::Route;
+use crate::telemetry::traffic::Meters;
+
+/// The content of an assignment item. It keeps its address until managers send the item again.
+type Item = Arc<Vec<u8>>;
+
+pub(super) struct Routes {
+    pub(super) router: Arc<Router>,
+    pub(super) listeners: Listeners,
+    entrance: Entrance,
+    /// By the id of their [`ServiceRoutes`] item.
+    services: BTreeMap<Id<Config>, RoutedService>,
+}
+
+struct RoutedService {
+    id: Id<Service>,
+    routes_item: Item,
+    backend_item: Item,
+    tasks: watch::Sender<Arc<Route>>,
+    backend: Arc<Requests>,
+    entries: Vec<Arc<Entry>>,
+}
+
+impl Routes {
+    pub(super) fn new(
+        entrance: &Entrance,
+        ports: RoutePorts,
+        access_log: Option<AccessLog>,
+    ) -> Self {
+        let router = Arc::new(Router { ports, access_log, ..Router::default() });
+        // The meters of published ports do not count routed requests.
+        let entrance = Entrance { meters: Meters::default(), ..entrance.clone() };
+        let listeners = Listeners::new(entrance.clone(), router.clone());
+        Self { router, listeners, entrance, services: BTreeMap::new() }
+    }
+
+    pub(super) fn has(&self, service: Id<Service>) -> bool {
+        self.services.contains_key(&ServiceRoutes::id(service))
+    }
+
+    /// Applies the assignments of `node`. Returns whether any route changed.
+    pub(super) fn update(&mut self, wanted: &WantedSet, node: Id<Node>) -> bool {
+        self.router.certificates.update(wanted);
+        let is_changed = |(id, item): &(Id<Config>, &Item)| {
+            self.services.get(id).is_none_or(|known| !Arc::ptr_eq(&known.routes_item, item))
+        };
+        let changed = wanted.configs_in(ServiceRoutes::IDS).filter(is_changed);
+        let changed: Vec<_> = changed.filter_map(|(_, item)| Some((decode(item)?, item))).collect();
+        let removed: Vec<_> =
+            self.services.extract_if(.., |id, _| wanted.config(*id).is_none()).collect();
+        for service in self.services.values_mut() {
+            if let Some(item) = wanted.config(RouteBackend::id(service.id))
+                && !Arc::ptr_eq(item, &service.backend_item)
+                && let Some(tasks) = backend(&self.entrance, item, wanted, node)
+            {
+                service.backend_item = item.clone();
+                service.tasks.send_replace(tasks);
+            }
+        }
+        if changed.is_empty() && removed.is_empty() {
+            return false;
+        }
+        // Under one lock, so that a route that moves to another service is never missing.
+        let router = self.router.clone();
+        let mut table = router.table.write().unwrap_or_else(PoisonError::into_inner);
+        for (_, mut service) in removed {
+            service.set_routes(Vec::new(), &mut table, &self.entrance);
+        }
+        for (ServiceRoutes { service: id, routes, .. }, item) in changed {
+            let known = self.services.remove(&ServiceRoutes::id(id));
+            let Some(mut service) = known.or_else(|| self.new_service(id, wanted, node)) else {
+                continue;
+            };
+            service.routes_item = item.clone();
+            service.set_routes(routes, &mut table, &self.entrance);
+            self.services.insert(ServiceRoutes::id(id), service);
+        }
+        drop(table);
+        self.entrance.meters.retain_used();
+        self.listeners.are_needed = !self.services.is_empty();
+        true
+    }
+
+    fn new_service(
+        &self,
+        id: Id<Service>,
+        wanted: &WantedSet,
+        node: Id<Node>,
+    ) -> Option<RoutedService> {
+        let backend_item = wanted.config(RouteBackend::id(id))?.clone();
+        let (tasks, changes) =
+            watch::channel(backend(&self.entrance, &backend_item, wanted, node)?);
+        let backend = Arc::new(Requests::new(&self.entrance, changes));
+        Some(RoutedService {
+            id,
+            routes_item: Item::default(),
+            backend_item,
+            tasks,
+            backend,
+            entries: Vec::new(),
+        })
+    }
+}
+
+impl RoutedService {
+    /// An unchanged route keeps its counters and rate limits.
+    fn set_routes(&mut self, routes: Vec<RouteSpec>, table: &mut Table, entrance: &Entrance) {
+        let ports = routes.iter().map(|route| route.port.unwrap_or_default());
+        entrance.fabric.set_routed_ports(self.id, ports.collect());
+        let old = std::mem::take(&mut self.entries);
+        old.iter().for_each(|entry| table.remove(entry));
+        let mut old: HashMap<_, _> =
+            old.into_iter().map(|entry| (entry.spec.to_string(), entry)).collect();
+        for spec in routes {
+            let unchanged = old.remove(&spec.to_string()).filter(|entry| entry.spec == spec);
+            let entry = unchanged.unwrap_or_else(|| {
+                let (backend, limiter) =
+                    (self.backend.clone(), spec.rate_limit.map(RateLimiter::new));
+                Arc::new(Entry {
+                    spec,
+                    service: self.id,
+                    backend,
+                    limiter,
+                    meter: Default::default(),
+                })
+            });
+            table.insert(entry.clone());
+            self.entries.push(entry);
+        }
+    }
+}
+
+fn backend(
+    entrance: &Entrance,
+    item: &[u8],
+    wanted: &WantedSet,
+    node: Id<Node>,
+) -> Option<Arc<Route>> {
+    let backend: RouteBackend = decode(item)?;
+    let (scales_to_zero, mut port) = (backend.scales_to_zero, PortRoute::from(backend));
+    if wanted.is_recalled() {
+        // Cached assignments may predate the start of this node's own tasks.
+        let own = wanted
+            .tasks()
+            .filter(|task| task.service == port.service && task.desired < TaskState::Shutdown);
+        port.tasks.retain(|task| task.node != node);
+        port.tasks.extend(own.map(|task| RoutedTask { task: task.task, node }));
+    }
+    Some(Arc::new(Route { scales_to_zero, ..Route::new(Arc::new(port), entrance) }))
+}
+
+fn decode<T: DeserializeOwned>(item: &[u8]) -> Option<T> {
+    let decoded = serde_json::from_slice(item);
+    decoded
+        .inspect_err(|error| tracing::error!(%error, "a service's routes are left unchanged"))
+        .ok()
+}

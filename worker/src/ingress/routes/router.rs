@@ -1,0 +1,203 @@
+//! Handles a request on the HTTP or HTTPS port.
+//!
+//! | request | response |
+//! |---|---|
+//! | a pending ACME challenge | its key authorisation |
+//! | matches no route | 404 |
+//! | plain HTTP, and the host has an ACME or secret certificate | 308 to HTTPS |
+//! | above the route's rate or body limit | 429 or 413 |
+//! | any other | from the service, as through a published port |
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Instant;
+
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Body;
+use hyper::header::{HOST, HeaderValue, LOCATION, RETRY_AFTER};
+use hyper::{Request, Response, StatusCode, Uri};
+use skep_api::{Bytes, RoutePorts, RouteSpec, RouteTls, normalize_url_path};
+use skep_runtime::{HttpBody, HttpError};
+
+use super::table::{Entry, Table};
+use super::{AccessLog, RouteTraffic};
+use crate::certificates::Certificates;
+use crate::ingress::forwarded::Source;
+use crate::ingress::head::without_port;
+use crate::ingress::http::{AnswerBody, own_response};
+
+const PREFIX_HEADER: &str = "x-forwarded-prefix";
+
+/// The routes of the swarm, as the listeners share them.
+#[derive(Default)]
+pub(crate) struct Router {
+    pub(super) table: RwLock<Table>,
+    pub(in crate::ingress) certificates: Certificates,
+    pub(super) ports: RoutePorts,
+    pub(super) access_log: Option<AccessLog>,
+}
+
+impl Router {
+    /// The traffic of the routes that had any, by route and service name.
+    pub(crate) fn traffic(&self) -> BTreeMap<(String, String), RouteTraffic> {
+        let table = self.table();
+        let all = table.entries().map(|entry| (entry, entry.meter.read()));
+        let key = |entry: &Entry| (entry.spec.to_string(), entry.backend.route().port.name.clone());
+        let used = all.filter(|(_, traffic)| traffic.took.total() > 0);
+        used.map(|(entry, traffic)| (key(entry), traffic)).collect()
+    }
+
+    pub(in crate::ingress) async fn respond(
+        &self,
+        mut request: Request<HttpBody>,
+        source: Source,
+    ) -> Response<AnswerBody> {
+        let began = Instant::now();
+        let host = request.headers().get(HOST).and_then(|host| without_port(host.to_str().ok()?));
+        let host = canonical(host.unwrap_or_default());
+        // The service must see the path that was matched.
+        if let Cow::Owned(path) = normalize_url_path(request.uri().path()) {
+            let Some(uri) = with_path(request.uri(), &path) else { return too_long() };
+            *request.uri_mut() = uri;
+        }
+        let path = request.uri().path();
+        let entry = self.table().find(&host, path).and_then(|group| group.choose().cloned());
+        let line =
+            self.access_log.as_ref().map(|log| log.begin(&request, source, entry.as_deref()));
+        let challenge = self.certificates.challenge(&host, path);
+        let response = match (challenge, &entry) {
+            (Some(authorization), _) => own_response(StatusCode::OK, authorization),
+            (_, None) => {
+                own_response(StatusCode::NOT_FOUND, "no route matches this host and path\n")
+            }
+            (_, Some(entry)) if self.must_redirect(&entry.spec, source) => {
+                self.redirect(&host, request.uri(), source)
+            }
+            (_, Some(entry)) => forward(entry, request, source).await,
+        };
+        if let Some(entry) = entry {
+            entry.meter.count(response.status(), began.elapsed());
+        }
+        if let Some(line) = line {
+            line.finish(response.status());
+        }
+        response
+    }
+
+    fn must_redirect(&self, route: &RouteSpec, source: Source) -> bool {
+        route.tls != RouteTls::Off
+            && !source.is_https
+            && self.ports.https != 0
+            && self.certificates.redirects(&route.host)
+    }
+
+    fn redirect(&self, host: &str, uri: &Uri, source: Source) -> Response<AnswerBody> {
+        let target = uri.path_and_query().map(|target| target.as_str());
+        let target = target.filter(|target| target.starts_with('/')).unwrap_or("/");
+        let location = match self.ports.https {
+            port if port == 443 || source.is_proxied => format!("https://{host}{target}"),
+            port => format!("https://{host}:{port}{target}"),
+        };
+        let mut response = own_response(StatusCode::PERMANENT_REDIRECT, "");
+        response.headers_mut().extend(HeaderValue::try_from(location).map(|url| (LOCATION, url)));
+        response
+    }
+
+    fn table(&self) -> RwLockReadGuard<'_, Table> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Router {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Router").field("ports", &self.ports).finish_non_exhaustive()
+    }
+}
+
+/// Applies the route's settings and passes the request to its service.
+async fn forward(
+    entry: &Entry,
+    mut request: Request<HttpBody>,
+    source: Source,
+) -> Response<AnswerBody> {
+    let Entry { spec, backend, limiter, .. } = entry;
+    if spec.weight == Some(0) {
+        return own_response(StatusCode::SERVICE_UNAVAILABLE, "the route's weights are all 0\n");
+    }
+    if let Some(Err(wait)) =
+        limiter.as_ref().map(|limiter| limiter.admit(source.addr.ip(), Instant::now()))
+    {
+        let mut response =
+            own_response(StatusCode::TOO_MANY_REQUESTS, "the route's rate limit is exceeded\n");
+        response.headers_mut().insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
+        return response;
+    }
+    if !source.is_proxied {
+        request.headers_mut().remove(PREFIX_HEADER);
+    }
+    if spec.strip_prefix
+        && !spec.path.is_empty()
+        && strip_prefix(&mut request, &spec.path).is_none()
+    {
+        return too_long();
+    }
+    let mut overflow = None;
+    match (spec.max_body_bytes, request.body().size_hint().exact()) {
+        (Some(limit), Some(length)) if length > limit => return too_large(limit),
+        (Some(limit), None) => {
+            let exceeded = Arc::<AtomicBool>::default();
+            request = request.map(|body| limited(body, limit, exceeded.clone()));
+            overflow = Some((limit, exceeded));
+        }
+        _ => {}
+    }
+    let response = backend.answer(request, source.addr, spec.port).await;
+    match overflow {
+        Some((limit, exceeded)) if exceeded.load(Ordering::Acquire) => too_large(limit),
+        _ => response,
+    }
+}
+
+fn strip_prefix(request: &mut Request<HttpBody>, prefix: &str) -> Option<()> {
+    let rest = request.uri().path().strip_prefix(prefix)?;
+    *request.uri_mut() = with_path(request.uri(), if rest.is_empty() { "/" } else { rest })?;
+    request.headers_mut().insert(PREFIX_HEADER, prefix.parse().ok()?);
+    Some(())
+}
+
+/// `None` if the result is too long.
+fn with_path(uri: &Uri, path: &str) -> Option<Uri> {
+    let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = Some(target.parse().ok()?);
+    Uri::from_parts(parts).ok()
+}
+
+/// Makes `body` fail and sets `exceeded` once it is longer than `limit`.
+fn limited(body: HttpBody, limit: u64, exceeded: Arc<AtomicBool>) -> HttpBody {
+    let body = Limited::new(body, usize::try_from(limit).unwrap_or(usize::MAX));
+    let body = body.map_err(move |error| match error.downcast::<HttpError>() {
+        Ok(error) => *error,
+        Err(_) => {
+            exceeded.store(true, Ordering::Release);
+            HttpError::HttpRequestBodySize(Some(limit))
+        }
+    });
+    body.boxed_unsync()
+}
+
+fn canonical(host: &str) -> String {
+    host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
+}
+
+fn too_large(limit: u64) -> Response<AnswerBody> {
+    let text = format!("the request body exceeds the route's limit of {}\n", Bytes(limit));
+    own_response(StatusCode::PAYLOAD_TOO_LARGE, text)
+}
+
+fn too_long() -> Response<AnswerBody> {
+    own_response(StatusCode::URI_TOO_LONG, "the request target is too long\n")
+}

@@ -1,0 +1,102 @@
+//! Matches a host and a path to a route. A lookup takes the same time however many routes there are.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use skep_api::{Id, RouteSpec, Service};
+
+use super::metrics::RouteMeter;
+use super::rate_limit::RateLimiter;
+use crate::ingress::http::Requests;
+
+/// 2^32 divided by the golden ratio. Its multiples are evenly spread over any run of requests.
+const GOLDEN_STEP: u32 = 0x9e37_79b9;
+
+/// One route of one service.
+pub(super) struct Entry {
+    pub(super) spec: RouteSpec,
+    pub(super) service: Id<Service>,
+    pub(super) backend: Arc<Requests>,
+    pub(super) limiter: Option<RateLimiter>,
+    pub(super) meter: RouteMeter,
+}
+
+/// The routes with one host and path, sorted by service.
+#[derive(Default)]
+pub(super) struct Group {
+    entries: Vec<Arc<Entry>>,
+    position: AtomicU32,
+}
+
+/// Groups by host and path. The key of `*.example.com` is `.example.com`.
+#[derive(Default)]
+pub(super) struct Table(HashMap<Box<str>, HashMap<Box<str>, Group>>);
+
+impl Table {
+    pub(super) fn insert(&mut self, entry: Arc<Entry>) {
+        let paths = self.0.entry(key(&entry.spec).into()).or_default();
+        let group = paths.entry(entry.spec.path.as_str().into()).or_default();
+        group.entries.push(entry);
+        group.entries.sort_by_key(|entry| entry.service);
+    }
+
+    pub(super) fn remove(&mut self, entry: &Entry) {
+        let (host, path) = (key(&entry.spec), entry.spec.path.as_str());
+        let Some(paths) = self.0.get_mut(host) else { return };
+        let Some(group) = paths.get_mut(path) else { return };
+        group.entries.retain(|other| other.service != entry.service);
+        if group.entries.is_empty() {
+            paths.remove(path);
+        }
+        if paths.is_empty() {
+            self.0.remove(host);
+        }
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.0.values().flat_map(HashMap::values).flat_map(|group| &group.entries)
+    }
+
+    /// The longest matching prefix of the exact host, or else of its wildcard.
+    pub(super) fn find(&self, host: &str, path: &str) -> Option<&Group> {
+        let wildcard = host.find('.').map(|dot| &host[dot..]);
+        let hosts = [Some(host), wildcard].into_iter().flatten().filter(|_| !host.starts_with('.'));
+        hosts.filter_map(|host| self.0.get(host)).find_map(|paths| {
+            let slashes = path.rmatch_indices('/').map(|(index, _)| index);
+            let ends = [path.len()].into_iter().chain(slashes).chain([0]);
+            ends.filter(|end| *end <= RouteSpec::PATH_BYTES_MAX)
+                .find_map(|end| paths.get(&path[..end]))
+        })
+    }
+}
+
+impl Group {
+    /// Chooses by weight, skipping services without tasks while another has some.
+    pub(super) fn choose(&self) -> Option<&Arc<Entry>> {
+        // An automatic rollback can restore a conflict. Every node then picks the same service.
+        if self.entries.iter().any(|entry| entry.spec.weight.is_none()) {
+            return self.entries.first();
+        }
+        let weight = |entry: &Entry| u64::from(entry.spec.weight.unwrap_or_default());
+        let weighted = self.entries.iter().filter(|entry| weight(entry) > 0);
+        let (available, others): (Vec<_>, Vec<_>) = weighted.partition(|entry| {
+            let route = entry.backend.route();
+            !route.port.tasks.is_empty() || route.scales_to_zero
+        });
+        let candidates = if available.is_empty() { others } else { available };
+        let total: u64 = candidates.iter().map(|entry| weight(entry)).sum();
+        let point =
+            (u64::from(self.position.fetch_add(GOLDEN_STEP, Ordering::Relaxed)) * total) >> 32;
+        let mut sum = 0;
+        let chosen = candidates.into_iter().find(|entry| {
+            sum += weight(entry);
+            point < sum
+        });
+        chosen.or(self.entries.first())
+    }
+}
+
+fn key(spec: &RouteSpec) -> &str {
+    spec.host.trim_start_matches('*')
+}

@@ -1,0 +1,86 @@
+//! WebSocket connections through routes, to services that listen on a socket.
+
+use http_body_util::BodyExt;
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::upgrade::OnUpgrade;
+use hyper::{Method, Request, Response, Version};
+use hyper_util::rt::TokioIo;
+use skep_runtime::HttpBody;
+use tokio::io::{AsyncWriteExt, copy, split};
+
+use super::balance::{Target, Turn};
+use super::head::tokens;
+use super::request::{Silence, ask_over, empty};
+use crate::fabric::{Fabric, Way};
+use crate::mesh::Origin;
+
+/// Marks an opening handshake, whose upgrade headers are removed with the other hop-by-hop headers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Handshake;
+
+/// An accepted handshake.
+pub(super) struct Tunnel {
+    client: OnUpgrade,
+    task: OnUpgrade,
+    /// Counts the connection as open with its task.
+    _response_body: HttpBody,
+}
+
+/// Other upgrades are not passed on: after `h2c`, requests would bypass the routes.
+pub(super) fn is_handshake<B>(request: &Request<B>) -> bool {
+    let has =
+        |name, token: &[u8]| tokens(request.headers(), name).any(|t| t.eq_ignore_ascii_case(token));
+    has(header::UPGRADE, b"websocket")
+        && has(header::CONNECTION, b"upgrade")
+        && request.method() == Method::GET
+        && request.version() == Version::HTTP_11
+}
+
+pub(super) fn set_upgrade_headers(headers: &mut HeaderMap) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+/// Sends a handshake over a connection of its own, on whichever node the task runs.
+pub(super) async fn send(
+    fabric: &Fabric,
+    target: &Target,
+    port: u16,
+    origin: Origin,
+    request: Request<HttpBody>,
+) -> Result<(Response<HttpBody>, Turn), Silence> {
+    match fabric.reach(target, port, origin).await {
+        Ok((Way::Pipe(pipe), turn)) => Ok((ask_over(pipe, request).await?, turn)),
+        Ok((Way::Stream(stream), turn)) => Ok((ask_over(stream, request).await?, turn)),
+        Ok((Way::Http(_), _)) => fabric.ask(target, port, origin, request).await,
+        Err(_) => Err(Silence::Refused(Box::new(request))),
+    }
+}
+
+impl Tunnel {
+    /// Splits a task's 101 response into the tunnel and the response for the client.
+    pub(super) fn new(
+        client: OnUpgrade,
+        response: Response<super::http::AnswerBody>,
+    ) -> Option<(Self, Response<HttpBody>)> {
+        let (mut head, body) = response.into_parts();
+        let task = head.extensions.remove()?;
+        set_upgrade_headers(&mut head.headers);
+        let tunnel = Self { client, task, _response_body: body.boxed_unsync() };
+        Some((tunnel, Response::from_parts(head, empty())))
+    }
+
+    /// Copies both ways until the task closes or either side fails.
+    pub(super) async fn run(self) {
+        let (Ok(client), Ok(task)) = (self.client.await, self.task.await) else { return };
+        let (mut from_client, mut to_client) = split(TokioIo::new(client));
+        let (mut from_task, mut to_task) = split(TokioIo::new(task));
+        let inbound = async {
+            let _ = copy(&mut from_client, &mut to_task).await;
+            let _ = to_task.shutdown().await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! { () = inbound => {}, _ = copy(&mut from_task, &mut to_client) => {} }
+        let _ = to_client.shutdown().await;
+    }
+}

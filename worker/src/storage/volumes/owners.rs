@@ -1,0 +1,249 @@
+//! The owners of volumes, and tenants' disk quotas.
+//!
+//! A volume records the stack and the tenant of the task that created it. An older volume belongs to
+//! the stack in its label, or else to the administrator.
+//!
+//! | volume | task | result |
+//! |---|---|---|
+//! | of an earlier tenant with the same name | of a tenant | refused |
+//! | of the task's stack | any | opened, and owned by the stack's current tenant |
+//! | of a tenant | of that tenant, or outside any stack | opened |
+//! | of no tenant | of no tenant | opened |
+//! | any other | | refused |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use skep_api::{
+    Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, StorageGrant, Task, Tenant,
+    TenantStorage, Tombstone,
+};
+use skep_runtime::Space;
+
+use super::{
+    Metadata, State, VolumeError, VolumeInfo, Volumes, anonymous_name, io_error, is_name, make,
+    write_metadata,
+};
+
+/// What a node knows about the tenants that have data on it, by id.
+#[derive(Debug, Default)]
+pub(super) struct Tenants {
+    /// Each one's quota, and the directories of its stores.
+    quotas: BTreeMap<String, (Arc<Space>, Vec<PathBuf>)>,
+    removed: BTreeSet<String>,
+}
+
+impl Volumes {
+    /// The volumes of a tenant.
+    pub fn list_of(&self, tenant: &Tenant) -> Vec<VolumeInfo> {
+        let state = self.lock();
+        let own =
+            state.volumes.iter().filter(|(_, volume)| volume.is_of(&tenant.id, &tenant.stacks));
+        own.map(|(name, volume)| self.info(name, volume)).collect()
+    }
+
+    /// The disk space that each tenant's volumes and stores take, by tenant id. Blocks.
+    pub fn tenant_bytes(&self) -> BTreeMap<String, u64> {
+        let mut state = self.lock();
+        let owners = state.volumes.values().filter_map(|volume| volume.tenant.clone());
+        let ids: BTreeSet<_> = owners.chain(state.tenants.quotas.keys().cloned()).collect();
+        let quota = |id: String| Some((self.refresh_quota(&mut state, &id).ok()?, id));
+        let quotas: Vec<_> = ids.into_iter().filter_map(quota).collect();
+        drop(state);
+        quotas.into_iter().map(|(quota, id)| (id, quota.used().0)).collect()
+    }
+
+    /// Creates a task's missing volumes, and refuses those that belong to someone else. Blocks.
+    pub(crate) fn claim(
+        &self,
+        task: Id<Task>,
+        dirs: &[DirGrant],
+        grant: &StorageGrant,
+    ) -> Result<(), Error> {
+        for dir in dirs {
+            match &dir.source {
+                DirSource::Volume(name) if is_name(name) => self.claim_one(name, None, grant)?,
+                DirSource::Anonymous => {
+                    self.claim_one(&anonymous_name(task, &dir.path), Some(task), grant)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows a change of a tenant's quota.
+    pub(crate) fn set_quota(&self, tenant: &TenantStorage) {
+        if let Some((quota, _)) = self.lock().tenants.quotas.get(&tenant.id) {
+            quota.set_limit(Bytes(tenant.disk_bytes));
+        }
+    }
+
+    /// The quota that a tenant's volumes share with its stores in these directories.
+    pub(crate) fn quota(
+        &self,
+        tenant: &TenantStorage,
+        stores: Vec<PathBuf>,
+    ) -> Result<Arc<Space>, Error> {
+        let mut state = self.lock();
+        self.refresh_quota(&mut state, &tenant.id)?.set_limit(Bytes(tenant.disk_bytes));
+        state.tenants.quotas.entry(tenant.id.clone()).and_modify(|(_, known)| *known = stores);
+        Ok(self.refresh_quota(&mut state, &tenant.id)?)
+    }
+
+    /// Deletes the volumes of a removed tenant, even if its last tasks are still stopping.
+    pub(crate) fn purge(&self, tombstone: &Tombstone) {
+        let mut state = self.lock();
+        state.tenants.removed.insert(tombstone.tenant.clone());
+        state.tenants.quotas.remove(&tombstone.tenant);
+        drop(state);
+        self.remove_where(|volume| volume.is_of(&tombstone.tenant, &tombstone.stacks));
+    }
+
+    fn claim_one(
+        &self,
+        name: &str,
+        task: Option<Id<Task>>,
+        grant: &StorageGrant,
+    ) -> Result<(), Error> {
+        let mut state = self.lock();
+        let tenant = grant.tenant.as_ref().map(|tenant| tenant.id.clone());
+        let stored = state.volumes.get(name).cloned();
+        if tenant.as_ref().is_some_and(|id| state.tenants.removed.contains(id))
+            || stored.as_ref().is_some_and(|volume| !volume.admits(grant))
+        {
+            let message = format!("volume {name} belongs to another owner; use another name");
+            return Err(Error::new(ErrorKind::PermissionDenied, message));
+        }
+        let stack = grant.stack.clone();
+        match stored {
+            None => {
+                let volume = Metadata { stack, tenant, ..Metadata::new(BTreeMap::new(), task) };
+                make(&self.0.root, name, &volume).map_err(io_error("create", name))?;
+                state.volumes.insert(name.to_owned(), volume);
+            }
+            Some(old) if old.tenant != tenant && old.stack() == stack.as_ref() => {
+                let volume = Metadata { stack, tenant, ..old };
+                write_metadata(&self.0.root.join(name), &volume)
+                    .map_err(io_error("claim", name))?;
+                state.volumes.insert(name.to_owned(), volume);
+                state.spaces.remove(name);
+            }
+            Some(_) => {}
+        }
+        if let Some(tenant) = &grant.tenant {
+            self.refresh_quota(&mut state, &tenant.id)?.set_limit(Bytes(tenant.disk_bytes));
+        }
+        Ok(())
+    }
+
+    /// A tenant's quota, covering the volumes that it has now.
+    fn refresh_quota(&self, state: &mut State, id: &str) -> Result<Arc<Space>, VolumeError> {
+        let root = &self.0.root;
+        if !state.tenants.quotas.contains_key(id) {
+            let quota = Space::shared(root, self.0.reserve);
+            let quota = quota.map_err(|error| VolumeError::Root(root.clone(), error))?;
+            state.tenants.quotas.insert(id.to_owned(), (quota, Vec::new()));
+        }
+        let (quota, _) = &state.tenants.quotas[id];
+        quota.cover(state.directories_of(root, id));
+        Ok(quota.clone())
+    }
+}
+
+impl Tenants {
+    pub(super) fn quota(&self, id: &str) -> Option<Arc<Space>> {
+        self.quotas.get(id).map(|(quota, _)| quota.clone())
+    }
+}
+
+impl State {
+    /// The directories of a tenant's volumes and stores.
+    pub(super) fn directories_of(&self, root: &Path, id: &str) -> Vec<PathBuf> {
+        let stores = self.tenants.quotas.get(id).into_iter().flat_map(|(_, stores)| stores);
+        let own = self.volumes.iter().filter(|(_, volume)| volume.tenant.as_deref() == Some(id));
+        own.map(|(name, _)| root.join(name)).chain(stores.cloned()).collect()
+    }
+
+    /// The quota that writes to a volume are charged to.
+    pub(super) fn quota_of(&self, name: &str) -> Option<Arc<Space>> {
+        self.tenants.quota(self.volumes.get(name)?.tenant.as_ref()?)
+    }
+}
+
+impl Metadata {
+    fn stack(&self) -> Option<&String> {
+        self.stack.as_ref().or(self.labels.get(STACK_LABEL))
+    }
+
+    /// A volume leaves a tenant together with its stack.
+    fn is_of<'a>(&self, tenant: &str, stacks: impl IntoIterator<Item = &'a String>) -> bool {
+        self.tenant.as_deref() == Some(tenant)
+            && stacks.into_iter().any(|stack| Some(stack) == self.stack())
+    }
+
+    /// See the module's table.
+    fn admits(&self, grant: &StorageGrant) -> bool {
+        let is_same_stack = grant.stack.is_some() && self.stack() == grant.stack.as_ref();
+        match (&self.tenant, &grant.tenant) {
+            (Some(owner), Some(tenant)) => {
+                *owner == tenant.id || (is_same_stack && self.stack() != Some(&tenant.name))
+            }
+            (Some(_), None) => is_same_stack || grant.stack.is_none(),
+            (None, Some(_)) => is_same_stack,
+            (None, None) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_runtime::DiskReserve;
+
+    use super::*;
+
+    /// Mounts a volume as a task of `stack`, whose tenant is `NAME:GENERATION` or empty.
+    fn mounts(volumes: &Volumes, name: &str, stack: &str, tenant: &str) -> bool {
+        let mut grant = StorageGrant::default();
+        grant.stack = (!stack.is_empty()).then(|| stack.to_owned());
+        grant.tenant =
+            tenant.split_once(':').map(|(name, _)| Tenant::new(tenant.into(), name).storage());
+        volumes.claim_one(name, None, &grant).is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_volume_keeps_its_recorded_owner_and_is_deleted_with_it() {
+        let root = tempfile::tempdir().unwrap();
+        let open = || Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        open().create("shop_ambiguous", BTreeMap::new()).unwrap();
+        open().create("shop_labelled", [(STACK_LABEL.into(), "shop".into())].into()).unwrap();
+        for (volume, stack, tenant, allowed) in [
+            ("shop_ambiguous", "shop", "shop:1", false),
+            ("shop_labelled", "shop", "shop:1", true),
+            ("shop_eu_data", "shop_eu", "", true),
+            ("shop_eu_data", "shop", "shop:1", false),
+            ("shop_data", "shop", "shop:1", true),
+            ("shop_data", "", "", true),
+            ("shop_data", "lab", "shop:1", true),
+            ("shop_data", "blog", "", false),
+            ("shop_data", "blog", "blog:1", false),
+            ("shop_data", "shop", "shop:2", false),
+            ("lab_data", "lab", "shop:1", true),
+        ] {
+            assert_eq!(
+                mounts(&open(), volume, stack, tenant),
+                allowed,
+                "{volume} {stack} {tenant}"
+            );
+        }
+        // The stack `lab` went to another tenant before the removal.
+        let (volumes, mut tombstone) = (open(), Tombstone::default());
+        (tombstone.tenant, tombstone.stacks) = ("shop:1".into(), vec!["shop".into()]);
+        volumes.purge(&tombstone);
+        let left: Vec<_> = volumes.list().into_iter().map(|volume| volume.name).collect();
+        assert_eq!(left, ["lab_data", "shop_ambiguous", "shop_eu_data"]);
+        assert!(!mounts(&volumes, "shop_late", "shop", "shop:1"));
+        assert!(mounts(&volumes, "lab_data", "lab", "blog:1"));
+    }
+}

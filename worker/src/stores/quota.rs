@@ -1,0 +1,77 @@
+//! Tenants' stores: their share of the disk quota, and their deletion.
+//!
+//! SQLite enforces a size limit per file. Before each call, that limit is set to what
+//! the quota leaves; afterwards the growth is charged.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use skep_api::{Id, StoreRecord, StoreTable};
+use skep_runtime::Space;
+
+use super::database::blocking;
+use super::home::{KEY_VALUE_FILE, SQL_FILE};
+use super::{Home, NodeStores, Request, jobs, lock};
+use crate::storage::volumes::Volumes;
+
+pub(super) type Quotas = BTreeMap<Id<StoreRecord>, Arc<Space>>;
+
+/// Charges the growth of a store during one call when it is dropped.
+pub(super) struct Charge {
+    quota: Arc<Space>,
+    file: PathBuf,
+    before: u64,
+    /// The size that the quota lets the database reach.
+    pub(super) size_max: u64,
+}
+
+impl NodeStores {
+    /// Deletes the files of a removed tenant's stores.
+    pub(crate) fn purge(&self, stores: &[Id<StoreRecord>]) {
+        for path in stores.iter().map(|id| self.home.directory(*id)).filter(|path| path.exists()) {
+            drop(blocking(move || {
+                jobs::remove(&path)
+                    .inspect_err(|error| tracing::warn!(%error, "a store was not deleted"))
+            }));
+        }
+    }
+}
+
+impl Home {
+    pub(super) fn set_quotas(&self, table: &StoreTable, volumes: &Volumes) {
+        let mut quotas = Quotas::new();
+        for (store, tenant) in &table.quotas {
+            let siblings = table.quotas.iter().filter(|(_, owner)| owner.id == tenant.id);
+            match volumes.quota(tenant, siblings.map(|(id, _)| self.directory(*id)).collect()) {
+                Ok(quota) => drop(quotas.insert(*store, quota)),
+                Err(error) => tracing::error!(%error, %store, "the disk quota is not applied"),
+            }
+        }
+        *lock(&self.quotas) = quotas;
+    }
+
+    /// Applies the quota to a request. Reads carry a limit too, which concurrent writes would see.
+    pub(super) async fn charge(&self, id: Id<StoreRecord>, request: &Request) -> Option<Charge> {
+        let quota = lock(&self.quotas).get(&id)?.clone();
+        let available = quota.available().await;
+        let name = if matches!(request, Request::Sql(_)) { SQL_FILE } else { KEY_VALUE_FILE };
+        let file = self.directory(id).join(name);
+        let before = size(&file);
+        // At a limit of zero, SQLite still reuses free pages.
+        let size_max = if available == 0 { 0 } else { before.saturating_add(available) };
+        Some(Charge { quota, file, before, size_max })
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.quota.resized(self.before, size(&self.file));
+    }
+}
+
+/// The size of a database with its write-ahead log.
+fn size(file: &Path) -> u64 {
+    let length = |path: &Path| path.metadata().map_or(0, |file| file.len());
+    length(file) + length(&file.with_extension("db-wal"))
+}

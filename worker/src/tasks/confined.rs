@@ -1,0 +1,120 @@
+//! Tenants' tasks, which run in confined processes.
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hyper::{Request, Response};
+use skep_api::{Assignment, Error, TenantGrant, WorkloadKind};
+use skep_images::RunnableImage;
+use skep_runtime::{
+    ConfinedImage, ConfinedSandbox, ConfinedVisit, FileTree, HttpBody, Outcome, Plan,
+    PlanExtension, SandboxStats, TenantRuntime,
+};
+use skep_worker_core::Usage;
+
+use super::engine::{Ready, Running, Sandboxes, Stream, Visit, check_result, usage_of};
+use crate::clock;
+
+/// Runs a tenant's confined process if this process was started as one, and returns its exit code.
+/// A program whose worker runs tenants must call this first in `main`.
+pub fn run_tenant_if_asked() -> Option<ExitCode> {
+    skep_runtime::run_confined_if_asked(crate::stores::serve_confined)
+}
+
+struct Prepared {
+    tenant: TenantRuntime,
+    image: Arc<RunnableImage>,
+    code: Arc<ConfinedImage>,
+}
+
+impl Sandboxes {
+    /// Unpacks and compiles the image of a tenant's task, which is in the local store.
+    pub(super) async fn ready_confined(
+        &self,
+        task: &Assignment,
+        tenant: &TenantGrant,
+    ) -> Result<Box<dyn Ready>, Error> {
+        let (name, tenant) = (&task.grant.image, self.tenants.get(tenant));
+        let image = self.images.runnable(name).await?;
+        let missing = || Error::not_found(format!("No such image: {name}"));
+        let kind = self.images.workload(name).ok_or_else(missing)?.kind;
+        let (began, mut parts) = (clock::now(), Vec::new());
+        for local in &image.parts {
+            #[cfg(feature = "compiler")]
+            let mut part = tenant.prepare(local.digest, &local.path).await?;
+            #[cfg(not(feature = "compiler"))]
+            let mut part = tenant.prepare_elsewhere(local.digest, self.compilers(name)?).await?;
+            local.files.iter().try_for_each(|files| part.set_files(files))?;
+            parts.push(part);
+        }
+        self.trace(task, "compile", began);
+        let code = ConfinedImage::new(kind, image.app.clone(), parts, image.clone());
+        Ok(Box::new(Prepared { tenant, image, code }))
+    }
+}
+
+impl Ready for Prepared {
+    fn kind(&self) -> WorkloadKind {
+        self.code.kind()
+    }
+
+    fn start(&self, mut plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error> {
+        if self.image.app.is_none() {
+            self.image.defaults.apply(&mut plan.grant);
+        }
+        Ok(Arc::new(self.tenant.start(self.code.clone(), plan, extension)?))
+    }
+}
+
+#[async_trait]
+impl Running for ConfinedSandbox {
+    async fn wait(&self) -> Outcome {
+        ConfinedSandbox::wait(self).await
+    }
+
+    async fn stop(&self, grace: Duration) -> Outcome {
+        ConfinedSandbox::stop(self, grace).await
+    }
+
+    async fn check(&self, args: Vec<String>) -> Result<(), String> {
+        check_result(self.run_again(args).await)
+    }
+
+    fn enter(&self) -> Option<Box<dyn Visit>> {
+        Some(Box::new(ConfinedSandbox::enter(self).ok()?))
+    }
+
+    fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
+        Some(Box::new(ConfinedSandbox::enter(self).ok()?.for_health_check()))
+    }
+
+    fn usage(&self) -> Usage {
+        usage_of(&ConfinedSandbox::stats(self))
+    }
+
+    fn stats(&self) -> Option<SandboxStats> {
+        Some(ConfinedSandbox::stats(self))
+    }
+
+    fn files(&self) -> Option<FileTree> {
+        Some(ConfinedSandbox::files(self))
+    }
+}
+
+#[async_trait]
+impl Visit for ConfinedVisit {
+    async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
+        ConfinedVisit::serve(*self, io, peer).await;
+    }
+
+    async fn answer(
+        self: Box<Self>,
+        request: Request<HttpBody>,
+        peer: SocketAddr,
+    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+        ConfinedVisit::answer(*self, request, peer).await
+    }
+}

@@ -1,0 +1,69 @@
+//! Follows what managers say about tenants' data, and reports the progress of downloads.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use skep_api::{Id, Task, TaskState, Tombstones};
+use tokio::sync::mpsc;
+
+use super::{Entry, Event, Supervisor};
+use crate::tasks::engine::Engine;
+
+/// The message of a preparing task that has no progress to report.
+pub(super) const PREPARING: &str = "preparing";
+/// A download shorter than this is not reported.
+const FIRST_REPORT_AFTER: Duration = Duration::from_secs(1);
+/// Each report crosses the slow link and becomes a Raft entry.
+const REPORT_PERIOD: Duration = Duration::from_secs(5);
+
+impl<E: Engine> Supervisor<E> {
+    /// Deletes removed tenants' data and applies quotas. It must precede the steps of the `changed`
+    /// tasks, which may belong to a new tenant with the same name.
+    pub(super) fn update_storage(&mut self, changed: &BTreeSet<Id<Task>>) {
+        self.parts.stores.update(&self.wanted, &self.parts.volumes);
+        for extension in changed.iter().filter_map(|task| self.wanted.extension(*task).ok()) {
+            extension.storage.tenant.iter().for_each(|tenant| self.parts.volumes.set_quota(tenant));
+        }
+        let json = self.wanted.config(Tombstones::ID);
+        let Some(json) = json.filter(|json| **json != self.tombstones) else { return };
+        self.tombstones = json.clone();
+        match serde_json::from_slice(json) {
+            Ok(Tombstones(all)) => {
+                for tombstone in &all {
+                    self.parts.volumes.purge(tombstone);
+                    self.parts.stores.purge(&tombstone.stores);
+                    self.parts.engine.purge(&tombstone.tenant);
+                }
+            }
+            Err(error) => tracing::error!(%error, "invalid list of removed tenants"),
+        }
+    }
+}
+
+impl Entry {
+    /// Sets the message of a task that managers know as preparing. Returns whether it changed.
+    pub(super) fn set_progress(&mut self, message: String) -> bool {
+        let status = &mut self.seen.status;
+        let changes = status.state == TaskState::Preparing && status.message != message;
+        if changes {
+            status.message = message.into();
+        }
+        changes
+    }
+}
+
+/// Reports the download of a task's image for as long as it is polled.
+pub(super) async fn report_progress(
+    engine: &impl Engine,
+    (task, image): (Id<Task>, &str),
+    events: &mpsc::Sender<Event>,
+) -> Infallible {
+    tokio::time::sleep(FIRST_REPORT_AFTER).await;
+    loop {
+        let message = engine.progress(image).unwrap_or_else(|| PREPARING.to_owned());
+        // The loop is gone only when the node stops.
+        let _ = events.send(Event::Progress(task, message)).await;
+        tokio::time::sleep(REPORT_PERIOD).await;
+    }
+}

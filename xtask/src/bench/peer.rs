@@ -1,0 +1,227 @@
+//! `cargo xtask bench peer [PART...]`: the release binary from outside, in turns with wasmtime.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use skep_tests::{Daemon, Setup, free_port, guest, http, wait_for};
+
+use super::memory;
+use super::stores::requests_per_second;
+use crate::command::{self, cargo, found, repository};
+use crate::{guests, release, soak};
+
+const ROUNDS: usize = 3;
+const CONNECTIONS: usize = 32;
+const TASKS: usize = 1000;
+/// Pool settings of `wasmtime serve`; the fastest counts. The second is Skep's own, and the third
+/// covers the stack and data of a Rust component.
+pub(super) const KEEP_RESIDENT: [usize; 3] = [0, 256 << 10, 2 << 20];
+const LOOPS: [(&str, &str); 2] = [
+    ("f64.floor", "(f64.store (local.get $at) (f64.floor (f64.load (local.get $at))))"),
+    (
+        "i8x16.swizzle",
+        "(v128.store (local.get $at) (i8x16.swizzle (v128.load (local.get $at)) (v128.load (i32.const 32768))))",
+    ),
+];
+
+/// Runs the named parts, or all of them.
+pub(crate) fn run(parts: &[&str]) -> Result<()> {
+    ensure!(found("wasmtime"), "the peer is missing: `cargo install --locked wasmtime-cli@^48`");
+    guests::build()?;
+    let binary = release::build()?;
+    let parts = if parts.is_empty() { &["requests", "start", "loops", "memory"] } else { parts };
+    println!("medians of {ROUNDS} rounds, with their range");
+    parts.iter().try_for_each(|part| match *part {
+        "requests" => [guest("hello-http")?, axum()?, hono()?].iter().try_for_each(|wasm| {
+            requests(&binary, wasm, false).and_then(|()| requests(&binary, wasm, true))
+        }),
+        "start" => first_start(&binary, &hono()?),
+        "loops" => LOOPS.iter().try_for_each(|(name, step)| guest_loop(&binary, name, step)),
+        "memory" => task_memory(&binary),
+        _ => bail!("unknown part `{part}`: choose from requests, start, loops, memory"),
+    })
+}
+
+fn requests(binary: &Path, wasm: &Path, reuse: bool) -> Result<()> {
+    let daemon = start(binary)?;
+    let mut ports = vec![serve(&daemon, wasm, &format!("--label=skep.instance_reuse={reuse}"))?];
+    // A reused instance is rarely reset, so the pool's settings make no difference.
+    let settings = if reuse { &KEEP_RESIDENT[..1] } else { &KEEP_RESIDENT };
+    let peers = settings.iter().map(|resident| Peer::start(wasm, reuse, *resident));
+    let peers = peers.collect::<Result<Vec<_>>>()?;
+    ports.extend(peers.iter().map(|peer| peer.port));
+    let mut rates =
+        in_turns(ports.len(), |index| requests_per_second(ports[index], "/world", CONNECTIONS))?;
+    let own = rates.remove(0);
+    let best = rates.iter().max_by(|a, b| a[ROUNDS / 2].total_cmp(&b[ROUNDS / 2]));
+    let (mode, goal) = if reuse { ("reused", "at least 1.3") } else { ("fresh", "at least 1.5") };
+    let name = wasm.file_stem().unwrap_or_default().display();
+    report(&format!("{name}, {mode}, requests/s"), &own, best.context("no peer ran")?, goal);
+    Ok(())
+}
+
+fn first_start(binary: &Path, wasm: &Path) -> Result<()> {
+    let times = in_turns(2, |index| {
+        let daemon = start(binary)?;
+        let mut compile = Command::new("wasmtime");
+        compile.args(["compile", "-Ccache=n", "-o"]).arg(daemon.folder().join("code")).arg(wasm);
+        milliseconds(|| match index {
+            0 => serve(&daemon, wasm, "--replicas=1").map(drop),
+            _ => command::run(&mut compile),
+        })
+    })?;
+    report("load to first response, ms", &times[0], &times[1], "at most 1.2");
+    Ok(())
+}
+
+fn guest_loop(binary: &Path, name: &str, step: &str) -> Result<()> {
+    let daemon = start(binary)?;
+    let wasm = daemon.folder().join("loop.wasm");
+    let text = format!(
+        r#"(module
+            (import "wasi_snapshot_preview1" "sched_yield" (func (result i32)))
+            (memory (export "memory") 1)
+            (func (export "_start") (local $left i32) (local $at i32)
+              (local.set $left (i32.const 2000000000))
+              (loop $next
+                (local.set $at (i32.and (i32.add (local.get $at) (i32.const 16)) (i32.const 16383)))
+                {step}
+                (br_if $next (local.tee $left (i32.sub (local.get $left) (i32.const 1)))))))"#
+    );
+    std::fs::write(&wasm, wat::parse_str(text)?)?;
+    daemon.skep(&["image", "load", "loop.wasm", "-t", "loop:1"])?.ok()?;
+    let times = in_turns(2, |index| {
+        milliseconds(|| match index {
+            0 => daemon.skep(&["run", "loop:1"])?.ok().map(drop),
+            // The timeout turns on the interruption checks that Skep always has.
+            _ => command::run(Command::new("wasmtime").args(["run", "-Wtimeout=600s"]).arg(&wasm)),
+        })
+    })?;
+    report(&format!("loop of {name}, ms"), &times[0], &times[1], "at most 1.1");
+    Ok(())
+}
+
+fn task_memory(binary: &Path) -> Result<()> {
+    let daemon = start(binary)?;
+    let port = serve(&daemon, &guest("hello-http")?, "--name=web")?;
+    let mut previous = None;
+    for tasks in (1..=ROUNDS + 1).map(|step| step * TASKS) {
+        daemon.skep(&["service", "scale", &format!("web={tasks}")])?.ok()?;
+        // Sequential requests go to each task in turn.
+        (0..tasks).try_for_each(|_| http::get(port, "/").map(drop))?;
+        let now = memory(&daemon)?.pss_kb;
+        if let Some(before) = previous.replace(now) {
+            let each = (now - before) / TASKS as f64;
+            println!("PSS per idle task, up to {tasks}: {each:.1} KB, manager included (goal: 10)");
+        }
+    }
+    Ok(())
+}
+
+fn start(binary: &Path) -> Result<Daemon> {
+    let daemon = Daemon::start_with(Setup { binary: Some(binary.into()), ..Setup::default() })?;
+    daemon.init_swarm()?;
+    Ok(daemon)
+}
+
+/// Loads and publishes a component, and returns its port once it responds.
+fn serve(daemon: &Daemon, wasm: &Path, flag: &str) -> Result<u16> {
+    let port = free_port()?;
+    daemon.skep(&["image", "load", &wasm.to_string_lossy(), "-t", "app:1"])?.ok()?;
+    // The peer has no memory limit.
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--limit-memory=2g",
+        flag,
+        "-p",
+        &format!("{port}:80"),
+        "app:1",
+    ];
+    daemon.skep(&create)?.ok()?;
+    wait_for_response(port).map(|()| port)
+}
+
+fn wait_for_response(port: u16) -> Result<()> {
+    wait_for("a response", || http::get(port, "/world"), |response| response.status == 200)
+        .map(drop)
+}
+
+/// A running server to compare with.
+pub(super) struct Peer {
+    pub(super) server: Child,
+    pub(super) port: u16,
+}
+
+impl Peer {
+    /// Starts `wasmtime serve`.
+    pub(super) fn start(wasm: &Path, reuse: bool, resident: usize) -> Result<Self> {
+        let port = free_port()?;
+        let mut serve = Command::new("wasmtime");
+        serve.args(["serve", "-Scli", &format!("--addr=127.0.0.1:{port}")]);
+        serve.args(["--max-instance-reuse-count", if reuse { "1000" } else { "1" }]);
+        for (kind, most) in [("memory", resident), ("table", 64 << 10), ("async-stack", 32 << 10)] {
+            serve.arg(format!("-Opooling-{kind}-keep-resident={}", resident.min(most)));
+        }
+        let peer = Self { server: serve.arg(wasm).stderr(Stdio::null()).spawn()?, port };
+        wait_for_response(port).map(|()| peer)
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        // It may have exited already.
+        let _ = self.server.kill().and_then(|()| self.server.wait());
+    }
+}
+
+/// Measures each of `count` subjects once per round, and returns their sorted samples.
+pub(super) fn in_turns(
+    count: usize,
+    measure: impl Fn(usize) -> Result<f64>,
+) -> Result<Vec<Vec<f64>>> {
+    let mut samples = vec![Vec::new(); count];
+    for index in (0..count).cycle().take(count * ROUNDS) {
+        samples[index].push(measure(index)?);
+        samples[index].sort_by(f64::total_cmp);
+    }
+    Ok(samples)
+}
+
+fn milliseconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
+    let start = Instant::now();
+    work().map(|()| start.elapsed().as_secs_f64() * 1e3)
+}
+
+fn report(what: &str, own: &[f64], peer: &[f64], goal: &str) {
+    let ratio = own[ROUNDS / 2] / peer[ROUNDS / 2];
+    let [own, peer] = [own, peer]
+        .map(|it| format!("{:.0} ({:.0} to {:.0})", it[ROUNDS / 2], it[0], it[ROUNDS - 1]));
+    println!("{what:32} Skep {own:24} wasmtime {peer:24} ratio {ratio:.2} (goal: {goal})");
+}
+
+fn axum() -> Result<PathBuf> {
+    let out = repository().join("target/apps");
+    let build =
+        ["build", "--quiet", "--locked", "--release", "--target=wasm32-wasip2", "--target-dir"];
+    // Without this repository's smaller stack, as a user's build would be.
+    command::run(
+        cargo()
+            .current_dir(repository().join("tests/apps/axum"))
+            .env("RUSTFLAGS", "")
+            .args(build)
+            .arg(&out),
+    )?;
+    Ok(out.join("wasm32-wasip2/release/app-axum.wasm"))
+}
+
+fn hono() -> Result<PathBuf> {
+    let out = repository().join("target/apps");
+    if !out.join("hono.wasm").exists() {
+        soak::apps::javascript(&repository().join("tests/apps"), &out)?;
+    }
+    Ok(out.join("hono.wasm"))
+}

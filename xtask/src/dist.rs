@@ -1,0 +1,147 @@
+//! `cargo xtask dist`: static tarballs and Debian packages in `target/dist`, with checksums.
+
+mod package;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::command::{self, cargo, found, target_folder};
+use crate::install;
+
+/// A supported architecture, under the names that each tool has for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Arch {
+    pub(crate) name: &'static str,
+    pub(crate) rust: &'static str,
+    triple: &'static str,
+    gcc: &'static str,
+    debian: &'static str,
+}
+
+const X86_64: Arch = Arch {
+    name: "x86_64",
+    rust: "x86_64",
+    triple: "x86_64-unknown-linux-gnu",
+    gcc: "x86_64-linux-gnu-gcc",
+    debian: "amd64",
+};
+pub(crate) const AARCH64: Arch = Arch {
+    name: "aarch64",
+    rust: "aarch64",
+    triple: "aarch64-unknown-linux-gnu",
+    gcc: "aarch64-linux-gnu-gcc",
+    debian: "arm64",
+};
+pub(crate) const ARMV7: Arch = Arch {
+    name: "armv7",
+    rust: "arm",
+    triple: "armv7-unknown-linux-gnueabihf",
+    gcc: "arm-linux-gnueabihf-gcc",
+    debian: "armhf",
+};
+const ARCHS: [Arch; 3] = [X86_64, AARCH64, ARMV7];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Edition {
+    Full,
+    /// Without a compiler.
+    Worker,
+}
+
+/// Builds the packages that the arguments select.
+pub(crate) fn run(args: &[&str]) -> Result<()> {
+    let selected = select(args, host()?)?;
+    // The man pages come from a binary that runs here.
+    let native = build(selected[0].0, host()?)?;
+    for (edition, arch) in selected {
+        package::create(edition, arch, &build(edition, arch)?, &native)?;
+    }
+    let directory = directory()?;
+    let mut sum = Command::new("sh");
+    let sums =
+        command::output(sum.current_dir(&directory).args(["-c", "sha256sum *.deb *.tar.gz"]))?;
+    print!("{}:\n{sums}", directory.display());
+    Ok(fs::write(directory.join("SHA256SUMS"), sums)?)
+}
+
+/// Builds the full node's Debian package for this machine.
+pub(crate) fn host_package() -> Result<PathBuf> {
+    let binary = build(Edition::Full, host()?)?;
+    package::create(Edition::Full, host()?, &binary, &binary)
+}
+
+/// Builds one static binary.
+pub(crate) fn build(edition: Edition, arch: Arch) -> Result<PathBuf> {
+    if arch != host()? {
+        install::programs(&[(arch.gcc, &format!("crossbuild-essential-{}", arch.debian))])?;
+        if found("rustup") {
+            command::run(Command::new("rustup").args(["target", "add", arch.triple]))?;
+        }
+    }
+    let mut build = cargo();
+    build.args(["build", "--locked", "--config", "packaging/cargo.toml", "-p", "skep-cli"]);
+    for name in ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"] {
+        ensure!(std::env::var_os(name).is_none(), "{name} would turn static linking off; unset it");
+    }
+    let profile = match edition {
+        Edition::Full => "release",
+        Edition::Worker => {
+            build.args(["--no-default-features", "--features", "worker"]);
+            "small"
+        }
+    };
+    command::run(build.args(["--profile", profile, "--target", arch.triple]))?;
+    Ok(target_folder()?.join(arch.triple).join(profile).join("skep"))
+}
+
+pub(crate) fn host() -> Result<Arch> {
+    let name = std::env::consts::ARCH;
+    let arch = ARCHS.into_iter().find(|arch| arch.rust == name);
+    arch.with_context(|| format!("packages cannot be built on {name}; use `cargo install`"))
+}
+
+fn directory() -> Result<PathBuf> {
+    Ok(target_folder()?.join("dist"))
+}
+
+fn select(args: &[&str], host: Arch) -> Result<Vec<(Edition, Arch)>> {
+    let (mut editions, mut archs) = (Vec::new(), Vec::new());
+    for arg in args {
+        match (*arg, ARCHS.into_iter().find(|arch| arch.name == *arg)) {
+            (_, Some(arch)) => archs.push(arch),
+            ("all", _) => archs.extend(ARCHS),
+            ("full", _) => editions.push(Edition::Full),
+            ("worker", _) => editions.push(Edition::Worker),
+            _ => bail!("unknown argument `{arg}`: use x86_64, aarch64, armv7, all, full or worker"),
+        }
+    }
+    if archs.is_empty() {
+        archs.push(host);
+    }
+    let selected: Vec<_> = [Edition::Worker, Edition::Full]
+        .into_iter()
+        .filter(|edition| editions.is_empty() || editions.contains(edition))
+        .flat_map(|edition| ARCHS.map(|arch| (edition, arch)))
+        .filter(|package| archs.contains(&package.1) && *package != (Edition::Full, ARMV7))
+        .collect();
+    ensure!(!selected.is_empty(), "armv7 has no full node: use `cargo xtask dist worker armv7`");
+    Ok(selected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_select_editions_and_architectures() {
+        let select = |args| select(args, X86_64);
+        assert_eq!(select(&[]).unwrap(), [(Edition::Worker, X86_64), (Edition::Full, X86_64)]);
+        assert_eq!(select(&["all", "armv7"]).unwrap().len(), 5);
+        assert_eq!(select(&["aarch64", "full"]).unwrap(), [(Edition::Full, AARCH64)]);
+        assert!(select(&["full", "armv7"]).is_err());
+        assert!(select(&["mips"]).is_err());
+    }
+}

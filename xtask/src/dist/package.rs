@@ -1,0 +1,98 @@
+//! Lays out one binary with its files, and packs them with `tar` and `dpkg-deb`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::{Arch, Edition};
+use crate::command::{output, repository, run};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "usr/share/bash-completion/completions/skep"),
+    ("fish", "usr/share/fish/vendor_completions.d/skep.fish"),
+    ("zsh", "usr/share/zsh/vendor-completions/_skep"),
+];
+
+/// Writes both archives and returns the Debian package. `native` generates the documentation.
+pub(super) fn create(
+    edition: Edition,
+    arch: Arch,
+    binary: &Path,
+    native: &Path,
+) -> Result<PathBuf> {
+    let (name, other, summary) = match edition {
+        Edition::Full => ("skep", "skep-worker", "manager, worker and client"),
+        Edition::Worker => ("skep-worker", "skep", "worker without a compiler"),
+    };
+    let (directory, stem) = (super::directory()?, format!("{name}-{VERSION}-{}", arch.name));
+    let root = directory.join(&stem);
+    if root.exists() {
+        fs::remove_dir_all(&root)?;
+    }
+    stage(&root, name, binary, native)?;
+    let tar = ["--owner=0", "--group=0", "--sort=name", "-czf", &format!("{stem}.tar.gz"), &stem];
+    run(Command::new("tar").current_dir(&directory).args(tar))?;
+
+    let size = output(Command::new("du").arg("-sk").arg(&root))?;
+    let control = format!(
+        "Package: {name}
+Version: {VERSION}
+Architecture: {}
+Maintainer: The Skep developers
+Installed-Size: {}
+Depends: passwd, init-system-helpers
+Recommends: ca-certificates
+Conflicts: {other}
+Replaces: {other}
+Section: admin
+Priority: optional
+Description: orchestrator for WebAssembly components ({summary})
+ Skep runs sandboxed WASI components as Docker Swarm's services and stacks.
+",
+        arch.debian,
+        size.split_whitespace().next().context("`du` printed no size")?,
+    );
+    run(Command::new("cp")
+        .arg("-r")
+        .arg(repository().join("packaging/debian"))
+        .arg(root.join("DEBIAN")))?;
+    fs::write(root.join("DEBIAN/control"), control)?;
+    normalise_modes(&root)?;
+    let deb = directory.join(format!("{name}_{VERSION}_{}.deb", arch.debian));
+    run(Command::new("dpkg-deb")
+        .args(["--root-owner-group", "-Zgzip", "--build"])
+        .args([&root, &deb]))?;
+    fs::remove_dir_all(root)?;
+    Ok(deb)
+}
+
+fn stage(root: &Path, name: &str, binary: &Path, native: &Path) -> Result<()> {
+    let place = |path: &str| -> Result<PathBuf> {
+        let path = root.join(path);
+        fs::create_dir_all(path.parent().context("the path has no parent")?)?;
+        Ok(path)
+    };
+    fs::copy(binary, place("usr/bin/skep")?)?;
+    for (source, path) in [
+        ("packaging/skep.service", "lib/systemd/system/skep.service"),
+        ("packaging/skep.toml", "etc/skep/skep.toml"),
+        ("LICENSE", &format!("usr/share/doc/{name}/copyright")),
+    ] {
+        fs::copy(repository().join(source), place(path)?)?;
+    }
+    for (shell, path) in COMPLETIONS {
+        fs::write(place(path)?, output(Command::new(native).args(["completion", shell]))?)?;
+    }
+    let pages = root.join("usr/share/man/man1");
+    run(Command::new(native).arg("man").arg(&pages))?;
+    run(Command::new("gzip").arg("-9nr").arg(pages))?;
+    normalise_modes(root)
+}
+
+/// Keeps the builder's umask out of the package.
+fn normalise_modes(root: &Path) -> Result<()> {
+    run(Command::new("chmod").args(["-R", "u=rwX,go=rX,g-s"]).arg(root))
+}
