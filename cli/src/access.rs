@@ -3,7 +3,6 @@
 //! Tokens and certificates are made here, and managers are told their digests alone.
 
 mod certificate;
-mod tenant;
 
 use std::time::Duration;
 
@@ -32,11 +31,7 @@ const COLUMNS: &[Column] = &[
     ("CreatedAt", "CREATED"),
 ];
 
-pub(crate) async fn run(client: &Client, verb: args::AccessVerb) -> CliResult<()> {
-    let verb = match verb {
-        args::AccessVerb::Access(verb) => verb,
-        args::AccessVerb::Tenant(verb) => return Box::pin(tenant::run(client, verb)).await,
-    };
+pub(crate) async fn run(client: &Client, verb: args::Access) -> CliResult<()> {
     match verb {
         args::Access::Create(create) => make(client, create).await,
         args::Access::Ls(args) => ls(client, &args).await,
@@ -81,7 +76,7 @@ async fn create(client: &Client, args: AccessCreate, shown: &[u8]) -> CliResult<
     Ok((made.name, args.role))
 }
 
-fn token() -> CliResult<String> {
+pub(crate) fn token() -> CliResult<String> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)
         .map_err(|error| CliError::new(format!("cannot generate random bytes: {error}")))?;

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use access::{Access, AccessCreate, AccessVerb};
+pub(crate) use access::{Access, AccessCreate};
 pub(crate) use context::{Context, ContextSettings};
 pub(crate) use local::{Build, Cp, Language, New, Run, Up};
 pub(crate) use network::{Network, NetworkCreate};
@@ -47,16 +47,6 @@ pub(crate) struct Cli {
     pub(crate) connect: Connect,
     #[command(subcommand)]
     pub(crate) verb: Verb,
-}
-
-impl Cli {
-    /// Parses the command line, unless the daemon started this process for a tenant.
-    pub(crate) fn try_parse() -> Result<Self, clap::Error> {
-        if skep_worker::run_tenant_if_asked().is_some() {
-            std::process::exit(1);
-        }
-        <Self as Parser>::try_parse()
-    }
 }
 
 /// How to reach the daemon.
@@ -117,8 +107,12 @@ pub(crate) enum Verb {
     /// Manage the swarm
     #[command(subcommand, arg_required_else_help = true)]
     Swarm(Box<Swarm>),
-    #[command(flatten)]
-    Access(AccessVerb),
+    /// Manage access tokens and client certificates
+    #[command(subcommand, arg_required_else_help = true)]
+    Access(Access),
+    /// Manage tenants and their quotas
+    #[command(subcommand, arg_required_else_help = true)]
+    Tenant(Tenant),
     /// Manage contexts (named daemon addresses)
     #[command(subcommand, arg_required_else_help = true)]
     Context(Context),

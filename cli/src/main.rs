@@ -41,6 +41,7 @@ mod swarm;
 mod system;
 mod task;
 mod tasks;
+mod tenant;
 mod tls;
 mod toolchain;
 mod top;
@@ -62,7 +63,6 @@ use error::{CliError, CliResult};
 compile_error!("a build without the compiler needs `--features worker`");
 
 fn main() -> ExitCode {
-    #[cfg(feature = "compiler")]
     if let Some(done) = skep_node::compile_if_asked() {
         return done;
     }
@@ -146,6 +146,7 @@ async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
         Verb::Cp(args) => cp::run(client, &args).await,
         Verb::Swarm(verb) => swarm::run(client, *verb).await,
         Verb::Access(verb) => access::run(client, verb).await,
+        Verb::Tenant(verb) => Box::pin(tenant::run(client, verb)).await,
         Verb::Node(verb) => node::run(client, verb).await,
         Verb::Service(verb) => Box::pin(service::run(client, *verb)).await,
         Verb::Stack(verb) => Box::pin(stack::run(client, verb)).await,

@@ -8,6 +8,7 @@
 mod addr;
 mod archives;
 mod catch_panic;
+mod child_process;
 mod config;
 mod connection;
 mod control;
@@ -38,12 +39,11 @@ mod tasks;
 mod tls;
 mod ui;
 
+pub use child_process::compile_if_asked;
 pub use config::{Listen, NodeConfig, NodeOptions, TlsFiles, default_data_root, default_socket};
 pub use connection::{Connection, channel};
 pub use generic::generic_resources;
 pub use restart::{Ending, start_anew};
 pub use run::{run, run_with, stop_signal};
-#[cfg(feature = "compiler")]
-pub use skep_runtime::compile_if_asked;
 pub use skep_runtime::{DiskReserve, configure_heap, use_built_in_resolvers};
 pub use skep_worker::AccessLog;

@@ -5,18 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use skep_api::Role;
 
-use super::{ListArgs, Names, Tenant};
-
-// The top-level commands that manage users.
-#[derive(Debug, Subcommand)]
-pub(crate) enum AccessVerb {
-    /// Manage access tokens and client certificates
-    #[command(subcommand, arg_required_else_help = true)]
-    Access(Access),
-    /// Manage tenants and their quotas
-    #[command(subcommand, arg_required_else_help = true)]
-    Tenant(Tenant),
-}
+use super::{ListArgs, Names};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Access {

@@ -32,23 +32,7 @@ pub(crate) fn convert(
     let secrets = objects::secret_refs(stack, &service.secrets, project)?;
     let configs = objects::config_refs(stack, &service.configs, project)?;
     let mode = mode(deploy)?;
-    let mut labels = stack.labels(&deploy.labels);
-    labels.insert(STACK_IMAGE_LABEL.to_owned(), service.image.clone());
-    if compat != Compat::Swarm && !service.depends_on.0.is_empty() {
-        labels.insert(
-            skep_api::Dependency::LABEL.to_owned(),
-            dependencies(stack, &service.depends_on),
-        );
-    }
-    if service.stdin_open {
-        labels.entry("skep.open_stdin".to_owned()).or_insert_with(|| "true".to_owned());
-    }
-    labels.extend(own_labels(service)?);
-    if !service.extra_hosts.is_empty() {
-        let hosts = service.extra_hosts.iter().map(|entry| entry.replacen(':', "=", 1));
-        let hosts: Vec<_> = labels.remove(EXTRA_HOSTS_LABEL).into_iter().chain(hosts).collect();
-        labels.insert(EXTRA_HOSTS_LABEL.to_owned(), hosts.join(","));
-    }
+    let labels = labels(stack, service, compat)?;
     let component = ComponentSpec {
         image: service.image.clone(),
         command: service.entrypoint.clone(),
@@ -91,6 +75,32 @@ pub(crate) fn convert(
         spec.fix_restart_delay();
     }
     Ok(spec)
+}
+
+/// The service's labels, with those that carry compose keys.
+fn labels(
+    stack: Stack<'_>,
+    service: &Service,
+    compat: Compat,
+) -> Result<BTreeMap<String, String>, ComposeError> {
+    let mut labels = stack.labels(&service.deploy.labels);
+    labels.insert(STACK_IMAGE_LABEL.to_owned(), service.image.clone());
+    if compat != Compat::Swarm && !service.depends_on.0.is_empty() {
+        labels.insert(
+            skep_api::Dependency::LABEL.to_owned(),
+            dependencies(stack, &service.depends_on),
+        );
+    }
+    if service.stdin_open {
+        labels.entry("skep.open_stdin".to_owned()).or_insert_with(|| "true".to_owned());
+    }
+    labels.extend(own_labels(service)?);
+    if !service.extra_hosts.is_empty() {
+        let hosts = service.extra_hosts.iter().map(|entry| entry.replacen(':', "=", 1));
+        let hosts: Vec<_> = labels.remove(EXTRA_HOSTS_LABEL).into_iter().chain(hosts).collect();
+        labels.insert(EXTRA_HOSTS_LABEL.to_owned(), hosts.join(","));
+    }
+    Ok(labels)
 }
 
 /// Refuses what would be a promise that nobody keeps.
