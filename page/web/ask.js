@@ -1,4 +1,3 @@
-// @ts-nocheck
 // What the page asks of the manager, and how it says what became of it.
 
 import { api } from "./session.js";

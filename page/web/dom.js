@@ -1,4 +1,3 @@
-// @ts-nocheck
 // What is to be seen, as data, and the document made to show it with as few changes as it takes.
 
 const SVG = "http://www.w3.org/2000/svg";

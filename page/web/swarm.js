@@ -1,4 +1,3 @@
-// @ts-nocheck
 // The swarm as the manager tells it: rows by kind and id, kept up by one stream.
 
 import { api } from "./session.js";

@@ -1,4 +1,3 @@
-// @ts-nocheck
 // What the rows mean, in words: whether a service is well, and why it is not.
 
 import { swarm } from "./swarm.js";

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::command::{found, output, repository, run};
 
@@ -40,16 +40,32 @@ pub(crate) fn check() -> Result<()> {
             tsc.args(["--typeRoots", "target/lint/node_modules/@types", "--types", "node"]);
             tsc.args(["--baseUrl", "target/sdk/node_modules"]);
         }
-        run(tsc.args(["--target", "es2023", "--module", "preserve", "--lib", libraries, file]))?;
+        tsc.args(["--target", "es2023", "--module", "preserve", "--lib", libraries]);
+        let checked = tsc.args(["--pretty", "false", file]).output()?;
+        let printed = String::from_utf8_lossy(&checked.stdout);
+        let ran = checked.status.success() || !printed.is_empty();
+        ensure!(ran, "tsc failed: {}", String::from_utf8_lossy(&checked.stderr));
+        let errors = type_errors(&printed);
+        ensure!(errors.is_empty(), "tsc found errors:\n{}", errors.join("\n"));
     }
     Ok(())
+}
+
+/// tsc also checks imported files. Returns the first line of each error outside the exempt ones.
+fn type_errors(printed: &str) -> Vec<&str> {
+    let exempt = |line: &str| line.split_once('(').is_some_and(|(file, _)| is_exempt(file));
+    printed.lines().filter(|line| !line.starts_with(' ') && !exempt(line)).collect()
+}
+
+fn is_exempt(file: &str) -> bool {
+    EXEMPT.lines().any(|exempt| exempt == file)
 }
 
 fn files(patterns: &[&str]) -> Result<Vec<String>> {
     let mut git = Command::new("git");
     git.current_dir(repository()).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
     let listed = output(git.args(patterns))?;
-    let checked = listed.lines().filter(|file| !EXEMPT.lines().any(|exempt| exempt == *file));
+    let checked = listed.lines().filter(|file| !is_exempt(file));
     Ok(checked.map(str::to_owned).collect())
 }
 
@@ -62,4 +78,17 @@ fn tool(path: &str) -> Command {
     let mut command = Command::new(repository().join("target").join(path));
     command.current_dir(repository());
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_errors_in_exempt_files_are_ignored() {
+        let printed = "page/web/dom.js(1,2): error TS7006: a\n  detail\n\
+                       page/web/routes.js(3,4): error TS2322: b\nerror TS6053: c\n";
+        let expected = ["page/web/routes.js(3,4): error TS2322: b", "error TS6053: c"];
+        assert_eq!(type_errors(printed), expected);
+    }
 }
