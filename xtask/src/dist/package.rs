@@ -78,6 +78,7 @@ fn stage(root: &Path, name: &str, binary: &Path, native: &Path) -> Result<()> {
     fs::copy(binary, place("usr/bin/skep")?)?;
     for (source, path) in [
         ("packaging/skep.service", "lib/systemd/system/skep.service"),
+        ("packaging/skep.socket", "lib/systemd/system/skep.socket"),
         ("packaging/skep.toml", "etc/skep/skep.toml"),
         ("LICENSE", &format!("usr/share/doc/{name}/copyright")),
     ] {
