@@ -63,7 +63,7 @@ impl LogDriver {
         if let Some(option) = self.options.keys().find(|option| !known.contains(&option.as_str())) {
             let text = format!("log driver `{name}` has no option `{option}`");
             return Err(Error::invalid(text).hint(match known {
-                [] => "it has none".to_owned(),
+                [] => "this driver has no options".to_owned(),
                 known => format!("its options are {}", listed(known.iter().copied())),
             }));
         }
@@ -147,7 +147,7 @@ mod tests {
         );
         assert_eq!(
             refused("none", &[("tag", "x")]),
-            "log driver `none` has no option `tag` (it has none)"
+            "log driver `none` has no option `tag` (this driver has no options)"
         );
         for (option, value) in [
             ("max-size", "0"),

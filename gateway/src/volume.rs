@@ -62,7 +62,7 @@ pub(crate) async fn create(
         return refuse("Driver", "volumes are directories on the node; omit it and its options");
     }
     if given.cluster_volume_spec.is_some() {
-        return refuse("ClusterVolumeSpec", "volumes belong to the node that made them");
+        return refuse("ClusterVolumeSpec", "volumes belong to the node that created them");
     }
     let request = pb::CreateVolumeRequest { name: given.name, labels: given.labels };
     let created = api.node().create_volume(request).await?.into_inner();

@@ -54,7 +54,7 @@ impl Blobs {
         let finished = root.join("blobs").join("sha256");
         let partial = root.join("partial");
         for dir in [&finished, &partial] {
-            std::fs::create_dir_all(dir).map_err(ImageError::io("make the folder", dir))?;
+            std::fs::create_dir_all(dir).map_err(ImageError::io("create the directory", dir))?;
         }
         for entry in read_dir(&partial)? {
             std::fs::remove_file(&entry).map_err(ImageError::io("remove", &entry))?;
@@ -141,8 +141,9 @@ impl Blobs {
     pub(crate) async fn create(&self, max: Bytes) -> Result<Partial, ImageError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let path = self.partial.join(number.to_string());
-        let file =
-            tokio::fs::File::create(&path).await.map_err(ImageError::io("make the file", &path))?;
+        let file = tokio::fs::File::create(&path)
+            .await
+            .map_err(ImageError::io("create the file", &path))?;
         let guard = RemoveOnDrop { path, is_resumable: false };
         Ok(Partial { file, hasher: Sha256::new(), written: 0, max, guard })
     }

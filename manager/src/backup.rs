@@ -295,7 +295,7 @@ fn wrong_key() -> Error {
 }
 
 fn damaged(what: &str) -> Error {
-    let message = format!("the backup is damaged or cut off: {what} can't be read");
+    let message = format!("the backup is damaged or truncated: {what} can't be read");
     Error::new(ErrorKind::FailedPrecondition, message)
         .hint("nothing was restored; use another copy of the file, or an older backup")
 }
@@ -388,7 +388,7 @@ mod tests {
         assert!(refused(b"skep backup 3\nabc", &text).await.starts_with("the backup has form 3"));
         let mut changed = file.clone();
         changed[FORM.len() + HEAD_LEN + PART_BYTES + 200] ^= 1;
-        let part = |n| format!("the backup is damaged or cut off: part {n} of 3 can't be read");
+        let part = |n| format!("the backup is damaged or truncated: part {n} of 3 can't be read");
         assert_eq!(refused(&changed, &text).await, part(2));
         assert_eq!(refused(&file[..file.len() - 1], &text).await, part(3));
         assert_eq!(refused(&file[..FORM.len() + HEAD_LEN], &text).await, part(1));

@@ -44,10 +44,10 @@ pub(crate) enum KeyError {
     #[error("`{0}` is not a Skep key file")]
     Foreign(PathBuf),
     /// It is sealed, and no unlock key was given.
-    #[error("the key `{0}` is sealed")]
+    #[error("the key `{0}` is encrypted")]
     Locked(PathBuf),
-    /// It is sealed by another unlock key than the one that was given.
-    #[error("the key `{0}` is sealed by another unlock key")]
+    /// It is encrypted with another unlock key than the one that was given.
+    #[error("the key `{0}` is encrypted with another unlock key")]
     WrongUnlockKey(PathBuf),
     /// The disk or the random source failed.
     #[error("can't read or write the key `{path}`")]
@@ -302,9 +302,9 @@ mod tests {
         for secret in [&before[..], &ring.current[..], unlock_key(1).expose()] {
             assert!(!text.windows(8).any(|window| window == &secret[..8]));
         }
-        assert!(error(KeyRing::load(dir.path(), None)).ends_with("is sealed"));
+        assert!(error(KeyRing::load(dir.path(), None)).ends_with("is encrypted"));
         let wrong = error(KeyRing::load(dir.path(), Some(&unlock_key(2))));
-        assert!(wrong.ends_with("sealed by another unlock key"), "{wrong}");
+        assert!(wrong.ends_with("encrypted with another unlock key"), "{wrong}");
         let short = SecretBytes::new(vec![1; 3]);
         assert!(KeyRing::load(dir.path(), Some(&short)).is_err());
         let opened = KeyRing::load(dir.path(), Some(&unlock_key(1))).expect("opens");

@@ -64,7 +64,7 @@ impl Duties {
 
     /// Begins all of them. Comes back only when they have ended, with `end`.
     async fn begin(&self, term: Option<u64>, tasks: &mut JoinSet<()>, end: &CancellationToken) {
-        tracing::info!(?term, "this manager leads");
+        tracing::info!(?term, "this manager is now the leader");
         self.group.board().wake();
         let begun = self.dispatcher.begin().await;
         let ids = random().map(IdGen::new).map_err(|e| skep_api::Error::internal(e.to_string()));

@@ -164,7 +164,7 @@ pub(crate) async fn wait_until_sealed(
     let sealed = followed.wait_for(|followed| followed.version >= version);
     match tokio::time::timeout(SEAL_LIMIT, sealed).await {
         Ok(Ok(_)) => Ok(()),
-        _ => Err(Error::new(ErrorKind::Unavailable, "this manager's keys could not be sealed")
-            .hint("the daemon's log says why; the disk may be full")),
+        _ => Err(Error::new(ErrorKind::Unavailable, "this manager's keys could not be encrypted")
+            .hint("see the daemon's log; the disk may be full")),
     }
 }

@@ -105,7 +105,7 @@ async fn open_tcp(
             ));
         }
     };
-    let how = if acceptor.is_some() { "certificates or tokens" } else { "in clear" };
+    let how = if acceptor.is_some() { "certificates or tokens" } else { "plaintext" };
     let guard = if acceptor.is_some() { Guard::Closed } else { Guard::OpenLoopback };
     tokio::spawn(skep_api::abort_on_panic(serve_tcp(
         listener,

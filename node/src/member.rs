@@ -321,7 +321,7 @@ async fn keep_sealed(seals: impl Stream<Item = Option<NodeSeal>>, identity: Arc<
     tokio::pin!(seals);
     while let Some(seal) = seals.next().await {
         while let Err(error) = identity.seal(seal.clone()) {
-            tracing::error!(%error, "the node's key was not sealed");
+            tracing::error!(%error, "the node's key was not encrypted");
             tokio::time::sleep(RETRY_MAX).await;
         }
     }

@@ -123,7 +123,9 @@ impl Door {
                     self.handshakes.receive(async move {
                         match tokio::time::timeout(HANDSHAKE_TIMEOUT, door.meet(stream)).await {
                             Ok(Ok((stream, caller))) => door.lead_in(stream, caller),
-                            Ok(Err(error)) => tracing::debug!(%peer, %error, "not let in"),
+                            Ok(Err(error)) => {
+                                tracing::debug!(%peer, %error, "rejected a connection")
+                            }
                             Err(_) => tracing::debug!(%peer, "the handshake timed out"),
                         }
                     });

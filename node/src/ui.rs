@@ -74,15 +74,18 @@ impl Ui {
         let open = || async {
             let listener = self.bind().await?;
             let bound = listener.local_addr()?;
-            tracing::info!("the page is served on {bound}");
+            tracing::info!("the web UI is served on {bound}");
             let (routes, stop) = (self.routes.clone(), self.stop.clone());
             tokio::spawn(serve_tcp(listener, self.acceptor.clone(), Guard::Page, routes, stop));
             io::Result::Ok(bound)
         };
         self.bound.get_or_try_init(open).await.copied().map_err(|error| {
             let place = self.stated.as_deref().unwrap_or("loopback");
-            Error::new(ErrorKind::Unavailable, format!("can't serve the page on {place}: {error}"))
-                .hint("give --ui-addr an address of this machine and a port that is free")
+            Error::new(
+                ErrorKind::Unavailable,
+                format!("cannot serve the web UI on {place}: {error}"),
+            )
+            .hint("give --ui-addr an address of this machine and a port that is free")
         })
     }
 

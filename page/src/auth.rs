@@ -234,7 +234,7 @@ pub(crate) async fn pass(State(door): State<Arc<Door>>, request: Request) -> Res
     }
     let mut response = Failure::from(
         Error::new(ErrorKind::PermissionDenied, "you are not signed in")
-            .hint("`skep ui` opens the page"),
+            .hint("`skep ui` opens the web UI"),
     )
     .into_response();
     *response.status_mut() = StatusCode::UNAUTHORIZED;

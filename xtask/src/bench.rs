@@ -79,8 +79,8 @@ pub(crate) fn run(idle: Idle) -> Result<()> {
         },
         time_row("create to RUNNING, median", median(&running), "43 ms", "0.43 s"),
         time_row("create to RUNNING, worst", worst(&running), "", ""),
-        time_row("create to first HTTP answer, median", median(&answer), "130 ms", "1.3 s"),
-        time_row("create to first HTTP answer, worst", worst(&answer), "", ""),
+        time_row("create to first response, median", median(&answer), "130 ms", "1.3 s"),
+        time_row("create to first response, worst", worst(&answer), "", ""),
         Row {
             what: "binary",
             measured: format!("{:.1} MB", size as f64 / 1e6),

@@ -16,7 +16,7 @@ pub(crate) fn repository() -> PathBuf {
 pub(crate) fn target_folder() -> Result<PathBuf> {
     let manifest = repository().join("Cargo.toml");
     let metadata = MetadataCommand::new().manifest_path(manifest).no_deps().exec();
-    Ok(metadata.context("cargo does not tell its target folder")?.target_directory.into())
+    Ok(metadata.context("cargo did not report its target directory")?.target_directory.into())
 }
 
 /// The cargo that runs this task.

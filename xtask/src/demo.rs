@@ -25,7 +25,7 @@ pub(crate) enum Then {
 pub(crate) fn run(then: Then) -> Result<()> {
     guests::build()?;
     let binary = release::build()?;
-    println!("starting a node with a fresh data folder");
+    println!("starting a node with a fresh data directory");
     let setup = Setup { binary: Some(binary.clone()), ..Setup::default() };
     let mut daemon = Daemon::start_with(setup)?;
     let port = port()?;
@@ -36,7 +36,7 @@ pub(crate) fn run(then: Then) -> Result<()> {
             check(&Todo::new(&daemon, port))?;
             let code = daemon.stop()?;
             ensure!(code == 0, "the daemon stopped with exit code {code}");
-            println!("checked: all is well");
+            println!("the check passed");
             Ok(())
         }
         Then::Stay => stay(daemon, &binary.display().to_string()),
@@ -48,7 +48,7 @@ fn port() -> Result<u16> {
         return Ok(PORT);
     }
     let port = free_port()?;
-    println!("port {PORT} is in use here: taking {port}");
+    println!("port {PORT} is in use: using {port}");
     Ok(port)
 }
 
@@ -68,7 +68,7 @@ fn deploy(daemon: &Daemon, port: u16) -> Result<()> {
 fn check(todo: &Todo<'_>) -> Result<()> {
     let id = todo.add("Look at the demo")?;
     let form = todo.form("/add", "title=Look+again")?;
-    ensure!(form.status == 303, "a form was answered with {form:?}");
+    ensure!(form.status == 303, "unexpected response to a form: {form:?}");
     let shown = todo.shown()?;
     let titles = ["Look at the demo", "Look again"];
     ensure!(id == 1 && shown.titles() == titles, "the items are {shown:?}");
@@ -76,7 +76,7 @@ fn check(todo: &Todo<'_>) -> Result<()> {
     let all = titles.iter().all(|title| page.body.contains(title));
     ensure!(page.status == 200 && all, "the page is {page:?}");
     println!("two items were added and read back");
-    todo.remove().context("the stack was to be removed")?;
+    todo.remove().context("the stack was not removed")?;
     println!("the stack is removed");
     Ok(())
 }

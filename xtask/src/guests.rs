@@ -50,7 +50,7 @@ fn build_workspace(
         .arg(target)
         .stdout(Stdio::piped());
     let mut child = command.spawn().context("cargo can't be started")?;
-    let stdout = child.stdout.take().context("cargo has an output")?;
+    let stdout = child.stdout.take().context("cargo's output is not captured")?;
     let mut built = Vec::new();
     for message in Message::parse_stream(std::io::BufReader::new(stdout)) {
         let Message::CompilerArtifact(artifact) = message? else { continue };

@@ -121,7 +121,7 @@ fn as_root() -> Result<Command> {
         return Ok(Command::new("env"));
     }
     if !found("sudo") {
-        bail!("packages are missing, and this is neither root nor is there sudo");
+        bail!("installing the missing packages requires root or sudo");
     }
     let mut sudo = Command::new("sudo");
     // Rather fail than wait for a password where nobody can type one.

@@ -24,23 +24,23 @@ const USAGE: &str = "\
 cargo xtask TASK
 
   guests           build the components of samples/ and tests/guests/ into target/guests/
-  test             everything: formatting, lints, guests, all tests with real processes
-  demo             a node with the to-do sample on it, to look at and to play with
-  demo --check     the same, talked to and taken down by itself
+  test             check formatting and lints, build the guests and run all tests
+  demo             start a node that runs the to-do sample
+  demo --check     start the demo, check its responses and stop it
   dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full or worker
-  bench [--quick]  memory, times and size of the release binary, beside the goals
-  bench peer       requests, first start and guest loops, in turns with wasmtime; memory per task
-  bench core       what decisions cost with 10,000 nodes and 1,000,000 tasks
-  bench sandbox    what tasks cost, and what a service feels of its neighbours
-  bench network    what the way to tasks costs, on the same node and on others; updates under load
-  bench cluster    how long a lost worker's tasks and a lost leader's writes take (--runs N)
-  bench fleet      what 100, 1,000 and 2,000 nodes cost the leader
+  bench [--quick]  memory, times and size of the release binary, compared with the goals
+  bench peer       requests, first start and guest loops, compared with wasmtime; memory per task
+  bench core       cost of decisions with 10,000 nodes and 1,000,000 tasks
+  bench sandbox    cost of tasks, and the effect of noisy neighbours on a service
+  bench network    network overhead to local and remote tasks; updates under load
+  bench cluster    recovery time after losing a worker or the leader (--runs N)
+  bench fleet      load on the leader with 100, 1,000 and 2,000 nodes
   bench edge       size, memory, idle traffic and disk writes on a small device
   bench routes     HTTPS against Caddy with wasmtime, and with 10,000 routes (--seconds N)
   bench mesh       one stream between two nodes, against plain TLS
-  bench stores     what one key-value read adds to a request
+  bench stores     latency that one key-value read adds to a request
   bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants
-  bench page       what it costs to look at 1,000 tasks on 50 nodes that change all the time
+  bench page       cost of the web UI with 1,000 constantly changing tasks on 50 nodes
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
   soak signatures  images signed by cosign, which must be on PATH
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
@@ -50,11 +50,11 @@ cargo xtask TASK
   soak sim         many more seeds of the simulator than `test` runs, until one fails
   soak fuzz        every parser, with new seeds and 200,000 inputs each
   soak sandbox     a component of 69 MB (yosys), from its registry
-  soak gateway     ten minutes of requests that nobody meant, on Docker's API
-  soak ports       50,000 connections to published ports that come and go
-  soak tasks       10,000 tasks on one node that run, answer and stop
-  soak swarm       twenty rounds of everything that can happen to a swarm's managers
-  fix              format, take clippy's suggestions, renew the tests' expectations
+  soak gateway     ten minutes of random requests to the Docker API
+  soak ports       50,000 connections to published ports that are added and removed
+  soak tasks       10,000 tasks on one node that start, respond and stop
+  soak swarm       twenty rounds of manager failures and membership changes
+  fix              format, apply clippy's suggestions and update test expectations
 ";
 
 fn main() -> ExitCode {

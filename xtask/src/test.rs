@@ -186,7 +186,7 @@ fn part(name: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
 /// Runs tests, passes on what they print, and adds up the runner's closing lines.
 fn test(command: &mut Command, counts: &mut Counts) -> Result<()> {
     let mut child = command.stdout(Stdio::piped()).spawn().context("cargo can't be started")?;
-    let stdout = child.stdout.take().context("cargo has an output")?;
+    let stdout = child.stdout.take().context("cargo's output is not captured")?;
     for line in BufReader::new(stdout).split(b'\n') {
         let line = line?;
         let text = String::from_utf8_lossy(&line);

@@ -41,7 +41,7 @@ fn from_crate(to: &Path) -> Result<()> {
         return Ok(());
     }
     let (name, version, path) = HTTP;
-    println!("getting: {name} {version} from crates.io");
+    println!("downloading: {name} {version} from crates.io");
     output(
         cargo()
             .args(["info", "--quiet", "--registry", "crates-io"])
@@ -85,7 +85,7 @@ fn with_zig(to: &Path) -> Result<()> {
 
 /// Installs a Python package there, and nothing that it depends on.
 fn install(package: &str, to: &Path) -> Result<PathBuf> {
-    println!("getting: {package} from PyPI");
+    println!("downloading: {package} from PyPI");
     let mut pip = Command::new("python3");
     pip.args([
         "-m",

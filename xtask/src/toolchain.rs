@@ -117,11 +117,11 @@ fn cache() -> Result<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     set("XDG_CACHE_HOME")
         .or_else(|| set("HOME").map(|home| home.join(".cache")))
-        .context("neither XDG_CACHE_HOME nor HOME says where a cache can be")
+        .context("no cache directory: set XDG_CACHE_HOME or HOME")
 }
 
 fn install_debian(folder: &Path) -> Result<()> {
-    let parent = folder.parent().context("the cache folder has a parent")?;
+    let parent = folder.parent().context("the cache directory has a parent")?;
     fs::create_dir_all(parent)?;
     // Two tasks at once: the second waits here and finds it done.
     let lock = File::create(parent.join("guest-toolchain.lock"))?;
@@ -131,7 +131,7 @@ fn install_debian(folder: &Path) -> Result<()> {
         return Ok(());
     }
     if !found("apt-get") || !found("dpkg") {
-        bail!("there is no Rust for {TARGET} here: run `rustup target add {TARGET}`");
+        bail!("the Rust target {TARGET} is not installed: run `rustup target add {TARGET}`");
     }
     println!("installing: Debian's Rust for {TARGET} into {} (800 MB)", folder.display());
     if folder.exists() {
@@ -267,5 +267,7 @@ fn only(folder: &Path, named: impl Fn(&str) -> bool) -> Result<PathBuf> {
         }
     }
     found.sort();
-    found.pop().with_context(|| format!("{} is not what Debian's packages hold", folder.display()))
+    found.pop().with_context(|| {
+        format!("{} does not match the layout of Debian's packages", folder.display())
+    })
 }

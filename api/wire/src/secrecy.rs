@@ -55,7 +55,7 @@ impl SecretSealer {
             let sealed = self.keys.next(|key, nonce| {
                 key.seal_in_place_append_tag(nonce, Aad::empty(), &mut content.data).ok()
             });
-            sealed.ok_or_else(|| unusable("Content.data", "can't be sealed"))?;
+            sealed.ok_or_else(|| unusable("Content.data", "cannot be encrypted"))?;
         }
         Ok(())
     }

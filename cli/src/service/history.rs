@@ -152,7 +152,7 @@ fn component(old: &ComponentSpec, new: &ComponentSpec) -> Vec<&'static str> {
         ("entrypoint", old.command == new.command),
         ("arguments", old.args == new.args),
         ("environment", old.env == new.env),
-        ("working folder", old.dir == new.dir),
+        ("working directory", old.dir == new.dir),
         ("host name", old.hostname == new.hostname),
         ("task labels", old.labels == new.labels),
         ("mounts", old.mounts == new.mounts),

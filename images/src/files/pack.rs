@@ -96,7 +96,7 @@ fn append(
 fn link_within(root: &Path, link: &Path) -> io::Result<PathBuf> {
     let target = link.canonicalize()?;
     let Ok(from_root) = target.strip_prefix(root) else {
-        let reason = "the link leads out of the directory; remove it or replace it with a copy";
+        let reason = "the link points outside the directory; remove it or replace it with a copy";
         return Err(invalid(reason.to_owned()));
     };
     let to_root: PathBuf = link.iter().skip(root.iter().count() + 1).map(|_| "..").collect();

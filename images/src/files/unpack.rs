@@ -135,7 +135,7 @@ impl<'a> Unpacker<'a> {
             parent.push(name);
             match self.root.symlink_metadata(&parent) {
                 Ok(found) if found.is_dir() => {}
-                Ok(_) => return Err(bad_path(path, "leads through a file or a link")),
+                Ok(_) => return Err(bad_path(path, "passes through a file or a link")),
                 Err(_) => {
                     self.budget.charge(0)?;
                     self.root.create_dir(&parent)?;

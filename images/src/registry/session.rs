@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
                 Err(session.refusal("serve the request", response).await)
             }
             status if status.is_server_error() => {
-                let reason = format!("it answered {status}");
+                let reason = format!("it responded with {status}");
                 Err(ImageError::Unreachable { registry: session.registry, reason })
             }
             status => session.authorize(&response).await.map(|_| (session, status)),
@@ -289,7 +289,10 @@ impl<'a> Session<'a> {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => self.unauthorised(said),
             status => {
                 let said = said.map(|text| format!(": {text}")).unwrap_or_default();
-                self.failed(act, format!("it answered {status}{said}{}", wait.unwrap_or_default()))
+                self.failed(
+                    act,
+                    format!("it responded with {status}{said}{}", wait.unwrap_or_default()),
+                )
             }
         }
     }

@@ -194,5 +194,5 @@ async fn loaded_files_stay_until_their_last_user_is_gone() {
     assert_eq!((test.files("unpacked"), test.files("blobs/sha256")), (0, 0));
 
     std::os::unix::fs::symlink(test.root.path(), source.path().join("out")).unwrap();
-    assert!(packed(source.path()).unwrap_err().contains("leads out of the directory"));
+    assert!(packed(source.path()).unwrap_err().contains("points outside the directory"));
 }

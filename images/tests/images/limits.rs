@@ -27,7 +27,7 @@ async fn unpacking_is_bounded() {
         (many, "more than 100000 files"),
         (endless_name(), "header is larger than 64KiB"),
         (tar(&[(&["a"; 65].join("/"), b"")]), "more than 64 levels"),
-        (tar(&[("up -> ..", b""), ("up/x", b"")]), "leads through a file or a link"),
+        (tar(&[("up -> ..", b""), ("up/x", b"")]), "passes through a file or a link"),
         (tar(&[("app -> ../../images.json", b"")]), "entrypoint `/app` is not in the image"),
     ] {
         let mut repository = Repository::default();

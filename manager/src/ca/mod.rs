@@ -164,7 +164,8 @@ pub(crate) fn issue_to(
 
 /// Fresh random bytes that nobody is to see.
 pub(crate) fn fresh<const N: usize>() -> Result<SecretBytes> {
-    let bytes = random::<N>().map_err(|e| Error::internal(format!("no random numbers: {e}")))?;
+    let bytes =
+        random::<N>().map_err(|e| Error::internal(format!("cannot generate random bytes: {e}")))?;
     Ok(SecretBytes::new(bytes.to_vec()))
 }
 
@@ -200,5 +201,5 @@ fn no_swarm() -> Error {
 }
 
 fn failed(what: &str, error: &rcgen::Error) -> Error {
-    Error::internal(format!("can't {what}: {error}"))
+    Error::internal(format!("cannot {what}: {error}"))
 }

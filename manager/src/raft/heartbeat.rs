@@ -195,7 +195,7 @@ impl Pulse {
             return self.due;
         }
         if self.told != beat {
-            tracing::info!(?beat, "heartbeats follow the slowest link between managers");
+            tracing::info!(?beat, "adjusted the heartbeat interval to the slowest manager link");
             self.told = beat;
         }
         // Silent without a majority: the others must be able to elect a leader that has one.
@@ -272,7 +272,7 @@ impl Pulse {
             _ = tokio::time::timeout(limit, poll) => {}
         }
         if majority(configs, |id| willing.contains(&id)) && group.member.circle.misses_leader() {
-            tracing::info!(id = me, "the leader is missed: standing for election");
+            tracing::info!(id = me, "no heartbeat from the leader; starting an election");
             // It fails only once raft has ended, which shows in its metrics.
             let _ = self.raft.trigger().elect().await;
             self.tries += 1;
@@ -308,7 +308,7 @@ impl Pulse {
             let log = self.log.clone();
             self.asking.spawn(async move {
                 if let Err(error) = log.write_remembered().await {
-                    tracing::warn!(%error, "what is remembered of other managers was not written");
+                    tracing::warn!(%error, "cannot store the other managers' Raft progress");
                 }
             });
         }
@@ -320,10 +320,10 @@ impl Pulse {
         if let Err(fatal) = &self.raft.metrics().borrow().running_state
             && !self.group.stop.is_cancelled()
         {
-            let why = format!("raft ended: {fatal}");
+            let why = format!("raft stopped: {fatal}");
             self.group.member.give_up(
                 skep_api::Error::internal(why)
-                    .hint("the manager's log says why; its disk may be full or damaged"),
+                    .hint("see the manager's log; its disk may be full or damaged"),
             );
         }
     }

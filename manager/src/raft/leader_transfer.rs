@@ -47,21 +47,21 @@ impl Group {
             m.state != ServerState::Leader || has.index() >= m.last_log_index
         };
         let wait = raft.wait(Some(STEP_LIMIT));
-        let leader = wait.metrics(caught_up, "the next leader has the log").await.ok()?;
+        let leader = wait.metrics(caught_up, "the next leader has caught up").await.ok()?;
         let vote = Some(vote_to_pb(&leader.vote));
         let request = pb::CampaignRequest { from: self.member.id, to: heir, vote };
         let mut client = RaftClient::new(self.member.links.to(&addr));
         match tokio::time::timeout(STEP_LIMIT, client.campaign(request)).await {
             Ok(Ok(_)) => {}
             Ok(Err(status)) => {
-                tracing::warn!(addr, error = status.message(), "a manager does not take the lead");
+                tracing::warn!(addr, error = status.message(), "leadership transfer failed");
                 return None;
             }
             Err(_) => return None,
         }
         let follows = |m: &RaftMetrics<u64, BasicNode>| m.state != ServerState::Leader;
         let wait = raft.wait(Some(STEP_LIMIT));
-        wait.metrics(follows, "another one leads").await.map(drop).ok()
+        wait.metrics(follows, "another manager is the leader").await.map(drop).ok()
     }
 
     /// The voter that has the most of the log, of those who answer if any does.

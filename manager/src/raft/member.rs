@@ -64,7 +64,7 @@ impl Member {
         self.trouble.send_if_modified(|trouble| {
             let first = trouble.is_none();
             if first {
-                tracing::error!(%why, "this manager takes no part in the swarm any more");
+                tracing::error!(%why, "this manager no longer participates in the swarm");
                 *trouble = Some(why);
             }
             first

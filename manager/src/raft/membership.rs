@@ -77,7 +77,7 @@ impl Group {
                 true => Err(Error::from(ProposeError::HandedOver)),
                 false => Err(Error::new(
                     ErrorKind::FailedPrecondition,
-                    "attempting to remove the last manager of the swarm, or one that nobody can follow",
+                    "attempting to remove the last manager of the swarm, or one with no successor",
                 )),
             };
         }
@@ -118,7 +118,7 @@ impl Group {
         let why = match tokio::time::timeout(DIAL_BACK_LIMIT, client.ping(request)).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(status)) => status.message().to_owned(),
-            Err(_) => format!("no answer within {} s", DIAL_BACK_LIMIT.as_secs()),
+            Err(_) => format!("no response within {} s", DIAL_BACK_LIMIT.as_secs()),
         };
         self.member.links.forget(addr);
         Err(Error::new(
@@ -130,8 +130,8 @@ impl Group {
         )
         .hint(
             "managers must reach each other on the swarm's port (2377/tcp): open it on the new \
-             node, which goes on trying; or leave (`skep swarm leave --force`), and join with the \
-             address that others reach it at (--advertise-addr)",
+             node, which keeps retrying; or leave (`skep swarm leave --force`), and join with the \
+             address at which it is reachable (--advertise-addr)",
         ))
     }
 
@@ -165,13 +165,13 @@ impl Group {
         };
         let wait = raft.wait(Some(CATCH_UP_LIMIT));
         let caught_up = tokio::select! {
-            waited = wait.metrics(has_log, "the learner has the log") => waited.is_ok(),
+            waited = wait.metrics(has_log, "the learner has caught up") => waited.is_ok(),
             () = self.silence(id) => false,
         };
         if !caught_up {
             return Err(Error::new(
                 ErrorKind::Unavailable,
-                "the new manager did not get the swarm's state in time",
+                "the new manager did not receive the swarm's state in time",
             )
             .hint("it was stopped, or its link to the other managers is too slow: try again"));
         }
@@ -222,7 +222,7 @@ impl Group {
             return;
         }
         if let Err(error) = self.change(raft, ChangeMembers::RemoveNodes(learners)).await {
-            tracing::warn!(%error, "managers that did not join were not taken out");
+            tracing::warn!(%error, "cannot remove managers that failed to join");
         }
     }
 
@@ -238,7 +238,7 @@ impl Group {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(e)))) => {
                 Err(Error::new(ErrorKind::Unavailable, format!("raft: {e}"))
-                    .hint("another change of the managers is under way: try again"))
+                    .hint("another manager membership change is in progress: try again"))
             }
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) | Err(_) => {
                 Err(ProposeError::Unknown.into())
@@ -264,7 +264,7 @@ impl Group {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(Error::internal(format!("node {id} is written too often to be written")))
+        Err(Error::internal(format!("cannot update node {id}: too many concurrent writes")))
     }
 
     async fn leave(&self, node: Id<Node>) -> Result<()> {
@@ -283,8 +283,8 @@ fn no_quorum_left(left: usize, there: usize) -> Error {
         "can't remove member from the raft: this would result in a loss of quorum",
     )
     .hint(format!(
-        "of the {left} managers that would be left, {there} answer: bring more of them back first, \
-         or take out those that are lost"
+        "only {there} of the {left} remaining managers can be reached: bring the others back, \
+         or demote those that are lost first"
     ))
 }
 
@@ -293,14 +293,16 @@ async fn to_the_end<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let done = tokio::spawn(work).await;
-    done.unwrap_or_else(|_| Err(Error::internal("the change of the managers broke off")))
+    done.unwrap_or_else(|_| Err(Error::internal("the membership change was interrupted")))
 }
 
 /// The manager's node that asks.
 fn manager<T>(request: &Request<T>) -> std::result::Result<Id<Node>, Status> {
     match request.extensions().get::<Caller>() {
         Some(Caller::Node(peer)) if peer.role == NodeRole::Manager => Ok(peer.node),
-        _ => Err(Status::permission_denied("Permission denied: only managers may ask this")),
+        _ => {
+            Err(Status::permission_denied("Permission denied: only managers may send this request"))
+        }
     }
 }
 

@@ -58,13 +58,13 @@ pub(super) struct Peer {
 #[derive(Debug, thiserror::Error)]
 enum NoAnswer {
     /// It took too long.
-    #[error("manager {0} did not answer within {1:?}")]
+    #[error("manager {0} did not respond within {1:?}")]
     Slow(String, Duration),
     /// It said no, or could not be reached.
     #[error("manager {0}: {1}")]
     Refused(String, String),
     /// It said something else.
-    #[error("manager {0} answered what can't be read: {1}")]
+    #[error("manager {0} sent an invalid response: {1}")]
     Garbled(String, String),
 }
 
@@ -232,7 +232,7 @@ impl Peer {
                     (at, backoff) = (next.min(bytes.len()), self.backoff());
                 }
                 Err(error) => {
-                    tracing::debug!(%error, at, "a part of a snapshot did not arrive");
+                    tracing::debug!(%error, at, "a snapshot chunk was not delivered");
                     tokio::time::sleep(backoff.next().unwrap_or_default()).await;
                 }
             }

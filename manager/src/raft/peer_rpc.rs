@@ -40,11 +40,11 @@ pub(super) enum Heard {
 fn restored() -> Error {
     Error::new(
         ErrorKind::FailedPrecondition,
-        "this manager's data is older than what the other managers have seen of it: \
+        "this manager's data is older than the other managers' record of it: \
          its disk was restored from a backup or a copy",
     )
     .hint(
-        "it could undo what was acknowledged, so it takes no part any more: run `skep swarm leave \
+        "it no longer participates, because it could undo committed writes: run `skep swarm leave \
          --force` here, then `skep swarm join` again",
     )
 }
@@ -52,7 +52,7 @@ fn restored() -> Error {
 /// The group took this manager out.
 pub(super) fn removed() -> Error {
     Error::new(ErrorKind::FailedPrecondition, REMOVED).hint(
-        "this manager was demoted or removed while it was away: run `skep swarm leave --force` \
+        "this manager was demoted or removed while it was offline: run `skep swarm leave --force` \
          here, then `skep swarm join` again",
     )
 }
@@ -84,7 +84,7 @@ impl Group {
                 return Heard::Silence;
             }
             Ok(Err(status)) => {
-                tracing::debug!(id, addr, error = status.message(), "no answer");
+                tracing::debug!(id, addr, error = status.message(), "no response");
                 member.circle.missed(id);
                 return Heard::Silence;
             }
@@ -102,7 +102,7 @@ impl Group {
             member.addresses.set(other.id, &other.addr);
         }
         if let Err(error) = self.learn(id, answer.own, answer.yours) {
-            tracing::warn!(id, addr, %error, "an answer can't be read");
+            tracing::warn!(id, addr, %error, "cannot decode a response");
         }
         Heard::Answer { willing: answer.willing }
     }

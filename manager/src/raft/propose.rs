@@ -37,7 +37,7 @@ pub(crate) enum ProposeError {
         bytes: usize,
     },
     /// Not all managers could read it.
-    #[error("this needs feature level {needed}, and the swarm has {has}")]
+    #[error("this change requires feature level {needed}, but the swarm has {has}")]
     Level {
         /// What a manager must know to read it.
         needed: u32,
@@ -52,7 +52,7 @@ pub(crate) enum ProposeError {
     HandedOver,
     /// Nobody knows whether it was made.
     #[error(
-        "no majority of the managers answered in time: nobody knows whether the change was made"
+        "no majority of the managers responded in time: the change may or may not have been applied"
     )]
     Unknown,
     /// The disk is too full to write it and still go on after that.
@@ -64,7 +64,7 @@ pub(crate) enum ProposeError {
         needed: u64,
     },
     /// The manager stops, or its disk failed.
-    #[error("the manager can't write: {0}")]
+    #[error("the manager cannot write: {0}")]
     Stopped(String),
 }
 
@@ -75,18 +75,18 @@ impl From<ProposeError> for Error {
             ProposeError::Refused(reason) => refused(&reason),
             ProposeError::TooLarge { .. } => Self::invalid(message),
             ProposeError::Level { .. } => Self::new(ErrorKind::FailedPrecondition, message).hint(
-                "the level rises by itself once all managers run the new version: `skep node ls` \
-                 shows theirs",
+                "the level rises automatically once all managers run the new version: `skep node ls` \
+                 shows their versions",
             ),
             ProposeError::NoLeader => no_leader(),
             ProposeError::NoSpace { .. } => Self::new(ErrorKind::Unavailable, message)
-                .hint("nothing was changed; make room, for example with `skep image rm` or `skep volume rm`"),
+                .hint("nothing was changed; free space with `skep image rm` or `skep volume rm`"),
             ProposeError::HandedOver => Self::new(ErrorKind::Unavailable, message)
-                .hint("nothing was changed: ask again"),
+                .hint("nothing was changed: try again"),
             ProposeError::Unknown => Self::new(ErrorKind::Unavailable, message)
-                .hint("look whether it was made before you ask again"),
+                .hint("check whether it was applied before you retry"),
             ProposeError::Stopped(_) => Self::new(ErrorKind::Unavailable, message)
-                .hint("the manager's log says why; its disk may be full or damaged"),
+                .hint("see the manager's log; its disk may be full or damaged"),
         }
     }
 }
@@ -107,9 +107,9 @@ const NO_LEADER: &str = "The swarm does not have a leader. It's possible that to
 /// What a user is told while no manager can decide anything.
 pub(crate) fn no_leader() -> Error {
     Error::new(ErrorKind::Unavailable, NO_LEADER).hint(
-        "running tasks go on; `skep node ls` on a manager shows who is missing: start those managers \
-         again, or, if more than half are lost for good, run `skep swarm init --force-new-cluster` on \
-         one that is left",
+        "tasks keep running; `skep node ls` on a manager shows which managers are down: restart \
+         them, or, if more than half are permanently lost, run `skep swarm init --force-new-cluster` \
+         on a remaining manager",
     )
 }
 
@@ -303,7 +303,7 @@ fn check_level(changes: &[Change], has: u32) -> Result<(), ProposeError> {
 fn refused(reason: &ApplyError) -> Error {
     match reason {
         ApplyError::Stale { .. } => Error::new(ErrorKind::OutOfSequence, "update out of sequence")
-            .hint("it was changed meanwhile: read it again, then update"),
+            .hint("it was modified concurrently: read it again, then update"),
         ApplyError::NameTaken { .. } | ApplyError::IdTaken { .. } => Error::new(
             ErrorKind::AlreadyExists,
             format!("name conflicts with an existing object: {reason}"),
@@ -392,7 +392,7 @@ mod tests {
         let changes = [config(1), Change::Level(9)];
         assert!(check_level(&changes, 1).is_ok(), "a raise is no use of the level");
         let refused = check_level(&changes, 0).map_err(Error::from).expect_err("refused");
-        assert_eq!(refused.message, "this needs feature level 1, and the swarm has 0");
+        assert_eq!(refused.message, "this change requires feature level 1, but the swarm has 0");
     }
 
     #[test]

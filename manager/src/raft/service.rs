@@ -38,10 +38,14 @@ impl Group {
     /// Whether the caller may speak as that member, and means this one.
     fn check(&self, caller: Option<Caller>, from: u64, to: u64) -> Result<(), Status> {
         let Some(Caller::Node(peer)) = caller else {
-            return Err(Status::permission_denied("Permission denied: only managers may ask this"));
+            return Err(Status::permission_denied(
+                "Permission denied: only managers may send this request",
+            ));
         };
         if peer.role != NodeRole::Manager {
-            return Err(Status::permission_denied("Permission denied: only managers may ask this"));
+            return Err(Status::permission_denied(
+                "Permission denied: only managers may send this request",
+            ));
         }
         if to != self.member.id {
             let me = self.member.id;
@@ -78,7 +82,7 @@ impl Group {
         if vote.committed && vote.leader_id.node_id == from {
             Ok(vote)
         } else {
-            Err(Status::invalid_argument("raft: the sender does not lead"))
+            Err(Status::invalid_argument("raft: the sender is not the leader"))
         }
     }
 
@@ -131,7 +135,9 @@ impl Group {
             return Err(Status::permission_denied(REMOVED));
         }
         if vote.committed || vote.leader_id.node_id != request.from {
-            return Err(Status::invalid_argument("raft: a candidate asks for itself"));
+            return Err(Status::invalid_argument(
+                "raft: a pre-vote must name its sender as candidate",
+            ));
         }
         let own = self.member.progress();
         let leads = self.standing().leads.is_some();
@@ -204,7 +210,7 @@ impl Group {
         let raft = self.taking_part()?;
         let vote = Self::leaders(request.from, request.vote)?;
         if self.member.progress().vote != vote {
-            return Err(Status::failed_precondition("raft: only its leader may ask this"));
+            return Err(Status::failed_precondition("raft: only the leader may start a transfer"));
         }
         self.check_room(0).map_err(|error| Status::resource_exhausted(error.to_string()))?;
         self.member.hand_over();

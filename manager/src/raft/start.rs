@@ -186,12 +186,12 @@ impl Group {
             m.state == ServerState::Leader && applied == m.last_log_index
         };
         let wait = raft.wait(Some(START_TIMEOUT));
-        wait.metrics(led, "lead, with all of the log applied").await.map_err(|e| failed(&e))?;
+        wait.metrics(led, "become leader and apply the whole log").await.map_err(|e| failed(&e))?;
         let mut standing = self.watch_standing();
         let leads = standing.wait_for(|standing| standing.leads.is_some());
         match tokio::time::timeout(START_TIMEOUT, leads).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(failed(&"it does not lead")),
+            _ => Err(failed(&"this manager did not become the leader")),
         }
     }
 }

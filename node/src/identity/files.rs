@@ -71,7 +71,7 @@ impl Files {
     pub(super) fn load(&self, seals: &[NodeSeal]) -> Result<Option<Stored>> {
         let Some(node) = self.read(NODE, NODE_HEADER)? else { return Ok(None) };
         let roots =
-            self.read(ROOTS, ROOTS_HEADER)?.ok_or_else(|| self.damaged(ROOTS, &"it is gone"))?;
+            self.read(ROOTS, ROOTS_HEADER)?.ok_or_else(|| self.damaged(ROOTS, &"it is missing"))?;
         let blocks = |name, text: &str| pem::parse_many(text).map_err(|e| self.damaged(name, &e));
         let roots = blocks(ROOTS, &roots)?.into_iter().map(Pem::into_contents).collect();
         let (mut chain, mut key, mut seal) = (Vec::new(), None, None);

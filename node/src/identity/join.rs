@@ -102,7 +102,7 @@ pub(crate) async fn request_certificate(
     let answer = tokio::time::timeout(ISSUE_TIMEOUT, CaClient::new(channel).issue(request)).await;
     let answer = answer.map_err(|_| {
         let seconds = ISSUE_TIMEOUT.as_secs();
-        let message = format!("the manager at {addr} gave no certificate within {seconds} s");
+        let message = format!("the manager at {addr} issued no certificate within {seconds} s");
         Error::new(ErrorKind::Unavailable, message)
             .hint("check that the swarm has a leader: `skep node ls` on a manager")
     })?;
@@ -190,6 +190,6 @@ fn not_a_manager(addr: &str, why: &dyn std::fmt::Display) -> Error {
     Error::new(ErrorKind::Unavailable, format!("the server at {addr} is not a manager: {why}"))
         .hint(format!(
             "give a manager's swarm address, as `skep swarm join-token` prints it; managers listen \
-             on 2377/tcp unless told otherwise, this was {port}"
+             on 2377/tcp by default, and this address has port {port}"
         ))
 }

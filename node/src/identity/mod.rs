@@ -213,7 +213,7 @@ impl Identity {
         let mut client = CaClient::new(manager);
         let answer = tokio::time::timeout(renewal::ISSUE_TIMEOUT, client.issue(request));
         let answer = answer.await.map_err(|_| {
-            Error::new(ErrorKind::Unavailable, "no manager answered the request for a certificate")
+            Error::new(ErrorKind::Unavailable, "no manager responded to the certificate request")
         })?;
         self.replace(key, answer.map_err(|status| from_status(&status))?.into_inner())
     }

@@ -113,7 +113,7 @@ pub(super) fn why_now(
             return Some("the root certificates changed");
         }
     }
-    (now >= renewal_at(current.validity, point)).then_some("it runs out")
+    (now >= renewal_at(current.validity, point)).then_some("it expires soon")
 }
 
 /// When a certificate is renewed: between 50 and 80 % of its life (semantics part 9), at a `point`

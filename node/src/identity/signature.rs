@@ -30,7 +30,7 @@ impl Credentials {
         use super::certificate::public_key_of;
         use super::{der, tls};
 
-        let signer = proof.chain.first().ok_or_else(|| Error::invalid("nobody signed it"))?;
+        let signer = proof.chain.first().ok_or_else(|| Error::invalid("it is not signed"))?;
         let trusted = tls::Trusted::new(&der(&self.roots), Some(self.peer.cluster))?;
         trusted.check_manager(&der(&proof.chain))?;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public_key_of(signer)?)

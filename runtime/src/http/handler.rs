@@ -230,7 +230,7 @@ impl Handler {
         let has_host = request.uri().authority().is_some()
             || request.headers().get(http::header::HOST).is_some_and(|host| host.to_str().is_ok());
         if !has_host {
-            return Ok(plain(StatusCode::BAD_REQUEST, "the request names no host\n"));
+            return Ok(plain(StatusCode::BAD_REQUEST, "the request has no host\n"));
         }
         self.served.fetch_add(1, Ordering::Relaxed);
         let answer = contain_async(pin!(self.dispatch(request, peer, admission))).await;
@@ -339,8 +339,8 @@ impl Handler {
             other => {
                 job.aborter().abort();
                 self.fail(&match other {
-                    Ok(Err(error)) => format!("the handler answered with an error: {error}"),
-                    _ => "the handler returned without an answer".to_owned(),
+                    Ok(Err(error)) => format!("the handler returned an error: {error}"),
+                    _ => "the handler returned without a response".to_owned(),
                 });
                 return None;
             }

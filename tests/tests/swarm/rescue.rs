@@ -124,7 +124,7 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     for length in [500, whole.len() - 1] {
         fs::write(&cut, &whole[..length])?;
         let refused = restore(&swarm, "new", &cut.to_string_lossy(), &key)?.refused()?;
-        ensure!(refused.contains("the backup is damaged or cut off"), "{refused}");
+        ensure!(refused.contains("the backup is damaged or truncated"), "{refused}");
     }
     restore(&swarm, "new", &file, &key)?.ok()?;
     is_the_swarm_of_before(&swarm, "new", &before)?;

@@ -90,7 +90,7 @@ async fn hear(mut heard: Heard) -> io::Result<Response<HttpBody>> {
 }
 
 fn lost(error: &io::Error, request: Option<Box<Request<HttpBody>>>) -> Silence {
-    tracing::debug!(%error, "a task of another node did not answer");
+    tracing::debug!(%error, "a task on another node did not respond");
     Silence::Lost(request)
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn answer(
         }
         Err(Silence::Busy(_)) => plain(StatusCode::SERVICE_UNAVAILABLE, TOO_MANY),
         Err(Silence::Refused(_) | Silence::Lost(_)) => {
-            return Err(io::Error::other("the task gave no answer"));
+            return Err(io::Error::other("the task sent no response"));
         }
     };
     head::put_response(&answer, &mut out);

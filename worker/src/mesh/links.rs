@@ -212,8 +212,8 @@ impl Links {
                 drop(permit);
                 match met {
                     Ok(Ok(link)) => tracing::debug!(node = %link.node, %peer, "a node connected"),
-                    Ok(Err(error)) => tracing::debug!(%peer, %error, "not let into the mesh"),
-                    Err(_) => tracing::debug!(%peer, "no handshake in time"),
+                    Ok(Err(error)) => tracing::debug!(%peer, %error, "rejected a mesh connection"),
+                    Err(_) => tracing::debug!(%peer, "the mesh handshake timed out"),
                 }
             });
         }
@@ -256,7 +256,7 @@ impl Links {
             return Ok(link);
         } else {
             self.0.rest(node);
-            tracing::warn!(%node, %addr, %error, "no link to a node, its tasks can't be reached");
+            tracing::warn!(%node, %addr, %error, "no link to a node; its tasks are unreachable");
         }
         Err(NetworkError::Unreachable)
     }
@@ -339,10 +339,10 @@ impl Links {
             }
             Asked::Packets => {
                 let ended = tcp_fallback::receive(stream, |packet| self.0.take(node, packet)).await;
-                return tracing::debug!(%node, ?ended, "a connection for datagrams ended");
+                return tracing::debug!(%node, ?ended, "a datagram connection closed");
             }
             Asked::Manager(manager) => {
-                tracing::debug!(%node, %manager, "another node says where a manager is");
+                tracing::debug!(%node, %manager, "another node reported a manager's address");
                 (self.0.hear_of)(manager);
                 // The caller may be gone.
                 let _ = stream.write_u8(TAKEN).await;
@@ -354,12 +354,12 @@ impl Links {
         match fabric.take_call(node, &call).await {
             Ok(taken) if purpose != Purpose::Connection => {
                 if let Err(error) = exchange::answer(taken, purpose, stream).await {
-                    tracing::debug!(%node, %error, "a request of another node was not answered");
+                    tracing::debug!(%node, %error, "a request from another node got no response");
                 }
             }
             Ok(taken) => {
                 if stream.write_u8(TAKEN).await.is_err() || stream.flush().await.is_err() {
-                    tracing::debug!(%node, "the caller is gone");
+                    tracing::debug!(%node, "the caller disconnected");
                 }
                 // The task has it to do until it is over.
                 let _turn = match taken {
@@ -484,7 +484,7 @@ impl Inner {
         let leaf = shown.as_ref().and_then(|chain| chain.first());
         let node = leaf.and_then(|leaf| self.passport.node_of(leaf));
         node.filter(|node| *node != self.node).ok_or_else(|| {
-            io::Error::other("its certificate is none of another node of this swarm")
+            io::Error::other("its certificate does not belong to another node of this swarm")
         })
     }
 
@@ -537,7 +537,7 @@ impl Inner {
         other.denied += 1;
         // Whoever tries once tries again: the log has the first.
         if other.denied == 1 {
-            tracing::warn!(%node, ?call, "a node called where its tasks may not");
+            tracing::warn!(%node, ?call, "denied a call that the node's tasks are not allowed to make");
         }
     }
 

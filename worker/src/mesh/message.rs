@@ -107,7 +107,7 @@ pub(super) async fn read_asked(from: &mut (impl AsyncRead + Unpin)) -> io::Resul
         return Ok(Asked::Packets);
     }
     if len > CALL_BYTES_MAX {
-        return Err(odd(format!("a call has {CALL_BYTES_MAX} bytes at most, got {len}")));
+        return Err(odd(format!("a call must be at most {CALL_BYTES_MAX} bytes, got {len}")));
     }
     let mut bytes = vec![0; len];
     from.read_exact(&mut bytes).await?;
@@ -147,7 +147,7 @@ pub(super) fn packet_bytes(packet: &Packet) -> Bytes {
 /// Reads a datagram.
 pub(super) fn read_packet(bytes: &[u8]) -> io::Result<Packet> {
     let packet = pb::MeshPacket::decode(bytes).map_err(odd)?;
-    let to = match packet.to.ok_or_else(|| odd("a datagram for nobody"))? {
+    let to = match packet.to.ok_or_else(|| odd("the datagram has no destination"))? {
         pb::mesh_packet::To::Task(call) => To::Task(call.try_into()?),
         pb::mesh_packet::To::Client(answer) => To::Client {
             task: read_id(&answer.task)?,
@@ -183,7 +183,7 @@ impl TryFrom<pb::MeshCall> for Call {
 
     fn try_from(call: pb::MeshCall) -> io::Result<Self> {
         use pb::mesh_call::Origin as Wire;
-        let origin = match call.origin.ok_or_else(|| odd("a call of nobody"))? {
+        let origin = match call.origin.ok_or_else(|| odd("the call has no origin"))? {
             Wire::FromTask(from) => Origin::Task {
                 task: read_id(&from.task)?,
                 network: read_id(&from.network)?,
@@ -204,7 +204,7 @@ fn id_bytes<T>(id: Id<T>) -> Vec<u8> {
 }
 
 fn read_id<T>(bytes: &[u8]) -> io::Result<Id<T>> {
-    let bytes = bytes.try_into().map_err(|_| odd("an id has 16 bytes"))?;
+    let bytes = bytes.try_into().map_err(|_| odd("an ID must be 16 bytes"))?;
     Ok(Id::from_u128(u128::from_be_bytes(bytes)))
 }
 

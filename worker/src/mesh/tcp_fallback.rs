@@ -70,7 +70,7 @@ pub(super) fn listen(at: SocketAddr) -> Option<TcpListener> {
         TcpListener::from_std(listener)
     });
     let failed = |error: &io::Error| {
-        tracing::info!(%at, %error, "where UDP is blocked, other nodes can't reach the tasks here");
+        tracing::info!(%at, %error, "cannot listen on TCP; local tasks are reachable only over UDP");
     };
     listener.inspect_err(failed).ok()
 }
@@ -97,7 +97,8 @@ pub(super) async fn accept(
     let io = TlsAcceptor::from(passport.server()).accept(Socket::new(socket)).await?;
     let shown = io.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let node = shown.and_then(|leaf| passport.node_of(leaf));
-    let node = node.ok_or_else(|| io::Error::other("its certificate is none of this swarm"))?;
+    let node =
+        node.ok_or_else(|| io::Error::other("its certificate does not belong to this swarm"))?;
     Ok((node, io.into()))
 }
 
@@ -191,7 +192,7 @@ pub(super) async fn receive(
     loop {
         let len = from.read_u32().await? as usize;
         if len > PACKET_BYTES_MAX {
-            return Err(io::Error::other(format!("a datagram of {len} bytes")));
+            return Err(io::Error::other(format!("datagram is too large: {len} bytes")));
         }
         packet.resize(len, 0);
         from.read_exact(&mut packet).await?;

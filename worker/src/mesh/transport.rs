@@ -46,7 +46,7 @@ const _: () = assert!(STREAM_WINDOW as usize >= PIPE_BUFFER_MAX, "a full write g
 pub(super) fn open(config: &MeshConfig) -> io::Result<Endpoint> {
     let bind = |port| UdpSocket::bind(SocketAddr::new(config.addr, port));
     let socket = bind(config.port).or_else(|error| {
-        tracing::info!(port = config.port, %error, "the mesh takes another port");
+        tracing::info!(port = config.port, %error, "cannot bind the mesh port; using a random port");
         bind(0)
     })?;
     let server = server(&*config.passport)?;

@@ -179,7 +179,7 @@ impl Keep {
             cipher.decrypt_inout_detached(&nonce, name.as_bytes(), buffer, &tag).ok()?;
             Some(clear)
         };
-        let damaged = || io::Error::other("it is damaged, or sealed with another key");
+        let damaged = || io::Error::other("it is damaged, or encrypted with another key");
         opened().map(Some).ok_or_else(damaged)
     }
 

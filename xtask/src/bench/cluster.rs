@@ -38,7 +38,7 @@ pub(crate) fn run(runs: usize) -> Result<()> {
     let leader = times(runs, "leader", |name| lose_leader(&mut swarm, name))?;
     let rows = [
         ("worker killed to tasks RUNNING elsewhere", &killed, "4 s", "18 s"),
-        ("worker cut off to tasks RUNNING elsewhere", &cut_off, "5 s", ""),
+        ("worker partitioned to tasks RUNNING elsewhere", &cut_off, "5 s", ""),
         ("leader killed to first write accepted", &leader, "1.5 s", "14.6 s"),
     ];
     for (what, times, goal, docker) in rows {

@@ -52,7 +52,7 @@ pub(crate) fn run() -> Result<()> {
         rows.push(row(order, median(&times), goal, docker));
         rows.push(row("  worst", worst(&times), "", ""));
     }
-    println!("keeping {IDLE} connections open that ask nothing more");
+    println!("keeping {IDLE} idle connections open");
     rows.push(Row {
         what: "idle connection, memory",
         measured: format!("{:.1} KB", idle_kb(&daemon)?),

@@ -115,7 +115,7 @@ impl ContainerSpec {
                 let shown: String = name.chars().take(64).collect();
                 Err(Failure::invalid(format!(
                     "CapabilityAdd: a component can't have `{shown}`: it can do what its spec grants, \
-                     which are networks, folders, secrets and configs"
+                     which are networks, directories, secrets and configs"
                 )))
             }
         }

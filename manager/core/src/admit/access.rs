@@ -30,7 +30,7 @@ pub fn admit_create_access(
     }
     if view.access_of(spec.proof).is_some() {
         return Err(Error::new(ErrorKind::AlreadyExists, "the token or certificate is in use")
-            .hint("make another one"));
+            .hint("create another one"));
     }
     if view.accesses().any(|access| access.spec.name.eq_ignore_ascii_case(&spec.name)) {
         let message = format!("access {} already exists", spec.name);

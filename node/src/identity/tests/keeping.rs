@@ -111,7 +111,7 @@ async fn there_are_reasons_to_renew_and_telling_twice_is_none() {
     let (now, half) = (node.now(), renewal::renewal_at(node.current().validity, 0));
     let why = |told: Option<Told>, now| renewal::why_now(&node.current(), told.as_ref(), now, 0);
     assert_eq!(why(None, now), None, "no manager was heard");
-    assert_eq!(why(None, half), Some("it runs out"));
+    assert_eq!(why(None, half), Some("it expires soon"));
     assert_eq!(why(told(&swarm, NodeRole::Worker, false), now), None);
     let promoted = told(&swarm, NodeRole::Manager, false);
     assert_eq!(why(promoted, now), Some("the node's role changed"));

@@ -21,7 +21,7 @@ async fn what_a_manager_signed_is_believed_and_nobody_elses() {
         let stolen = pb::CodeProof { chain: proof.chain.clone(), ..theirs };
         assert_eq!(refused(b"made", &stolen), "the signature does not match");
     }
-    assert_eq!(refused(b"made", &pb::CodeProof::default()), "nobody signed it");
+    assert_eq!(refused(b"made", &pb::CodeProof::default()), "it is not signed");
     swarm.manager.shutdown().await;
     other.manager.shutdown().await;
 }

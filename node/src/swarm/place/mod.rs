@@ -181,6 +181,6 @@ fn can_bind(ip: IpAddr) -> bool {
 fn random_id() -> Result<Id<Node>> {
     let mut seed = [0; 16];
     getrandom::fill(&mut seed)
-        .map_err(|error| Error::internal(format!("no random numbers: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot generate random bytes: {error}")))?;
     Ok(Id::from_u128(u128::from_le_bytes(seed)))
 }

@@ -54,7 +54,7 @@ impl ConfinedVisit {
         let tracer = self.task.launch.tracer.as_ref();
         let traced =
             tracer.and_then(|it| it.begun(&head.method, head.uri.path(), &mut head.headers));
-        let lost = || plain(StatusCode::BAD_GATEWAY, "the task was lost before it answered\n");
+        let lost = || plain(StatusCode::BAD_GATEWAY, "the task was lost before it responded\n");
         let response =
             self.exchange(Request::from_parts(head, body), peer).await.unwrap_or_else(lost);
         if let Some(traced) = traced {

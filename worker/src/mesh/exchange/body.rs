@@ -104,7 +104,7 @@ impl Heard {
         self.fill(4).await?;
         let length = self.buffer.get_u32() as usize;
         if length > HEAD_BYTES_MAX {
-            return Err(io::Error::other(format!("a head of {length} bytes")));
+            return Err(io::Error::other(format!("header is too large: {length} bytes")));
         }
         self.fill(length).await?;
         let head = MeshHead::decode(self.buffer.split_to(length))?;

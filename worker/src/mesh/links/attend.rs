@@ -64,7 +64,7 @@ impl Links {
                 _ = idle_checks.tick() => if !link.was_used() { link.close(Closed::Idle) },
             }
         };
-        tracing::debug!(node = %link.node, %error, in_use = link.is_held(), "a link ended");
+        tracing::debug!(node = %link.node, %error, in_use = link.is_held(), "a link closed");
         if let ConnectionError::TimedOut = error {
             // Callers try other nodes first.
             self.0.rest(link.node);

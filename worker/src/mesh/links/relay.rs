@@ -112,7 +112,7 @@ impl Links {
         let invitations = client.listen(pb::RelayListenRequest {}).await?.into_inner();
         let accept = |invitation| async move {
             if let Err(error) = self.accept_invitation(invitation).await {
-                tracing::debug!(%error, "an invitation led to no link");
+                tracing::debug!(%error, "cannot open a link after a relay invitation");
             }
             Ok(())
         };
