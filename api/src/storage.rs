@@ -20,6 +20,9 @@ pub struct StorageGrant {
     pub tenant: Option<TenantStorage>,
 }
 
+/// Volumes outlive their services, so a tenant may keep more than its quota lets it mount.
+const KEPT_PER_MOUNTED_VOLUME: u64 = 10;
+
 /// A tenant as the owner of data on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,6 +34,8 @@ pub struct TenantStorage {
     pub name: String,
     /// Its disk quota; `u64::MAX` if it has none.
     pub disk_bytes: u64,
+    /// How many named volumes it may keep on one node, mounted or not.
+    pub volumes_kept_max: Option<u64>,
     /// The registries that it may use. If empty, those in the daemon's configuration.
     pub registries: Vec<String>,
 }
@@ -42,6 +47,8 @@ impl Tenant {
             id: self.id.clone(),
             name: self.name.clone(),
             disk_bytes: self.quotas.limit(Quota::Disk).unwrap_or(u64::MAX),
+            volumes_kept_max: (self.quotas.limit(Quota::Volumes))
+                .map(|mounted| mounted.saturating_mul(KEPT_PER_MOUNTED_VOLUME)),
             registries: self.policy.registries.clone(),
         }
     }
@@ -58,9 +65,7 @@ pub struct Tombstones(pub Vec<Tombstone>);
 pub struct Tombstone {
     /// The tenant's id.
     pub tenant: String,
-    /// The stacks that it owned at its removal.
-    pub stacks: Vec<String>,
-    /// The stores of those stacks.
+    /// The stores of its stacks.
     pub stores: Vec<Id<StoreRecord>>,
     /// The time of its removal, in seconds since 1970.
     pub removed_secs: u64,
@@ -83,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_of_tombstones_is_stable() {
-        let stored = r#"[{"tenant":"t1","stacks":["shop"],"stores":[],"removed_secs":7}]"#;
+        let stored = r#"[{"tenant":"t1","stores":[],"removed_secs":7}]"#;
         let parsed: Tombstones = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&parsed).unwrap(), stored);
     }

@@ -289,6 +289,9 @@ pub(crate) struct Daemon {
     /// Disk space that tasks cannot use: a size, or a percentage with a 256 MB minimum (default 5%)
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub(crate) disk_reserve: Option<String>,
+    /// Check the flags and the configuration file, then exit
+    #[arg(long)]
+    pub(crate) validate: bool,
     /// Exit successfully: tells a restarting daemon that this binary adopts its sockets
     #[arg(long, hide = true)]
     pub(crate) check_socket_handover: bool,

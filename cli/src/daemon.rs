@@ -80,7 +80,12 @@ pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
     // openraft tells of a member that can't be reached fifty times a second: the manager tells it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
     let options = node_options(&args, &file)?;
+    let validates = args.validate;
     let config = node_config(connect, args, file)?;
+    if validates {
+        options.validate().map_err(node_error)?;
+        return out::line("configuration OK");
+    }
     run_until(config, options, skep_node::stop_signal)
 }
 
@@ -99,11 +104,7 @@ pub(crate) fn run_until<F: Future<Output = ()>>(
         .thread_name("skep")
         .build()?;
     let ending = runtime.block_on(async {
-        skep_node::run_with(config, options, stop()?).await.map_err(|error| CliError {
-            message: error.message,
-            hint: error.hint,
-            code: 1,
-        })
+        skep_node::run_with(config, options, stop()?).await.map_err(node_error)
     })?;
     match ending {
         Ending::Stopped => Ok(()),
@@ -112,6 +113,10 @@ pub(crate) fn run_until<F: Future<Output = ()>>(
             Err(CliError::new(format!("cannot restart the daemon: {error}")))
         }
     }
+}
+
+fn node_error(error: skep_api::Error) -> CliError {
+    CliError { message: error.message, hint: error.hint, code: 1 }
 }
 
 /// Has the daemon start anew, and waits until it is back.
@@ -165,7 +170,9 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
 
 fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<NodeConfig> {
     let hosts = if connect.hosts.is_empty() { &file.host } else { &connect.hosts };
-    let listen = api_sockets(hosts)?;
+    // Only the daemon itself has the activated sockets.
+    let hosts = hosts.iter().filter(|host| !(args.validate && *host == "fd://"));
+    let listen = api_sockets(&Vec::from_iter(hosts.cloned()))?;
     let log_max = size("--log-max", args.log_max.or(file.log_max))?;
     let task_memory = args.default_task_memory.or(file.default_task_memory);
     let task_memory = size("--default-task-memory", task_memory)?;

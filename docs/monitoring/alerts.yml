@@ -93,5 +93,5 @@ groups:
         for: 1h
         labels: { severity: critical }
         annotations:
-          summary: The certificate of {{ $labels.instance }} runs out within a week
-          description: It renews by itself once the node reaches a manager. After that day it must join anew.
+          summary: The certificate of {{ $labels.instance }} expires within a week
+          description: It is renewed when the node reaches a manager. After it expires, use `skep node readmit`.

@@ -166,6 +166,27 @@ impl Blobs {
         blocking(open).await.map_err(failed)
     }
 
+    /// Keeps a finished layer with the partial downloads, because a sweep removes the blobs of an
+    /// unfinished image. If this fails, the layer is only downloaded again.
+    pub(crate) async fn retain(&self, digest: &Digest) {
+        let _ = tokio::fs::create_dir_all(&self.incoming).await;
+        let _ = tokio::fs::hard_link(self.path(digest), self.retained(digest)).await;
+    }
+
+    /// Brings back a layer from [`Self::retain`], if there is one. The caller must verify it.
+    pub(crate) async fn restore(&self, digest: &Digest) {
+        let _ = tokio::fs::hard_link(self.retained(digest), self.path(digest)).await;
+    }
+
+    /// Undoes [`Self::retain`]. A file that stays expires as partial downloads do.
+    pub(crate) async fn release(&self, digest: &Digest) {
+        let _ = tokio::fs::remove_file(self.retained(digest)).await;
+    }
+
+    fn retained(&self, digest: &Digest) -> PathBuf {
+        self.incoming.join(format!("{}.done", digest.hex()))
+    }
+
     /// A file that is deleted when it is closed.
     pub(crate) fn scratch_file(&self) -> std::io::Result<File> {
         let path = self.partial.join(self.next.fetch_add(1, Ordering::Relaxed).to_string());

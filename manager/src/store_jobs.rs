@@ -4,10 +4,11 @@
 //! the two streams of that call carry the job's data under gRPC's flow control.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
-use skep_api::{Error, ErrorKind, Id, Node, Result};
+use skep_api::{Error, ErrorKind, Id, Node, Result, TenantStorage};
 use skep_wire::pb;
 use skep_wire::pb::store_job_reply::Reply;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,7 +21,11 @@ const WAITING_MAX: usize = 1024;
 
 /// The jobs that wait for their node. Cheap to copy.
 #[derive(Clone, Default)]
-pub(crate) struct StoreJobs(watch::Sender<BTreeMap<u64, Waiting>>);
+pub(crate) struct StoreJobs {
+    waiting: watch::Sender<BTreeMap<u64, Waiting>>,
+    /// The tenants with an import in progress, by id.
+    importing: watch::Sender<BTreeMap<String, Weak<()>>>,
+}
 
 struct Waiting {
     node: Id<Node>,
@@ -35,10 +40,25 @@ pub(crate) struct RunningJob {
 }
 
 impl StoreJobs {
+    /// Admits a tenant's import until the result is dropped. Concurrent ones could each fill the quota.
+    pub(crate) fn begin_import(&self, tenant: &TenantStorage) -> Result<Arc<()>> {
+        let turn = Arc::new(());
+        self.importing.send_modify(|tenants| {
+            tenants.retain(|_, turn| turn.strong_count() > 0);
+            tenants.entry(tenant.id.clone()).or_insert_with(|| Arc::downgrade(&turn));
+        });
+        if Arc::weak_count(&turn) == 0 {
+            let message = format!("tenant {} is already importing a store", tenant.name);
+            return Err(Error::new(ErrorKind::FailedPrecondition, message)
+                .hint("import one store at a time"));
+        }
+        Ok(turn)
+    }
+
     /// Offers a job to `node`. Returns `None` if the node does not accept it in time.
     pub(crate) async fn start(&self, node: Id<Node>, job: pb::StoreJob) -> Option<RunningJob> {
         let (accepted, running) = oneshot::channel();
-        self.0.send_modify(|jobs| {
+        self.waiting.send_modify(|jobs| {
             jobs.retain(|_, waiting| !waiting.accepted.is_closed());
             if jobs.len() < WAITING_MAX {
                 jobs.insert(job.id, Waiting { node, job, accepted });
@@ -52,24 +72,27 @@ impl StoreJobs {
         &self,
         node: Id<Node>,
     ) -> impl Stream<Item = pb::SubscriptionsMessage> + Send + use<> {
-        stream::unfold((self.0.subscribe(), Vec::new()), move |(mut jobs, mut sent)| async move {
-            let is_new =
-                |waiting: &Waiting| waiting.node == node && !sent.contains(&waiting.job.id);
-            let store_jobs = {
-                let all = jobs.wait_for(|all| all.values().any(is_new)).await.ok()?;
-                let new = all.values().filter(|waiting| is_new(waiting));
-                let new = new.map(|waiting| waiting.job.clone()).collect();
-                sent = all.keys().copied().collect();
-                new
-            };
-            Some((pb::SubscriptionsMessage { store_jobs, ..Default::default() }, (jobs, sent)))
-        })
+        stream::unfold(
+            (self.waiting.subscribe(), Vec::new()),
+            move |(mut jobs, mut sent)| async move {
+                let is_new =
+                    |waiting: &Waiting| waiting.node == node && !sent.contains(&waiting.job.id);
+                let store_jobs = {
+                    let all = jobs.wait_for(|all| all.values().any(is_new)).await.ok()?;
+                    let new = all.values().filter(|waiting| is_new(waiting));
+                    let new = new.map(|waiting| waiting.job.clone()).collect();
+                    sent = all.keys().copied().collect();
+                    new
+                };
+                Some((pb::SubscriptionsMessage { store_jobs, ..Default::default() }, (jobs, sent)))
+            },
+        )
     }
 
     /// Connects the call of `node` to the job that was offered to it.
     pub(crate) fn accept(&self, node: Id<Node>, id: u64, running: RunningJob) -> Result<()> {
         let mut waiting = None;
-        self.0.send_if_modified(|jobs| {
+        self.waiting.send_if_modified(|jobs| {
             waiting = jobs.extract_if(id..=id, |_, waiting| waiting.node == node).next();
             false
         });
@@ -107,5 +130,20 @@ fn outcome(last: Option<Reply>) -> Result<pb::StoreUsage> {
         _ => {
             Err(Error::new(ErrorKind::Unavailable, "lost the connection to the store's home node"))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_imports_one_store_at_a_time() {
+        let jobs = StoreJobs::default();
+        let begin = |id: &str| jobs.begin_import(&skep_api::Tenant::new(id.into(), id).storage());
+        let first = begin("ann").unwrap();
+        assert!(begin("ann").is_err() && begin("bob").is_ok());
+        drop(first);
+        assert!(begin("ann").is_ok());
     }
 }

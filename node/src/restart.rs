@@ -4,10 +4,10 @@
 //! that it knew are new. The program is found as it was the first time, by the name that the daemon was
 //! started by, so that a link or a file that was exchanged leads to the new one.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -72,8 +72,8 @@ impl Restart {
     /// down.
     pub(crate) async fn ask(&self) -> Result<()> {
         let (program, _) = command_line();
-        let trouble = match try_binary(&["--version"]).await {
-            Ok(status) => (!status.success()).then(|| status.to_string()),
+        let trouble = match try_binary(["--version"]).await {
+            Ok(Output { status, .. }) => (!status.success()).then(|| status.to_string()),
             Err(error) => Some(error.to_string()),
         };
         if let Some(trouble) = trouble {
@@ -83,7 +83,10 @@ impl Restart {
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
                 .hint("install a binary that runs on this machine, then try again"));
         }
-        let adopts = try_binary(&PROBE).await.is_ok_and(|status| status.success());
+        let adopts = try_binary(PROBE).await.is_ok_and(|ran| ran.status.success());
+        if adopts {
+            validate_settings().await?;
+        }
         self.hands_over.store(adopts, Ordering::Relaxed);
         let asked = self.asked.clone();
         tokio::spawn(async move {
@@ -103,11 +106,29 @@ pub fn start_anew() -> io::Error {
     command.args(args).exec()
 }
 
+/// Refuses settings that would end the next daemon as it starts. A binary that adopts sockets also has
+/// `daemon --validate`.
+async fn validate_settings() -> Result<()> {
+    let mut args = Vec::from_iter(command_line().1);
+    if !args.iter().any(|arg| arg == "daemon") {
+        return Ok(());
+    }
+    args.push("--validate".into());
+    let reason = match try_binary(args).await {
+        Ok(ran) if ran.status.success() => return Ok(()),
+        Ok(ran) => String::from_utf8_lossy(&ran.stderr).trim().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let message =
+        format!("the daemon was not restarted, because its settings are invalid: {reason}");
+    Err(Error::new(ErrorKind::FailedPrecondition, message))
+}
+
 /// Runs the binary that a restart would execute.
-async fn try_binary(args: &[&str]) -> io::Result<ExitStatus> {
+async fn try_binary(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> io::Result<Output> {
     let mut command = tokio::process::Command::new(command_line().0);
-    command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let ran = tokio::time::timeout(VERSION_TIMEOUT, command.kill_on_drop(true).status()).await;
+    command.args(args).stdin(Stdio::null());
+    let ran = tokio::time::timeout(VERSION_TIMEOUT, command.kill_on_drop(true).output()).await;
     ran.map_err(|_| io::Error::other("it does not respond"))?
 }
 

@@ -37,6 +37,13 @@ pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<E
     run_with(config, NodeOptions::default(), stop).await
 }
 
+impl NodeOptions {
+    /// Checks the settings that can be checked without starting a node.
+    pub fn validate(&self) -> Result<()> {
+        auto_join::check(self)
+    }
+}
+
 /// Like [`run`], with further settings.
 pub async fn run_with(
     config: NodeConfig,
@@ -45,7 +52,7 @@ pub async fn run_with(
 ) -> Result<Ending> {
     sockets::inherit();
     host_ports::check(&config, &options)?;
-    auto_join::check(&options)?;
+    options.validate()?;
     metrics::panics::install_hook();
     system::set_limits();
     for warning in system::warnings() {

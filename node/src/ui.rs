@@ -47,7 +47,7 @@ impl Ui {
         let transport = if acceptor.is_some() { Transport::Tls } else { Transport::Clear };
         let services = routes.clone();
         let door = Arc::new(Door::new(move |caller| {
-            memory::channel(services.grpc_for(caller, Remote("the page".into())))
+            memory::channel(services.grpc_for(caller, Remote("web UI".into())))
         }));
         let place = Place { name: stated.as_deref().and_then(name), transport };
         routes.set_page(skep_page::router(door.clone(), place));

@@ -70,8 +70,12 @@ impl Certificates {
     /// Waits until the managers have sent the certificates. Routes can be known earlier, from the
     /// cached assignments.
     pub(crate) async fn loaded(&self) {
-        // After the timeout, the handshake fails for lack of a certificate.
-        let _ = tokio::time::timeout(LOAD_WAIT_MAX, self.loaded.cancelled()).await;
+        // After one timeout the node counts as offline, and no further client waits.
+        if !self.loaded.is_cancelled()
+            && tokio::time::timeout(LOAD_WAIT_MAX, self.loaded.cancelled()).await.is_err()
+        {
+            self.loaded.cancel();
+        }
     }
 
     /// The chain and key to present for `host`.

@@ -189,6 +189,7 @@ pub(super) const TABLE: &[ServiceOption] = &[
         default: Some("10m"),
         example: r#""90s""#,
         help: "During an update, a new task that is not running after this time counts as failed. \
+               The time counts from the end of its download. \
                `0s` disables the deadline.",
         store: |options, value| options.start_deadline = parse_duration(value).unwrap_or_default(),
         ..ROW

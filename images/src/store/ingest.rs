@@ -59,6 +59,11 @@ pub(super) trait Source: Sync {
         false
     }
 
+    /// Whether the layers of an unfinished image are worth keeping for the next attempt.
+    fn is_remote(&self) -> bool {
+        self.resumes()
+    }
+
     /// Reports that a blob is complete.
     fn completed(&self, _blob: Blob, _how: Transfer) {}
 }
@@ -126,10 +131,18 @@ impl Inner {
             pins.add(digest_of(document));
             self.blobs.put(document).await?;
         }
+        let mut previous = None;
         for (blob, kind) in &offer.layout.layers {
+            if let Some(done) = previous.replace(blob.digest).filter(|_| source.is_remote()) {
+                self.blobs.retain(&done).await;
+            }
             pins.add(blob.digest);
+            self.blobs.restore(&blob.digest).await;
             let what = if *kind == LayerKind::Wasm { "component" } else { "layer" };
             self.fetch_layer(source, what, *blob).await?;
+        }
+        for (blob, _) in &offer.layout.layers {
+            self.blobs.release(&blob.digest).await;
         }
         // Unpacked only to be checked: this node may never run the image.
         let runnable = self.assemble(offer, pins).await?;

@@ -39,6 +39,11 @@ impl ImageStore {
         on_files(&self.inner, move |inner| inner.claim(image)).await
     }
 
+    /// The bytes of images that count against the tenant's disk quota.
+    pub async fn charged_bytes(&self, tenant: TenantStorage) -> Result<u64, ImageError> {
+        on_files(&self.inner, move |inner| Ok(inner.charged(&tenant, None))).await
+    }
+
     /// Whether the tenant with this id loaded, pulled or ran an image here.
     pub fn is_claimed(&self, tenant: &str, image: &Digest) -> bool {
         self.inner.claims_directory(tenant).join(image.hex()).exists()

@@ -111,7 +111,6 @@ pub(crate) fn tombstone(view: &View, tenant: &Tenant) -> Change {
     let stores = StoreName::all(view).filter(|(name, _)| tenant.stacks.contains(name.stack()));
     let mut tombstone = Tombstone::default();
     tombstone.tenant.clone_from(&tenant.id);
-    tombstone.stacks = tenant.stacks.iter().cloned().collect();
     tombstone.stores = stores.map(|(_, record)| record.id).collect();
     tombstone.removed_secs = view.time().as_nanos() / 1_000_000_000;
 

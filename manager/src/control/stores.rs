@@ -106,10 +106,10 @@ impl StoreService {
         stores.retain(|(other, at)| {
             at.home == home && other != name && tenant.stacks.contains(other.stack())
         });
-        let mut bytes = 0;
+        let mut bytes = 0_u64;
         for (_, record) in stores {
             let usage = self.run(Kind::Measure, record).await?;
-            bytes += usage.key_value_bytes + usage.sqlite_bytes;
+            bytes = bytes.saturating_add(usage.key_value_bytes).saturating_add(usage.sqlite_bytes);
         }
         Ok(bytes)
     }
@@ -133,6 +133,7 @@ impl StoreService {
         let record = StoreRecord { id: self.control.0.ids().next(), home };
         name.admit_put(&view, record, replaced)?;
         let tenant = view.tenant_of_stack(name.stack()).map(Tenant::storage);
+        let _turn = tenant.as_ref().map(|tenant| self.jobs.begin_import(tenant)).transpose()?;
         let used = self.sibling_bytes(&view, &name, home).await?;
         let job = self.start_in(name.stack(), Kind::Import, record).await?;
         let (to_node, mut chunk) = (job.upload.clone(), first.chunk.unwrap_or_default());
@@ -140,7 +141,7 @@ impl StoreService {
             let mut wanted = used;
             loop {
                 let is_last = chunk.end;
-                wanted += chunk.data.len() as u64;
+                wanted = wanted.saturating_add(chunk.data.len() as u64);
                 if let Some(tenant) = tenant.as_ref().filter(|tenant| wanted > tenant.disk_bytes) {
                     return Err(Quota::Disk.exceeded(
                         &tenant.name,

@@ -58,7 +58,14 @@ impl TenantService {
         if tokio::time::timeout(USAGE_WAIT_MAX, collect).await.is_err() {
             list.warnings.push("some nodes did not report their usage in time".to_owned());
         }
-        list.tenants.iter_mut().for_each(|tenant| add_usage(tenant, &nodes));
+        let view = self.control.0.group.board().view();
+        for tenant in &mut list.tenants {
+            let image_bytes = match view.tenant(&tenant.name) {
+                Some(stored) => self.control.0.store.charged_bytes(stored.storage()).await?,
+                None => 0,
+            };
+            add_usage(tenant, &nodes, image_bytes);
+        }
         Ok(())
     }
 }
@@ -147,15 +154,16 @@ fn describe(view: &View, now: Time, select: impl Fn(&Tenant) -> bool) -> Vec<pb:
     described.collect()
 }
 
-/// Sums the usage over `nodes`. A quota that applies per node shows the node that uses most.
-fn add_usage(tenant: &mut pb::Tenant, nodes: &[pb::NodeUsage]) {
+/// Sums the usage over `nodes`. A quota that applies per node shows the node that uses most. The disk
+/// quota limits images separately, so it shows the larger of its two totals.
+fn add_usage(tenant: &mut pb::Tenant, nodes: &[pb::NodeUsage], image_bytes: u64) {
     type Field = fn(&pb::TenantUsage) -> u64;
     let parts: Vec<_> = nodes.iter().filter_map(|node| node.tenants.get(&tenant.id)).collect();
     let sum = |field: Field| parts.iter().copied().map(field).fold(0, u64::saturating_add);
     tenant.usage = Some(pb::TenantUsage {
         nano_cpus: sum(|of| of.nano_cpus),
         memory_bytes: sum(|of| of.memory_bytes),
-        disk_bytes: sum(|of| of.disk_bytes),
+        disk_bytes: sum(|of| of.disk_bytes).saturating_add(image_bytes),
         cpu_ns: sum(|of| of.cpu_ns),
         requests: sum(|of| of.requests),
         received_bytes: sum(|of| of.received_bytes),
@@ -164,13 +172,13 @@ fn add_usage(tenant: &mut pb::Tenant, nodes: &[pb::NodeUsage]) {
         compile_ns: sum(|of| of.compile_ns),
     });
     for quota in &mut tenant.quotas {
-        let field: Field = match Quota::named(&quota.name) {
-            Some(Quota::Cpus) => |of| of.nano_cpus,
-            Some(Quota::Memory) => |of| of.memory_bytes,
-            Some(Quota::Disk) => |of| of.disk_bytes,
+        let most = |field: Field| parts.iter().copied().map(field).max().unwrap_or(0);
+        quota.used = Some(match Quota::named(&quota.name) {
+            Some(Quota::Cpus) => most(|of| of.nano_cpus),
+            Some(Quota::Memory) => most(|of| of.memory_bytes),
+            Some(Quota::Disk) => most(|of| of.disk_bytes).max(image_bytes),
             _ => continue,
-        };
-        quota.used = Some(parts.iter().copied().map(field).max().unwrap_or(0));
+        });
     }
 }
 

@@ -41,6 +41,8 @@ impl Runtime {
         }
         let (cache, stopwatch) = (self.0.cache_of(&OWN), Stopwatch(Instant::now(), charge));
         let draft = cache.draft(&component).map_err(not_kept)?;
+        // A download from a manager has its own timeout, which allows for slow links.
+        let limit = if by.others().is_some() { Duration::MAX } else { limit };
         let compiled = tokio::time::timeout(limit, self.compile_into(&OWN, component, by, &draft));
         compiled.await.unwrap_or(Err(PrepareError::Limit(CompileLimit::Time(limit))))?;
         self.0.engines.compiles.add(stopwatch.0.elapsed());

@@ -86,3 +86,25 @@ fn a_binary_that_adopts_no_sockets_finds_its_ports_free() -> Result<()> {
     ensure!(daemon.log().contains("cannot adopt sockets"));
     wait_for("a response", || http::get(port, "/"), |response| response.status == 200).map(drop)
 }
+
+#[test]
+fn a_restart_with_invalid_settings_is_refused_and_the_node_keeps_serving() -> Result<()> {
+    let (directory, port) = (tempfile::tempdir()?, free_port()?);
+    let file = directory.path().join("skep.toml");
+    fs::write(&file, "")?;
+    let args = vec!["--config".to_owned(), file.display().to_string()];
+    let daemon = serve(Setup { args, ..Setup::default() }, port)?;
+    for (settings, reason) in [
+        ("log-maximum = '1g'", "log-maximum"),
+        ("guest-memory = 'much'", "much"),
+        ("join-token = 'SWMTKN-1-x'", "without a manager"),
+    ] {
+        fs::write(&file, settings)?;
+        let refused = daemon.skep(&["daemon", "restart"])?;
+        ensure!(refused.stderr.contains("not restarted"), "{refused:?}");
+        ensure!(refused.stderr.contains(reason), "{refused:?}");
+        ensure!(http::get(port, "/")?.status == 200);
+    }
+    fs::write(&file, "log-max = '1g'")?;
+    daemon.skep(&["daemon", "restart"])?.ok().map(drop)
+}

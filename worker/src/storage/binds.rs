@@ -15,7 +15,10 @@ use skep_api::Error;
 
 /// The folders that may be bound, with all below them. None unless the node is told so.
 #[derive(Debug, Clone, Default)]
-pub struct Binds(Arc<Vec<PathBuf>>);
+pub struct Binds {
+    allowed: Arc<Vec<PathBuf>>,
+    refuses_links: bool,
+}
 
 impl Binds {
     /// These folders. One that holds the node's own data, or is held by it, is refused: a task that
@@ -24,12 +27,18 @@ impl Binds {
         let data_root = fs::canonicalize(data_root).unwrap_or_else(|_| data_root.to_owned());
         let checked: Result<_, Error> =
             allowed.iter().map(|path| check(path, &data_root)).collect();
-        checked.map(|allowed| Self(Arc::new(allowed)))
+        checked.map(|allowed| Self { allowed: Arc::new(allowed), refuses_links: false })
+    }
+
+    /// The same directories for a tenant. Managers check its policy against the path as written, so a
+    /// symbolic link that one of its tasks created must not redirect the path.
+    pub(crate) fn for_tenant(self) -> Self {
+        Self { refuses_links: true, ..self }
     }
 
     /// A folder for a task, if it lies in one that is allowed.
     pub(crate) fn open(&self, source: &str, target: &str) -> Result<Dir, Error> {
-        if self.0.is_empty() {
+        if self.allowed.is_empty() {
             return Err(refused(&format!(
                 "bind mounts are not allowed on this node (`{source}` at `{target}`)"
             ))
@@ -50,10 +59,14 @@ impl Binds {
                 }
             })?;
         let real = real_path(&dir).map_err(|error| refused(&format!("{source}: {error}")))?;
-        if self.0.iter().any(|allowed| real.starts_with(allowed)) {
+        if self.refuses_links && real != Path::new(source) {
+            return Err(refused(&format!("`{source}` contains a symbolic link"))
+                .hint("a tenant must name the directory by its real path"));
+        }
+        if self.allowed.iter().any(|allowed| real.starts_with(allowed)) {
             return Ok(dir);
         }
-        let allowed: Vec<_> = self.0.iter().map(|path| path.display().to_string()).collect();
+        let allowed: Vec<_> = self.allowed.iter().map(|path| path.display().to_string()).collect();
         Err(refused(&format!("`{source}` is not in a directory that this node allows"))
             .hint(format!("allowed are: {}", allowed.join(", "))))
     }
@@ -138,5 +151,21 @@ mod tests {
         assert!(Binds::new(&[PathBuf::from("/")], &root).is_err());
         assert!(Binds::new(&[host.path().join("nothing")], &root).is_err());
         assert!(Binds::new(&[host.path().join("lib/skep-other")], &root).is_ok());
+    }
+
+    #[test]
+    fn a_tenant_cannot_bind_through_a_link() {
+        let host = tempfile::tempdir().unwrap();
+        let at = |path: &str| host.path().canonicalize().unwrap().join(path);
+        for directory in ["srv/ann", "srv/bob/sub"] {
+            fs::create_dir_all(at(directory)).unwrap();
+        }
+        symlink("../bob", at("srv/ann/x")).unwrap();
+        let binds = Binds::new(&[at("srv")], &at("data")).unwrap().for_tenant();
+        let open = |path| binds.open(at(path).to_str().unwrap(), "/x");
+        assert!(open("srv/ann/").is_ok());
+        for path in ["srv/ann/x", "srv/ann/x/sub"] {
+            assert!(open(path).unwrap_err().message.contains("symbolic link"), "{path}");
+        }
     }
 }

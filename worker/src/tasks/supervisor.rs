@@ -475,6 +475,7 @@ async fn prepare<E: Engine>(
         }
         is_repaired = true;
     };
+    let binds = if tenant.is_some() { binds.for_tenant() } else { binds };
     let dirs = tokio::task::spawn_blocking(move || {
         volumes.claim(task.task, &task.grant.dirs, &storage)?;
         let dirs = plan::dirs(&task, &volumes, &binds)?;

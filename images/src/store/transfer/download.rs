@@ -282,6 +282,10 @@ impl ImageSource<'_> {
 
 #[async_trait]
 impl Source for ImageSource<'_> {
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     fn name(&self) -> &str {
         &self.name
     }

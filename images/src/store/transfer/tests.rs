@@ -176,3 +176,28 @@ async fn a_manager_with_a_full_disk_or_of_the_first_release_sends_plain_content(
     link.is_first_release = true;
     link.download(root.path(), request(&new, &[&old]), Duration::ZERO).await.unwrap();
 }
+
+#[tokio::test]
+async fn finished_layers_are_not_sent_again_after_a_restart() {
+    let (root, link, _) = setup().await;
+    let data = |from: u32| {
+        String::from_iter((from..from + 4000).map(|n| digest_of(&n.to_le_bytes()).hex()))
+    };
+    let (mut files, mut header, page) =
+        (tar::Builder::new(Vec::new()), tar::Header::new_gnu(), data(0));
+    header.set_size(page.len() as u64);
+    files.append_data(&mut header, "page", page.as_bytes()).unwrap();
+    let files = files.into_inner().unwrap();
+    let text = format!(r#"(module (func (export "_start")) (@custom "x" "{}"))"#, data(4000));
+    let upload = [files.clone(), wat::parse_str(text).unwrap()].concat();
+    let image =
+        link.manager.load_with_files("app:2", files.len() as u64, &upload[..]).await.unwrap();
+    let download = async |node| {
+        link.download(&root.path().join(node), request(&image, &[]), Duration::ZERO).await
+    };
+    let whole = download("a").await.unwrap();
+    link.cut_at.store(whole / 2 + 5_000, Relaxed);
+    download("b").await.unwrap_err();
+    let resumed = download("b").await.unwrap();
+    assert!(resumed < whole + 3_000, "{resumed} of {whole}");
+}

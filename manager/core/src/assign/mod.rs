@@ -91,12 +91,14 @@ fn says_the_same(before: &AssignmentItem, item: &AssignmentItem) -> bool {
 /// A task as its node is to know it.
 fn assignment(view: &View, task: &Task) -> Option<Assignment> {
     let spec = view.spec_of(task)?;
+    // Without its service, a task's tenant is unknown, and the task would start unconfined.
+    let is_orphan = !task.meta.stack.is_empty() && view.service(task.service).is_none();
     Some(Assignment {
         task: task.id,
         service: task.service,
         name: task.name(&spec.name),
         created_at: task.meta.created_at,
-        desired: task.desired,
+        desired: if is_orphan { skep_api::TaskState::Remove } else { task.desired },
         status: task.status.clone(),
         grant: grant(view, task)?,
         ports: task.ports.clone(),

@@ -6,23 +6,26 @@
 //! | the route names a secret with other content | import it |
 //! | ACME is wanted, and a retired certificate is valid | restore it |
 //! | the host has no certificate, or a local one is due | sign a local one |
+//! | ACME is wanted for a new host of a tenant that has retired too many | report it |
 //! | ACME is wanted, and the certificate is another or due | order, after back-off and rate limits |
 //! | the source is unavailable, or the secret has expired | report it, and keep the certificate |
 
 use std::collections::BTreeSet;
 
 use skep_api::{
-    AcmeSettings, CertificateSource, Record, Result, RouteCertificate, Secret, SwarmSettings,
+    AcmeSettings, CertificateSource, Quota, Record, Result, RouteCertificate, Secret, SwarmSettings,
 };
 
 use super::records::{AcmeAccount, Renewal, Retired, install, put, retire};
 use super::renew_at;
-use super::wanted::{Wanted, wanted};
+use super::wanted::{Wanted, choice, wanted};
 use crate::change::Change;
 use crate::store::View;
 
 /// How many orders run at once; ACME servers limit requests per second too.
 const ORDERS_MAX: usize = 4;
+/// How many retired certificates a tenant may have for each route of its quota.
+const RETIRED_PER_ROUTE_MAX: u64 = 2;
 
 /// What the leader has to do now.
 #[derive(Debug, Default)]
@@ -159,6 +162,8 @@ impl<'a> Planner<'a> {
         let renewal = Renewal::under(self.view, &self.acme, host);
         if !(is_first || is_due || renewal.requested) {
             self.plan.changes.extend(self.view.remove_record::<Renewal>(host));
+        } else if let Some(error) = is_first.then(|| tenant_refusal(self.view, host)).flatten() {
+            self.report(host, renewal, error);
         } else if self.reached(renewal.retry_at) {
             self.due.push((is_first, renewal.failures, host));
         } else if renewal.error.is_empty() {
@@ -193,4 +198,20 @@ impl<'a> Planner<'a> {
         }
         time <= self.now
     }
+}
+
+/// All tenants share the swarm's rate limits at the ACME server. A tenant that keeps changing its
+/// host names gets no new orders until some of its unused certificates expire.
+fn tenant_refusal(view: &View, host: &str) -> Option<String> {
+    let tenant = view.tenant_of_stack(&choice(view, host)?.0.meta.stack)?;
+    let max = tenant.quotas.limit(Quota::Routes)?.saturating_mul(RETIRED_PER_ROUTE_MAX);
+    let retired = view.encoded_records::<Retired>();
+    let own = retired.filter(|(_, stored)| tenant.stacks.contains(&stored.meta.stack));
+    (own.count() as u64 >= max).then(|| {
+        format!(
+            "tenant {} has {max} unused certificates, the most that its quota `routes` allows; \
+             reuse one of their host names",
+            tenant.name
+        )
+    })
 }

@@ -200,3 +200,29 @@ fn the_stored_formats_do_not_change() {
     assert!(!format!("{ca:?}").contains("hidden"));
     assert_eq!(RouteCertificate::shard("ab"), 39);
 }
+
+#[test]
+fn a_tenant_that_keeps_changing_its_hosts_stops_ordering() {
+    let mut leader = Leader::new("*.example.com");
+    leader.set("acme-directory", DIRECTORY);
+    let swarm = &mut leader.swarm;
+    let settings = [("routes".to_owned(), "1".to_owned())].into();
+    let request = crate::TenantRequest { name: "ann".to_owned(), settings, ..Default::default() };
+    let put = crate::admit_put_tenants(&swarm.view(), &[request], swarm.now, &mut swarm.ids);
+    swarm.apply(put.unwrap().0);
+    let spec = crate::testing::service_spec("ann_web", &[]);
+    let mut created = crate::admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
+    crate::admit_owner(&swarm.view(), Some("ann"), &mut created.changes).unwrap();
+    swarm.apply(created.changes);
+    for (host, is_ordered) in [("a.test", true), ("b.test", true), ("c.test", false)] {
+        leader.swarm.run(&format!("update ann_web label=skep.routes:{host}"));
+        assert_eq!(leader.run().order == [host], is_ordered, "{host}");
+        if is_ordered {
+            leader.install(host, acme());
+        }
+    }
+    assert!(leader.status("c.test").1.contains("2 unused certificates"));
+    leader.swarm.run("update ann_web label=skep.routes:a.test");
+    leader.run();
+    assert_eq!(leader.status("a.test").0, "acme");
+}

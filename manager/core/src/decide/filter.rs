@@ -56,6 +56,8 @@ pub(super) struct Want<'a> {
     pub(super) platform: Option<&'a str>,
     pub(super) ports: Vec<(Protocol, u16)>,
     pub(super) tenant: Option<&'a skep_api::Tenant>,
+    /// The lowest feature level of a node. Older nodes get no routed requests and report no CPU load.
+    level: u32,
     compat: Compat,
 }
 
@@ -70,8 +72,12 @@ impl<'a> Want<'a> {
         let constraints = spec.task.placement.constraints.iter();
         let workload = view.service(task.service).and_then(|service| service.workload.as_ref());
         let platform = workload.map(|workload| workload.platform.as_str());
+        let scales_on_cpu =
+            spec.autoscale().is_some_and(|it| it.metric == skep_api::LoadMetric::Cpu);
+        let is_routed = !view.routes_of(task.service).is_empty();
         Self {
             spec,
+            level: if is_routed || scales_on_cpu { crate::RECORDS_LEVEL } else { 0 },
             // One that can't be read is none: admission refuses it.
             constraints: constraints.filter_map(|text| Constraint::parse(text).ok()).collect(),
             platform: platform.filter(|platform| !platform.is_empty()),
@@ -127,7 +133,8 @@ impl<'a> Want<'a> {
 
     /// A node that says nothing of what it runs takes nothing that asks for it.
     fn runs_on(&self, node: &Node) -> bool {
-        self.platform.is_none_or(|platform| node.description.platforms.contains(platform))
+        node.description.level >= self.level
+            && self.platform.is_none_or(|platform| node.description.platforms.contains(platform))
     }
 
     fn has_room(&self, seats: &mut Seats<'_>, seat: usize) -> bool {

@@ -90,13 +90,16 @@ pub(super) fn silence_max(view: &View) -> Duration {
 
 /// When every node that is not down will have had the time to tell of what it uses.
 pub(super) fn heard_at(view: &View) -> Time {
-    let since = view.nodes().filter_map(|node| match node.status.state {
+    let return_max = |node| view.heartbeat_period(node).saturating_mul(RETURN_PERIODS);
+    let heard = view.nodes().filter_map(|node| match node.status.state {
         NodeState::Down => None,
-        NodeState::Ready => Some(node.status.since),
+        NodeState::Ready => Some(node.status.since.after(silence_max(view))),
         // Each manager that begins to lead writes the nodes that it waits for, whatever was known of them.
-        NodeState::Unknown | NodeState::Disconnected => Some(node.meta.updated_at),
+        NodeState::Unknown | NodeState::Disconnected => {
+            Some(node.meta.updated_at.after(return_max(node.id)))
+        }
     });
-    since.max().map_or(Time::ZERO, |since| since.after(silence_max(view)))
+    heard.max().unwrap_or(Time::ZERO)
 }
 
 /// When a service sleeps, unless somebody uses it; none if it does, or may not.

@@ -10,6 +10,7 @@
 //! | ... start-first | the new one is to run at once; [`super::restart`] tells the old one to stop once it does |
 //! | ... start-first by default, and the new one does not fit beside the old | stop-first: see [`super::order_fallback`] |
 //! | more of the new tasks failed than may | paused, or back to the spec before |
+//! | ... and a tenant's quota or policy refuses the spec before | paused |
 //! | a rollback's tasks fail | paused, whatever its config says |
 //! | no slot is out of date, and the last new task was watched for long enough | COMPLETED |
 //! | ... but a replica stays on a node that is down | it waits for the node: see [`super::disconnect`] |
@@ -404,7 +405,7 @@ fn stop(
     task: Id<Task>,
     action: UpdateFailureAction,
 ) -> Vec<Change> {
-    let because = format!("due to failure or early termination of task {task}");
+    let mut because = format!("due to failure or early termination of task {task}");
     let is_update = status.state == UpdateState::Updating;
     if let (true, UpdateFailureAction::Rollback, Some(previous)) =
         (is_update, action, &service.previous)
@@ -418,7 +419,11 @@ fn stop(
             slots: outdated_slots(view, &back),
             ..status.clone()
         });
-        return vec![Change::Update(Object::Service(back))];
+        let changes = vec![Change::Update(Object::Service(back))];
+        match admit_rollback(view, service, &changes) {
+            Ok(()) => return changes,
+            Err(error) => because = format!("{because}; cannot roll back: {}", error.message),
+        }
     }
     let (state, what) = if is_update {
         (UpdateState::Paused, "update")
@@ -427,6 +432,15 @@ fn stop(
     };
     let message = format!("{what} paused {because}");
     vec![with_status(service, UpdateStatus { state, message, ..status.clone() })]
+}
+
+/// A tenant's previous spec may no longer fit its quotas and policy.
+fn admit_rollback(view: &View, service: &Service, changes: &[Change]) -> skep_api::Result<()> {
+    if view.tenant_of_stack(&service.meta.stack).is_none() {
+        return Ok(());
+    }
+    crate::admit_tenant_limits(view, changes)?;
+    crate::admit_routes(view, &view.of_stack(&service.meta.stack), changes)
 }
 
 fn with_status(service: &Service, status: UpdateStatus) -> Change {

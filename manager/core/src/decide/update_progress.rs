@@ -129,7 +129,9 @@ impl<'a> Flights<'a> {
         let started = view.made(id, version, Progress::Starts, Time::ZERO).map(|(_, task)| task);
         let start = |task: &'a Task| Start {
             task,
-            gives_up: pace.deadline.map(|deadline| begin(view, task).after(deadline)),
+            gives_up: pace
+                .deadline
+                .map(|deadline| begin(view, task).max(progressed(task)).after(deadline)),
         };
         let starting = started.filter(|task| task.is_wanted()).map(start);
         let overtaken = match view.compat() {
@@ -285,6 +287,16 @@ fn begin(view: &View, task: &Task) -> Time {
     let others = view.tasks_in(task.service, task.slot).filter(|other| other.id != task.id);
     let stopped = others.filter(|other| other.status.state.is_terminal());
     stopped.map(|other| other.status.at).max().map_or(made, |last| last.clamp(made, latest))
+}
+
+/// When a new task last made progress on its node. A download on a slow link can take hours.
+fn progressed(task: &Task) -> Time {
+    match task.status.state {
+        // Each progress message is a write to the task.
+        TaskState::Preparing => task.meta.updated_at,
+        TaskState::Ready | TaskState::Starting => task.status.at,
+        _ => Time::ZERO,
+    }
 }
 
 fn before(now: Time, by: Duration) -> Time {

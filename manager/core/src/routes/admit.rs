@@ -5,6 +5,7 @@
 //! |---|---|
 //! | the host and path of another service | refused, unless both routes have a weight |
 //! | a route on the host of a service that the caller cannot see | refused, without naming it |
+//! | a host under such a service's wildcard, or a wildcard over its host | the same, except under a wildcard outside any stack, or for a tenant, whose domains decide |
 //! | a second certificate source for a host | refused |
 //! | a route, while a service publishes a node's HTTP or HTTPS port | refused |
 //! | such a published port, while a route exists | refused |
@@ -59,6 +60,7 @@ pub fn admit_routes(view: &View, visible: &View, changes: &[Change]) -> Result<(
         routes.extend(view.routes_at(host).filter(|(other, _)| outcome.is_unchanged(other.id)));
     }
     added.iter().try_for_each(|(service, route)| {
+        outcome.check_wildcards(service, route)?;
         outcome.check_route(service, route, &hosts[route.host.as_str()])
     })
 }
@@ -97,6 +99,30 @@ impl Outcome<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Refuses a route that would receive requests for the host of a service that is hidden from the caller.
+    fn check_wildcards(&self, service: &Service, route: &RouteSpec) -> Result<()> {
+        if self.view.tenant_of_stack(&service.meta.stack).is_some() {
+            return Ok(());
+        }
+        let overlaps = match route.host.split_once('.') {
+            Some(("*", base)) => self.view.routes().any(|(owner, other)| {
+                other.host.split_once('.').is_some_and(|(_, parent)| parent == base)
+                    && !self.is_visible(owner)
+            }),
+            Some((_, base)) => (self.view.routes_at(&format!("*.{base}")))
+                .any(|(owner, _)| !owner.meta.stack.is_empty() && !self.is_visible(owner)),
+            None => false,
+        };
+        if !overlaps {
+            return Ok(());
+        }
+        let name = &service.spec.name;
+        Err(Error::invalid(format!(
+            "route {route} of service {name}: the host is already in use by another service"
+        ))
+        .hint("use another host name, or ask an administrator"))
     }
 
     /// Checks that the swarm can serve more routes, such as `route`.

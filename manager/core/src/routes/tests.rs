@@ -108,3 +108,36 @@ fn a_failing_route_says_why() {
     assert_eq!(route_warnings(&view, &view.service_named("a").unwrap().spec), expected[..2]);
     assert!(route_statuses(&view, &view.of_stack("other")).is_empty());
 }
+
+#[test]
+fn a_wildcard_and_a_host_under_it_need_a_caller_who_sees_both() {
+    for (stack, old, new, is_refused) in [
+        ("shop", "*.a.test", "x.a.test", true),
+        ("shop", "x.a.test/api", "*.a.test", true),
+        ("shop", "*.a.test", "y.x.a.test,a.test", false),
+        ("", "*.a.test", "x.a.test", false),
+    ] {
+        let mut swarm = swarm(&[], "svc new");
+        let spec = crate::testing::service_spec("old", &[&format!("label=skep.routes:{old}")]);
+        let mut created = crate::admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
+        let scope = Some(stack).filter(|stack| !stack.is_empty());
+        for change in &mut created.changes {
+            if let (Change::Create(Object::Service(service)), Some(stack)) = (change, scope) {
+                service.meta.stack = stack.to_owned();
+            }
+        }
+        swarm.apply(created.changes);
+        let view = swarm.view();
+        let changes = [write(&view, "new", new)];
+        assert_eq!(admit_routes(&view, &view, &changes), Ok(()));
+        let scoped = admit_routes(&view, &view.of_stack("other"), &changes);
+        assert_eq!(scoped.is_err(), is_refused, "{old} {new}");
+    }
+}
+
+#[test]
+fn a_routed_service_runs_only_on_nodes_that_serve_routes() {
+    let view = swarm(&[], "node old\nsvc web replicas=4 label=skep.routes:a.test\nrun").view();
+    let levels = view.tasks().map(|task| view.node(task.node.unwrap()).unwrap().description.level);
+    assert_eq!(Vec::from_iter(levels), [4; 4]);
+}

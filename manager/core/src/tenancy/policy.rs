@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a published port | it is in the tenant's ranges, and in host mode the policy allows that |
 //! | a route | no other tenant has a domain that matches its host better than one of this tenant's |
+//! | a wildcard route | it also matches no domain of another tenant |
 //! | an egress label | the ceiling covers each destination |
 //! | an extra host | it cannot redirect a name of the ceiling to an address outside it |
 //! | a bind mount | it is in one of the tenant's directories |
@@ -73,7 +74,15 @@ impl Check<'_> {
             let best =
                 |of: &Tenant| of.domains(&shared).iter().filter(covers).map(String::len).max();
             let own = best(self.tenant);
-            if own.is_none() || self.view.tenants().any(|other| best(other) > own) {
+            let takes_from = |other: &Tenant| {
+                let matches = |domain: &String| {
+                    let parent = domain.split_once('.').map(|(_, parent)| parent);
+                    host.strip_prefix("*.").is_some_and(|base| Some(base) == parent)
+                };
+                best(other) > own
+                    || (other.id != self.tenant.id && other.domains(&shared).iter().any(matches))
+            };
+            if own.is_none() || self.view.tenants().any(takes_from) {
                 let domains = self.tenant.domains(&shared).join(",");
                 return Err(self.denied_with("domains", &domains, &format!("a route for {host}")));
             }

@@ -1,4 +1,4 @@
-use skep_api::{Author, Mount, MountKind, Quota, ServiceSpec, TaskState};
+use skep_api::{Author, Mount, MountKind, Quota, ServiceSpec, TaskState, UpdateState};
 
 use super::*;
 use crate::testing::{Cluster, cluster, service_spec};
@@ -84,6 +84,8 @@ fn a_refusal_names_the_quota_or_policy() {
         ("domains=a.example", "label=skep.routes:*.a.example", ""),
         ("domains=a.example", "label=skep.routes:ba.example", "a route for"),
         ("domains=example", "label=skep.routes:www.bob.example", "a route for"),
+        ("domains=example", "label=skep.routes:*.example", "a route for"),
+        ("domains=example", "label=skep.routes:*.shop.example", ""),
     ] {
         let mut swarm = swarm(settings);
         put(&mut swarm, "bob", "domains=bob.example").unwrap();
@@ -228,4 +230,35 @@ fn a_tenant_displaces_only_its_own_audit_entries() {
     }
     let count = |name: &str| swarm.view().deeds().filter(|deed| deed.by.name == name).count();
     assert_eq!(["admin", "bob", "ann"].map(count), [2, 1, 100]);
+}
+
+#[test]
+fn a_task_is_told_to_stop_in_the_entry_that_removes_its_service() {
+    let mut swarm = swarm("");
+    create(&mut swarm, "ann", "ann_web").unwrap();
+    swarm.decide();
+    let node = swarm.find("ann_web.1").node.unwrap();
+    swarm.run("rm ann_web");
+    let desired =
+        crate::assignments(&swarm.view(), node).into_values().filter_map(|item| match item {
+            skep_api::AssignmentItem::Task(task) => Some(task.desired),
+            _ => None,
+        });
+    assert_eq!(Vec::from_iter(desired), [TaskState::Remove]);
+}
+
+#[test]
+fn a_failed_update_rolls_back_only_within_quota() {
+    for (quota, expected) in [(2, UpdateState::RollbackStarted), (1, UpdateState::Paused)] {
+        let mut swarm = swarm(&format!("routes={quota} domains=a.example"));
+        create(&mut swarm, "ann", "ann_web label=skep.routes:a.example").unwrap();
+        swarm.run("run\nupdate ann_web force=1 label=skep.routes: update.action=rollback");
+        swarm.settle();
+        create(&mut swarm, "ann", "ann_api label=skep.routes:api.a.example").unwrap();
+        swarm.run("state ann_web.1 failed \"boom\"");
+        swarm.decide();
+        let status = swarm.view().find_service("ann_web").unwrap().update_status.clone().unwrap();
+        assert_eq!(status.state, expected, "{}", status.message);
+        assert_eq!(status.message.contains("quota `routes` exceeded"), quota == 1);
+    }
 }

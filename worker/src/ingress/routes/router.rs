@@ -67,6 +67,10 @@ impl Router {
         let entry = self.table().find(&host, path).and_then(|group| group.choose().cloned());
         let line =
             self.access_log.as_ref().map(|log| log.begin(&request, source, entry.as_deref()));
+        if !source.is_https && entry.as_ref().is_some_and(|entry| entry.spec.tls != RouteTls::Off) {
+            // The certificate decides whether the request is redirected.
+            self.certificates.loaded().await;
+        }
         let challenge = self.certificates.challenge(&host, path);
         let response = match (challenge, &entry) {
             (Some(authorization), _) => own_response(StatusCode::OK, authorization),

@@ -5,7 +5,7 @@
 //!
 //! | volume | task | result |
 //! |---|---|---|
-//! | of an earlier tenant with the same name | of a tenant | refused |
+//! | of a tenant | of another tenant, even with the same name or stack | refused |
 //! | of the task's stack | any | opened, and owned by the stack's current tenant |
 //! | of a tenant | of that tenant, or outside any stack | opened |
 //! | of no tenant | of no tenant | opened |
@@ -38,8 +38,7 @@ impl Volumes {
     /// The volumes of a tenant.
     pub fn list_of(&self, tenant: &Tenant) -> Vec<VolumeInfo> {
         let state = self.lock();
-        let own =
-            state.volumes.iter().filter(|(_, volume)| volume.is_of(&tenant.id, &tenant.stacks));
+        let own = state.volumes.iter().filter(|(_, volume)| volume.is_of(&tenant.id));
         own.map(|(name, volume)| self.info(name, volume)).collect()
     }
 
@@ -98,7 +97,7 @@ impl Volumes {
         state.tenants.removed.insert(tombstone.tenant.clone());
         state.tenants.quotas.remove(&tombstone.tenant);
         drop(state);
-        self.remove_where(|volume| volume.is_of(&tombstone.tenant, &tombstone.stacks));
+        self.remove_where(|volume| volume.is_of(&tombstone.tenant));
     }
 
     fn claim_one(
@@ -119,6 +118,9 @@ impl Volumes {
         let stack = grant.stack.clone();
         match stored {
             None => {
+                if let (Some(tenant), None) = (&grant.tenant, task) {
+                    state.check_count(tenant)?;
+                }
                 let volume = Metadata { stack, tenant, ..Metadata::new(BTreeMap::new(), task) };
                 make(&self.0.root, name, &volume).map_err(io_error("create", name))?;
                 state.volumes.insert(name.to_owned(), volume);
@@ -159,10 +161,23 @@ impl Tenants {
 }
 
 impl State {
+    /// Refuses one more named volume for a tenant that keeps as many as it may.
+    fn check_count(&self, tenant: &TenantStorage) -> Result<(), Error> {
+        let named = |volume: &&Metadata| volume.is_of(&tenant.id) && volume.anonymous_of.is_none();
+        let kept = self.volumes.values().filter(named).count() as u64;
+        let Some(max) = tenant.volumes_kept_max.filter(|max| kept >= *max) else { return Ok(()) };
+        let message = format!(
+            "tenant {} keeps {kept} volumes on this node, and its quota `volumes` allows {max}; \
+             remove unused ones with `skep volume rm`",
+            tenant.name
+        );
+        Err(Error::new(ErrorKind::FailedPrecondition, message))
+    }
+
     /// The directories of a tenant's volumes and stores.
     pub(super) fn directories_of(&self, root: &Path, id: &str) -> Vec<PathBuf> {
         let stores = self.tenants.quotas.get(id).into_iter().flat_map(|(_, stores)| stores);
-        let own = self.volumes.iter().filter(|(_, volume)| volume.tenant.as_deref() == Some(id));
+        let own = self.volumes.iter().filter(|(_, volume)| volume.is_of(id));
         own.map(|(name, _)| root.join(name)).chain(stores.cloned()).collect()
     }
 
@@ -177,19 +192,15 @@ impl Metadata {
         self.stack.as_ref().or(self.labels.get(STACK_LABEL))
     }
 
-    /// A volume leaves a tenant together with its stack.
-    fn is_of<'a>(&self, tenant: &str, stacks: impl IntoIterator<Item = &'a String>) -> bool {
+    fn is_of(&self, tenant: &str) -> bool {
         self.tenant.as_deref() == Some(tenant)
-            && stacks.into_iter().any(|stack| Some(stack) == self.stack())
     }
 
     /// See the module's table.
     fn admits(&self, grant: &StorageGrant) -> bool {
         let is_same_stack = grant.stack.is_some() && self.stack() == grant.stack.as_ref();
         match (&self.tenant, &grant.tenant) {
-            (Some(owner), Some(tenant)) => {
-                *owner == tenant.id || (is_same_stack && self.stack() != Some(&tenant.name))
-            }
+            (Some(owner), Some(tenant)) => *owner == tenant.id,
             (Some(_), None) => is_same_stack || grant.stack.is_none(),
             (None, Some(_)) => is_same_stack,
             (None, None) => true,
@@ -230,6 +241,7 @@ mod tests {
             ("shop_data", "blog", "blog:1", false),
             ("shop_data", "shop", "shop:2", false),
             ("lab_data", "lab", "shop:1", true),
+            ("lab_data", "lab", "blog:1", false),
         ] {
             assert_eq!(
                 mounts(&open(), volume, stack, tenant),
@@ -237,13 +249,21 @@ mod tests {
                 "{volume} {stack} {tenant}"
             );
         }
-        // The stack `lab` went to another tenant before the removal.
         let (volumes, mut tombstone) = (open(), Tombstone::default());
-        (tombstone.tenant, tombstone.stacks) = ("shop:1".into(), vec!["shop".into()]);
+        tombstone.tenant = "shop:1".into();
         volumes.purge(&tombstone);
         let left: Vec<_> = volumes.list().into_iter().map(|volume| volume.name).collect();
-        assert_eq!(left, ["lab_data", "shop_ambiguous", "shop_eu_data"]);
+        assert_eq!(left, ["shop_ambiguous", "shop_eu_data"]);
         assert!(!mounts(&volumes, "shop_late", "shop", "shop:1"));
         assert!(mounts(&volumes, "lab_data", "lab", "blog:1"));
+    }
+
+    #[tokio::test]
+    async fn a_tenant_keeps_a_bounded_number_of_volumes() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        let created = (0..200).take_while(|n| mounts(&volumes, &format!("v{n}"), "ann", "ann:1"));
+        assert_eq!(created.count(), 100);
+        assert!(mounts(&volumes, "v0", "ann", "ann:1") && mounts(&volumes, "b", "bob", "bob:1"));
     }
 }

@@ -212,3 +212,22 @@ fn expect_two_lives() -> expect_test::Expect {
         web: completed 2 "update completed"
     "#]]
 }
+
+#[test]
+fn a_download_that_makes_progress_extends_the_deadline() {
+    let mut swarm = crate::testing::cluster(
+        "node n1
+         svc web update.order=start-first label=skep.start_deadline:30s
+         run
+         update web image=web:2
+         decide",
+    );
+    let mut state_after = |report: &str| {
+        swarm.run(&format!("state web.1 {report}\nwait 20\ndecide"));
+        swarm.view().service_named("web").unwrap().update_status.as_ref().unwrap().state
+    };
+    for report in ["preparing \"a\"", "preparing \"b\"", "preparing \"c\"", "starting"] {
+        assert_eq!(state_after(report), skep_api::UpdateState::Updating, "{report}");
+    }
+    assert_eq!(state_after("starting"), skep_api::UpdateState::Paused);
+}
