@@ -385,7 +385,7 @@ mod tests {
         for other in [&b"photo"[..], b"", &[0xff; 99]] {
             assert_eq!(refused(other, &text).await, "the file is not a swarm backup");
         }
-        assert!(refused(b"skep backup 3\nabc", &text).await.starts_with("the backup has form 3"));
+        assert!(refused(b"skep backup 3\nabc", &text).await.starts_with("the backup has format 3"));
         let mut changed = file.clone();
         changed[FORM.len() + HEAD_LEN + PART_BYTES + 200] ^= 1;
         let part = |n| format!("the backup is damaged or truncated: part {n} of 3 can't be read");

@@ -139,7 +139,7 @@ async fn bodies_are_json_of_bounded_size() {
         ("application/json", b"".to_vec(), 400, "got EOF while reading request body"),
         ("application/json; charset=utf-8", b"{".to_vec(), 400, "invalid JSON"),
         ("application/json", b"[0,".repeat(150_000), 400, "more than 200000 values"),
-        ("application/json", vec![b' '; 3 << 20], 413, "2097152 bytes at most"),
+        ("application/json", vec![b' '; 3 << 20], 413, "limit of 2097152 bytes"),
         ("application/json", br#"{"Mode":{"Replicated":{"Replicas":-1}}}"#.to_vec(), 400, "Mode"),
     ] {
         let (found, text) = post(kind, body).await;

@@ -183,7 +183,7 @@ async fn a_registry_with_passwords_takes_the_right_one_from_wherever_it_comes() 
     let source = TestStore::new(plain());
     source.store.load(&name, command("a").as_slice()).await.expect("load");
     for (auth, reason) in [
-        (Auth::FromConfig, "denies access to `web`: it needs credentials"),
+        (Auth::FromConfig, "denies access to `web`: it requires credentials"),
         (password("wrong"), "denies access to `web`: wrong password for `ann`"),
     ] {
         let error = source.store.push(&name, &auth, &Silent).await.expect_err(reason);

@@ -42,21 +42,9 @@ fn node(id: u128, role: NodeRole, cluster: u128) -> Caller {
 
 /// Every call of every service that managers serve, from their descriptions on the wire.
 fn calls() -> Vec<(&'static str, &'static str)> {
-    let protos = [
-        include_str!("../../../api/wire/proto/archive.proto"),
-        include_str!("../../../api/wire/proto/blobs.proto"),
-        include_str!("../../../api/wire/proto/ca.proto"),
-        include_str!("../../../api/wire/proto/certificates.proto"),
-        include_str!("../../../api/wire/proto/control.proto"),
-        include_str!("../../../api/wire/proto/dispatcher.proto"),
-        include_str!("../../../api/wire/proto/logs.proto"),
-        include_str!("../../../api/wire/proto/node.proto"),
-        include_str!("../../../api/wire/proto/raft.proto"),
-        include_str!("../../../api/wire/proto/readmission.proto"),
-        include_str!("../../../api/wire/proto/relay.proto"),
-        include_str!("../../../api/wire/proto/routes.proto"),
-        include_str!("../../../api/wire/proto/stores.proto"),
-    ];
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/wire/proto")).unwrap();
+    let read = files.map(|file| &*std::fs::read_to_string(file.unwrap().path()).unwrap().leak());
+    let protos = read.filter(|proto| proto.contains("package skep.v1;"));
     let mut calls = Vec::new();
     for proto in protos {
         let mut service = "";
@@ -87,7 +75,9 @@ fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
             ("Control" | "Stacks" | "Logs", _) => &[User, Manager],
             ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
-            ("Stores", _) => &[User],
+            ("Stores" | "Tenants", _) => &[User],
+            ("Transfers", "GetLoaded") => &[Manager],
+            ("Transfers", _) => &[Manager, Worker],
             ("Certificates", _) => &[User],
             ("StoreBroker", _) => &[Manager, Worker],
             ("Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],

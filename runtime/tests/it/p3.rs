@@ -126,7 +126,7 @@ async fn what_fails_fails_alone_and_says_why() {
     let output = stage.output.clone();
     let (_bench, sandbox) = start(stage).await;
     for (path, reason) in [
-        ("/error", "the handler responded with an error: ErrorCode::InternalError"),
+        ("/error", "the handler returned an error: ErrorCode::InternalError"),
         ("/trap", "a request failed: task: trapped: wasm `unreachable`"),
         ("/streams", "streams, futures and calls; 8192 are allowed"),
     ] {
