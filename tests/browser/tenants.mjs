@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
+import { get } from "node:http";
 import { createRequire } from "node:module";
+import { setTimeout as pause } from "node:timers/promises";
 
 const { PACKAGES, SHOTS, SKEP, COMPONENT, PORT } = process.env;
 const require = createRequire(`${PACKAGES}/`);
@@ -36,14 +38,22 @@ async function upload(page, name, file) {
   await page.getByRole("button", { name: "Upload and" }).click();
 }
 
+/** The status of a request outside the browser, where a failed navigation can interrupt the next. */
+function status({ host, port }) {
+  return new Promise((resolve) => {
+    get({ host: "127.0.0.1", port, headers: { host }, agent: false }, (response) => resolve(response.resume().statusCode))
+      .on("error", (error) => resolve(error.message));
+  });
+}
+
 async function visit(page, name) {
+  const url = new URL(await page.getByRole("link", { name }).getAttribute("href"));
+  // The node may open the port a moment after the managers list it.
+  const deadline = Date.now() + 120_000;
+  for (let last; (last = await status(url)) !== 200; await pause(20)) assert.ok(Date.now() < deadline, `${url}: ${last}`);
   const opened = page.context().waitForEvent("page");
   await page.getByRole("link", { name }).click();
   const site = await opened;
-  const url = await page.getByRole("link", { name }).getAttribute("href");
-  // The node may open the port a moment after the managers list it.
-  const deadline = Date.now() + 60_000;
-  while (!(await site.goto(url).catch(() => null))?.ok()) assert.ok(Date.now() < deadline, url);
   await site.getByText("Hello from").waitFor();
   await site.close();
 }

@@ -12,10 +12,13 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use skep_api::{CertificateSource, RouteCertificate, SecretBytes};
 use skep_worker_core::WantedSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How long a handshake waits for the managers after the node's start: several elections.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Shorter, because an offline node can serve these requests.
+const REDIRECT_WAIT_MAX: Duration = Duration::from_secs(10);
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// The certificates of all routes. Hosts are in lower case and have no port.
@@ -23,6 +26,7 @@ const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 pub(crate) struct Certificates {
     shards: Arc<[RwLock<Shard>]>,
     loaded: CancellationToken,
+    started: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -40,7 +44,7 @@ struct Entry {
 impl Default for Certificates {
     fn default() -> Self {
         let shards = (0..RouteCertificate::SHARDS).map(|_| RwLock::default()).collect();
-        Self { shards, loaded: CancellationToken::new() }
+        Self { shards, loaded: CancellationToken::new(), started: Instant::now() }
     }
 }
 
@@ -70,11 +74,19 @@ impl Certificates {
     /// Waits until the managers have sent the certificates. Routes can be known earlier, from the
     /// cached assignments.
     pub(crate) async fn loaded(&self) {
-        // After one timeout the node counts as offline, and no further client waits.
-        if !self.loaded.is_cancelled()
-            && tokio::time::timeout(LOAD_WAIT_MAX, self.loaded.cancelled()).await.is_err()
-        {
-            self.loaded.cancel();
+        // After the timeout, the handshake fails for lack of a certificate.
+        self.loaded_within(LOAD_WAIT_MAX).await;
+    }
+
+    /// The same for a plain HTTP request, whose redirect depends on the certificate.
+    pub(crate) async fn redirects_known(&self) {
+        self.loaded_within(REDIRECT_WAIT_MAX).await;
+    }
+
+    /// The limit counts from the node's start, so a node that stays offline delays no later client.
+    async fn loaded_within(&self, limit: Duration) {
+        if !self.loaded.is_cancelled() {
+            let _ = tokio::time::timeout_at(self.started + limit, self.loaded.cancelled()).await;
         }
     }
 

@@ -42,7 +42,8 @@ fn node(id: u128, role: NodeRole, cluster: u128) -> Caller {
 
 /// Every call of every service that managers serve, from their descriptions on the wire.
 fn calls() -> Vec<(&'static str, &'static str)> {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/wire/proto")).unwrap();
+    let files =
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/wire/proto")).unwrap();
     let read = files.map(|file| &*std::fs::read_to_string(file.unwrap().path()).unwrap().leak());
     let protos = read.filter(|proto| proto.contains("package skep.v1;"));
     let mut calls = Vec::new();

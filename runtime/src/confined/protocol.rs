@@ -132,6 +132,7 @@ pub(super) enum ToDaemon {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Call {
     Resolve(String),
+    /// Has two responses: whether the outcome is known at once, then the outcome.
     Connect(SocketAddr),
     Listen {
         listener: u64,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use wasmtime::ResourceLimiter;
 
 use super::{Charge, INSTANCE_COST, MemoryBudget, Refusal, Scope};
+use crate::engine::GUEST_STACK_MAX;
 use crate::slots::Slot;
 
 /// What one element of a table takes on the host, including its vector's spare capacity.
@@ -25,6 +26,8 @@ pub(crate) struct MemoryMeter {
     handles: Charge,
     /// The stack and metadata, which cannot be measured.
     overhead: Charge,
+    /// A stack for each memory after the first: a nested component can block on a stack of its own.
+    nested_stacks: Charge,
     memories: Vec<Slot>,
     refusal: Option<Refusal>,
 }
@@ -35,7 +38,8 @@ impl MemoryMeter {
         let refusal = guest.grow(INSTANCE_COST.0).err();
         let (handles, overhead) =
             (budget.empty_charge(Scope::Task), budget.empty_charge(Scope::Node));
-        Self { guest, handles, overhead, memories: Vec::new(), refusal }
+        let nested_stacks = budget.empty_charge(Scope::Node);
+        Self { guest, handles, overhead, nested_stacks, memories: Vec::new(), refusal }
     }
 
     /// Charges the node for the instance's stack and metadata, which concurrent requests multiply.
@@ -82,6 +86,12 @@ impl ResourceLimiter for MemoryMeter {
             Some(None) => return Ok(self.note(Err(Refusal::Memories))),
             slot => slot.flatten(),
         };
+        if slot.is_some() {
+            let charged = self.nested_stacks.resize(self.memories.len() as u64 * GUEST_STACK_MAX);
+            if !self.note(charged) {
+                return Ok(false);
+            }
+        }
         let is_granted = self.grow(desired.saturating_sub(current) as u64, desired, maximum);
         self.memories.extend(slot.filter(|_| is_granted));
         Ok(is_granted)
@@ -164,5 +174,13 @@ mod tests {
         assert_eq!(meter.refusal(), None);
         assert!(!meter.table_growing(0, usize::MAX / 16 + 1, None).unwrap(), "its size wraps to 0");
         assert_eq!(budget.used(), Bytes(COST + (1 << 20)));
+    }
+
+    #[test]
+    fn each_further_memory_costs_the_node_a_stack() {
+        let node = crate::memory::NodeMemory::new(Bytes(COST + 2 * GUEST_STACK_MAX + 3));
+        let mut meter = MemoryMeter::new(node.budget(Bytes::mib(1), Bytes(0), || ()));
+        let created = (0..9).take_while(|_| meter.memory_growing(0, 1, None).unwrap());
+        assert_eq!(created.count(), 3);
     }
 }

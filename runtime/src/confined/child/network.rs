@@ -39,7 +39,13 @@ impl Network for Client {
 
     async fn connect(&self, to: SocketAddr) -> Result<Connection, NetworkError> {
         let stream = self.open(Call::Connect(to));
-        let (local, peer) = response(&stream).await?;
+        // An immediate refusal must be immediate here too: wasi-libc's `poll` reports a
+        // non-blocking connection that fails later as writable, without an error.
+        let (local, peer) = match block_on(stream.receive()) {
+            Some(true) => block_on(response(&stream))?,
+            Some(false) => response(&stream).await?,
+            None => return Err(NetworkError::Unreachable),
+        };
         let _main = self.child.main.enter();
         Ok(Connection { pipe: relay::pipe(stream, ()), local, peer })
     }

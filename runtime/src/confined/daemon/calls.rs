@@ -78,9 +78,13 @@ impl Run {
         match call {
             Call::Resolve(name) => stream.send(&network.resolve(&name).await),
             Call::Connect(to) => {
-                let permit = self.socket(stream)?;
-                let open =
-                    respond(stream, network.connect(to).await, |open| (open.local, open.peer))?;
+                let connecting = async {
+                    let permit = self.host.sockets.try_acquire();
+                    let permit = permit.map_err(|_| NetworkError::LimitReached)?;
+                    network.connect(to).await.map(|open| (open, permit))
+                };
+                let outcome = announce(stream, connecting).await;
+                let (open, permit) = respond(stream, outcome, |(open, _)| (open.local, open.peer))?;
                 return Some((open.pipe, permit));
             }
             Call::Listen { listener, at } => self.listen(listener, at, stream).await?,
@@ -240,4 +244,15 @@ async fn send_root_certificates(stream: Stream) -> Option<()> {
     };
     stream.send(&encoded.len());
     stream.write(encoded).await
+}
+
+/// Runs a call, and first tells the process whether its outcome is known at once.
+async fn announce<T>(stream: &Stream, call: impl Future<Output = T>) -> T {
+    let mut call = std::pin::pin!(call);
+    let polled = poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx))).await;
+    stream.send(&polled.is_ready());
+    match polled {
+        Poll::Ready(outcome) => outcome,
+        Poll::Pending => call.await,
+    }
 }

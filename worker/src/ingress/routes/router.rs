@@ -68,8 +68,7 @@ impl Router {
         let line =
             self.access_log.as_ref().map(|log| log.begin(&request, source, entry.as_deref()));
         if !source.is_https && entry.as_ref().is_some_and(|entry| entry.spec.tls != RouteTls::Off) {
-            // The certificate decides whether the request is redirected.
-            self.certificates.loaded().await;
+            self.certificates.redirects_known().await;
         }
         let challenge = self.certificates.challenge(&host, path);
         let response = match (challenge, &entry) {
