@@ -92,6 +92,8 @@ fn run(service: fn(&Path, Pipe)) -> io::Result<()> {
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     LazyLock::force(&crate::process::MEMORY_SLOTS);
     rustix::param::page_size();
+    // With a static glibc, the first call opens `/dev/urandom` and keeps it open.
+    getrandom::fill(&mut [0]).map_err(|error| io::Error::other(error.to_string()))?;
     let config = RuntimeConfig {
         threads: setup.threads,
         default_task_memory: Bytes(setup.default_task_memory),

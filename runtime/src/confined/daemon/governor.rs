@@ -3,7 +3,7 @@
 //! It uses the kernel's counters and signals, so it needs neither cgroups nor the cooperation of a
 //! process. Only this thread reaps, so it never signals a reused process ID.
 
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use super::process::Process;
 use super::quota::{CpuAccount, fair_share};
+use super::stderr::Stderr;
 use super::tenant::Tenant;
 use crate::confined::lock;
 use crate::confined::protocol::{ToChild, VERB};
@@ -32,8 +33,6 @@ const PROCESS_ALLOWANCE_BYTES: u64 = 8 << 20;
 /// How far a tenant may exceed its memory quota before a process is killed. Guests are refused
 /// memory earlier; this covers buffers and SQL.
 const OVERDRAFT_BYTES_MAX: u64 = 64 << 20;
-/// How much of a dead process's standard error is logged.
-const STDERR_BYTES_MAX: u64 = 2048;
 
 pub(super) enum Order {
     /// Starts a process on this socket.
@@ -51,6 +50,7 @@ struct Group {
 struct Member {
     process: Arc<Process>,
     child: Child,
+    stderr: Stderr,
     cpu: Duration,
     is_paused: bool,
     anonymous_bytes: u64,
@@ -95,12 +95,15 @@ fn launch(groups: &mut Vec<Group>, tenant: Arc<Tenant>, process: Arc<Process>, s
     let mut command = Command::new("/proc/self/exe");
     // The name is only for `ps`.
     command.arg0("skep").args([VERB, &tenant.grant().name]).env_clear().process_group(0);
-    let child = match command.stdin(socket).stdout(Stdio::null()).stderr(Stdio::piped()).spawn() {
+    let mut child = match command.stdin(socket).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()
+    {
         Ok(child) => child,
         Err(error) => return process.end(Outcome::Failed(super::cannot_start(error).message)),
     };
     let (cpu, is_paused, anonymous_bytes, announced, charge) = Default::default();
-    let member = Member { process, child, cpu, is_paused, anonymous_bytes, announced, charge };
+    let stderr = Stderr::of(&mut child);
+    let member =
+        Member { process, child, stderr, cpu, is_paused, anonymous_bytes, announced, charge };
     match groups.iter_mut().find(|group| Arc::ptr_eq(&group.tenant, &tenant)) {
         Some(group) => group.members.push(member),
         None => {
@@ -170,21 +173,18 @@ impl Group {
             }
             process.outcome.get().is_none()
         });
-        self.members.retain_mut(|Member { process, child, .. }| {
+        self.members.retain_mut(|Member { process, child, stderr, .. }| {
+            let tenant = || self.tenant.grant().name.clone();
+            if let Some(text) = stderr.read_if_due() {
+                tracing::warn!(tenant = tenant(), stderr = ?text, "a tenant's process reported an error");
+            }
             let Some(outcome) = process.outcome.get() else { return true };
             let Some(status) = child.kill().and_then(|()| child.try_wait()).transpose() else {
                 return true;
             };
-            if let (false, Ok(status), Some(pipe)) =
-                (outcome.is_success(), status, child.stderr.take())
-            {
-                let (tenant, mut stderr) = (self.tenant.grant().name.clone(), Vec::new());
-                // Without seccomp, a descendant could hold the pipe open.
-                if rustix::io::ioctl_fionbio(&pipe, true).is_ok() {
-                    let _ = pipe.take(STDERR_BYTES_MAX).read_to_end(&mut stderr);
-                }
-                let stderr = String::from_utf8_lossy(&stderr);
-                tracing::warn!(tenant, %status, %outcome, ?stderr, "a tenant's process ended");
+            let stderr = stderr.read();
+            if let (false, Ok(status)) = (outcome.is_success() && stderr.is_empty(), status) {
+                tracing::warn!(tenant = tenant(), %status, %outcome, ?stderr, "a tenant's process ended");
             }
             false
         });

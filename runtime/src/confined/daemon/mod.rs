@@ -6,6 +6,7 @@ mod image;
 mod process;
 mod quota;
 mod sandbox;
+mod stderr;
 mod tenant;
 mod visit;
 
