@@ -97,9 +97,10 @@ impl Autoscale {
             (None, Some(target)) => (LoadMetric::Cpu, target),
             _ => return Err(invalid("exactly one of `requests` and `cpu` is required")),
         };
-        let delay = fields.get("scale_down_delay", "a duration of at least 1s", |text| {
-            parse_duration(text).ok().filter(|delay| *delay >= Self::SCALE_DOWN_DELAY_MIN)
-        })?;
+        let delay =
+            fields.get("scale_down_delay", "a duration of at least 1s, with a unit", |text| {
+                parse_duration(text).ok().filter(|delay| *delay >= Self::SCALE_DOWN_DELAY_MIN)
+            })?;
         let scale_down_delay = delay.unwrap_or(SCALE_DOWN_DELAY_DEFAULT);
         Ok(Self { min, max, metric, target, scale_down_delay })
     }

@@ -83,7 +83,7 @@ pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
     let validates = args.validate;
     let config = node_config(connect, args, file)?;
     if validates {
-        options.validate().map_err(node_error)?;
+        options.validate(&config).map_err(node_error)?;
         return out::line("configuration OK");
     }
     run_until(config, options, skep_node::stop_signal)

@@ -44,6 +44,13 @@ pub(crate) async fn run(client: &Client, verb: args::Route) -> CliResult<()> {
 
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let filters = filter::pairs(&args.filters, &["host", "service", "stack", "status"])?;
+    let is_status = |value: &str| ["ready", "asleep", "failing"].contains(&&*value.to_lowercase());
+    if let Some((_, value)) =
+        filters.iter().find(|(key, value)| *key == "status" && !is_status(value))
+    {
+        return Err(crate::error::CliError::new(format!("invalid filter 'status={value}'"))
+            .hint("a route's status is `ready`, `asleep` or `failing`"));
+    }
     let matches = |route: &pb::RouteStatus, key: &str, value: &str| match key {
         "host" => route.host.eq_ignore_ascii_case(value),
         "service" => route.service_name == value || route.service_id == value,

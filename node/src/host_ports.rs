@@ -14,8 +14,14 @@ use crate::ui;
 pub(crate) fn check(config: &NodeConfig, options: &NodeOptions) -> Result<()> {
     let own = own_ports(config);
     let routes = options.route_ports;
-    let is_taken =
-        |port| routes.http == routes.https || SWARM_PORTS.iter().any(|own| own.1 == port);
+    if routes.http == routes.https && routes.http != 0 {
+        return Err(Error::invalid(format!(
+            "--http-port and --https-port are both {}",
+            routes.http
+        ))
+        .hint("choose two different ports, or 0 to disable a listener"));
+    }
+    let is_taken = |port| SWARM_PORTS.iter().any(|own| own.1 == port);
     if let Some((port, flag)) = routes.enabled().find(|(port, _)| is_taken(*port)) {
         return Err(Error::invalid(format!("{flag} {port}: the daemon already uses this port"))
             .hint("choose another port, or 0 to disable the listener"));

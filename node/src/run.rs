@@ -39,7 +39,9 @@ pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<E
 
 impl NodeOptions {
     /// Checks the settings that can be checked without starting a node.
-    pub fn validate(&self) -> Result<()> {
+    pub fn validate(&self, config: &NodeConfig) -> Result<()> {
+        host_ports::check(config, self)?;
+        Binds::new(&config.allow_binds, &config.data_root)?;
         auto_join::check(self)
     }
 }
@@ -51,8 +53,7 @@ pub async fn run_with(
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
     sockets::inherit();
-    host_ports::check(&config, &options)?;
-    options.validate()?;
+    options.validate(&config)?;
     metrics::panics::install_hook();
     system::set_limits();
     for warning in system::warnings() {

@@ -103,6 +103,10 @@ fn long(fields: &Map<String, Value>) -> Result<RouteSpec> {
 }
 
 fn host(text: &str) -> Result<String> {
+    if text.is_empty() {
+        return Err(refused("host", text, "a DNS name")
+            .hint("a route needs a host before its path, as in `example.com/api`"));
+    }
     if !text.is_ascii() {
         return Err(refused("host", text, "ASCII").hint("write it in Punycode, with `xn--`"));
     }

@@ -157,7 +157,7 @@ pub(crate) struct Restart {
     /// When to restart a task: none, on-failure or any (default any)
     #[arg(long, value_name = "CONDITION")]
     pub(crate) restart_condition: Option<String>,
-    /// Delay before a restart (default 5s)
+    /// Delay before a restart (default 5s, which grows to 10m in a crash loop)
     #[arg(long, value_name = "DURATION")]
     pub(crate) restart_delay: Option<String>,
     /// Maximum restart attempts (default: unlimited)

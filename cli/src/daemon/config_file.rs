@@ -20,7 +20,11 @@ fn parse<T: DeserializeOwned + Default>(path: &Path, bytes: &[u8]) -> CliResult<
             .map(Option::unwrap_or_default)
             .map_err(|error| invalid(&error))
     } else {
-        toml::from_str(&text).map_err(|error| invalid(&error))
+        // The error's own text quotes the line, which may hold a join token.
+        toml::from_str(&text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            invalid(&format!("line {}: {}", before.split('\n').count(), error.message()))
+        })
     };
     parsed.map_err(|error| match text.lines().position(|line| line.contains('\u{a0}')) {
         Some(line) => error.hint(format!("line {} has a non-breaking space; use a plain space", line + 1)),
@@ -58,6 +62,14 @@ mod tests {
         ] {
             let error = format!("{:?}", settings("a.yaml", text.as_bytes()).unwrap_err());
             assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_line_without_quoting_a_token() {
+        for line in ["join_token = 'SWMTKN-1-x'", "join-token = SWMTKN-1-x"] {
+            let error = settings("a.toml", format!("\n{line}").as_bytes()).unwrap_err().message;
+            assert!(error.contains("line 2") && !error.contains("SWMTKN"), "{error}");
         }
     }
 }

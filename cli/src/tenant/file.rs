@@ -44,7 +44,9 @@ fn tenants(text: &str) -> Result<Tenants, String> {
     let tenant = |((name, own), number): ((Value, Value), usize)| {
         // YAML reads `1e3` and `0x10` as numbers, and their spelling is lost.
         let Value::String(name) = name else {
-            return Err(format!("tenant {number} needs a name; put quotes around a number"));
+            return Err(format!(
+                "tenant {number} needs a name, as in `- {{name: ann, tasks: 3}}`; put quotes around a number"
+            ));
         };
         let own = settings(&own).map_err(|reason| format!("{}: {reason}", excerpt(&name)))?;
         let mut all = defaults.clone();

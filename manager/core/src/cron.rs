@@ -11,6 +11,16 @@ use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use skep_api::{Error, Result, Schedule, Time, excerpt};
 
+/// The fields and their ranges. The seconds are optional, and Sunday is both 0 and 7.
+const FIELDS: [(&str, u64, u64); 6] = [
+    ("second", 0, 59),
+    ("minute", 0, 59),
+    ("hour", 0, 23),
+    ("day", 1, 31),
+    ("month", 1, 12),
+    ("weekday", 0, 7),
+];
+
 /// The times at which a schedule is due.
 pub(crate) struct Timetable {
     cron: Cron,
@@ -27,11 +37,17 @@ impl Timetable {
         })?;
         let parser =
             CronParser::builder().sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard);
-        let cron = parser.build().parse(&schedule.cron).map_err(|error| {
+        let refused = |reason: String| {
             let cron = excerpt(&schedule.cron);
-            Error::invalid(format!("label {label}: `{cron}` is not a cron expression: {error}"))
+            Error::invalid(format!("label {label}: `{cron}` is not a cron expression: {reason}"))
                 .hint("the fields are minute, hour, day, month and weekday, as in `0 3 * * MON`")
-        })?;
+        };
+        let cron = parser.build().parse(&schedule.cron);
+        if let Some(reason) = out_of_range(&schedule.cron) {
+            return Err(refused(reason));
+        }
+        let cron =
+            cron.map_err(|error| refused(error.to_string().replace("Component error: ", "")))?;
         Ok(Self { cron, zone })
     }
 
@@ -40,6 +56,25 @@ impl Timetable {
         let next = self.cron.find_next_occurrence(&local(time, self.zone), false).ok()?;
         u64::try_from(next.timestamp_nanos_opt()?).ok().map(Time::from_nanos)
     }
+}
+
+/// Names the first number that does not fit its field. The parser does not say which it is, and
+/// accepts a step such as `*/90`, which would run every 60 minutes.
+fn out_of_range(cron: &str) -> Option<String> {
+    let fields: Vec<_> = cron.split_whitespace().collect();
+    let rules =
+        FIELDS.get(FIELDS.len().checked_sub(fields.len())?..).filter(|_| fields.len() >= 5)?;
+    fields.iter().zip(rules).find_map(|(field, (name, min, max))| {
+        field.split(',').find_map(|item| {
+            let (range, step) = item.split_once('/').unwrap_or((item, ""));
+            let mut numbers = range.split('-').filter_map(|number| number.parse::<u64>().ok());
+            if let Some(number) = numbers.find(|number| !(min..=max).contains(&number)) {
+                return Some(format!("the {name} must be from {min} to {max}, got {number}"));
+            }
+            let (step, count) = (step.parse::<u64>().ok()?, max - min + 1);
+            (step > count).then(|| format!("a step of the {name} is at most {count}, got {step}"))
+        })
+    })
 }
 
 /// `time` in RFC 3339 with whole seconds and the offset of `timezone`.
@@ -79,5 +114,20 @@ mod tests {
                 assert_eq!(shown, format!("2027-{expected}"), "{cron}");
             }
         }
+    }
+
+    #[test]
+    fn a_number_outside_its_field_is_named() {
+        for (cron, expected) in [
+            ("60 * * * *", "the minute must be from 0 to 59, got 60"),
+            ("0 0 * * 1-8", "the weekday must be from 0 to 7, got 8"),
+            ("0 0 0 0 * *", "the day must be from 1 to 31, got 0"),
+            ("*/90 * * * *", "a step of the minute is at most 60, got 90"),
+            ("0 1,*/36 * * *", "a step of the hour is at most 24, got 36"),
+        ] {
+            let error = Timetable::new(&Schedule::parse(cron).unwrap()).err().unwrap();
+            assert!(error.message.ends_with(expected), "{error}");
+        }
+        assert_eq!(out_of_range("*/60 0-23/2 L 12 5#2"), None);
     }
 }

@@ -200,6 +200,9 @@ fn classify(error: &BoxError) -> Failure {
     if let Some(cause) = std::iter::successors(error.source(), |error| error.source()).last() {
         failure.message += &format!(": {cause}");
     }
+    if failure.message.contains("UnknownIssuer") {
+        failure.message += "; trust the server's CA with `skep swarm update --acme-ca FILE`";
+    }
     match error.downcast_ref::<AcmeError>() {
         _ if is_problem(error, "rateLimited") => {
             failure.retry_after_secs = Some(RETRY_AFTER_DEFAULT_SECS);

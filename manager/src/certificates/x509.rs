@@ -26,7 +26,7 @@ pub(super) fn import(host: &str, secret: &Secret, now: u64) -> skep_api::Result<
     });
     checked.map_err(|reason| {
         Error::invalid(format!("secret `{}` cannot serve {host}: {reason}", secret.spec.name))
-            .hint("the secret must hold the chain and its key: `cat fullchain.pem privkey.pem`")
+            .hint("the secret must hold a current certificate for this host, its chain and its key: `cat fullchain.pem privkey.pem`")
     })
 }
 

@@ -292,6 +292,7 @@ fn home(view: &View, record: StoreRecord) -> (String, bool) {
 
 fn unavailable(node: &str) -> Error {
     Error::new(ErrorKind::Unavailable, format!("the store's home node {node} is not available"))
+        .hint("start the node; if it is lost, use `skep store import --force --node OTHER`")
 }
 
 fn info(view: &View, name: &StoreName, record: StoreRecord) -> pb::StoreInfo {

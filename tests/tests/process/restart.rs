@@ -97,6 +97,8 @@ fn a_restart_with_invalid_settings_is_refused_and_the_node_keeps_serving() -> Re
     for (settings, reason) in [
         ("log-maximum = '1g'", "log-maximum"),
         ("guest-memory = 'much'", "much"),
+        ("http-port = 81\nhttps-port = 81", "both 81"),
+        ("allow-bind = ['/missing']", "/missing"),
         ("join-token = 'SWMTKN-1-x'", "without a manager"),
     ] {
         fs::write(&file, settings)?;

@@ -44,6 +44,10 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
             if tasks == 0 && !service.is_asleep() {
                 errors.push(format!("no healthy task; see `skep service ps {name}`"));
             }
+            let mut sharing = view.routes_at(&route.host).filter(|(_, it)| it.path == route.path);
+            if route.weight == Some(0) && sharing.all(|(_, other)| other.weight == Some(0)) {
+                errors.push("all its weights are 0; raise one".to_owned());
+            }
             let winner = first.get(&(&route.host, &route.path));
             if winner.is_some_and(|(id, other)| *id != service.id && conflict(route, other)) {
                 errors.push("another service has this route; remove one of the two".to_owned());

@@ -141,3 +141,12 @@ fn a_routed_service_runs_only_on_nodes_that_serve_routes() {
     let levels = view.tasks().map(|task| view.node(task.node.unwrap()).unwrap().description.level);
     assert_eq!(Vec::from_iter(levels), [4; 4]);
 }
+
+#[test]
+fn a_route_fails_while_all_its_weights_are_zero() {
+    for (other, errors) in [(0, 1), (1, 0)] {
+        let route = |weight| format!(r#"label=skep.routes:{{"host":"a.test","weight":{weight}}}"#);
+        let view = swarm(&[], &format!("svc a {}\nsvc b {}\nrun", route(0), route(other))).view();
+        assert_eq!(route_statuses(&view, &view)[0].errors.len(), errors);
+    }
+}

@@ -70,6 +70,11 @@ impl Place {
             addressing,
         };
         let mut place = default.amended(advertise, listen).await?;
+        if advertise.is_empty() && !place.listen_addr.ip().is_unspecified() {
+            // As in Docker: the node can be reached nowhere else.
+            place.addressing.advertise = place.addressing.listen.clone();
+            place.set_advertised(place.listen_addr.ip(), place.listen_addr.port());
+        }
         Ok((place.bind()?, place))
     }
 
@@ -183,4 +188,15 @@ fn random_id() -> Result<Id<Node>> {
     getrandom::fill(&mut seed)
         .map_err(|error| Error::internal(format!("cannot generate random bytes: {error}")))?;
     Ok(Id::from_u128(u128::from_le_bytes(seed)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_listens_on_one_address_advertises_it() {
+        let (_port, place) = Place::new("", "127.0.0.9:0", &NodeOptions::default()).await.unwrap();
+        assert_eq!(place.advertise_addr, place.listen_addr.to_string());
+    }
 }
