@@ -1,4 +1,4 @@
-# Alert rules for a Prometheus that scrapes the nodes of a swarm; what they look at is in ../metrics.md.
+# Alert rules for a Prometheus that scrapes the nodes of a swarm; the metrics are listed in ../metrics.md.
 groups:
   - name: skep
     rules:
@@ -8,35 +8,35 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The swarm has no leader
-          description: Tasks go on, but nothing can be changed and nothing that fails is replaced elsewhere. Start the managers that are missing.
+          description: Tasks keep running, but changes are refused and failed tasks are not rescheduled. Start the missing managers.
       - alert: SkepNodeDown
         expr: skep_node_up == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: Node {{ $labels.name }} is down
-          description: Its tasks run elsewhere, as far as there is room. `skep node ls` says since when.
+          description: Its tasks move to nodes with capacity. `skep node ls` shows its state.
       - alert: SkepNodeCutOff
         expr: skep_node_managed == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.instance }} reaches no manager
-          description: It goes on with what it last knew. Look at the network between it and the managers (2377/tcp).
+          summary: Node {{ $labels.instance }} cannot reach a manager
+          description: It runs its cached assignments. Check the network between it and the managers (2377/tcp).
       - alert: SkepReplicasMissing
         expr: skep_service_replicas_running < skep_service_replicas_wanted
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Service {{ $labels.service }} has fewer tasks than it is to have
-          description: "`skep service ps {{ $labels.service }}` says why."
+          summary: Service {{ $labels.service }} has fewer tasks than desired
+          description: "`skep service ps {{ $labels.service }}` shows why."
       - alert: SkepTasksStartAgain
         expr: sum by (service) (increase(skep_service_starts_total[15m])) > 3 * sum by (service) (skep_service_tasks_running) + 3
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Tasks of {{ $labels.service }} start again and again
-          description: "`skep service ps {{ $labels.service }}` says how they ended, `skep service logs {{ $labels.service }}` what they said."
+          summary: Tasks of {{ $labels.service }} are in a crash loop
+          description: "`skep service ps {{ $labels.service }}` shows how they exited, and `skep service logs {{ $labels.service }}` their output."
       - alert: SkepRequestsFail
         expr: |
           sum by (service) (rate(skep_service_requests_total{outcome!="ok"}[5m]))
@@ -51,43 +51,43 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: No task of {{ $labels.service }} takes what clients want
-          description: Connections or requests to its published ports come to nothing.
+          summary: No task of {{ $labels.service }} accepts requests
+          description: Connections or requests to its published ports fail.
       - alert: SkepHeldBackByCpuLimit
         expr: sum by (service) (rate(skep_service_cpu_throttled_seconds_total[5m])) > 0.5 * sum by (service) (skep_service_tasks_running)
         for: 15m
         labels: { severity: info }
         annotations:
-          summary: Tasks of {{ $labels.service }} wait for their CPU limit half of the time
-          description: Give them more with `skep service update --limit-cpu`, or more replicas.
+          summary: Tasks of {{ $labels.service }} are throttled by their CPU limit half of the time
+          description: Raise it with `skep service update --limit-cpu`, or add replicas.
       - alert: SkepMemoryNearLimit
         expr: skep_service_memory_bytes > 0.9 * skep_service_memory_limit_bytes
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: Tasks of {{ $labels.service }} have nearly all the memory that they may have
-          description: What they ask for beyond it is refused, and most components end then.
+          summary: Tasks of {{ $labels.service }} are close to their memory limit
+          description: Allocations above the limit fail, and most components then exit.
       - alert: SkepQueueNearlyFull
         expr: skep_queue_length > 0.8 * skep_queue_limit
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: The queue for {{ $labels.queue }} on {{ $labels.instance }} is nearly full
-          description: What comes beyond its limit waits or is refused.
+          description: Work above its limit waits or is refused.
       - alert: SkepDiskNearlyFull
         expr: skep_disk_free_bytes < 512 * 1024 * 1024
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full
-          description: A manager refuses changes that would not fit. `skep system df` says what takes the room.
+          description: A manager refuses changes that would not fit. `skep system df` shows what uses the space.
       - alert: SkepCommitsSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(skep_raft_commit_duration_seconds_bucket[10m]))) > 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Changes take the managers more than a second
-          description: A disk or a link among them is slow.
+          summary: Raft commits take more than a second
+          description: A manager's disk or a link between managers is slow.
       - alert: SkepCertificateRunsOut
         expr: skep_node_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600 and skep_node_managed == 0
         for: 1h

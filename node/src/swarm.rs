@@ -78,6 +78,7 @@ pub(crate) struct Swarm {
 }
 
 /// See [`Swarm`].
+#[expect(clippy::large_enum_variant, reason = "a daemon has one")]
 pub(crate) enum State {
     /// It is in no swarm.
     Outside,

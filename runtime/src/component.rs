@@ -272,7 +272,8 @@ fn link_in(
     line: Line,
 ) -> Result<(Workload, Vec<String>), PrepareError> {
     let link_error = |error| PrepareError::Link(format!("{error:#}"));
-    let (pre, missing) = link_with_traps(&host.linker, code).map_err(link_error)?;
+    let linker = host.linker().map_err(PrepareError::Engine)?;
+    let (pre, missing) = link_with_traps(linker, code).map_err(link_error)?;
     let workload = match kind {
         WorkloadKind::Command => match line {
             #[cfg(feature = "wasi-0-3")]

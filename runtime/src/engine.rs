@@ -85,7 +85,15 @@ pub(crate) struct Engines {
 /// An engine, and the host's side of every guest in it.
 pub(crate) struct Host {
     pub(crate) engine: Engine,
-    pub(crate) linker: Linker<State>,
+    linker: OnceLock<Result<Linker<State>, String>>,
+}
+
+impl Host {
+    /// Built on first use: a process that only serves pooled handlers needs one linker, not two.
+    pub(crate) fn linker(&self) -> Result<&Linker<State>, String> {
+        let build = || linker(&self.engine).map_err(|error| format!("{error:#}"));
+        self.linker.get_or_init(build).as_ref().map_err(Clone::clone)
+    }
 }
 
 impl Engines {
@@ -163,11 +171,9 @@ impl Engines {
     }
 
     fn make(&self, config: Config) -> Result<Host, String> {
-        let text = |error: wasmtime::Error| format!("{error:#}");
-        let engine = Engine::new(&config).map_err(text)?;
-        let linker = linker(&engine).map_err(text)?;
+        let engine = Engine::new(&config).map_err(|error| format!("{error:#}"))?;
         self.ticker.add(&engine);
-        Ok(Host { engine, linker })
+        Ok(Host { engine, linker: OnceLock::new() })
     }
 }
 

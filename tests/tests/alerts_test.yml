@@ -16,14 +16,14 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: The swarm has no leader
-              description: Tasks go on, but nothing can be changed and nothing that fails is replaced elsewhere. Start the managers that are missing.
+              description: Tasks keep running, but changes are refused and failed tasks are not rescheduled. Start the missing managers.
       - eval_time: 10m
         alertname: SkepNodeDown
         exp_alerts:
           - exp_labels: { severity: warning, peer: "1", name: c }
             exp_annotations:
               summary: Node c is down
-              description: Its tasks run elsewhere, as far as there is room. `skep node ls` says since when.
+              description: Its tasks move to nodes with capacity. `skep node ls` shows its state.
   - name: one service fails in one request of ten, another never
     interval: 1m
     input_series:
@@ -52,5 +52,5 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, service: bad }
             exp_annotations:
-              summary: Tasks of bad start again and again
-              description: "`skep service ps bad` says how they ended, `skep service logs bad` what they said."
+              summary: Tasks of bad are in a crash loop
+              description: "`skep service ps bad` shows how they exited, and `skep service logs bad` their output."

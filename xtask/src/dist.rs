@@ -82,7 +82,7 @@ pub(crate) fn build(edition: Edition, arch: Arch) -> Result<PathBuf> {
         }
     }
     let mut build = cargo();
-    build.args(["build", "--locked", "--config", "packaging/cargo.toml", "-p", "skep-cli"]);
+    build.args(["rustc", "--locked", "--config", "packaging/cargo.toml", "-p", "skep-cli"]);
     for name in ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"] {
         ensure!(std::env::var_os(name).is_none(), "{name} would turn static linking off; unset it");
     }
@@ -93,8 +93,20 @@ pub(crate) fn build(edition: Edition, arch: Arch) -> Result<PathBuf> {
             "small"
         }
     };
-    command::run(build.args(["--profile", profile, "--target", arch.triple]))?;
+    build.args(["--bin", "skep", "--profile", profile, "--target", arch.triple]);
+    if arch == ARMV7 {
+        build.arg("--").args(lld_arguments()?);
+    }
+    command::run(&mut build)?;
     Ok(target_folder()?.join(arch.triple).join(profile).join("skep"))
+}
+
+/// Has the C compiler link with Rust's lld. In a static ARM binary above 16 MiB, GNU ld's long
+/// branches to glibc's `memcpy` switch to the wrong instruction set, and it crashes before `main`.
+fn lld_arguments() -> Result<[String; 2]> {
+    let libraries = command::output(Command::new("rustc").args(["--print", "target-libdir"]))?;
+    let directory = PathBuf::from(libraries.trim()).with_file_name("bin/gcc-ld");
+    Ok(["-Clink-arg=-fuse-ld=lld".to_owned(), format!("-Clink-arg=-B{}", directory.display())])
 }
 
 pub(crate) fn host() -> Result<Arch> {

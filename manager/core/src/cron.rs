@@ -5,10 +5,10 @@
 //! | skips an hour | run once, at the end of the gap | have no run in that hour |
 //! | repeats an hour | run in the first pass | run in both passes |
 
-use chrono::{DateTime, SecondsFormat};
-use chrono_tz::Tz;
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{Timestamp, ZonedDateTime};
 use skep_api::{Error, Result, Schedule, Time, excerpt};
 
 /// The fields and their ranges. The seconds are optional, and Sunday is both 0 and 7.
@@ -24,13 +24,13 @@ const FIELDS: [(&str, u64, u64); 6] = [
 /// The times at which a schedule is due.
 pub(crate) struct Timetable {
     cron: Cron,
-    zone: Tz,
+    zone: TimeZone,
 }
 
 impl Timetable {
     pub(crate) fn new(schedule: &Schedule) -> Result<Self> {
         let label = Schedule::LABEL;
-        let zone = schedule.timezone.parse().map_err(|_| {
+        let zone = zone(&schedule.timezone).ok_or_else(|| {
             let zone = excerpt(&schedule.timezone);
             Error::invalid(format!("label {label}: `{zone}` is not a known time zone"))
                 .hint("use an IANA name such as `Europe/Berlin` or `UTC`")
@@ -53,8 +53,8 @@ impl Timetable {
 
     /// The first time later than `time`, if there is one.
     pub(crate) fn after(&self, time: Time) -> Option<Time> {
-        let next = self.cron.find_next_occurrence(&local(time, self.zone), false).ok()?;
-        u64::try_from(next.timestamp_nanos_opt()?).ok().map(Time::from_nanos)
+        let next = self.cron.find_next_occurrence(&local(time, self.zone.clone()), false).ok()?;
+        u64::try_from(next.timestamp().as_nanosecond()).ok().map(Time::from_nanos)
     }
 }
 
@@ -79,12 +79,17 @@ fn out_of_range(cron: &str) -> Option<String> {
 
 /// `time` in RFC 3339 with whole seconds and the offset of `timezone`.
 pub fn zoned_time(time: Time, timezone: &str) -> String {
-    local(time, timezone.parse().unwrap_or(Tz::UTC)).to_rfc3339_opts(SecondsFormat::Secs, true)
+    let time = local(time, zone(timezone).unwrap_or(TimeZone::UTC));
+    time.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string().replace("+00:00", "Z")
 }
 
-fn local(time: Time, zone: Tz) -> DateTime<Tz> {
+fn zone(name: &str) -> Option<TimeZone> {
+    TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown())
+}
+
+fn local(time: Time, zone: TimeZone) -> ZonedDateTime {
     let seconds = i64::try_from(time.since(Time::ZERO).as_secs()).unwrap_or_default();
-    DateTime::from_timestamp(seconds, 0).unwrap_or_default().with_timezone(&zone)
+    Timestamp::from_second(seconds).unwrap_or_default().to_zoned_datetime(zone)
 }
 
 #[cfg(test)]
@@ -106,8 +111,8 @@ mod tests {
         ] {
             let schedule = Schedule::parse(&format!("CRON_TZ=Europe/Berlin {cron}")).unwrap();
             let timetable = Timetable::new(&schedule).unwrap();
-            let from = DateTime::parse_from_rfc3339(from).unwrap().timestamp_nanos_opt().unwrap();
-            let mut time = Time::from_nanos(from.unsigned_abs());
+            let from = from.parse::<Timestamp>().unwrap().as_nanosecond();
+            let mut time = Time::from_nanos(from.try_into().unwrap());
             for expected in expected {
                 time = timetable.after(time).unwrap();
                 let shown = zoned_time(time, &schedule.timezone);

@@ -218,7 +218,7 @@ fn expiry(text: &str, now: Time) -> Result<Option<Time>> {
     let days = days.map(|days| Duration::from_secs(u64::from(days) * 24 * 3600));
     let relative = days.or_else(|| parse_duration(text).ok()).map(|time| now.after(time));
     let absolute = |text: &str| {
-        let nanos = chrono::DateTime::parse_from_rfc3339(text).ok()?.timestamp_nanos_opt()?;
+        let nanos = text.parse::<jiff::Timestamp>().ok()?.as_nanosecond();
         u64::try_from(nanos).ok().map(Time::from_nanos)
     };
     let at = relative.or_else(|| absolute(text)).or_else(|| absolute(&format!("{text}T00:00:00Z")));

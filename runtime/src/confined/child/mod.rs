@@ -62,7 +62,12 @@ pub fn run_confined_if_asked(service: fn(&Path, Pipe)) -> Option<ExitCode> {
     if std::env::args_os().nth(1)? != VERB {
         return None;
     }
-    if let Err(error) = run(service) {
+    // The daemon stops an idle process by closing its socket.
+    let is_stop = |error: &io::Error| {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        matches!(error.kind(), UnexpectedEof | BrokenPipe | ConnectionReset)
+    };
+    if let Some(error) = run(service).err().filter(|error| !is_stop(error)) {
         // The daemon may be gone.
         let _ = writeln!(io::stderr(), "{error}");
     }

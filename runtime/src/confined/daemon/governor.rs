@@ -28,6 +28,8 @@ use crate::{Outcome, Runtime};
 /// How often processes are measured while a tenant is busy, and otherwise.
 const BUSY_PERIOD: Duration = Duration::from_millis(20);
 const QUIET_PERIOD: Duration = Duration::from_millis(100);
+/// A process is busy if it ran for more than this part of the time in which it could.
+const BUSY_DIVISOR: u32 = 50;
 /// The memory of a process that does not count against the quota: the runtime itself.
 const PROCESS_ALLOWANCE_BYTES: u64 = 8 << 20;
 /// How far a tenant may exceed its memory quota before a process is killed. Guests are refused
@@ -53,6 +55,7 @@ struct Member {
     stderr: Stderr,
     cpu: Duration,
     is_paused: bool,
+    is_busy: bool,
     anonymous_bytes: u64,
     /// The memory quota and its available part, as last sent.
     announced: (u64, u64),
@@ -100,10 +103,19 @@ fn launch(groups: &mut Vec<Group>, tenant: Arc<Tenant>, process: Arc<Process>, s
         Ok(child) => child,
         Err(error) => return process.end(Outcome::Failed(super::cannot_start(error).message)),
     };
-    let (cpu, is_paused, anonymous_bytes, announced, charge) = Default::default();
+    let (cpu, is_paused, is_busy, anonymous_bytes, announced, charge) = Default::default();
     let stderr = Stderr::of(&mut child);
-    let member =
-        Member { process, child, stderr, cpu, is_paused, anonymous_bytes, announced, charge };
+    let member = Member {
+        process,
+        child,
+        stderr,
+        cpu,
+        is_paused,
+        is_busy,
+        anonymous_bytes,
+        announced,
+        charge,
+    };
     match groups.iter_mut().find(|group| Arc::ptr_eq(&group.tenant, &tenant)) {
         Some(group) => group.members.push(member),
         None => {
@@ -118,14 +130,15 @@ fn govern(runtime: &Runtime, groups: &mut Vec<Group>, elapsed: Duration) -> Dura
     let demands = groups.iter().map(|group| group.account.demand(group.tenant.cpu_quota(cores)));
     let share = fair_share(cores as f64, demands.collect());
     groups.retain_mut(|group| {
-        let used: Duration = group.members.iter_mut().map(Member::measure).sum();
+        let used: Duration = group.members.iter_mut().map(|member| member.measure(elapsed)).sum();
         let quota = group.tenant.cpu_quota(cores);
         let is_paused =
             group.account.charge(used.as_secs_f64(), elapsed.as_secs_f64(), quota, share);
-        if is_paused || group.account.demand(quota) >= quota.min(share) {
+        group.pause(is_paused, quota);
+        let any_waits = is_paused || group.members.iter().any(|member| member.is_paused);
+        if any_waits || group.account.demand(quota) >= quota.min(share) {
             period = BUSY_PERIOD;
         }
-        group.members.iter_mut().for_each(|member| member.set_paused(is_paused));
         group.limit_memory(runtime);
         group.reap();
         let mut load = lock(&group.tenant.load);
@@ -143,6 +156,18 @@ fn govern(runtime: &Runtime, groups: &mut Vec<Group>, elapsed: Duration) -> Dura
 }
 
 impl Group {
+    /// Pauses all processes, or else the busy ones whose turn it is not.
+    fn pause(&mut self, all: bool, quota: f64) {
+        if all {
+            return self.members.iter_mut().for_each(|member| member.set_paused(true));
+        }
+        let busy = self.members.iter().filter(|member| member.is_busy).count();
+        let mut waits = self.account.take_turns(busy, quota).into_iter();
+        for member in &mut self.members {
+            member.set_paused(member.is_busy && waits.next() == Some(true));
+        }
+    }
+
     fn limit_memory(&mut self, runtime: &Runtime) {
         let quota = self.tenant.memory_quota();
         let live = self.members.iter_mut().filter(|member| member.process.outcome.get().is_none());
@@ -193,8 +218,11 @@ impl Group {
 
 impl Member {
     /// Returns the CPU time since the last call.
-    fn measure(&mut self) -> Duration {
+    fn measure(&mut self, elapsed: Duration) -> Duration {
         let used = cpu_time(&self.child).unwrap_or_default().saturating_sub(self.cpu);
+        if !self.is_paused {
+            self.is_busy = used > elapsed / BUSY_DIVISOR;
+        }
         if !used.is_zero() {
             self.cpu += used;
             self.anonymous_bytes = anonymous_bytes(&self.child).unwrap_or(self.anonymous_bytes);

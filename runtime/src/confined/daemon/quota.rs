@@ -19,6 +19,8 @@ pub(super) struct Bucket {
 pub(super) struct CpuAccount {
     debt: f64,
     recent: f64,
+    /// The position of the next busy process to run.
+    turn: usize,
 }
 
 impl Bucket {
@@ -49,6 +51,17 @@ impl CpuAccount {
         let wanted = if must_pause { quota } else { used / elapsed };
         self.recent += (wanted - self.recent) * (elapsed / CPU_AVERAGE_SECONDS).min(1.0);
         must_pause
+    }
+
+    /// For each of a tenant's `busy` processes, whether it waits for its turn. Above its quota, a
+    /// tenant runs no more of them at once than it has CPUs. Otherwise they would occupy every core
+    /// between two pauses, and its neighbours' requests would queue behind them.
+    pub(super) fn take_turns(&mut self, busy: usize, quota: f64) -> Vec<bool> {
+        let at_once = if self.debt > 0.0 { quota.ceil() as usize } else { busy };
+        let mut waits = Vec::from_iter((0..busy).map(|position| position >= at_once));
+        self.turn = self.turn.wrapping_add(at_once).checked_rem(busy).unwrap_or(0);
+        waits.rotate_right(self.turn);
+        waits
     }
 }
 
@@ -105,5 +118,16 @@ mod tests {
             assert_eq!(bucket.used(2.0, start + Duration::from_secs(second)), used);
             bucket.take(10.0);
         }
+    }
+
+    #[test]
+    fn busy_processes_take_turns_only_above_the_quota() {
+        let mut account = CpuAccount::default();
+        assert_eq!(account.take_turns(3, 0.5), [false; 3]);
+        account.charge(0.04, 0.02, 0.5, f64::INFINITY);
+        let turns = [(); 3].map(|()| account.take_turns(3, 0.5));
+        assert_eq!(turns, [[true, false, true], [true, true, false], [false, true, true]]);
+        assert_eq!(account.take_turns(2, 2.0), [false; 2]);
+        assert!(account.take_turns(0, 0.5).is_empty());
     }
 }

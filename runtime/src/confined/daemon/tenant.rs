@@ -46,11 +46,14 @@ pub struct TenantLoad {
     pub compile_time: Duration,
 }
 
+/// The directories of a process, and its number of guest threads.
+type ProcessKey = (Vec<Directory>, usize);
+
 pub(super) struct Tenant {
     grant: Mutex<TenantGrant>,
     pub(super) code: PathBuf,
     /// By their directories and number of guest threads.
-    pub(super) processes: Mutex<BTreeMap<(Vec<Directory>, usize), Arc<Process>>>,
+    pub(super) processes: Mutex<BTreeMap<ProcessKey, Arc<Process>>>,
     pub(super) load: Mutex<TenantLoad>,
     /// Held while compiling, so that a tenant has one place in the compiler's queue.
     pub(super) compiling: tokio::sync::Mutex<Bucket>,
