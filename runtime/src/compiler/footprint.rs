@@ -13,7 +13,7 @@ use wasmtime_environ::component::{
 };
 use wasmtime_environ::{Module, ScopeVec, Tunables, VMOffsets};
 
-use crate::engine::INSTANCE_METADATA_MAX;
+use crate::engine::{INSTANCE_METADATA_MAX, NESTED_STACKS_MAX};
 
 const POINTER_SIZE: u8 = 8;
 const ELEMENT_SIZE: u64 = 16;
@@ -46,13 +46,20 @@ pub(super) fn check(engine: &Engine, component: &[u8]) -> Result<()> {
 /// A task is charged one stack with each linear memory, and every toolchain gives a component a memory.
 fn check_stacks(translation: &ComponentTranslation, memories: usize) -> Result<()> {
     let is_async_call = |call: &Trampoline| matches!(call, Trampoline::PrepareCall { .. });
+    if !translation.trampolines.values().any(is_async_call) {
+        return Ok(());
+    }
     let nested = translation.component.initializers.iter().filter_map(|step| match step {
         GlobalInitializer::InstantiateModule(_, component) => *component,
         _ => None,
     });
     let nested = BTreeSet::from_iter(nested).len();
     ensure!(
-        nested <= memories.max(1) || !translation.trampolines.values().any(is_async_call),
+        nested <= NESTED_STACKS_MAX,
+        "it has {nested} nested components and asynchronous calls; the limit is {NESTED_STACKS_MAX}"
+    );
+    ensure!(
+        nested <= memories.max(1),
         "its {nested} nested components make asynchronous calls, but have only {memories} linear \
          memories; give each component a memory"
     );

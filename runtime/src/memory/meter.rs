@@ -9,7 +9,7 @@ use std::sync::Arc;
 use wasmtime::ResourceLimiter;
 
 use super::{Charge, INSTANCE_COST, MemoryBudget, Refusal, Scope};
-use crate::engine::GUEST_STACK_MAX;
+use crate::engine::{GUEST_STACK_MAX, NESTED_STACKS_MAX};
 use crate::slots::Slot;
 
 /// What one element of a table takes on the host, including its vector's spare capacity.
@@ -87,7 +87,8 @@ impl ResourceLimiter for MemoryMeter {
             slot => slot.flatten(),
         };
         if slot.is_some() {
-            let charged = self.nested_stacks.resize(self.memories.len() as u64 * GUEST_STACK_MAX);
+            let stacks = self.memories.len().min(NESTED_STACKS_MAX - 1) as u64;
+            let charged = self.nested_stacks.resize(stacks * GUEST_STACK_MAX);
             if !self.note(charged) {
                 return Ok(false);
             }
