@@ -58,6 +58,7 @@ fn an_update_from_a_registry_reaches_a_worker_as_a_delta() -> Result<()> {
 
 #[test]
 #[ignore = "takes minutes; `cargo xtask soak edge slow-link` runs it"]
+#[expect(clippy::print_stdout, reason = "the soak reports its progress")]
 fn an_update_completes_over_256_kbit_with_loss_and_cuts() -> Result<()> {
     let swarm = Swarm::form(1, 1)?;
     swarm["m1"].load("hello-http", "web:1")?;
@@ -99,6 +100,7 @@ fn an_update_completes_over_256_kbit_with_loss_and_cuts() -> Result<()> {
     Ok(())
 }
 
+#[expect(clippy::print_stdout, reason = "the soak reports its progress")]
 fn update_with_cuts(swarm: &Swarm, before: u64) -> Result<()> {
     skep(swarm, "service update -d --image web:2 web")?;
     let (limit, received) = (Duration::from_secs(120), || swarm["w1"].received_bytes());
