@@ -66,6 +66,8 @@ struct Inner {
     reports: Reports,
     relay: Relay,
     uses: Mutex<Uses>,
+    /// A node with a long heartbeat period reported load.
+    slow_load: Notify,
     /// The manager stops: streams end.
     stop: CancellationToken,
 }
@@ -78,6 +80,7 @@ impl Dispatcher {
             reports: Reports::new(group.clone()),
             relay: Relay::new(group.clone()),
             uses: Mutex::default(),
+            slow_load: Notify::new(),
             group,
             sessions: Mutex::default(),
             ids: Mutex::new(ids),
@@ -149,6 +152,11 @@ impl Dispatcher {
         end.run_until_cancelled(self.0.feed.run(self.0.group.board())).await;
     }
 
+    /// Repeats the load reports of nodes with a long heartbeat period, until `end`.
+    pub(crate) async fn repeat_loads(self, end: CancellationToken) {
+        end.run_until_cancelled(Box::pin(self.0.repeat_loads())).await;
+    }
+
     /// Marks nodes down that miss their beats, until `end`.
     pub(crate) async fn watch_beats(self, end: CancellationToken) {
         let inner = &self.0;
@@ -173,6 +181,10 @@ impl Dispatcher {
 impl Inner {
     fn sessions(&self) -> MutexGuard<'_, Sessions> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn uses(&self) -> MutexGuard<'_, Uses> {
+        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> skep_api::Time {
@@ -362,11 +374,26 @@ impl Inner {
     async fn note_use(&self, request: &Request<pb::TellUseRequest>) -> Result<()> {
         let node = self.talk(request, &request.get_ref().session_id)?.node;
         let (view, now) = (self.group.board().view(), self.now());
-        let changes = {
-            let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
-            uses.report(&view, node, request.get_ref(), now)
-        };
+        let changes = self.uses().report(&view, node, request.get_ref(), now);
+        if uses::is_slow(view.heartbeat_period(node)) {
+            self.slow_load.notify_one();
+        }
         self.reports.write(changes).await
+    }
+
+    /// Runs for as long as it is polled.
+    async fn repeat_loads(&self) {
+        loop {
+            let changes = self.uses().repeat(&self.group.board().view(), self.now());
+            let Some(changes) = changes else {
+                self.slow_load.notified().await;
+                continue;
+            };
+            if let Err(error) = self.reports.write(changes).await {
+                tracing::debug!(%error, "cannot record the load of services");
+            }
+            tokio::time::sleep(uses::REPEAT_EVERY).await;
+        }
     }
 
     async fn report(&self, request: Request<pb::UpdateTaskStatusRequest>) -> Result<()> {

@@ -1,4 +1,7 @@
 //! The load of services that sleep or autoscale, summed over the nodes' reports.
+//!
+//! A node with a long heartbeat period repeats an unchanged load only once per period, which may be
+//! longer than a service's `idle` or `scale_down_delay`. The leader repeats the report in its place.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,8 +10,15 @@ use skep_api::{Id, LoadMetric, NanoCpus, Node, Service, Time};
 use skep_manager_core::{Change, View, cpu_demand, demand};
 use skep_wire::pb;
 
-/// How long a report counts. Under load, a node reports at least every two seconds.
+/// How often the leader repeats slow nodes' reports: well within the shortest `idle`, one second.
+pub(super) const REPEAT_EVERY: Duration = Duration::from_millis(250);
+/// How long a report counts, in addition to a slow node's period. Nodes sample at least every two seconds.
 const KEPT: Duration = Duration::from_secs(5);
+/// At a heartbeat period up to this, a node reports every sample. Workers use the same limit.
+const FAST_PERIOD_MAX: Duration = Duration::from_secs(1);
+
+/// A service, and a measure of its load.
+type Key = (Id<Service>, LoadMetric);
 
 /// Each node's latest load, and when it was reported.
 type Reports = BTreeMap<Id<Node>, (u64, Time)>;
@@ -16,7 +26,7 @@ type Reports = BTreeMap<Id<Node>, (u64, Time)>;
 /// The recent reports for each service.
 #[derive(Debug, Default)]
 pub(super) struct Uses {
-    loads: BTreeMap<(Id<Service>, LoadMetric), Reports>,
+    loads: BTreeMap<Key, Reports>,
     swept_at: Time,
 }
 
@@ -31,31 +41,86 @@ impl Uses {
     ) -> Vec<Change> {
         // A service may be gone by now.
         let known = |id: &str| Some(view.service(id.parse().ok()?)?.id);
+        let period = |node| view.heartbeat_period(node);
+        let open =
+            report.services.iter().map(|used| (&used.service, LoadMetric::Requests, used.open));
+        let cpu = report.cpu.iter().map(|used| (&used.service, LoadMetric::Cpu, used.nano_cpus));
         let mut changes = Vec::new();
-        for used in &report.services {
-            let Some(id) = known(&used.service) else { continue };
-            let open = self.add((id, LoadMetric::Requests), node, used.open, now);
-            changes.extend(demand(view, id, open, now));
-        }
-        for used in &report.cpu {
-            let Some(id) = known(&used.service) else { continue };
-            let cpu = self.add((id, LoadMetric::Cpu), node, used.nano_cpus, now);
-            changes.extend(cpu_demand(view, id, NanoCpus(cpu), now));
+        for (service, metric, load) in open.chain(cpu) {
+            let Some(id) = known(service.as_str()) else { continue };
+            let total = self.add((id, metric), (node, load), now, &period);
+            changes.extend(change(view, (id, metric), total, now));
         }
         changes
     }
 
+    /// The changes that slow nodes' reports lead to now. `None` if no such report counts.
+    pub(super) fn repeat(&mut self, view: &View, now: Time) -> Option<Vec<Change>> {
+        let held = self.held(now, &|node| view.heartbeat_period(node));
+        if held.is_empty() {
+            return None;
+        }
+        Some(held.into_iter().filter_map(|(key, total)| change(view, key, total, now)).collect())
+    }
+
     /// Stores the load on one node, and returns the sum over all nodes.
-    fn add(&mut self, key: (Id<Service>, LoadMetric), node: Id<Node>, load: u64, now: Time) -> u64 {
-        let is_recent = |at: &Time| now.since(*at) < KEPT;
-        if !is_recent(&self.swept_at) {
-            self.loads.retain(|_, reports| reports.values().any(|(_, at)| is_recent(at)));
-            self.swept_at = now;
+    fn add(
+        &mut self,
+        key: Key,
+        (node, load): (Id<Node>, u64),
+        now: Time,
+        period: &impl Fn(Id<Node>) -> Duration,
+    ) -> u64 {
+        if now.since(self.swept_at) >= KEPT {
+            self.sweep(now, period);
         }
         let reports = self.loads.entry(key).or_default();
-        reports.retain(|_, (_, at)| is_recent(at));
+        expire(reports, now, period);
         reports.insert(node, (load, now));
-        reports.values().fold(0, |sum, (load, _)| sum.saturating_add(*load))
+        sum(reports)
+    }
+
+    /// The sums that include a slow node's report.
+    fn held(&mut self, now: Time, period: &impl Fn(Id<Node>) -> Duration) -> Vec<(Key, u64)> {
+        self.sweep(now, period);
+        self.loads
+            .iter()
+            .filter(|(_, reports)| reports.keys().any(|node| is_slow(period(*node))))
+            .map(|(key, reports)| (*key, sum(reports)))
+            .collect()
+    }
+
+    fn sweep(&mut self, now: Time, period: &impl Fn(Id<Node>) -> Duration) {
+        self.loads.retain(|_, reports| {
+            expire(reports, now, period);
+            !reports.is_empty()
+        });
+        self.swept_at = now;
+    }
+}
+
+/// Whether a node with this heartbeat period relies on the leader to repeat its reports.
+pub(super) fn is_slow(period: Duration) -> bool {
+    period > FAST_PERIOD_MAX
+}
+
+fn expire(reports: &mut Reports, now: Time, period: &impl Fn(Id<Node>) -> Duration) {
+    reports.retain(|node, (_, at)| {
+        now.since(*at).checked_sub(KEPT).is_none_or(|excess| {
+            let period = period(*node);
+            is_slow(period) && excess < period
+        })
+    });
+}
+
+fn sum(reports: &Reports) -> u64 {
+    reports.values().fold(0, |sum, (load, _)| sum.saturating_add(*load))
+}
+
+fn change(view: &View, (service, metric): Key, total: u64, now: Time) -> Option<Change> {
+    match metric {
+        LoadMetric::Cpu => cpu_demand(view, service, NanoCpus(total), now),
+        _ => demand(view, service, total, now),
     }
 }
 
@@ -63,17 +128,35 @@ impl Uses {
 mod tests {
     use super::*;
 
+    /// Node 9 is slow.
+    fn period(node: Id<Node>) -> Duration {
+        Duration::from_secs(if node == Id::from_u128(9) { 60 } else { 1 })
+    }
+
     #[test]
     fn what_nodes_have_open_is_added_up_until_they_are_silent() {
         let mut uses = Uses::default();
         let mut add = |service, node, open, at| {
             let key = (Id::from_u128(service), LoadMetric::Requests);
-            uses.add(key, Id::from_u128(node), open, Time::from_secs(at))
+            uses.add(key, (Id::from_u128(node), open), Time::from_secs(at), &period)
         };
         assert_eq!(add(1, 1, 5, 0), 5);
         assert_eq!(add(1, 2, 3, 1), 8);
         assert_eq!(add(2, 1, 1, 1), 1);
         assert_eq!(add(1, 1, 2, 4), 5);
         assert_eq!(add(1, 1, 2, 6), 2);
+    }
+
+    #[test]
+    fn a_slow_nodes_report_counts_and_is_repeated_for_its_whole_period() {
+        let (mut uses, at) = (Uses::default(), Time::from_secs);
+        let key: Key = (Id::from_u128(1), LoadMetric::Requests);
+        let (fast, slow) = (Id::from_u128(1), Id::from_u128(9));
+        assert_eq!(uses.add(key, (fast, 2), at(0), &period), 2);
+        assert!(uses.held(at(0), &period).is_empty(), "a fast node repeats its own reports");
+        assert_eq!(uses.add(key, (slow, 5), at(0), &period), 7);
+        assert_eq!(uses.add(key, (fast, 3), at(30), &period), 8);
+        assert_eq!(uses.held(at(64), &period), [(key, 5)]);
+        assert!(uses.held(at(65), &period).is_empty());
     }
 }

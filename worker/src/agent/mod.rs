@@ -16,9 +16,9 @@ use std::error::Error as _;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use skep_api::{Assignments, Id, Node, NodeDescription};
+use skep_api::{Assignments, Id, LoadMetric, Node, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
 use skep_wire::{ANSWER_BYTES_MAX, SecretOpener, Unpacker, WireError, from_status, pb};
@@ -30,7 +30,7 @@ use tonic::{Code, Status, Streaming};
 use crate::agent::membership::{Membership, Parting, Standing};
 use crate::agent::reports::Reports;
 use crate::agent::timing::Timing;
-use crate::ingress::scale_to_zero::Sleepers;
+use crate::ingress::scale_to_zero::{ReportFilter, Sleepers};
 use crate::mesh::Links;
 use crate::tasks::engine::Engine;
 use crate::telemetry::logs::publish::{self, Kept};
@@ -402,16 +402,21 @@ impl<E: Engine> Agent<E> {
 impl<E: Engine> Agent<E> {
     /// It is worth no session either: as long as a service is used, it is told again.
     async fn tell_use(&self, session: &str) -> Result<Infallible, SessionError> {
+        let mut filter = ReportFilter::default();
         loop {
-            let used = self.ends.sleepers.next().await.into_iter();
+            let used = self.ends.sleepers.next().await;
+            filter.advance(Instant::now(), self.timing().period);
+            let used = filter.select(LoadMetric::Requests, used).into_iter();
             let used = used.map(|(id, open)| pb::ServiceUse { service: id.to_string(), open });
             let (session_id, services) = (session.to_owned(), used.collect());
-            let cpu = self.ends.sleepers.take_cpu().into_iter();
+            let cpu = filter.select(LoadMetric::Cpu, self.ends.sleepers.take_cpu()).into_iter();
             let cpu =
                 cpu.map(|(id, nano_cpus)| pb::ServiceCpu { service: id.to_string(), nano_cpus });
             let request = pb::TellUseRequest { session_id, services, cpu: cpu.collect() };
-            if let Err(error) = answer(self.client.clone().tell_use(request)).await {
+            let is_empty = request.services.is_empty() && request.cpu.is_empty();
+            if !is_empty && let Err(error) = answer(self.client.clone().tell_use(request)).await {
                 tracing::debug!(%error, "cannot report service activity to the managers");
+                filter = ReportFilter::default();
             }
             tokio::time::sleep(USE_PAUSE).await;
         }

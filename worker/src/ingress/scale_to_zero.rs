@@ -4,7 +4,10 @@
 //! Managers are told so again and again: when they hear nothing for long enough, it sleeps. Who finds no
 //! task has them told at once, and waits ([`Patience`]).
 //!
-//! Services that autoscale report their load in the same way.
+//! Services that autoscale report their load in the same way. On a node with a long heartbeat period,
+//! [`ReportFilter`] drops the repeats.
+
+mod report_filter;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,9 +19,11 @@ use tokio::sync::Notify;
 use tokio::sync::watch::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
-/// How often managers are told in the time after which a service sleeps.
+pub(crate) use self::report_filter::ReportFilter;
+
+/// How often use is sampled in the time after which a service sleeps.
 const TELLS: u32 = 8;
-/// ... and how long they go without a word at most: what is lost must be told again while a client waits.
+/// The longest pause between two samples: a lost report must be sent again while a client waits.
 const TELL_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How soon tasks that all refused are asked again, if nothing is heard meanwhile: one may be about to
 /// listen. Each further time it takes twice as long, up to the most.

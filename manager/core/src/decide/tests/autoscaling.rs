@@ -135,3 +135,13 @@ fn an_invalid_policy_is_refused_with_its_cause() {
         assert!(error.message.contains(cause), "{policy}: {error}");
     }
 }
+
+#[test]
+fn scaling_down_waits_six_of_a_missing_nodes_own_heartbeat_periods() {
+    let mut swarm = autoscaled("max=9,requests=1");
+    assert_eq!(load(&mut swarm, 5, 5), [5]);
+    swarm.run("node n2 unknown label.skep.heartbeat=1m\nwait 359");
+    assert_eq!(tasks(&mut swarm), 5);
+    swarm.run("wait 2");
+    assert_eq!(tasks(&mut swarm), 4);
+}
