@@ -56,13 +56,16 @@ pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
 fn swarm(lines: &mut Vec<String>, swarm: &Value) {
     let state = text(swarm, "/LocalNodeState");
     lines.push(format!(" Swarm: {state}"));
-    if matches!(state.as_str(), "inactive" | "locked") {
-        return;
+    let is_member = !matches!(state.as_str(), "inactive" | "locked");
+    if is_member {
+        lines.push(format!("  NodeID: {}", text(swarm, "/NodeID")));
     }
-    lines.push(format!("  NodeID: {}", text(swarm, "/NodeID")));
     let error = text(swarm, "/Error");
     if !error.is_empty() {
         lines.push(format!("  Error: {error}"));
+    }
+    if !is_member {
+        return;
     }
     let manager = swarm["ControlAvailable"].as_bool().unwrap_or(false);
     lines.push(format!("  Is Manager: {manager}"));
@@ -253,6 +256,12 @@ mod tests {
         pooled["Cluster"]["DefaultAddrPool"] = json!(["10.20.0.0/16"]);
         let pooled = shown(&pooled);
         assert!(pooled.contains("  Default Address Pool: 10.20.0.0/16  \n  SubnetSize: 24\n"));
+    }
+
+    #[test]
+    fn a_node_that_cannot_join_shows_the_last_error() {
+        let joining = json!({ "LocalNodeState": "inactive", "Error": "cannot join the swarm yet" });
+        assert_eq!(shown(&joining), " Swarm: inactive\n  Error: cannot join the swarm yet");
     }
 
     #[test]

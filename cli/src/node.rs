@@ -6,13 +6,16 @@ mod readmit;
 mod tests;
 mod upgrade;
 
-use skep_api::{Availability, Node, NodeRole, NodeSpec};
+use skep_api::{Availability, Node, NodeRole, NodeSpec, ServiceOptions};
 use skep_wire::pb;
 
 use crate::args::{self, Inspect, NodeUpdate, TaskListArgs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::{filter, flags, inspect, out, pretty, tasks};
+
+/// The only node label that Skep interprets.
+const HEARTBEAT_LABEL: &str = "skep.heartbeat";
 
 pub(crate) async fn run(client: &Client, verb: args::Node) -> CliResult<()> {
     match verb {
@@ -76,7 +79,23 @@ async fn update(client: &Client, args: &NodeUpdate) -> CliResult<()> {
     let mut spec = node.spec.clone();
     change(&mut spec, args)?;
     write(client, &node, &spec).await?;
+    for key in flags::labels(&args.labels_add).keys() {
+        if let Some(warning) = label_warning(key) {
+            out::note(&warning);
+        }
+    }
     out::line(&args.node)
+}
+
+/// Unknown `skep.` labels are not refused, because constraints may already use them.
+fn label_warning(key: &str) -> Option<String> {
+    let is_reserved = key.to_ascii_lowercase().starts_with(ServiceOptions::PREFIX);
+    (is_reserved && key != HEARTBEAT_LABEL).then(|| {
+        format!(
+            "WARNING: `{key}` is not a node option and is stored as a plain label; did you mean \
+             `{HEARTBEAT_LABEL}`?"
+        )
+    })
 }
 
 async fn write(client: &Client, node: &Node, spec: &NodeSpec) -> CliResult<()> {

@@ -47,8 +47,11 @@ impl Swarm {
         }
         .to_owned();
         let State::Member(member) = &*state else {
-            info.warnings
-                .extend(self.join_warning.borrow().iter().map(|text| format!("WARNING: {text}")));
+            if let Some(text) = self.join_warning.borrow().as_ref() {
+                // Docker's client shows the warnings of an inactive node, but not its error.
+                info.warnings.push(format!("WARNING: {text}"));
+                info.error.clone_from(text);
+            }
             return info;
         };
         let place = member.place();

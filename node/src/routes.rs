@@ -14,6 +14,7 @@ use axum::response::IntoResponse;
 use http::{HeaderMap, Request, Response, StatusCode, Version, header};
 use skep_api::{Caller, Error, ErrorKind, Remote};
 use skep_manager::{Manager, proof_of};
+use tokio::sync::watch;
 use tonic::service::Routes as Services;
 
 use crate::catch_panic::call;
@@ -67,12 +68,24 @@ impl Routes {
         Self(Arc::default())
     }
 
-    /// From now on the node's own services answer, and of the swarm's what `part` says.
-    pub(crate) fn set_grpc(&self, own: Services, part: Part) {
+    /// From now on the node's own services answer, and of the swarm's what `part` says. Outside a swarm,
+    /// refusals carry `join_warning` as their hint.
+    pub(crate) fn set_grpc(
+        &self,
+        own: Services,
+        part: Part,
+        join_warning: watch::Receiver<Option<String>>,
+    ) {
         // Each set of tonic's services brings an answer for all other calls; there can be one.
         let own = own.into_axum_router().reset_fallback();
         let routes = match part {
-            Part::None => own.fallback(|| refuse(no_swarm())).layer(from_fn(local)),
+            Part::None => {
+                let refusal = move || {
+                    let hint = Option::clone(&join_warning.borrow());
+                    refuse(Error { hint, ..no_swarm() })
+                };
+                own.fallback(refusal).layer(from_fn(local))
+            }
             Part::Locked => own.fallback(|| refuse(locked())).layer(from_fn(local)),
             Part::Worker { logs } => own
                 .merge(logs.into_axum_router().reset_fallback())

@@ -377,6 +377,7 @@ impl Swarm {
             Services::new(Service::server(self.clone()))
                 .add_service(crate::archives::server(self.clone())),
             part,
+            self.join_warning.subscribe(),
         );
     }
 

@@ -92,7 +92,9 @@ fn a_device_joins_on_first_boot_and_follows_its_manager_by_name() -> Result<()> 
     swarm.add_with("w1", Setup { args, ..Setup::default() })?;
     // Behind NAT, only the name can tell it where the manager went.
     swarm.put_behind_nat("w1")?;
-    wait_info(&swarm, "w1", "cannot join the swarm yet")?;
+    wait_info(&swarm, "w1", "Swarm: inactive\n  Error: cannot join the swarm yet")?;
+    let refusal = swarm["w1"].skep(&["service", "ls"])?.refused()?;
+    ensure!(refusal.contains("cannot join the swarm yet"), "{refusal}");
     swarm["m1"].restart()?;
     let id = wait_at_own_address(&swarm, "w1")?.id;
 
