@@ -48,21 +48,21 @@ impl HostDescriptor for FilesView<'_> {
     async fn advise(&mut self, fd: Fd, offset: u64, len: u64, advice: Advice) -> FsResult<()> {
         match self.ours(&fd) {
             Some(_) => Ok(()),
-            None => self.wasi.advise(fd, offset, len, advice).await,
+            None => self.thread().run(self.wasi.advise(fd, offset, len, advice)).await,
         }
     }
 
     async fn sync_data(&mut self, fd: Fd) -> FsResult<()> {
         match self.ours(&fd) {
             Some(descriptor) => self.sync_below(descriptor).await,
-            None => self.wasi.sync_data(fd).await,
+            None => self.thread().run(self.wasi.sync_data(fd)).await,
         }
     }
 
     async fn sync(&mut self, fd: Fd) -> FsResult<()> {
         match self.ours(&fd) {
             Some(descriptor) => self.sync_below(descriptor).await,
-            None => self.wasi.sync(fd).await,
+            None => self.thread().run(self.wasi.sync(fd)).await,
         }
     }
 
@@ -73,7 +73,7 @@ impl HostDescriptor for FilesView<'_> {
                 Ok(DescriptorFlags::READ | DescriptorFlags::MUTATE_DIRECTORY)
             }
             Some(Descriptor::Memory(memory)) => Ok(memory.flags),
-            None => self.wasi.get_flags(fd).await,
+            None => self.thread().run(self.wasi.get_flags(fd)).await,
         }
     }
 
@@ -82,7 +82,7 @@ impl HostDescriptor for FilesView<'_> {
             Some(Descriptor::File(_)) => Ok(DescriptorType::RegularFile),
             Some(Descriptor::Folder(_)) => Ok(DescriptorType::Directory),
             Some(Descriptor::Memory(memory)) => Ok(memory.open.stat(&[])?.kind),
-            None => self.wasi.get_type(fd).await,
+            None => self.thread().run(self.wasi.get_type(fd)).await,
         }
     }
 
@@ -92,7 +92,7 @@ impl HostDescriptor for FilesView<'_> {
             Some(_) => Err(READ_ONLY.into()),
             None => {
                 self.give_space(&fd);
-                self.wasi.set_size(fd, size).await
+                self.thread().run(self.wasi.set_size(fd, size)).await
             }
         }
     }
@@ -108,14 +108,14 @@ impl HostDescriptor for FilesView<'_> {
                 Ok(memory.open.set_times(&[], time(accessed)?, time(modified)?)?)
             }
             Some(_) => Err(READ_ONLY.into()),
-            None => self.wasi.set_times(fd, accessed, modified).await,
+            None => self.thread().run(self.wasi.set_times(fd, accessed, modified)).await,
         }
     }
 
     async fn read(&mut self, fd: Fd, len: u64, offset: u64) -> FsResult<(Vec<u8>, bool)> {
         let len_max = usize::try_from(len).unwrap_or(usize::MAX).min(READ_MAX);
         let bytes = match self.ours(&fd) {
-            None => return self.wasi.read(fd, len, offset).await,
+            None => return self.thread().run(self.wasi.read(fd, len, offset)).await,
             Some(Descriptor::Folder(_)) => return Err(ErrorCode::IsDirectory.into()),
             Some(Descriptor::File(file)) => {
                 let offset = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -135,7 +135,7 @@ impl HostDescriptor for FilesView<'_> {
             Some(_) => Err(READ_ONLY.into()),
             None => {
                 self.take_space(&fd, bytes.len() as u64 + BLOCK_COST).await?;
-                self.wasi.write(fd, bytes, offset).await
+                self.thread().run(self.wasi.write(fd, bytes, offset)).await
             }
         }
     }
@@ -166,14 +166,14 @@ impl HostDescriptor for FilesView<'_> {
             Change::Memory(target) => Ok(target.base.make_folder(&target.path)?),
             Change::Host(target) => {
                 self.take_space(&target.base, BLOCK_COST).await?;
-                self.wasi.create_directory_at(target.base, target.path).await
+                self.thread().run(self.wasi.create_directory_at(target.base, target.path)).await
             }
         }
     }
 
     async fn stat(&mut self, fd: Fd) -> FsResult<DescriptorStat> {
         match self.ours(&fd) {
-            None => self.wasi.stat(fd).await,
+            None => self.thread().run(self.wasi.stat(fd)).await,
             Some(Descriptor::Memory(memory)) => Ok(memory.open.stat(&[])?.for_guest()),
             Some(Descriptor::File(file)) => {
                 Ok(virtual_stat(Some(&file), self.files.tree.started()))
@@ -209,7 +209,9 @@ impl HostDescriptor for FilesView<'_> {
                 Ok(target.base.set_times(&path, time(accessed)?, time(modified)?)?)
             }
             Change::Host(HostTarget { base, path, .. }) => {
-                self.wasi.set_times_at(base, flags, path, accessed, modified).await
+                self.thread()
+                    .run(self.wasi.set_times_at(base, flags, path, accessed, modified))
+                    .await
             }
         }
     }
@@ -228,7 +230,9 @@ impl HostDescriptor for FilesView<'_> {
             }
             (Change::Host(old), Change::Host(new)) if !self.are_apart(&old, &new) => {
                 self.take_space(&new.base, BLOCK_COST).await?;
-                self.wasi.link_at(old.base, flags, old.path, new.base, new.path).await
+                self.thread()
+                    .run(self.wasi.link_at(old.base, flags, old.path, new.base, new.path))
+                    .await
             }
             _ => Err(ErrorCode::CrossDevice.into()),
         }
@@ -274,7 +278,9 @@ impl HostDescriptor for FilesView<'_> {
 
     async fn readlink_at(&mut self, fd: Fd, path: String) -> FsResult<String> {
         match self.resolve(&fd, &path)?.existing()? {
-            Target::Host(target) => self.wasi.readlink_at(target.base, target.path).await,
+            Target::Host(target) => {
+                self.thread().run(self.wasi.readlink_at(target.base, target.path)).await
+            }
             Target::Memory(target) => Ok(target.base.read_link(&target.path)?),
             _ => Err(ErrorCode::Invalid.into()),
         }
@@ -285,7 +291,7 @@ impl HostDescriptor for FilesView<'_> {
             Change::Memory(target) => Ok(target.base.remove_folder(&target.path)?),
             Change::Host(target) => {
                 self.give_space(&target.base);
-                self.wasi.remove_directory_at(target.base, target.path).await
+                self.thread().run(self.wasi.remove_directory_at(target.base, target.path)).await
             }
         }
     }
@@ -304,7 +310,7 @@ impl HostDescriptor for FilesView<'_> {
             (Change::Host(old), Change::Host(new)) if !self.are_apart(&old, &new) => {
                 // What lay at the new place is gone afterwards.
                 self.give_space(&new.base);
-                self.wasi.rename_at(old.base, old.path, new.base, new.path).await
+                self.thread().run(self.wasi.rename_at(old.base, old.path, new.base, new.path)).await
             }
             _ => Err(ErrorCode::CrossDevice.into()),
         }
@@ -324,7 +330,7 @@ impl HostDescriptor for FilesView<'_> {
             }
             Change::Host(place) => {
                 self.take_space(&place.base, BLOCK_COST).await?;
-                self.wasi.symlink_at(place.base, target, place.path).await
+                self.thread().run(self.wasi.symlink_at(place.base, target, place.path)).await
             }
         }
     }
@@ -334,14 +340,14 @@ impl HostDescriptor for FilesView<'_> {
             Change::Memory(target) => Ok(target.base.remove_file(&target.path)?),
             Change::Host(target) => {
                 self.give_space(&target.base);
-                self.wasi.unlink_file_at(target.base, target.path).await
+                self.thread().run(self.wasi.unlink_file_at(target.base, target.path)).await
             }
         }
     }
 
     async fn is_same_object(&mut self, one: Fd, other: Fd) -> wasmtime::Result<bool> {
         match (self.ours(&one), self.ours(&other)) {
-            (None, None) => self.wasi.is_same_object(one, other).await,
+            (None, None) => self.thread().run(self.wasi.is_same_object(one, other)).await,
             (Some(one), Some(other)) => {
                 let (one, other) = (identity(&one), identity(&other));
                 Ok((one.lower, one.upper) == (other.lower, other.upper))
@@ -353,7 +359,7 @@ impl HostDescriptor for FilesView<'_> {
     async fn metadata_hash(&mut self, fd: Fd) -> FsResult<MetadataHashValue> {
         match self.ours(&fd) {
             Some(descriptor) => Ok(identity(&descriptor)),
-            None => self.wasi.metadata_hash(fd).await,
+            None => self.thread().run(self.wasi.metadata_hash(fd)).await,
         }
     }
 
@@ -365,7 +371,7 @@ impl HostDescriptor for FilesView<'_> {
     ) -> FsResult<MetadataHashValue> {
         match self.resolve(&fd, &path)?.existing()? {
             Target::Host(target) => {
-                self.wasi.metadata_hash_at(target.base, flags, target.path).await
+                self.thread().run(self.wasi.metadata_hash_at(target.base, flags, target.path)).await
             }
             Target::Memory(target) => {
                 Ok(memory_identity(&target.base, target.base.number(&target.followed(flags)?)?))

@@ -15,8 +15,14 @@ use super::listing::Listing;
 use super::opened::{HostReadStream, HostWriteStream, Opened};
 use super::resolve::HostTarget;
 use super::space::BLOCK_COST;
+use super::threads::ThreadLease;
 
 impl FilesView<'_> {
+    /// The threads for the task's next operation on the host's files.
+    pub(super) fn thread(&self) -> ThreadLease {
+        self.files.tree.open_files().threads.lease()
+    }
+
     /// Opens a file or folder of the host, if the task may have one more.
     pub(super) async fn open_host(
         &mut self,
@@ -32,7 +38,10 @@ impl FilesView<'_> {
         // WASI has no code for "too many open files".
         let opened = Opened::new(space, self.files.tree.open_files());
         let opened = opened.ok_or(ErrorCode::InsufficientMemory)?;
-        let fd = self.wasi.open_at(target.base, path_flags, target.path, open, flags).await?;
+        let fd = self
+            .thread()
+            .run(self.wasi.open_at(target.base, path_flags, target.path, open, flags))
+            .await?;
         if open.contains(OpenFlags::TRUNCATE) {
             opened.space.removed();
         }
@@ -62,11 +71,11 @@ impl FilesView<'_> {
     }
 
     pub(super) fn read_host(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
-        let _opened = self.opened(&fd)?;
-        let _permit = self.files.tree.open_files().stream().ok_or(ErrorCode::InsufficientMemory)?;
+        let opened = self.opened(&fd)?;
+        let permit = self.files.tree.open_files().stream().ok_or(ErrorCode::InsufficientMemory)?;
         let stream = self.wasi.read_via_stream(fd, offset)?;
         let inner = self.wasi.table.delete(stream)?;
-        let stream: DynInputStream = Box::new(HostReadStream { inner, _opened, _permit });
+        let stream: DynInputStream = Box::new(HostReadStream::new(inner, opened, permit));
         Ok(self.wasi.table.push(stream)?)
     }
 

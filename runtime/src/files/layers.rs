@@ -23,7 +23,9 @@ impl FilesView<'_> {
         match target {
             Target::File(file) => Ok(virtual_stat(Some(&file), started)),
             Target::Memory(target) => Ok(target.base.stat(&target.followed(flags)?)?.for_guest()),
-            Target::Host(target) => self.wasi.stat_at(target.base, flags, target.path).await,
+            Target::Host(target) => {
+                self.thread().run(self.wasi.stat_at(target.base, flags, target.path)).await
+            }
             Target::Missing => Err(ErrorCode::NoEntry.into()),
             Target::Folder(_, None) => Ok(virtual_stat(None, started)),
             Target::Folder(_, Some(below)) => {
@@ -31,9 +33,11 @@ impl FilesView<'_> {
                     Target::Memory(target) => {
                         target.base.stat(&target.path).map(|stat| stat.for_guest()).ok()
                     }
-                    Target::Host(target) => {
-                        self.wasi.stat_at(target.base, flags, target.path).await.ok()
-                    }
+                    Target::Host(target) => self
+                        .thread()
+                        .run(self.wasi.stat_at(target.base, flags, target.path))
+                        .await
+                        .ok(),
                     _ => None,
                 };
                 // A file of the volume that a virtual folder hides is not to be seen.
@@ -68,7 +72,9 @@ impl FilesView<'_> {
 
     async fn open_folder(&mut self, target: HostTarget) -> FsResult<Fd> {
         let (follow, folder) = (PathFlags::SYMLINK_FOLLOW, OpenFlags::DIRECTORY);
-        self.wasi.open_at(target.base, follow, target.path, folder, DescriptorFlags::READ).await
+        self.thread()
+            .run(self.wasi.open_at(target.base, follow, target.path, folder, DescriptorFlags::READ))
+            .await
     }
 
     /// Syncs the host's folder behind a virtual one: a database syncs the folder it made a file in.
@@ -79,7 +85,7 @@ impl FilesView<'_> {
         };
         let Target::Host(target) = *below else { return Ok(()) };
         let Ok(folder) = self.open_folder(target).await else { return Ok(()) };
-        let synced = self.wasi.sync(Resource::new_borrow(folder.rep())).await;
+        let synced = self.thread().run(self.wasi.sync(Resource::new_borrow(folder.rep()))).await;
         HostDescriptor::drop(&mut self.wasi, folder).map_err(FsError::trap)?;
         synced
     }

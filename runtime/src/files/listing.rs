@@ -75,8 +75,11 @@ impl Listing {
             let entries = match self.more.take() {
                 None => return Ok(None),
                 Some(More::Host(folder, permit)) => {
-                    let batch = tokio::task::spawn_blocking(move || read(folder)).await;
-                    let (folder, entries) = batch.map_err(|_| ErrorCode::Io)?;
+                    let lease = permit.0.threads.lease();
+                    // The permit stays with the operation, which a cancelled call leaves queued.
+                    let work = move || (read(folder), permit);
+                    let batch = lease.enter(|| tokio::task::spawn_blocking(work)).await;
+                    let ((folder, entries), permit) = batch.map_err(|_| ErrorCode::Io)?;
                     let entries = entries.map_err(std::io::Error::from)?;
                     if !entries.is_empty() {
                         self.more = Some(More::Host(folder, permit));

@@ -28,6 +28,7 @@ mod p3;
 mod read_stream;
 mod resolve;
 mod space;
+mod threads;
 mod tree;
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@ use wasmtime_wasi::p2::{
 };
 
 use super::space::{BLOCK_COST, Space};
+use super::threads::{ThreadLease, ThreadShare};
 use crate::memory::{Charge, MemoryBudget};
 use crate::process::FILE_SLOTS;
 use crate::slots::{Slot, SlotShare};
@@ -19,7 +20,7 @@ use crate::slots::{Slot, SlotShare};
 pub const OPEN_FILES_MAX: u32 = 1024;
 
 /// How many streams and directory listings one task has open on the host's files: two for each file.
-/// Each can hold a buffer and one place in the queue of the file threads.
+/// Each can hold a buffer and one place in a queue for threads.
 const OPEN_STREAMS_MAX: usize = 2 * OPEN_FILES_MAX as usize;
 
 /// Counts what a task has open.
@@ -28,14 +29,20 @@ pub(crate) struct FileQuota {
     streams: Arc<Semaphore>,
     descriptors: Arc<SlotShare>,
     memory: OnceLock<Arc<MemoryBudget>>,
+    pub(super) threads: ThreadShare,
 }
 
 /// The right to one open file.
 type FilePermit = (OwnedSemaphorePermit, Slot);
-/// The right to one stream and its buffer.
-pub(super) type StreamPermit = (OwnedSemaphorePermit, Option<Charge>);
 /// The right to one listing, which is a stream with a descriptor of its own.
 pub(super) type ListingPermit = (StreamPermit, Slot);
+
+/// The right to one stream and its buffer.
+pub(super) struct StreamPermit {
+    pub(super) threads: ThreadShare,
+    _stream: OwnedSemaphorePermit,
+    _buffer: Option<Charge>,
+}
 
 impl Default for FileQuota {
     fn default() -> Self {
@@ -44,6 +51,7 @@ impl Default for FileQuota {
             streams: Arc::new(Semaphore::new(OPEN_STREAMS_MAX)),
             descriptors: FILE_SLOTS.share(),
             memory: OnceLock::new(),
+            threads: ThreadShare::default(),
         }
     }
 }
@@ -56,7 +64,8 @@ impl FileQuota {
     pub(super) fn stream(&self) -> Option<StreamPermit> {
         let permit = self.streams.clone().try_acquire_owned().ok()?;
         let buffer = self.memory.get().map(|memory| memory.charge_node(WRITE_MAX as u64));
-        Some((permit, buffer.transpose().ok()?))
+        let buffer = buffer.transpose().ok()?;
+        Some(StreamPermit { threads: self.threads.clone(), _stream: permit, _buffer: buffer })
     }
 
     pub(super) fn listing(&self) -> Option<ListingPermit> {
@@ -88,26 +97,42 @@ impl Opened {
 
 /// Reads a file of the host.
 pub(super) struct HostReadStream {
-    pub(super) inner: DynInputStream,
-    pub(super) _opened: Arc<Opened>,
-    pub(super) _permit: StreamPermit,
+    inner: DynInputStream,
+    _opened: Arc<Opened>,
+    permit: StreamPermit,
+    /// Set while a read may be in progress.
+    lease: Option<ThreadLease>,
+}
+
+impl HostReadStream {
+    pub(super) fn new(inner: DynInputStream, opened: Arc<Opened>, permit: StreamPermit) -> Self {
+        Self { inner, _opened: opened, permit, lease: None }
+    }
 }
 
 #[async_trait::async_trait]
 impl Pollable for HostReadStream {
     async fn ready(&mut self) {
-        self.inner.ready().await;
+        let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
+        lease.run(self.inner.ready()).await;
+        self.lease = None;
     }
 }
 
 #[async_trait::async_trait]
 impl InputStream for HostReadStream {
     fn read(&mut self, size: usize) -> StreamResult<Bytes> {
-        self.inner.read(size)
+        let lease = self.lease.take().unwrap_or_else(|| self.permit.threads.lease());
+        let read = lease.enter(|| self.inner.read(size));
+        self.lease = read.as_ref().is_ok_and(Bytes::is_empty).then_some(lease);
+        read
     }
 
     async fn blocking_read(&mut self, size: usize) -> StreamResult<Bytes> {
-        self.inner.blocking_read(size).await
+        let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
+        let read = lease.run(self.inner.blocking_read(size)).await;
+        self.lease = None;
+        read
     }
 
     async fn cancel(&mut self) {
@@ -121,12 +146,14 @@ pub(super) struct HostWriteStream {
     opened: Arc<Opened>,
     /// Whether it was written to before: what follows fills blocks that were paid for.
     begun: bool,
-    _permit: StreamPermit,
+    permit: StreamPermit,
+    /// Set while a write may be in progress.
+    lease: Option<ThreadLease>,
 }
 
 impl HostWriteStream {
-    pub(super) fn new(inner: DynOutputStream, opened: Arc<Opened>, _permit: StreamPermit) -> Self {
-        Self { inner, opened, begun: false, _permit }
+    pub(super) fn new(inner: DynOutputStream, opened: Arc<Opened>, permit: StreamPermit) -> Self {
+        Self { inner, opened, begun: false, permit, lease: None }
     }
 
     fn cost(&self, bytes: usize) -> u64 {
@@ -145,6 +172,7 @@ impl Pollable for HostWriteStream {
     async fn ready(&mut self) {
         self.opened.space.known(self.cost(SMALLER_MAX[1])).await;
         self.inner.ready().await;
+        self.lease = None;
     }
 }
 
@@ -156,7 +184,8 @@ impl OutputStream for HostWriteStream {
         }
         self.opened.space.take_now(self.cost(bytes.len())).map_err(no_space)?;
         self.begun = true;
-        self.inner.write(bytes)
+        let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
+        lease.enter(|| self.inner.write(bytes))
     }
 
     fn flush(&mut self) -> StreamResult<()> {

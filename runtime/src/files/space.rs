@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use skep_api::Bytes;
+use tokio::sync::watch;
 
 use crate::confined::SpaceLease;
 
@@ -65,6 +66,17 @@ pub struct Space {
     folder: OwnedFd,
     reserve: DiskReserve,
     state: Mutex<State>,
+    /// Whether a measurement is queued or running. All writers wait for the same one.
+    is_measuring: watch::Sender<bool>,
+}
+
+/// A queued or running measurement. Dropping it wakes the writers.
+struct Measurement(Arc<Space>);
+
+impl Drop for Measurement {
+    fn drop(&mut self) {
+        self.0.is_measuring.send_replace(false);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +132,7 @@ impl Space {
             folder,
             reserve,
             state: Mutex::new(State { limit, ..State::default() }),
+            is_measuring: watch::Sender::new(false),
         }))
     }
 
@@ -240,9 +253,17 @@ impl Space {
 
     async fn measure_after(self: &Arc<Self>, after: Duration) {
         tokio::time::sleep(after).await;
-        let space = self.clone();
-        // A panic there leaves the estimate as it was.
-        let _ = tokio::task::spawn_blocking(move || space.measure()).await;
+        if !self.is_measuring.send_replace(true) {
+            let measurement = Measurement(self.clone());
+            // A panic there leaves the estimate as it was.
+            tokio::task::spawn_blocking(move || {
+                measurement.0.measure();
+                drop(measurement);
+            });
+        }
+        let mut is_measuring = self.is_measuring.subscribe();
+        // It cannot fail: `self` holds the sender.
+        let _ = is_measuring.wait_for(|is_measuring| !*is_measuring).await;
     }
 
     /// Goes through the folder. Blocks.
@@ -355,6 +376,22 @@ mod tests {
         std::fs::remove_file(path.path().join("a/b/big")).unwrap();
         space.removed();
         assert_eq!(space.take(500 << 10).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_writer_joins_the_measurement_in_progress() {
+        let (_path, dir) = folder();
+        let space = Space::new(&dir, Some(Bytes::mib(1)), NO_RESERVE).unwrap();
+        space.is_measuring.send_replace(true);
+        let (measurement, writer) = (Measurement(space.clone()), space.clone());
+        let writer = tokio::spawn(async move { writer.take(1).await });
+        while space.is_measuring.receiver_count() == 0 {
+            assert!(!writer.is_finished());
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(space.lock().used, None);
+        drop(measurement);
+        assert_eq!(writer.await.unwrap(), Ok(()));
     }
 
     #[tokio::test]
