@@ -30,6 +30,7 @@ mod component;
 mod confined;
 mod cpu;
 mod datagram;
+mod descriptors;
 mod engine;
 #[cfg(feature = "wasi-0-3")]
 mod entry;
@@ -81,6 +82,7 @@ pub use confined::{
     TenantLoad, TenantRuntime, Tenants, run_confined_if_asked,
 };
 pub use datagram::{DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox};
+pub use descriptors::{FileShare, FileSlot};
 pub use files::{
     DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };

@@ -28,8 +28,8 @@ pub(crate) static MEMORY_SLOTS: LazyLock<Arc<SlotPool>> = LazyLock::new(|| {
     SlotPool::new(usize::try_from(memories_max(mappings)).unwrap_or(usize::MAX), 4)
 });
 
-/// One slot for each file descriptor that guests hold in volumes and images. Eight let a task open a
-/// database and its journals.
+/// One slot for each file descriptor that guests hold in volumes, images and stores. Eight let a
+/// task open a database and its journals.
 pub(crate) static FILE_SLOTS: LazyLock<Arc<SlotPool>> = LazyLock::new(|| {
     SlotPool::new(DescriptorShares::of(getrlimit(Resource::Nofile).current).files, 8)
 });

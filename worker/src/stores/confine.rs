@@ -14,7 +14,7 @@ use super::{VALUE_BYTES_MAX, key_value};
 /// The length of a statement or script. Large values belong in parameters.
 pub(super) const SQL_BYTES_MAX: usize = 1 << 20;
 /// The length of a `LIKE` or `GLOB` pattern: a match cannot be interrupted.
-const PATTERN_BYTES_MAX: usize = 256;
+pub(super) const PATTERN_BYTES_MAX: usize = 256;
 /// The product of the lengths of the first two arguments of a [`QUADRATIC`] function: a few
 /// seconds in the worst case.
 const COMPARISONS_MAX: usize = 1 << 30;

@@ -7,10 +7,13 @@ use std::sync::{Arc, LazyLock};
 
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
+use skep_api::Bytes;
 use skep_runtime::{DiskReserve, SqlMemory, StoreError, StoreResult};
 use tokio::runtime::{Builder, Runtime};
 
-use super::failed;
+use super::confine::PATTERN_BYTES_MAX;
+use super::descriptors::{ChargedConnection, Descriptors};
+use super::{VALUE_BYTES_MAX, failed};
 
 /// The threads of all stores. They start on demand and mostly wait for the disk.
 pub(super) const THREADS_MAX: usize = 64;
@@ -21,9 +24,15 @@ pub(super) struct Database {
     /// The size limit, which follows the services' declarations.
     pub(super) size_bytes: Arc<AtomicU64>,
     pub(super) reserve: DiskReserve,
+    pub(super) descriptors: Descriptors,
 }
 
 impl Database {
+    /// Opens a connection, if the database has the file descriptors for it. Blocks.
+    pub(super) fn connect(&self) -> StoreResult<ChargedConnection> {
+        self.descriptors.connect(&self.path)
+    }
+
     /// Lets `connection` grow the file up to the size limit, but not into the disk's reserve.
     /// Deleting data stays possible in either case.
     pub(super) fn limit_growth(&self, connection: &Connection) -> StoreResult<()> {
@@ -96,8 +105,16 @@ pub(super) fn sqlite(error: rusqlite::Error) -> StoreError {
             "the store has reached its size limit, or its home node's disk is full".to_owned(),
         ),
         (Some(ErrorCode::OutOfMemory), _) => failed("the statement exceeded its memory limit"),
+        (Some(ErrorCode::TooBig), _) => {
+            let max = Bytes(VALUE_BYTES_MAX as u64);
+            failed(format!("string or blob too big: the limit for a value or row is {max}"))
+        }
         // Without the statement, which can be long.
         (_, rusqlite::Error::SqlInputError { msg, .. }) => failed(msg),
+        // SQLite has no code for this error.
+        (_, error) if error.to_string() == "LIKE or GLOB pattern too complex" => {
+            failed(format!("{error}: the limit is {PATTERN_BYTES_MAX} bytes"))
+        }
         (_, error) => failed(error),
     }
 }

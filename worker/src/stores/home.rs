@@ -10,6 +10,7 @@ use skep_runtime::{DiskReserve, StoreError, StoreResult, TenantRuntime, Tenants}
 use tokio::sync::{OnceCell, watch};
 
 use super::database::{Database, blocking, close};
+use super::descriptors::Descriptors;
 use super::key_value::KeyValue;
 use super::sql::{Session, Sql};
 use super::tenant::TenantStore;
@@ -113,9 +114,11 @@ impl Home {
         open: fn(Database) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let (directory, size_bytes) = (self.directory(id), store.size_bytes.clone());
-        let reserve = self.reserve;
-        blocking(move || open(Database { path: existing(&directory, file)?, size_bytes, reserve }))
-            .await
+        let (reserve, descriptors) = (self.reserve, Descriptors::default());
+        blocking(move || {
+            open(Database { path: existing(&directory, file)?, size_bytes, reserve, descriptors })
+        })
+        .await
     }
 }
 

@@ -8,7 +8,8 @@ use rusqlite::{Connection, OptionalExtension};
 use skep_runtime::StoreResult;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::database::{Database, blocking, connect, sqlite};
+use super::database::{Database, blocking, sqlite};
+use super::descriptors::ChargedConnection;
 use super::read_cache::ReadCache;
 use super::{
     MESSAGE_BYTES_MAX, PAGE_KEYS_MAX, Request, Response, blob, check_size, failed, lock, number,
@@ -27,9 +28,9 @@ type Write = (Request, oneshot::Sender<StoreResult<Response>>);
 pub(super) struct KeyValue {
     database: Database,
     cache: Mutex<ReadCache>,
-    idle_readers: Mutex<Vec<Connection>>,
+    idle_readers: Mutex<Vec<ChargedConnection>>,
     reading: Arc<Semaphore>,
-    writer: Arc<tokio::sync::Mutex<Connection>>,
+    writer: Arc<tokio::sync::Mutex<ChargedConnection>>,
     /// At most one per call in flight.
     queued: Mutex<Vec<Write>>,
 }
@@ -38,7 +39,7 @@ impl KeyValue {
     /// Blocks.
     pub(super) fn open(database: Database) -> StoreResult<Arc<Self>> {
         Ok(Arc::new(Self {
-            writer: Arc::new(connect(&database.path)?.into()),
+            writer: Arc::new(database.connect()?.into()),
             database,
             cache: Mutex::default(),
             idle_readers: Mutex::default(),
@@ -91,13 +92,13 @@ impl KeyValue {
 
     fn read(&self, request: &Request) -> StoreResult<Response> {
         let idle = lock(&self.idle_readers).pop();
-        let mut reader = idle.map_or_else(|| connect(&self.database.path), Ok)?;
+        let mut reader = idle.map_or_else(|| self.database.connect(), Ok)?;
         let response = reader.transaction().map_err(sqlite).and_then(|view| apply(&view, request));
         self.release(reader);
         response
     }
 
-    fn release(&self, reader: Connection) {
+    fn release(&self, reader: ChargedConnection) {
         let mut idle = lock(&self.idle_readers);
         if idle.len() < READERS_MAX {
             idle.push(reader);

@@ -10,6 +10,7 @@
 //! | `tenant` | a tenant's stores, which run in a confined process |
 //! | `confine` | what a guest's SQL may do |
 //! | `database` | SQLite files and the threads that wait for them |
+//! | `descriptors` | a database's share of the node's file descriptors |
 //! | `jobs`, `archive` | create, export, import and delete, at the leader's request |
 //!
 //! Only a job creates a store's files, and only a job or its tenant's removal deletes them.
@@ -20,6 +21,7 @@
 mod archive;
 mod confine;
 mod database;
+mod descriptors;
 mod home;
 mod jobs;
 mod key_value;

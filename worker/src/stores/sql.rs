@@ -11,14 +11,15 @@ use std::time::Duration;
 use prost::Message;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::types::{ToSqlOutput, ValueRef};
-use rusqlite::{Batch, Connection, Statement, params_from_iter};
+use rusqlite::{Batch, Statement, params_from_iter};
 use skep_runtime::{SqlMemory, StoreError, StoreResult};
 use skep_wire::pb;
 use skep_wire::pb::sql_value::Value;
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use super::confine::{CancelOnDrop, as_host, confine};
-use super::database::{Database, THREADS_MAX, blocking, close, connect, sqlite};
+use super::database::{Database, THREADS_MAX, blocking, close, sqlite};
+use super::descriptors::ChargedConnection;
 use super::tenant::TenantSession;
 use super::{MESSAGE_BYTES_MAX, Response, check_size, failed, lock};
 
@@ -41,7 +42,7 @@ static NODE_RUNNING: Semaphore = Semaphore::const_new(THREADS_MAX / 2);
 pub(super) struct Sql {
     database: Database,
     /// Keeps the write-ahead log open between guests' connections.
-    host: Mutex<Connection>,
+    host: Mutex<ChargedConnection>,
     connections: Arc<Semaphore>,
     running: Arc<Semaphore>,
     writing: Arc<tokio::sync::Mutex<()>>,
@@ -55,7 +56,7 @@ pub(super) struct Session(Option<Box<Open>>, TenantSession);
 
 struct Open {
     /// Dropped first, which rolls back before the write lock is released.
-    connection: Option<Connection>,
+    connection: Option<ChargedConnection>,
     write_lock: Option<OwnedMutexGuard<()>>,
     sql: Arc<Sql>,
     memory: Arc<SqlMemory>,
@@ -66,7 +67,7 @@ struct Open {
 impl Sql {
     /// Blocks.
     pub(super) fn open(database: Database) -> StoreResult<Arc<Self>> {
-        let host = connect(&database.path)?;
+        let host = database.connect()?;
         host.busy_timeout(Duration::ZERO).map_err(sqlite)?;
         Ok(Arc::new(Self {
             host: Mutex::new(host),
@@ -178,7 +179,7 @@ impl Open {
         let connection = match &mut self.connection {
             Some(connection) => &*connection,
             none => {
-                let connection = connect(&self.sql.database.path)?;
+                let connection = self.sql.database.connect()?;
                 confine(&connection, &self.cancelled).map_err(sqlite)?;
                 as_host(&connection, || self.sql.database.limit_growth(&connection))?;
                 none.insert(connection)
