@@ -118,6 +118,8 @@ fn descriptors_threads_timers_stacks_logs_and_disks_are_bounded() -> Result<()> 
     node.exhaust("timers", "greedy:1", 4, "resource table has no free keys")?;
     node.load_handler("recursive:1", "", 1, "(call 0 (local.get 0) (local.get 1))")?;
     node.exhaust("stack", "recursive:1", 12, "call stack exhausted")?;
+    node.daemon.load("store-client", "store:1")?;
+    node.exhaust("connections", "store:1", 1, "has used its share")?;
     node.load.end().map(drop)
 }
 

@@ -1,6 +1,8 @@
 //! Exceeds the input limits of `docs/limits.md`, with daemon and client capped at 512 MB each.
 
+mod images;
 mod inputs;
+mod stores;
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -10,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use skep_tests::{Daemon, LIMIT, Setup, binary, memory_kb};
 
-use self::inputs::{INPUTS, Input};
+use self::inputs::Input;
 
 const CAP: &str = "--data=512000000";
 
@@ -21,6 +23,8 @@ type Refusal = Option<String>;
 struct Node {
     daemon: Daemon,
     names: Cell<u32>,
+    /// The port of the service that calls a store, once it runs.
+    store_port: Cell<Option<u16>>,
     client_peak_kb: Cell<u64>,
 }
 
@@ -32,7 +36,12 @@ impl Node {
         let daemon = Daemon::start_with(Setup { launcher, env, ..Setup::default() })?;
         daemon.init_swarm()?;
         daemon.load("hello-http", "web:1")?;
-        Ok(Self { daemon, names: Cell::new(0), client_peak_kb: Cell::new(0) })
+        Ok(Self {
+            daemon,
+            names: Cell::new(0),
+            store_port: Cell::new(None),
+            client_peak_kb: Cell::new(0),
+        })
     }
 
     /// An unused object name.
@@ -88,12 +97,17 @@ impl Node {
     }
 }
 
+fn all_inputs() -> impl Iterator<Item = &'static Input> {
+    inputs::INPUTS.iter().chain(images::INPUTS).chain(stores::INPUTS)
+}
+
 #[test]
 fn each_input_limit_is_named_in_its_refusal() -> Result<()> {
     let node = Node::start()?;
     let failure = |input: &Input| Some(format!("{}: {:#}", input.name, node.exceed(input).err()?));
-    let failures: Vec<_> = INPUTS.iter().filter_map(failure).collect();
+    let failures: Vec<_> = all_inputs().filter_map(failure).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    node.daemon.skep(&["service", "rm", stores::SERVICE])?.ok()?;
     for kind in ["service", "config", "secret"] {
         assert_eq!(node.daemon.skep(&[kind, "ls", "-q"])?.ok()?, "", "a refusal stores nothing");
     }
@@ -111,7 +125,7 @@ fn refusals_are_quick_and_cost_grows_linearly() -> Result<()> {
         "| input | refusal | usual size | at that size | at ten times |\n|---|---|---|---|---|"
     );
     let mut failures = Vec::new();
-    for input in INPUTS {
+    for input in all_inputs() {
         let (node, mut growth) = (Node::start()?, "| |".to_owned());
         if let Some(size) = input.usual {
             let (ms, mb) = node.measure(input, size)?;

@@ -1,10 +1,12 @@
 //! Serves `/STORE/CALL/ARGUMENT...` with the result of that call, or with status 500 and its error.
 //! `/` opens no store. `/STORE/sql/A/B` runs the statements on one connection, with `+` for a space.
+//! `/connections` opens SQL connections until one fails, prints the error, and never responds.
 
 use std::error::Error;
+use std::time::Duration;
 
 use fermyon::spin::sqlite::Connection;
-use wasi::keyvalue::{atomics, store};
+use wasi::keyvalue::{atomics, batch, store};
 use wasip2::http::types::{
     Fields, IncomingRequest, OutgoingBody, OutgoingResponse, ResponseOutparam,
 };
@@ -15,6 +17,7 @@ wit_bindgen::generate!({
         package skep:store-client;
         world client {
             import wasi:keyvalue/atomics@0.2.0-draft2;
+            import wasi:keyvalue/batch@0.2.0-draft2;
             import fermyon:spin/sqlite@2.0.0;
         }
         package wasi:keyvalue@0.2.0-draft2 {
@@ -29,6 +32,11 @@ wit_bindgen::generate!({
                 open: func(label: string) -> result<bucket, error>;
                 record key-response { keys: list<string>, cursor: option<string> }
                 variant error { no-such-store, access-denied, other(string) }
+            }
+            interface batch {
+                use store.{bucket, error};
+                set-many: func(of: borrow<bucket>, entries: list<tuple<string, list<u8>>>)
+                    -> result<_, error>;
             }
             interface atomics {
                 use store.{bucket, error};
@@ -62,6 +70,11 @@ impl wasip2::exports::http::incoming_handler::Guest for Client {
     fn handle(request: IncomingRequest, out: ResponseOutparam) {
         let path = request.path_with_query().unwrap_or_default();
         let result = match &Vec::from_iter(path.split('/').skip(1))[..] {
+            ["connections"] => hoard_connections(),
+            [label, "padded-sql", bytes] => {
+                let padding = " ".repeat(bytes.parse().expect("a number"));
+                sql(label, &[format!("SELECT{padding}1").as_str()])
+            }
             [label, "sql", statements @ ..] => sql(label, statements),
             [label, call @ ..] if !call.is_empty() => key_value(label, call),
             _ => Ok("hello".to_owned()),
@@ -90,6 +103,10 @@ fn key_value(label: &str, call: &[&str]) -> Result<String, Box<dyn Error>> {
         ["exists", key] => bucket.exists(key)?.to_string(),
         ["keys"] => bucket.list_keys(None)?.keys.join(","),
         ["increment", key] => atomics::increment(&bucket, key, 1)?.to_string(),
+        ["set-many", count, key_bytes, value_bytes] => {
+            let entry = ("k".repeat(key_bytes.parse()?), vec![0_u8; value_bytes.parse()?]);
+            batch::set_many(&bucket, &vec![entry; count.parse()?]).map(|()| String::new())?
+        }
         // Two swaps from the same starting value.
         ["race", key, value] => {
             let both = [atomics::Cas::new(&bucket, key)?, atomics::Cas::new(&bucket, key)?];
@@ -97,6 +114,17 @@ fn key_value(label: &str, call: &[&str]) -> Result<String, Box<dyn Error>> {
         }
         _ => return Err("unknown call".into()),
     })
+}
+
+fn hoard_connections() -> Result<String, Box<dyn Error>> {
+    loop {
+        let connection = Connection::open("default")?;
+        if let Err(error) = connection.execute("SELECT * FROM sqlite_schema", &[]) {
+            println!("{error}");
+            std::thread::sleep(Duration::from_secs(3600));
+        }
+        std::mem::forget(connection);
+    }
 }
 
 /// One line per value or error.

@@ -11,7 +11,7 @@ use tonic::transport::Endpoint;
 
 use super::{Node, Refusal};
 
-type Sender = fn(&Node, usize) -> Result<Refusal>;
+pub(super) type Sender = fn(&Node, usize) -> Result<Refusal>;
 
 pub(super) struct Input {
     pub(super) name: &'static str,
@@ -23,7 +23,7 @@ pub(super) struct Input {
     pub(super) send: Sender,
 }
 
-const fn input(
+pub(super) const fn input(
     name: &'static str,
     limit: &'static str,
     excessive: usize,
@@ -252,7 +252,7 @@ fn refusal(response: http::Answer) -> Refusal {
 }
 
 /// Completes a spec, and creates the service through the Docker API.
-fn service(node: &Node, mut spec: Value) -> Result<Refusal> {
+pub(super) fn service(node: &Node, mut spec: Value) -> Result<Refusal> {
     spec["Name"] = json!(node.name());
     spec["Mode"] = json!({ "Replicated": { "Replicas": 0 } });
     spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!("web:1");
