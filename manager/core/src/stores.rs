@@ -155,10 +155,10 @@ pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
     }
     let locations = table.locations.values().flat_map(BTreeMap::values);
     let homes: BTreeSet<_> = locations.map(|location| location.record.home).collect();
-    let peers = crate::mesh_places(view).filter(|at| at.node != node && homes.contains(&at.node));
+    let mut items = crate::assign::places(view, homes.into_iter().filter(|home| *home != node));
     let json = serde_json::to_vec(&table).expect("all map keys are strings");
-    let table = AssignmentItem::Config(StoreTable::ID, Arc::new(json));
-    peers.map(AssignmentItem::Peer).chain([table]).collect()
+    items.push(AssignmentItem::Config(StoreTable::ID, Arc::new(json)));
+    items
 }
 
 fn table(view: &View, node: Id<Node>) -> StoreTable {

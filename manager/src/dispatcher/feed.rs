@@ -24,6 +24,10 @@ const SEND_COST: Duration = Duration::from_micros(25);
 /// A shorter pause is skipped, and none is longer.
 const PAUSES: RangeInclusive<Duration> = Duration::from_millis(2)..=Duration::from_secs(1);
 
+/// How many streams are woken at once. Raft and heartbeats share their threads, and would wait in one
+/// queue behind a message for every node.
+const WAKE_BATCH: usize = 16;
+
 /// A shared item's encoding, made by the first stream that sends it.
 pub(super) type Encoding = OnceLock<SharedItem>;
 /// A node's assignments, once they are computed.
@@ -81,6 +85,12 @@ impl Feed {
                 Err(Ok(panic)) => std::panic::resume_unwind(panic),
                 Err(Err(_)) => return,
             };
+            for (index, node) in advance.reassigned.iter().enumerate() {
+                if index > 0 && index % WAKE_BATCH == 0 {
+                    tokio::task::yield_now().await;
+                }
+                streams.publish(*node);
+            }
             if advance.swarm || is_resized {
                 lock(&self.sessions).retain(|_, session| session.send(()).is_ok());
             } else {
@@ -113,12 +123,13 @@ impl Streams {
             self.slots.insert(node, slot);
             advance.reassigned.push(node);
         }
-        for node in &advance.reassigned {
-            if let Some(slot) = self.slots.get(node) {
-                slot.send_replace(self.assigner.assignments(*node).map(Arc::new));
-            }
-        }
         advance
+    }
+
+    fn publish(&self, node: Id<Node>) {
+        if let Some(slot) = self.slots.get(&node) {
+            slot.send_replace(self.assigner.assignments(node).map(Arc::new));
+        }
     }
 }
 

@@ -63,7 +63,7 @@ struct Inner {
     moved: Notify,
     feed: Feed,
     nodes: Arc<NodeWrites>,
-    reports: Reports,
+    reports: Arc<Reports>,
     relay: Relay,
     uses: Mutex<Uses>,
     /// A node with a long heartbeat period reported load.
@@ -212,7 +212,7 @@ impl Inner {
         match self.nodes.update(node, move |node| down(&mut node.status)).await {
             // A session that was opened while this was under way found the node ready, and wrote nothing:
             // the node is to open another.
-            Ok(()) if self.sessions().is_open(node) => self.sessions().forget(node),
+            Ok(()) if self.sessions().is_open(node) => self.require_registration(node),
             Ok(()) => {}
             Err(error) if error.kind == ErrorKind::NotFound => {
                 self.sessions().forget(node);
@@ -223,6 +223,14 @@ impl Inner {
                 self.sessions().await_return(node, now, period);
             }
         }
+    }
+
+    /// Ends the node's session. It is marked down unless it opens another.
+    fn require_registration(&self, node: Id<Node>) {
+        let from = self.now().after(timing::jitter(&self.group.board().view()));
+        let period = self.period(node);
+        self.sessions().invalidate(node, from, period);
+        self.moved.notify_one();
     }
 
     /// The node says what it is, and is ready.
@@ -300,7 +308,7 @@ impl Inner {
         if is_stale && !self.group.is_disk_full() {
             // Its loss was written after it had come back, perhaps by a write that nobody knew the end
             // of, or its registration met a full disk: it has to register again.
-            self.sessions().forget(talk.node);
+            self.require_registration(talk.node);
             return Err(SessionError::Invalid.into());
         }
         self.compare_clock(talk.node, request.get_ref().clock);

@@ -20,7 +20,7 @@ pub(super) fn message(view: &View, around: &[String]) -> String {
 /// access to it, and use it while DNS is down.
 pub(super) fn manager_addresses(view: &View) -> Vec<String> {
     let mut addresses = Vec::new();
-    for node in view.nodes() {
+    for node in view.raft_members() {
         let Some(seat) = &node.seat else { continue };
         addresses.push(seat.addr.clone());
         if seat.addr.parse::<SocketAddr>().is_err()

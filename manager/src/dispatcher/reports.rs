@@ -27,28 +27,26 @@ struct Waiting {
 }
 
 impl Reports {
-    pub(crate) fn new(group: Arc<Group>) -> Self {
-        Self { group, waiting: Mutex::default(), turn: Turn::new(()) }
+    pub(crate) fn new(group: Arc<Group>) -> Arc<Self> {
+        Arc::new(Self { group, waiting: Mutex::default(), turn: Turn::new(()) })
     }
 
     /// Writes the changes; comes back when they are on the disk.
-    pub(crate) async fn write(&self, changes: Vec<Change>) -> Result<()> {
+    pub(crate) async fn write(self: &Arc<Self>, changes: Vec<Change>) -> Result<()> {
         if changes.is_empty() {
             return Ok(());
         }
         let (done, answer) = oneshot::channel();
         self.waiting().push(Waiting { changes, done });
-        {
-            let _turn = self.turn.lock().await;
-            self.write_waiting().await;
-        }
-        // Another one may have written ours, and gone away before the commit was there.
+        // A node that disconnects must not abandon the reports of others.
+        tokio::spawn(self.clone().flush());
         answer.await.unwrap_or_else(|_| {
             Err(Error::new(ErrorKind::Unavailable, "the report may not have been written"))
         })
     }
 
-    async fn write_waiting(&self) {
+    async fn flush(self: Arc<Self>) {
+        let _turn = self.turn.lock().await;
         let mut batch = std::mem::take(&mut *self.waiting());
         let changes: Vec<Change> =
             batch.iter_mut().flat_map(|waiting| std::mem::take(&mut waiting.changes)).collect();

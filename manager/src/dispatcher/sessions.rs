@@ -281,6 +281,12 @@ impl Sessions {
         }
     }
 
+    /// Ends the node's session, and waits for it to open another.
+    pub(crate) fn invalidate(&mut self, node: Id<Node>, now: Time, period: Duration) {
+        self.forget(node);
+        self.await_return(node, now, period);
+    }
+
     /// Ends all sessions: another manager leads.
     pub(crate) fn clear(&mut self) {
         for open in std::mem::take(self).nodes.into_values().filter_map(|seat| seat.session) {
@@ -427,6 +433,15 @@ mod tests {
         assert_eq!(refused.err(), Some(SessionError::TooMany(node(1))));
         assert!(sessions.open(node(2), session(4), at(0), PERIOD).is_ok(), "others are not");
         assert!(sessions.open(node(1), session(5), at(8000), PERIOD).is_ok());
+    }
+
+    #[test]
+    fn a_node_whose_session_is_invalidated_is_lost_unless_it_returns() {
+        let mut sessions = Sessions::default();
+        sessions.open(node(1), session(1), at(0), PERIOD).expect("opens");
+        sessions.invalidate(node(1), at(0), PERIOD);
+        assert_eq!(sessions.beat(session(1), at(1), PERIOD), Err(SessionError::Invalid));
+        assert_eq!(sessions.expire(at(6000)), [(node(1), Lost::Return)]);
     }
 
     #[test]

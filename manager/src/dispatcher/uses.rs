@@ -14,14 +14,21 @@ use skep_wire::pb;
 pub(super) const REPEAT_EVERY: Duration = Duration::from_millis(250);
 /// How long a report counts, in addition to a slow node's period. Nodes sample at least every two seconds.
 const KEPT: Duration = Duration::from_secs(5);
+/// How often old reports are removed. A report itself costs no pass over the others.
+const SWEEP_EVERY: Duration = Duration::from_millis(250);
 /// At a heartbeat period up to this, a node reports every sample. Workers use the same limit.
 const FAST_PERIOD_MAX: Duration = Duration::from_secs(1);
 
 /// A service, and a measure of its load.
 type Key = (Id<Service>, LoadMetric);
 
-/// Each node's latest load, and when it was reported.
-type Reports = BTreeMap<Id<Node>, (u64, Time)>;
+/// The recent reports of one load.
+#[derive(Debug, Default)]
+struct Reports {
+    /// Each node's latest load, and when it was reported.
+    nodes: BTreeMap<Id<Node>, (u64, Time)>,
+    sum: u128,
+}
 
 /// The recent reports for each service.
 #[derive(Debug, Default)]
@@ -71,13 +78,12 @@ impl Uses {
         now: Time,
         period: &impl Fn(Id<Node>) -> Duration,
     ) -> u64 {
-        if now.since(self.swept_at) >= KEPT {
+        if now.since(self.swept_at) >= SWEEP_EVERY {
             self.sweep(now, period);
         }
         let reports = self.loads.entry(key).or_default();
-        expire(reports, now, period);
-        reports.insert(node, (load, now));
-        sum(reports)
+        reports.insert(node, load, now);
+        reports.total()
     }
 
     /// The sums that include a slow node's report.
@@ -85,15 +91,15 @@ impl Uses {
         self.sweep(now, period);
         self.loads
             .iter()
-            .filter(|(_, reports)| reports.keys().any(|node| is_slow(period(*node))))
-            .map(|(key, reports)| (*key, sum(reports)))
+            .filter(|(_, reports)| reports.nodes.keys().any(|node| is_slow(period(*node))))
+            .map(|(key, reports)| (*key, reports.total()))
             .collect()
     }
 
     fn sweep(&mut self, now: Time, period: &impl Fn(Id<Node>) -> Duration) {
         self.loads.retain(|_, reports| {
-            expire(reports, now, period);
-            !reports.is_empty()
+            reports.expire(now, period);
+            !reports.nodes.is_empty()
         });
         self.swept_at = now;
     }
@@ -104,17 +110,27 @@ pub(super) fn is_slow(period: Duration) -> bool {
     period > FAST_PERIOD_MAX
 }
 
-fn expire(reports: &mut Reports, now: Time, period: &impl Fn(Id<Node>) -> Duration) {
-    reports.retain(|node, (_, at)| {
-        now.since(*at).checked_sub(KEPT).is_none_or(|excess| {
-            let period = period(*node);
-            is_slow(period) && excess < period
-        })
-    });
-}
+impl Reports {
+    fn insert(&mut self, node: Id<Node>, load: u64, now: Time) {
+        let (before, _) = self.nodes.insert(node, (load, now)).unwrap_or_default();
+        self.sum = self.sum + u128::from(load) - u128::from(before);
+    }
 
-fn sum(reports: &Reports) -> u64 {
-    reports.values().fold(0, |sum, (load, _)| sum.saturating_add(*load))
+    fn expire(&mut self, now: Time, period: &impl Fn(Id<Node>) -> Duration) {
+        let is_old = |node: &Id<Node>, (_, at): &mut (u64, Time)| {
+            now.since(*at).checked_sub(KEPT).is_some_and(|excess| {
+                let period = period(*node);
+                !is_slow(period) || excess >= period
+            })
+        };
+        for (_, (load, _)) in self.nodes.extract_if(.., is_old) {
+            self.sum -= u128::from(load);
+        }
+    }
+
+    fn total(&self) -> u64 {
+        u64::try_from(self.sum).unwrap_or(u64::MAX)
+    }
 }
 
 fn change(view: &View, (service, metric): Key, total: u64, now: Time) -> Option<Change> {

@@ -14,6 +14,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-api", &[]),
     ("skep-wire", &["skep-api"]),
     ("skep-fuzz", &["skep-api"]),
+    ("skep-fleet", &["skep-api", "skep-wire"]),
     ("skep-compose", &["skep-api"]),
     ("skep-template", &["skep-api"]),
     ("skep-images", &["skep-api", "skep-wire"]),

@@ -35,10 +35,13 @@ impl Timing {
         self.period.max(Duration::from_secs(2))
     }
 
-    /// The delay after `failures` earlier failures. `random` is uniformly distributed.
+    /// The delay after `failures` earlier failures. `random` is uniformly distributed. A leader
+    /// allows for the jitter once, so retries add only as much of it as their backoff.
     pub(super) fn reconnect_delay(self, failures: u32, random: u32) -> Duration {
         let backoff = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failures));
-        backoff.min(self.backoff_max()) + self.jitter.saturating_mul(random) / u32::MAX
+        let backoff = backoff.min(self.backoff_max());
+        let jitter = if failures == 0 { self.jitter } else { self.jitter.min(backoff) };
+        backoff + jitter.saturating_mul(random) / u32::MAX
     }
 }
 
@@ -54,6 +57,6 @@ mod tests {
         assert_eq!(delays(Timing::default(), u32::MAX), [100, 200, 1600, 2000, 2000]);
         let timing = Timing { period: Duration::from_secs(60), jitter: Duration::from_secs(3) };
         assert_eq!(delays(timing, 0), [100, 200, 1600, 3200, 60_000]);
-        assert_eq!(delays(timing, u32::MAX / 3), [1100, 1200, 2600, 4200, 61_000]);
+        assert_eq!(delays(timing, u32::MAX / 3), [1100, 266, 2133, 4200, 61_000]);
     }
 }

@@ -30,6 +30,7 @@ pub use self::grant::grant;
 pub(crate) use self::http_routes::routed_tasks;
 pub use self::incremental::{Advance, AssignedItem, Assigner, AssignmentSet, ItemChange};
 pub use self::peer::mesh_places;
+pub(crate) use self::peer::places;
 use crate::store::View;
 
 /// All that a node is to know now.

@@ -31,7 +31,7 @@ pub(super) fn with_places(view: &View, mut items: Vec<AssignmentItem>) -> Vec<As
 }
 
 /// The addresses of `nodes`.
-pub(super) fn places(
+pub(crate) fn places(
     view: &View,
     nodes: impl IntoIterator<Item = Id<Node>>,
 ) -> Vec<AssignmentItem> {

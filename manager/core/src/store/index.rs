@@ -29,6 +29,8 @@ pub(crate) struct Indexes {
     pub(crate) down: Set<(Time, Id<Node>)>,
     /// Nodes that tasks can count on: neither down nor drained.
     pub(crate) sound: Set<Id<Node>>,
+    /// Nodes with a Raft seat.
+    pub(crate) seated: Set<Id<Node>>,
     /// Nodes by the images that they have compiled.
     pub(crate) compiled: Set<(Digest, Id<Node>)>,
     /// Tasks by node.
@@ -189,6 +191,8 @@ impl Indexes {
         let sound = |node: &Node| is_sound(node).then_some(node.id);
         self.down.shift(before.and_then(down), after.and_then(down));
         self.sound.shift(before.and_then(sound), after.and_then(sound));
+        let seated = |node: &Node| node.seat.as_ref().map(|_| node.id);
+        self.seated.shift(before.and_then(seated), after.and_then(seated));
         let [old, new] = [before, after].map(|node| node.map(|node| &node.description.compiled));
         if old != new {
             before.into_iter().for_each(|n| compiled(n).for_each(|key| self.compiled.take(&key)));
@@ -198,8 +202,8 @@ impl Indexes {
 
     /// What is counted from the nodes alone.
     pub(crate) fn of_nodes(&self) -> Self {
-        let Self { down, sound, compiled, .. } = self.clone();
-        Self { down, sound, compiled, ..Self::default() }
+        let Self { down, sound, seated, compiled, .. } = self.clone();
+        Self { down, sound, seated, compiled, ..Self::default() }
     }
 
     /// Counts a task as it is now in place of what it was, if it was there; `spec` is the one that it

@@ -91,6 +91,11 @@ impl View {
         self.0.nodes.iter().map(Arc::as_ref)
     }
 
+    /// The nodes that have a Raft seat, without a pass over all nodes.
+    pub fn raft_members(&self) -> impl Iterator<Item = &Node> {
+        self.0.index.seated.keys().filter_map(|id| self.node(*id))
+    }
+
     /// How many nodes there are.
     pub fn nodes_len(&self) -> usize {
         self.0.nodes.len()

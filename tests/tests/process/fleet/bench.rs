@@ -29,7 +29,7 @@ fn cost_by_number_of_nodes() -> Result<()> {
         let mut fleet = Fleet::start(3, "1s")?;
         fleet.add(nodes, DELTAS)?;
         fleet.deploy(nodes)?;
-        std::thread::sleep(SETTLE);
+        std::thread::sleep(IDLE);
         idle(fleet.managers[leader(&fleet)?].pid()?)?;
         scale(&fleet, nodes)?;
         fail_over(&mut fleet)?;
@@ -72,6 +72,8 @@ fn scale(fleet: &Fleet, nodes: usize) -> Result<()> {
 fn fail_over(fleet: &mut Fleet) -> Result<()> {
     let bytes = |fleet: &Fleet| fleet.received().iter().map(|agent| agent.bytes).sum::<usize>();
     let (leader, before, down_before) = (leader(fleet)?, bytes(fleet), marked_down(fleet));
+    let elections = logs(fleet).matches("this manager is now the leader").count() - 1;
+    println!("  unplanned leaders  {elections}");
     let began = Instant::now();
     fleet.managers[leader].kill()?;
     fleet.wait_all("a new session", |agent| agent.routed_at > Some(began))?;
@@ -85,8 +87,12 @@ fn fail_over(fleet: &mut Fleet) -> Result<()> {
     Ok(())
 }
 
+fn logs(fleet: &Fleet) -> String {
+    fleet.managers.iter().map(|manager| manager.log()).collect()
+}
+
 fn marked_down(fleet: &Fleet) -> usize {
-    let logs: String = fleet.managers.iter().map(|manager| manager.log()).collect();
+    let logs = logs(fleet);
     let losses = logs.lines().filter(|line| line.contains("node is down"));
     losses.filter(|line| fleet.agents.iter().any(|(id, _)| line.contains(id))).count()
 }

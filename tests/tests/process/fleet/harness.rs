@@ -7,13 +7,11 @@ use anyhow::{Context, Result};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
+use skep_fleet::{Agent, Connection, Received};
 use skep_tests::{Daemon, Setup, free_port, wait_for};
 use skep_wire::pb;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
-
-use super::agent::{Agent, Received};
-use super::grpc::Connection;
 
 /// The first agents decode all that they receive.
 const DECODING_AGENTS: usize = 2;
@@ -100,7 +98,7 @@ impl Fleet {
                 received: watch::Sender::default(),
             };
             self.agents.push((issued.node_id, agent.received.subscribe()));
-            self.runtime.spawn(agent.run(self.addresses.clone()));
+            agent.spawn(&self.runtime, self.addresses.clone());
         }
         self.wait_all("a session", |agent| agent.manager.is_some())
     }

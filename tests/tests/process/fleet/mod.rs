@@ -1,8 +1,6 @@
 //! The dispatcher with many nodes, and heartbeat periods per node.
 
-mod agent;
 mod bench;
-mod grpc;
 mod harness;
 
 use anyhow::Result;

@@ -10,9 +10,10 @@ use prost::encoding::decode_varint;
 use rustls::ClientConfig;
 use skep_api::{AssignmentItem, IdGen, PortRoute};
 use skep_wire::{SecretOpener, Unpacker, pb};
+use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use super::grpc::{Connection, Responses};
+use crate::grpc::{Connection, Responses};
 
 /// The wire value of SHUTDOWN, the last state that an agent reports.
 const SHUTDOWN: u32 = 640;
@@ -24,29 +25,40 @@ const PORT: u8 = 5 << 3 | 2;
 
 /// What an agent has received.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Received {
+pub struct Received {
     /// The manager of its session, once the first assignments have arrived.
-    pub(super) manager: Option<SocketAddr>,
-    pub(super) bytes: usize,
-    pub(super) packed_items: usize,
+    pub manager: Option<SocketAddr>,
+    /// The size of all its assignment messages.
+    pub bytes: usize,
+    /// How many items were compressed or deltas.
+    pub packed_items: usize,
     /// When the published port's table last changed.
-    pub(super) routed_at: Option<Instant>,
+    pub routed_at: Option<Instant>,
     /// That table, if the agent decodes it.
-    pub(super) route: Option<PortRoute>,
+    pub route: Option<PortRoute>,
 }
 
-pub(super) struct Agent {
-    pub(super) index: usize,
-    pub(super) tls: Arc<ClientConfig>,
-    pub(super) registration: pb::SessionRequest,
+/// One simulated node.
+pub struct Agent {
+    /// The seed of its random choices.
+    pub index: usize,
+    /// Its certificate and the swarm's root.
+    pub tls: Arc<ClientConfig>,
+    /// What it tells managers about itself.
+    pub registration: pb::SessionRequest,
     /// Whether it decodes shared tables, which real nodes do on their own CPUs.
-    pub(super) decodes: bool,
-    pub(super) received: watch::Sender<Received>,
+    pub decodes: bool,
+    /// Where it publishes what it has received.
+    pub received: watch::Sender<Received>,
 }
 
 impl Agent {
     /// Connects to the first manager, and after a failure to a random one.
-    pub(super) async fn run(self, managers: Vec<SocketAddr>) {
+    pub fn spawn(self, runtime: &Runtime, managers: Vec<SocketAddr>) {
+        runtime.spawn(self.run(managers));
+    }
+
+    async fn run(self, managers: Vec<SocketAddr>) {
         let mut random = IdGen::from_u64(self.index as u64);
         let (mut first, jitter) = (0, watch::Sender::new(0));
         loop {

@@ -1,4 +1,4 @@
-//! A minimal gRPC client, cheap enough for thousands of connections in an unoptimised build.
+//! A minimal gRPC client, cheap enough for thousands of connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,16 +15,17 @@ use tokio_rustls::TlsConnector;
 
 /// A TLS connection to a manager.
 #[derive(Clone)]
-pub(super) struct Connection(http2::SendRequest<Full<Bytes>>);
+pub struct Connection(http2::SendRequest<Full<Bytes>>);
 
 /// The responses to one call.
-pub(super) struct Responses {
+pub(crate) struct Responses {
     body: Incoming,
     received: Vec<u8>,
 }
 
 impl Connection {
-    pub(super) async fn open(manager: SocketAddr, tls: Arc<ClientConfig>) -> Result<Self> {
+    /// Connects and completes the handshakes.
+    pub async fn open(manager: SocketAddr, tls: Arc<ClientConfig>) -> Result<Self> {
         let tcp = TcpStream::connect(manager).await?;
         tcp.set_nodelay(true)?;
         let stream = TlsConnector::from(tls).connect("swarm-manager".try_into()?, tcp).await?;
@@ -33,7 +34,7 @@ impl Connection {
         Ok(Self(sender))
     }
 
-    pub(super) async fn stream(&self, method: &str, request: &impl Message) -> Result<Responses> {
+    pub(crate) async fn stream(&self, method: &str, request: &impl Message) -> Result<Responses> {
         let mut body = vec![0];
         body.extend(u32::try_from(request.encoded_len())?.to_be_bytes());
         request.encode(&mut body)?;
@@ -47,7 +48,8 @@ impl Connection {
         }
     }
 
-    pub(super) async fn call<T: Message + Default>(
+    /// Makes a call that has one response.
+    pub async fn call<T: Message + Default>(
         &self,
         method: &str,
         request: &impl Message,
@@ -59,7 +61,7 @@ impl Connection {
 
 impl Responses {
     /// The next encoded message. The end of the stream is an error.
-    pub(super) async fn next(&mut self) -> Result<Vec<u8>> {
+    pub(crate) async fn next(&mut self) -> Result<Vec<u8>> {
         loop {
             if let Some(([_, length @ ..], rest)) = self.received.split_first_chunk::<5>()
                 && let Some((message, rest)) =
