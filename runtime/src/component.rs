@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use skep_api::{Digest, GrantExtension, WorkloadKind};
+use tokio::sync::Semaphore;
 use wasmtime::component::Component as Code;
 use wasmtime_wasi::p2;
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
@@ -31,6 +32,8 @@ pub(crate) struct Prepared {
     pub(crate) workload: Workload,
     /// The same outside the pool, where a pooled memory can be smaller than a task's limit.
     unpooled: Option<Workload>,
+    /// The same in the resident pool, with that pool's free slots.
+    resident: Option<(http::Linked, Arc<Semaphore>)>,
     /// The most that the stack and metadata of one instance can take.
     pub(crate) instance_overhead: u64,
 }
@@ -62,6 +65,14 @@ impl Component {
             Workload::Http(linked) => Some(linked),
             Workload::Command(_) => None,
         }
+    }
+
+    /// Its HTTP handler in the resident pool, if that suits it and a task with this memory limit.
+    pub(crate) fn resident_handler(
+        &self,
+        memory_limit: u64,
+    ) -> Option<(http::Linked, Arc<Semaphore>)> {
+        self.0.resident.clone().filter(|_| self.0.unpooled.is_none() || OWN.fits_pool(memory_limit))
     }
 
     /// What it imports, sorted.
@@ -251,6 +262,8 @@ fn link(
     let metadata = if is_oversized { INSTANCE_METADATA_MAX } else { POOL_METADATA_MAX };
     let needs_both = pooled.is_some() && OWN.memories_can_move();
     let unpooled = needs_both.then(|| link_in(host, &code, kind, line)).transpose()?;
+    let is_fresh_each_time = pooled.is_some() && !matches!(line, Line::Wasi03);
+    let resident = is_fresh_each_time.then(|| link_resident(engines, &code, line, &reload));
     let (host, code) = pooled.unwrap_or((host, code));
     let (workload, missing) = link_in(host, &code, kind, line)?;
     Ok(Component(Arc::new(Prepared {
@@ -260,8 +273,24 @@ fn link(
         missing,
         workload,
         unpooled: unpooled.map(|(workload, _)| workload),
+        resident: resident.flatten(),
         instance_overhead: GUEST_STACK_MAX + metadata,
     })))
+}
+
+fn link_resident(
+    engines: &Engines,
+    code: &Code,
+    line: Line,
+    reload: impl Fn(&Host) -> wasmtime::Result<Code>,
+) -> Option<(http::Linked, Arc<Semaphore>)> {
+    const PAGE_BYTES: usize = 64 << 10;
+    let pages = usize::try_from(code.resources_required()?.max_initial_memory_size?).ok()?;
+    let (host, slots) = engines.resident(pages.checked_mul(PAGE_BYTES)?)?;
+    match link_in(host, &reload(host).ok()?, WorkloadKind::Http, line).ok()? {
+        (Workload::Http(linked), _) => Some((linked, slots.clone())),
+        (Workload::Command(_), _) => None,
+    }
 }
 
 /// Links a component in one engine. Also returns the imports that trap.

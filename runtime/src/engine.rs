@@ -1,9 +1,8 @@
 //! The wasmtime engines: how guests are compiled and where their memory comes from.
 //!
-//! Two engines with the same code generation, so that one compiled file serves both. Long-running
+//! All engines have the same code generation, so one compiled file serves them all. Long-running
 //! commands take memory from the system as they start; instances that live for one request come
-//! from a pool, which is made with the first http component. Neither exists before it is needed: an
-//! idle node pays for none of this.
+//! from a pool. Each engine is created when it is first needed.
 
 use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
@@ -36,9 +35,10 @@ const REQUESTS_FLOOR: usize = 4;
 /// All of them. Empty slots cost a few hundred bytes.
 pub(crate) const POOL_INSTANCES_MAX: u32 = REQUESTS_MAX + WARM_MAX + CHECKS_MAX;
 /// The pool has a linear memory and a GC heap for each instance.
-pub(crate) const POOL_MEMORIES_MAX: u32 = 2 * POOL_INSTANCES_MAX;
+const POOL_MEMORIES_PER_INSTANCE: u32 = 2;
+pub(crate) const POOL_MEMORIES_MAX: u32 = POOL_MEMORIES_PER_INSTANCE * POOL_INSTANCES_MAX;
 /// An instance of WASI 0.3 runs on one stack and may keep a spare.
-const POOL_STACKS_MAX: u32 = 2 * POOL_INSTANCES_MAX;
+const POOL_STACKS_PER_INSTANCE: u32 = 2;
 /// The core instances and tables of a pooled component: a toolchain adds adapters and shims to the
 /// program. A component with more, or with several memories, would take the slots of others, and is
 /// served without the pool.
@@ -65,6 +65,12 @@ const POOL_WARM_SLOTS_MAX: u32 = 16;
 const POOL_MEMORY_RESIDENT: usize = 256 << 10;
 const POOL_STACK_RESIDENT: usize = 32 << 10;
 const POOL_TABLE_RESIDENT: usize = 16 << 10;
+/// What a slot of the *resident pool* keeps. Rust's default stack fills the first MiB of a memory, so
+/// in the main pool such a handler faults on every page that it uses. A slot's pages outlive its
+/// task's charge, which is why only a few slots keep this much.
+const RESIDENT_POOL_MEMORY: usize = 2 << 20;
+/// The resident pool has one slot for this much guest memory, up to [`POOL_WARM_SLOTS_MAX`].
+const GUEST_MEMORY_PER_RESIDENT_SLOT: Bytes = Bytes::mib(256);
 
 /// The engines, each made when it is first asked for.
 pub(crate) struct Engines {
@@ -79,6 +85,7 @@ pub(crate) struct Engines {
     warm_slots: Arc<Semaphore>,
     on_demand: OnceLock<Result<Host, String>>,
     pooled: OnceLock<Result<Host, String>>,
+    resident: OnceLock<Option<(Host, Arc<Semaphore>)>>,
     /// How long it took to compile components, and to make the first instance of tasks.
     pub(crate) compiles: Durations,
     pub(crate) instantiations: Durations,
@@ -112,6 +119,7 @@ impl Engines {
             warm_slots: Arc::new(Semaphore::new((WARM_MAX / pool_divisor()) as usize)),
             on_demand: OnceLock::new(),
             pooled: OnceLock::new(),
+            resident: OnceLock::new(),
             compiles: Durations::default(),
             instantiations: Durations::default(),
         }
@@ -130,12 +138,28 @@ impl Engines {
             if !has_room_for_pool() {
                 return Err("the limits of this process leave no room for a pool".to_owned());
             }
-            let mut config = config(&OWN);
-            config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool()));
-            self.make(config)
+            self.make(pool(POOL_INSTANCES_MAX / pool_divisor(), POOL_MEMORY_RESIDENT))
                 .inspect_err(|error| tracing::warn!(error, "requests are served without a pool"))
         });
         made.as_ref().map_err(Clone::clone)
+    }
+
+    /// The resident pool and its slots, if it is faster than the main pool for a component whose
+    /// memory starts at this size. A small address space and a tenant's process have none.
+    pub(crate) fn resident(&self, initial_memory: usize) -> Option<&(Host, Arc<Semaphore>)> {
+        if !(POOL_MEMORY_RESIDENT + 1..RESIDENT_POOL_MEMORY).contains(&initial_memory) {
+            return None;
+        }
+        let make = || {
+            let slots = self.config.guest_memory.0 / GUEST_MEMORY_PER_RESIDENT_SLOT.0;
+            let slots = slots.min(POOL_WARM_SLOTS_MAX.into()) as u32;
+            if slots == 0 || pool_divisor() > 1 {
+                return None;
+            }
+            let host = self.make(pool(slots, RESIDENT_POOL_MEMORY)).ok()?;
+            Some((host, Arc::new(Semaphore::new(slots as usize))))
+        };
+        self.resident.get_or_init(make).as_ref()
     }
 
     /// The places of instances that wait for their next request.
@@ -227,27 +251,30 @@ fn config(target: &Target) -> Config {
     config
 }
 
-fn pool() -> PoolingAllocationConfig {
+/// The settings of an engine with a pool, whose slots each keep `resident` bytes of their memory.
+fn pool(instances: u32, resident: usize) -> Config {
     let mut pool = PoolingAllocationConfig::new();
     // Without `pagemap_scan`, though it makes a request a quarter cheaper: a page that is swapped out or being
     // moved when it looks keeps what the guest before wrote (wasmtime's pull request 14357).
-    pool.total_component_instances(POOL_INSTANCES_MAX / pool_divisor())
+    pool.total_component_instances(instances)
         .max_core_instances_per_component(POOL_MODULES_PER_INSTANCE)
-        .total_core_instances(POOL_INSTANCES_MAX * POOL_MODULES_PER_INSTANCE / pool_divisor())
+        .total_core_instances(instances * POOL_MODULES_PER_INSTANCE)
         .max_component_instance_size(POOL_METADATA_MAX as usize)
         .max_memories_per_component(1)
-        .total_memories(POOL_MEMORIES_MAX / pool_divisor())
-        .total_gc_heaps(POOL_INSTANCES_MAX / pool_divisor())
+        .total_memories(instances * POOL_MEMORIES_PER_INSTANCE)
+        .total_gc_heaps(instances)
         .max_tables_per_component(POOL_TABLES_PER_INSTANCE)
-        .total_tables(POOL_INSTANCES_MAX * POOL_TABLES_PER_INSTANCE / pool_divisor())
-        .total_stacks(POOL_STACKS_MAX / pool_divisor())
+        .total_tables(instances * POOL_TABLES_PER_INSTANCE)
+        .total_stacks(instances * POOL_STACKS_PER_INSTANCE)
         .max_memory_size(OWN.memory_reservation() as usize)
         .table_elements(POOL_TABLE_ELEMENTS_MAX)
         .max_unused_warm_slots(POOL_WARM_SLOTS_MAX)
-        .linear_memory_keep_resident(POOL_MEMORY_RESIDENT)
+        .linear_memory_keep_resident(resident)
         .async_stack_keep_resident(POOL_STACK_RESIDENT)
         .table_keep_resident(POOL_TABLE_RESIDENT);
-    pool
+    let mut config = config(&OWN);
+    config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
+    config
 }
 
 #[cfg(test)]
@@ -271,6 +298,20 @@ mod tests {
         assert_eq!(needs(&on_demand.engine), needs(&pooled.engine));
         let compiling = compiling_engine(&OWN).expect("an engine");
         assert_eq!(needs(&on_demand.engine), needs(&compiling));
+    }
+
+    #[test]
+    fn the_resident_pool_follows_the_guest_memory_and_takes_only_memories_that_gain() {
+        let slots = |guest_mib, initial_kib: usize| {
+            let mut config = RuntimeConfig::new(Default::default());
+            config.guest_memory = Bytes::mib(guest_mib);
+            let engines = Engines::new(config);
+            engines.resident(initial_kib << 10).map(|(_, slots)| slots.available_permits())
+        };
+        // A 39-bit address space has no resident pool.
+        let expected = [None, Some(3), Some(16)].map(|slots| slots.filter(|_| pool_divisor() == 1));
+        assert_eq!([255, 768, 1 << 20].map(|mib| slots(mib, 1088)), expected);
+        assert_eq!([256, 2048].map(|kib| slots(4096, kib)), [None, None]);
     }
 
     fn target(name: &str) -> Target {

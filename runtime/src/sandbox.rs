@@ -108,12 +108,12 @@ impl Sandbox {
             stops: stops.clone(),
             engines: engines.clone(),
         };
-        let alive = engines.clone();
         executor.io().spawn(async move {
-            let outcome = match alive.executor() {
+            let outcome = match life.engines.executor() {
                 Ok(executor) => life.run(executor).await,
                 Err(error) => Outcome::Failed(error),
             };
+            drop(life);
             // The guest is gone, its last line out and its secrets let go, before its end is told.
             sender.send_replace(Some(outcome));
         });
@@ -284,10 +284,11 @@ struct Life {
 }
 
 impl Life {
-    async fn run(self, executor: &Executor) -> Outcome {
+    async fn run(&self, executor: &Executor) -> Outcome {
         let cut = self.stops.cut.clone();
         let outcome = match &self.handler {
-            None => self.command(executor).await,
+            // In a box: idle HTTP tasks are many, and would each reserve space for it.
+            None => Box::pin(self.command(executor)).await,
             Some(handler) => {
                 let outcome = tokio::select! {
                     biased;

@@ -15,6 +15,6 @@ mod job;
 mod pool;
 mod share;
 
-pub(crate) use job::Abort;
+pub(crate) use job::{Abort, JobHandle};
 pub(crate) use pool::{Account, Executor};
 pub(crate) use share::Share;

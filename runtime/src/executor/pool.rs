@@ -51,6 +51,8 @@ struct State {
     dropping: Vec<Arc<Job>>,
     /// Threads that wait.
     idle: usize,
+    /// How many of them were notified and have not woken yet.
+    notified: usize,
     /// Whether one of them waits for the next parked group.
     has_timer: bool,
     /// When those who ran were last interrupted for one who woke.
@@ -183,8 +185,11 @@ impl Pool {
             state.preempted = if is_due { now } else { state.preempted };
             is_due
         };
+        // A notification is a system call, and a burst of requests arrives before a thread wakes.
+        let notifies = state.idle > state.notified;
+        state.notified += usize::from(notifies);
         drop(state);
-        if is_idle {
+        if notifies {
             self.work.notify_one();
         } else if preempts {
             self.interrupt();
@@ -281,6 +286,7 @@ impl Pool {
             None => self.work.wait(state).unwrap_or_else(PoisonError::into_inner),
         };
         state.idle -= 1;
+        state.notified = state.notified.saturating_sub(1);
         state
     }
 

@@ -27,7 +27,7 @@ use super::instances::Instances;
 use super::routes::Routes;
 use super::upload::UploadWatch;
 use crate::engine::Engines;
-use crate::executor::{Abort, Executor};
+use crate::executor::{Abort, Executor, JobHandle};
 use crate::lifecycle::Stops;
 use crate::panic::{PANICKED, contain_async};
 use crate::slots::{Slot, SlotShare};
@@ -148,16 +148,8 @@ impl Handler {
     /// until what is under way is done.
     pub(crate) async fn run(self: &Arc<Self>, executor: &Executor) -> Option<Outcome> {
         self.routes.attach(self);
-        let handler = self.clone();
-        let trial = async move {
-            tokio::select! {
-                biased;
-                () = handler.stops.cut.cancelled() => None,
-                tried = Box::pin(handler.trial()) => tried.err(),
-            }
-        };
         // Requests wait for its end: they would be in each other's way.
-        let tried = executor.spawn(&self.task.account, trial).await;
+        let tried = self.spawn_trial(executor).await;
         let Some(None) = tried else {
             self.slots.close();
             self.check_slots.close();
@@ -183,6 +175,18 @@ impl Handler {
         self.open.close();
         self.open.wait().await;
         self.instances.warm.clear();
+    }
+
+    fn spawn_trial(self: &Arc<Self>, executor: &Executor) -> JobHandle<Option<Outcome>> {
+        let handler = self.clone();
+        let trial = async move {
+            tokio::select! {
+                biased;
+                () = handler.stops.cut.cancelled() => None,
+                tried = Box::pin(handler.trial()) => tried.err(),
+            }
+        };
+        executor.spawn(&self.task.account, trial)
     }
 
     async fn trial(&self) -> Result<(), Outcome> {

@@ -1,7 +1,7 @@
 //! One instance of an http component.
 
 use http::Request;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use wasmtime::component::ResourceTable;
 use wasmtime::{Engine, Store};
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
@@ -62,6 +62,8 @@ pub(super) struct Instance {
     /// Waits for an answer, until the instance is gone: then it is known that the guest failed.
     #[cfg(feature = "wasi-0-3")]
     unanswered: Option<oneshot::Sender<Answered>>,
+    /// Its slot in the resident pool, which is free only after the store is dropped.
+    _slot: Option<OwnedSemaphorePermit>,
 }
 
 impl Instance {
@@ -78,9 +80,14 @@ impl Instance {
                 served: 0,
                 #[cfg(feature = "wasi-0-3")]
                 unanswered: None,
+                _slot: None,
             }),
             Err(error) => Err(trap::outcome(store.data(), &error)),
         }
+    }
+
+    pub(super) fn holding(self, slot: Option<OwnedSemaphorePermit>) -> Self {
+        Self { _slot: slot, ..self }
     }
 
     pub(super) fn early_body(&self) -> EarlyBody {

@@ -98,8 +98,7 @@ impl Instances {
 
     /// Keeps an instance for the next request, if its service reuses instances.
     pub(super) fn recycle(&self, index: usize, target: &Target, mut instance: Instance) {
-        let reuse = target.task.instance_reuse.unwrap_or_else(|| target.linked.expects_reuse());
-        if reuse && instance.is_reusable() {
+        if target.reuses && instance.is_reusable() {
             self.warm.keep((index, instance));
         }
     }
@@ -125,9 +124,13 @@ impl Instances {
 }
 
 async fn create(target: &Target) -> Result<Instance, Outcome> {
-    let mut store = store(target.linked.engine(), &target.task);
+    let resident = target.resident.as_ref();
+    let (linked, slot) = resident
+        .and_then(|(linked, slots)| Some((linked, Some(slots.clone().try_acquire_owned().ok()?))))
+        .unwrap_or((&target.linked, None));
+    let mut store = store(linked.engine(), &target.task);
     store.data_mut().memory.charge_overhead(target.instance_overhead)?;
-    Instance::new(&target.linked, store).await
+    Ok(Instance::new(linked, store).await?.holding(slot))
 }
 
 /// Whether the instance could be created once others are gone.

@@ -8,6 +8,7 @@ use http::header::{HOST, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
+use tokio::sync::Semaphore;
 
 use super::handler::{Answer, Lane, plain};
 use super::{Handler, HttpBody, Linked};
@@ -24,6 +25,10 @@ const PARAMETER_PREFIX: &str = "spin-path-match-";
 /// A component and its view of the task.
 pub(crate) struct Target {
     pub(crate) linked: Linked,
+    /// The same in the resident pool, which is tried first, and that pool's free slots.
+    pub(crate) resident: Option<(Linked, Arc<Semaphore>)>,
+    /// Whether an instance serves further requests.
+    pub(crate) reuses: bool,
     pub(crate) task: Arc<Task>,
     pub(crate) instance_overhead: u64,
 }
@@ -33,8 +38,11 @@ impl Target {
         let Some(linked) = component.handler(task.memory.limit().0) else {
             unreachable!("an HTTP task has no command components")
         };
+        let reuses = task.instance_reuse.unwrap_or_else(|| linked.expects_reuse());
+        // An idle instance would hold one of the few slots.
+        let resident = component.resident_handler(task.memory.limit().0).filter(|_| !reuses);
         let instance_overhead = component.0.instance_overhead;
-        Self { linked: linked.clone(), task: task.clone(), instance_overhead }
+        Self { linked: linked.clone(), resident, reuses, task: task.clone(), instance_overhead }
     }
 }
 

@@ -41,6 +41,18 @@ impl Bench {
         self.runtime.start(&self.component(guest).await, plan).unwrap()
     }
 
+    /// Starts a guest whose memory begins as large as with Rust's default stack.
+    pub(crate) async fn start_with_large_memory(&self, guest: &str, plan: Plan) -> Sandbox {
+        let mut bytes = std::fs::read(guest_file(guest).1).unwrap();
+        // A memory section with one memory and no maximum, followed by the global section.
+        let section = bytes.windows(6).position(|bytes| matches!(bytes, [5, 3, 1, 0, _, 6]));
+        bytes[section.expect("a memory section") + 4] = 17;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, &bytes).unwrap();
+        let component = self.runtime.prepare(digest(&bytes), file.path()).await.unwrap();
+        self.runtime.start(&component, plan).unwrap()
+    }
+
     /// Runs a command to its end, and says how it ended and what it wrote.
     pub(crate) async fn run(&self, guest: &str, args: &[&str], stage: Stage) -> (Outcome, String) {
         let output = stage.output.clone();

@@ -64,6 +64,22 @@ async fn one_task_cannot_take_all_request_slots() {
 }
 
 #[tokio::test]
+async fn resident_slots_are_cleared_and_overflow_into_the_main_pool() {
+    let bench = Bench::new();
+    let plan = crate::http::stage().plan("rt-http", &[]);
+    let counter = Arc::new(bench.start_with_large_memory("rt-http", plan).await);
+    for _ in 0..3 {
+        assert_eq!(get(&counter, "/served").await.1, "1");
+    }
+    let stage = Stage::with_limits(Limits { memory: Bytes::mib(512), ..Limits::default() });
+    let output = stage.output.clone();
+    let greedy = bench.start_with_large_memory("greedy", stage.plan("greedy", &[])).await;
+    occupy(&greedy, &output, 40).await;
+    assert_eq!(get(&counter, "/served").await.1, "1");
+    assert_eq!(greedy.requests().failed, 0);
+}
+
+#[tokio::test]
 async fn a_body_written_before_its_response_is_buffered_within_the_memory_limit() {
     let limits = Limits { memory: Bytes::mib(8), ..Limits::default() };
     let (sandbox, output) = start(&Bench::new(), limits).await;

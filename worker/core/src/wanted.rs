@@ -21,7 +21,8 @@ use crate::Wanted;
 /// What the managers said last.
 #[derive(Debug, Default)]
 pub struct WantedSet {
-    tasks: BTreeMap<Id<Task>, Assignment>,
+    /// In boxes, because a tree reserves space for about twice its values.
+    tasks: BTreeMap<Id<Task>, Box<Assignment>>,
     secrets: BTreeMap<Id<Secret>, SecretBytes>,
     configs: BTreeMap<Id<Config>, Arc<Vec<u8>>>,
     names: BTreeMap<Id<Network>, NameTable>,
@@ -94,12 +95,12 @@ impl WantedSet {
 
     /// A task as it was listed last.
     pub fn task(&self, task: Id<Task>) -> Option<&Assignment> {
-        self.tasks.get(&task)
+        self.tasks.get(&task).map(Box::as_ref)
     }
 
     /// All tasks listed.
     pub fn tasks(&self) -> impl Iterator<Item = &Assignment> {
-        self.tasks.values()
+        self.tasks.values().map(Box::as_ref)
     }
 
     /// A secret's content.
@@ -149,7 +150,7 @@ impl WantedSet {
 
     fn insert(&mut self, item: AssignmentItem) {
         match item {
-            AssignmentItem::Task(task) => drop(self.tasks.insert(task.task, *task)),
+            AssignmentItem::Task(task) => drop(self.tasks.insert(task.task, task)),
             AssignmentItem::Secret(id, data) => drop(self.secrets.insert(id, data)),
             AssignmentItem::Config(id, data) => drop(self.configs.insert(id, data)),
             AssignmentItem::Names(table) => drop(self.names.insert(table.network, table)),

@@ -77,7 +77,7 @@ pub(crate) struct Parts<E> {
 pub(crate) struct Supervisor<E> {
     parts: Parts<E>,
     wanted: WantedSet,
-    tasks: BTreeMap<Id<Task>, Entry>,
+    tasks: BTreeMap<Id<Task>, Box<Entry>>,
     outbox: BTreeMap<Id<Task>, TaskReport>,
     preparing: Arc<Preparing>,
     /// The JSON of the tombstones that were acted on.
@@ -212,7 +212,7 @@ impl<E: Engine> Supervisor<E> {
         for id in &affected.tasks {
             if let Some(task) = self.wanted.task(*id) {
                 let contact = self.contact();
-                self.tasks.entry(*id).or_insert_with(|| Entry::new(task, contact));
+                self.tasks.entry(*id).or_insert_with(|| Box::new(Entry::new(task, contact)));
                 self.parts.logs.know(*id, task.service);
                 self.parts.fabric.outside().regrant(*id, &task.grant);
                 if !task.status.state.is_terminal() {

@@ -73,7 +73,7 @@ impl WantedSet {
         newest: impl Fn(Id<Task>) -> Option<TaskStatus>,
     ) -> Kept {
         let heard_at = self.recalled.unwrap_or(heard_at);
-        let tasks = self.tasks.values().map(|task| {
+        let tasks = self.tasks().map(|task| {
             let status = newest(task.task).unwrap_or_else(|| task.status.clone());
             Assignment { status, registry_auth: None, ..task.clone() }
         });
@@ -127,7 +127,7 @@ impl WantedSet {
     /// Lets go of the secrets that were lent to the node for a time which is over.
     pub fn return_secrets(&mut self, now: Time) {
         if let Some(heard_at) = self.recalled {
-            let lent = lent(self.tasks.values(), now.since(heard_at));
+            let lent = lent(self.tasks(), now.since(heard_at));
             self.secrets.retain(|id, _| lent.contains(id));
         }
     }
@@ -149,7 +149,7 @@ impl WantedSet {
     /// How often the time is to be written down at least: by it is judged for how long secrets were
     /// lent. None if none are.
     pub fn stamp_every(&self) -> Option<Duration> {
-        let lends = self.tasks.values().filter(|task| secrets(task).next().is_some());
+        let lends = self.tasks().filter(|task| secrets(task).next().is_some());
         let least = lends.filter_map(|task| task.grant.offline_secrets).min()?;
         Some((least / 10).clamp(STAMP_MIN, STAMP_MAX))
     }
