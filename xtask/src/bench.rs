@@ -44,7 +44,16 @@ struct Row {
     docker: &'static str,
 }
 
-/// Measures and prints.
+/// Measures every headline figure: one node, then the comparisons, the fleet and the mesh.
+pub(crate) fn headlines() -> Result<()> {
+    peer::require_wasmtime()?;
+    run(Idle::Minute)?;
+    peer::run(&[])?;
+    fleet()?;
+    mesh::run()
+}
+
+/// Measures one node, and prints its figures.
 pub(crate) fn run(idle: Idle) -> Result<()> {
     guests::build()?;
     let binary = release::build()?;

@@ -94,11 +94,26 @@ pub(crate) fn build(edition: Edition, arch: Arch) -> Result<PathBuf> {
         }
     };
     build.args(["--bin", "skep", "--profile", profile, "--target", arch.triple]);
+    build.arg("--");
     if arch == ARMV7 {
-        build.arg("--").args(lld_arguments()?);
+        build.args(lld_arguments()?);
+    }
+    if arch == X86_64 && arch == host()? && reads_packed_relocations(&glibc_version()?) {
+        build.arg("-Clink-arg=-Wl,-z,pack-relative-relocs");
     }
     command::run(&mut build)?;
     Ok(target_folder()?.join(arch.triple).join(profile).join("skep"))
+}
+
+fn glibc_version() -> Result<String> {
+    command::output(Command::new("getconf").arg("GNU_LIBC_VERSION"))
+}
+
+/// A static x86-64 binary relocates itself. Packed, its relocations take megabytes less on disk and in
+/// memory, but start-up code from before glibc 2.36 would ignore them and crash.
+fn reads_packed_relocations(glibc: &str) -> bool {
+    let numbers = glibc.trim().trim_start_matches("glibc ").split('.');
+    numbers.map_while(|number| number.parse::<u32>().ok()).ge([2, 36])
 }
 
 /// Has the C compiler link with Rust's lld. In a static ARM binary above 16 MiB, GNU ld's long
@@ -155,5 +170,11 @@ mod tests {
         assert_eq!(select(&["aarch64", "full"]).unwrap(), [(Edition::Full, AARCH64)]);
         assert!(select(&["full", "armv7"]).is_err());
         assert!(select(&["mips"]).is_err());
+    }
+
+    #[test]
+    fn relocations_are_packed_only_for_a_glibc_that_reads_them() {
+        let versions = ["glibc 2.9", "glibc 2.35\n", "glibc 2.36\n", "glibc 3.0", ""];
+        assert_eq!(versions.map(reads_packed_relocations), [false, false, true, true, false]);
     }
 }

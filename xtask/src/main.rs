@@ -28,7 +28,8 @@ cargo xtask TASK
   demo             start a node that runs the to-do sample
   demo --check     start the demo, check its responses and stop it
   dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full or worker
-  bench [--quick]  memory, times and size of the release binary, compared with the goals
+  bench            one node's memory, times and size, then `bench peer`, `fleet` and `mesh`
+  bench --quick    only the first of these, without idling for a minute
   bench peer       requests, first start and guest loops, compared with wasmtime; memory per task
   bench core       cost of decisions with 10,000 nodes and 1,000,000 tasks
   bench sandbox    cost of tasks, and the effect of noisy neighbours on a service
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
         ["test"] => test::run(),
         ["demo"] => demo::run(demo::Then::Stay),
         ["demo", "--check"] => demo::run(demo::Then::Check),
-        ["bench"] => bench::run(bench::Idle::Minute),
+        ["bench"] => bench::headlines(),
         ["bench", "core"] => bench::core(),
         ["bench", "sandbox"] => bench::sandbox(),
         ["bench", "routes"] => bench::routes::run("4"),

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use skep_tests::{Daemon, SmallDisk, free_port, http, memory_kb, wait_for};
 
-/// Rounds are paced, so that a fast machine mostly idles.
-const ROUND: Duration = Duration::from_secs(3);
-/// Growth between the second and the last quarter of the run that still counts as flat. In the
-/// first quarter, caches and the audit log fill up.
-const GROWTH_KB_MAX: u64 = 4096;
+/// At this pace, the audit log and the event history fill up within the first quarter of the run.
+const ROUND: Duration = Duration::from_millis(750);
+/// Growth between the second and the last quarter that still counts as flat: under 2 kB per round.
+const MEMORY_GROWTH_KB_MAX: u64 = 2048;
+/// Disk use rises and falls with each compaction of the Raft log.
+const DISK_GROWTH_KB_MAX: u64 = 4096;
 
 #[test]
 #[ignore = "takes 30 minutes: cargo xtask soak node"]
@@ -48,8 +49,8 @@ fn memory_and_disk_use_stay_flat() -> Result<()> {
         .lines()
         .filter(|line| line.contains("starts_total{"))
         .for_each(|line| println!("{line}"));
-    ensure!(quarters[3].0 <= quarters[1].0 + GROWTH_KB_MAX, "memory grows");
-    ensure!(quarters[3].1 <= quarters[1].1 + GROWTH_KB_MAX, "disk use grows");
+    ensure!(quarters[3].0 <= quarters[1].0 + MEMORY_GROWTH_KB_MAX, "memory grows");
+    ensure!(quarters[3].1 <= quarters[1].1 + DISK_GROWTH_KB_MAX, "disk use grows");
 
     // The daemon itself crashes only now, because a restart would hide a leak.
     for crash in 1..=5 {

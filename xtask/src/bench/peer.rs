@@ -12,9 +12,10 @@ use super::stores::requests_per_second;
 use crate::command::{self, cargo, found, repository};
 use crate::{guests, release, soak};
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const CONNECTIONS: usize = 32;
-const TASKS: usize = 1000;
+/// Memory is read at these numbers of tasks.
+const TASKS: [usize; 4] = [1000, 2000, 3000, 4000];
 /// Pool settings of `wasmtime serve`; the fastest counts. The second is Skep's own, and the third
 /// covers the stack and data of a Rust component.
 pub(super) const KEEP_RESIDENT: [usize; 3] = [0, 256 << 10, 2 << 20];
@@ -26,17 +27,27 @@ const LOOPS: [(&str, &str); 2] = [
     ),
 ];
 
+pub(super) fn require_wasmtime() -> Result<()> {
+    ensure!(found("wasmtime"), "the peer is missing: `cargo install --locked wasmtime-cli@^48`");
+    Ok(())
+}
+
 /// Runs the named parts, or all of them.
 pub(crate) fn run(parts: &[&str]) -> Result<()> {
-    ensure!(found("wasmtime"), "the peer is missing: `cargo install --locked wasmtime-cli@^48`");
+    require_wasmtime()?;
     guests::build()?;
     let binary = release::build()?;
     let parts = if parts.is_empty() { &["requests", "start", "loops", "memory"] } else { parts };
     println!("medians of {ROUNDS} rounds, with their range");
     parts.iter().try_for_each(|part| match *part {
-        "requests" => [guest("hello-http")?, axum()?, hono()?].iter().try_for_each(|wasm| {
-            requests(&binary, wasm, false).and_then(|()| requests(&binary, wasm, true))
-        }),
+        "requests" => {
+            for wasm in [guest("hello-http")?, axum()?] {
+                requests(&binary, &wasm, false)?;
+                requests(&binary, &wasm, true)?;
+            }
+            // Its JavaScript engine handles one request per instance: reused, the peer fails.
+            requests(&binary, &hono()?, false)
+        }
         "start" => first_start(&binary, &hono()?),
         "loops" => LOOPS.iter().try_for_each(|(name, step)| guest_loop(&binary, name, step)),
         "memory" => task_memory(&binary),
@@ -45,39 +56,40 @@ pub(crate) fn run(parts: &[&str]) -> Result<()> {
 }
 
 fn requests(binary: &Path, wasm: &Path, reuse: bool) -> Result<()> {
-    let daemon = start(binary)?;
+    let mut daemon = start(binary)?;
     let mut ports = vec![serve(&daemon, wasm, &format!("--label=skep.instance_reuse={reuse}"))?];
     // A reused instance is rarely reset, so the pool's settings make no difference.
     let settings = if reuse { &KEEP_RESIDENT[..1] } else { &KEEP_RESIDENT };
     let peers = settings.iter().map(|resident| Peer::start(wasm, reuse, *resident));
     let peers = peers.collect::<Result<Vec<_>>>()?;
     ports.extend(peers.iter().map(|peer| peer.port));
-    let mut rates =
-        in_turns(ports.len(), |index| requests_per_second(ports[index], "/world", CONNECTIONS))?;
+    let rate = |index: usize| requests_per_second(ports[index], "/world", CONNECTIONS);
+    let mut rates = in_turns(ports.len(), ROUNDS, rate)?;
     let own = rates.remove(0);
     let best = rates.iter().max_by(|a, b| a[ROUNDS / 2].total_cmp(&b[ROUNDS / 2]));
     let (mode, goal) = if reuse { ("reused", "at least 1.3") } else { ("fresh", "at least 1.5") };
     let name = wasm.file_stem().unwrap_or_default().display();
     report(&format!("{name}, {mode}, requests/s"), &own, best.context("no peer ran")?, goal);
-    Ok(())
+    daemon.kill()
 }
 
 fn first_start(binary: &Path, wasm: &Path) -> Result<()> {
-    let times = in_turns(2, |index| {
-        let daemon = start(binary)?;
+    let times = in_turns(2, ROUNDS, |index| {
+        let mut daemon = start(binary)?;
         let mut compile = Command::new("wasmtime");
         compile.args(["compile", "-Ccache=n", "-o"]).arg(daemon.folder().join("code")).arg(wasm);
-        milliseconds(|| match index {
+        let time = milliseconds(|| match index {
             0 => serve(&daemon, wasm, "--replicas=1").map(drop),
             _ => command::run(&mut compile),
-        })
+        })?;
+        daemon.kill().map(|()| time)
     })?;
     report("load to first response, ms", &times[0], &times[1], "at most 1.2");
     Ok(())
 }
 
 fn guest_loop(binary: &Path, name: &str, step: &str) -> Result<()> {
-    let daemon = start(binary)?;
+    let mut daemon = start(binary)?;
     let wasm = daemon.folder().join("loop.wasm");
     let text = format!(
         r#"(module
@@ -92,7 +104,7 @@ fn guest_loop(binary: &Path, name: &str, step: &str) -> Result<()> {
     );
     std::fs::write(&wasm, wat::parse_str(text)?)?;
     daemon.skep(&["image", "load", "loop.wasm", "-t", "loop:1"])?.ok()?;
-    let times = in_turns(2, |index| {
+    let times = in_turns(2, ROUNDS, |index| {
         milliseconds(|| match index {
             0 => daemon.skep(&["run", "loop:1"])?.ok().map(drop),
             // The timeout turns on the interruption checks that Skep always has.
@@ -100,24 +112,26 @@ fn guest_loop(binary: &Path, name: &str, step: &str) -> Result<()> {
         })
     })?;
     report(&format!("loop of {name}, ms"), &times[0], &times[1], "at most 1.1");
-    Ok(())
+    daemon.kill()
 }
 
 fn task_memory(binary: &Path) -> Result<()> {
-    let daemon = start(binary)?;
+    let mut daemon = start(binary)?;
     let port = serve(&daemon, &guest("hello-http")?, "--name=web")?;
-    let mut previous = None;
-    for tasks in (1..=ROUNDS + 1).map(|step| step * TASKS) {
+    let mut readings = Vec::new();
+    for tasks in TASKS {
         daemon.skep(&["service", "scale", &format!("web={tasks}")])?.ok()?;
         // Sequential requests go to each task in turn.
         (0..tasks).try_for_each(|_| http::get(port, "/").map(drop))?;
-        let now = memory(&daemon)?.pss_kb;
-        if let Some(before) = previous.replace(now) {
-            let each = (now - before) / TASKS as f64;
-            println!("PSS per idle task, up to {tasks}: {each:.1} KB, manager included (goal: 10)");
-        }
+        readings.push((tasks as f64, memory(&daemon)?.pss_kb));
     }
-    Ok(())
+    let slope = |from: (f64, f64), to: (f64, f64)| (to.1 - from.1) / (to.0 - from.0);
+    let mut steps: Vec<_> = readings.windows(2).map(|pair| slope(pair[0], pair[1])).collect();
+    steps.sort_by(f64::total_cmp);
+    let each = slope(readings[0], readings[readings.len() - 1]);
+    let own = format!("{each:.1} ({:.1} to {:.1})", steps[0], steps[steps.len() - 1]);
+    println!("{:32} Skep {own:24} manager included (goal: at most 10)", "PSS per idle task, KB");
+    daemon.kill()
 }
 
 fn start(binary: &Path) -> Result<Daemon> {
@@ -181,10 +195,11 @@ impl Drop for Peer {
 /// Measures each of `count` subjects once per round, and returns their sorted samples.
 pub(super) fn in_turns(
     count: usize,
+    rounds: usize,
     measure: impl Fn(usize) -> Result<f64>,
 ) -> Result<Vec<Vec<f64>>> {
     let mut samples = vec![Vec::new(); count];
-    for index in (0..count).cycle().take(count * ROUNDS) {
+    for index in (0..count).cycle().take(count * rounds) {
         samples[index].push(measure(index)?);
         samples[index].sort_by(f64::total_cmp);
     }

@@ -33,7 +33,7 @@ pub(crate) fn run(seconds: &str) -> Result<()> {
     for port in &ports {
         wait_for("responses over HTTPS", || rate(*port, 1), |rate| *rate > 0.0)?;
     }
-    let rates = in_turns(ports.len(), |index| rate(ports[index], seconds))?;
+    let rates = in_turns(ports.len(), 3, |index| rate(ports[index], seconds))?;
     let median = |samples: &[f64]| samples[samples.len() / 2];
     let peer =
         rates[2..].iter().max_by(|a, b| median(a).total_cmp(&median(b))).context("no peer ran")?;
