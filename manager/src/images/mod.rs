@@ -80,7 +80,7 @@ impl Blobs {
         }
         if !request.local_only && !self.repair(image, blob).await {
             let message = "no manager has an undamaged copy; load or pull the image again";
-            return Err(Error::new(ErrorKind::Unavailable, message));
+            return Err(Error::new(ErrorKind::FailedPrecondition, message));
         }
         self.store.blob(&blob).ok_or_else(missing)
     }

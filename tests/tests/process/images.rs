@@ -3,8 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use anyhow::Result;
-use skep_tests::{Access, Daemon, PASSWORD, Registry, Setup, USER, guest, http, wait_for};
+use anyhow::{Context, Result};
+use skep_tests::{
+    Access, Daemon, PASSWORD, Registry, Setup, USER, files_below, guest, http, wait_for,
+};
 
 #[test]
 fn image_files_are_read_only_and_lie_beneath_mounts() -> Result<()> {
@@ -78,4 +80,26 @@ fn a_credential_helper_keeps_the_registry_password() -> Result<()> {
     let refused = daemon.skep(&["image", "push", &image])?.refused()?;
     assert!(refused.contains("it requires credentials"), "{refused}");
     Ok(())
+}
+
+#[test]
+fn a_task_whose_only_image_copy_is_damaged_fails_after_a_restart() -> Result<()> {
+    let mut daemon = Daemon::start_swarm()?;
+    daemon.load("hello-http", "web:1")?;
+    daemon.skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
+    daemon.wait_running("web", 1)?;
+    daemon.kill()?;
+    let wasm = fs::read(guest("hello-http")?)?;
+    let blobs = files_below(&daemon.data().join("images/blobs"))?;
+    let blob = blobs.iter().find(|blob| fs::read(blob).is_ok_and(|bytes| bytes == wasm));
+    fs::write(blob.context("the component's blob")?, "damaged")?;
+    fs::remove_dir_all(daemon.data().join("cache"))?;
+    daemon.restart()?;
+    let has_failed = |task: &serde_json::Value| {
+        let error = task["Status"]["Err"].as_str().unwrap_or_default();
+        task["Status"]["State"] == "failed" && error.contains("no manager has an undamaged copy")
+    };
+    wait_for("a failed task", || daemon.tasks("web"), |tasks| tasks.iter().any(has_failed))?;
+    daemon.load("hello-http", "web:1")?;
+    daemon.wait_running("web", 1).map(drop)
 }

@@ -58,11 +58,11 @@ impl Fetcher {
         }
         match failure {
             None => Ok(()),
-            Some(ImageError::Peer { .. } | ImageError::NoSuchImage { .. })
-                if !matches!(refused, ImageError::NoSuchImage { .. }) =>
-            {
-                Err(refused.into())
-            }
+            Some(
+                ImageError::Peer { .. }
+                | ImageError::Damaged { .. }
+                | ImageError::NoSuchImage { .. },
+            ) if !matches!(refused, ImageError::NoSuchImage { .. }) => Err(refused.into()),
             Some(error) => Err(error.into()),
         }
     }

@@ -274,8 +274,13 @@ impl ImageSource<'_> {
         let base_path = &|base: &Digest| self.downloader.store.inner.blobs.path(base);
         let (progress, progressed) = (self.progress, Instant::now());
         let download = Download { request, base_path, progress, sink, room, progressed };
-        let failed =
-            |error: Error| ImageError::Peer { name: self.name.clone(), reason: error.message };
+        let failed = |error: Error| match error.kind {
+            // The managers' copies are damaged too, which no retry changes.
+            ErrorKind::FailedPrecondition => {
+                ImageError::Damaged { path: blob.to_string().into(), reason: error.message }
+            }
+            _ => ImageError::Peer { name: self.name.clone(), reason: error.message },
+        };
         self.downloader.run(download).await.map(drop).map_err(failed)
     }
 }
