@@ -11,10 +11,12 @@
 //!
 //! [`io`]: Executor::io
 
+mod deferred;
 mod job;
 mod pool;
 mod share;
 
+pub(crate) use deferred::defer;
 pub(crate) use job::{Abort, JobHandle};
 pub(crate) use pool::{Account, Executor};
 pub(crate) use share::Share;

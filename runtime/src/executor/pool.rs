@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, Runtime};
 
+use super::deferred::Batch;
 use super::job::{self, Job, JobHandle, Polled};
 use super::share::{GroupId, Nanos, Pick, Share, Shares, Urgency};
 use crate::ticker::Ticker;
@@ -63,6 +64,8 @@ struct State {
 enum Next {
     Run(Arc<Job>),
     Drop(Arc<Job>),
+    /// Nothing, and the thread must not wait yet.
+    Idle,
     End,
 }
 
@@ -217,13 +220,25 @@ impl Pool {
         // Reading this clock is a system call. It stands still while the thread waits, so one
         // reading ends a poll and begins the next.
         let mut clock = thread_cpu_time();
+        let mut batch = Batch::on_this_thread();
         loop {
-            match self.next() {
-                Next::Run(job) => self.run(job, &mut clock),
+            let next = self.next(!batch.is_open());
+            if !matches!(&next, Next::Run(job) if batch.admits(job.account.group, clock)) {
+                batch.end();
+            }
+            match next {
+                Next::Run(job) => {
+                    let (group, began) = (job.account.group, clock);
+                    self.run(job, &mut clock);
+                    batch.polled(group, began);
+                }
                 Next::Drop(job) => {
+                    let group = job.account.group;
                     job.run();
                     clock = thread_cpu_time();
+                    batch.polled(group, 0);
                 }
+                Next::Idle => {}
                 Next::End => return,
             }
         }
@@ -243,8 +258,8 @@ impl Pool {
         }
     }
 
-    /// Waits for something to do.
-    fn next(&self) -> Next {
+    /// Finds something to do.
+    fn next(&self, may_wait: bool) -> Next {
         let mut state = self.lock();
         loop {
             if state.has_ended {
@@ -262,6 +277,7 @@ impl Pool {
                     }
                     return Next::Run(job);
                 }
+                Pick::Wait(_) if !may_wait => return Next::Idle,
                 Pick::Wait(until) => state = self.wait(state, until),
             }
         }

@@ -17,6 +17,7 @@ use super::handler::Answered;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
 use crate::Outcome;
+use crate::executor::defer;
 use crate::state::State;
 use crate::trap;
 
@@ -123,8 +124,9 @@ impl Instance {
                 let request = view.new_incoming_request(scheme, request)?;
                 let out = view.new_response_outparam_from_callback(move |answered| {
                     early_body.stop_buffering();
+                    let answered = answered.map_err(|code| format!("{code:?}"));
                     // Nobody waits for it if the client went away.
-                    let _ = answer.send(answered.map_err(|code| format!("{code:?}")));
+                    defer(Box::new(move || drop(answer.send(answered))));
                 })?;
                 let handler = proxy.wasi_http_incoming_handler();
                 handler.call_handle(&mut self.store, request, out).await

@@ -80,6 +80,8 @@ impl Names {
             let names = self.addrs.entry(stack.to_owned()).or_default();
             let known = names.entry(name.clone()).or_default();
             let new: Vec<_> = addrs.iter().filter(|addr| !known.contains(addr)).copied().collect();
+            // Most names have one address, and a node may hold ten names for each service.
+            known.reserve_exact(new.len());
             known.extend(new);
         }
     }

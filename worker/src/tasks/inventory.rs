@@ -83,7 +83,7 @@ struct State {
     /// The services of all that managers list here: one that fails again and again has ended tasks.
     services: BTreeMap<Id<Task>, Id<Service>>,
     /// What is over of these services.
-    past: BTreeMap<Id<Service>, Past>,
+    past: BTreeMap<Id<Service>, Box<Past>>,
 }
 
 #[derive(Default)]
@@ -106,7 +106,7 @@ impl Present {
         state.services.insert(task.task, task.service);
         let name = || task.service_name().to_owned();
         let past = state.past.entry(task.service);
-        past.or_insert_with(|| Past { name: name(), ..Past::default() });
+        past.or_insert_with(|| Box::new(Past { name: name(), ..Past::default() }));
     }
 
     pub(crate) fn started(&self, task: Id<Task>, running: &Arc<dyn Running>) {
@@ -215,6 +215,6 @@ impl State {
     }
 
     fn past_of(&mut self, task: Id<Task>) -> Option<&mut Past> {
-        self.past.get_mut(self.services.get(&task)?)
+        self.past.get_mut(self.services.get(&task)?).map(Box::as_mut)
     }
 }

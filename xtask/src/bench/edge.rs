@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use skep_tests::swarm::{CLIENT, Seen, Swarm};
 use skep_tests::{Daemon, Setup, http, wait_for};
 
-use super::{leave_cache, memory};
+use super::{Memory, leave_cache, memory};
 use crate::command::{cargo, run as run_command, target_folder};
 use crate::{guests, release};
 
@@ -39,12 +39,12 @@ pub(crate) fn run() -> Result<()> {
 
     println!("{:56} {:>9} {:>7}", "", "measured", "goal");
     row("small worker: binary", fs::metadata(&small)?.len() as f64, 10);
-    row("  PSS with one service", serve(&swarm, 1)?, 12);
+    print_memory("one service", &serve(&swarm, 1)?, 12);
     let (traffic, writes) = std::thread::scope(|scope| {
         let writes = scope.spawn(|| crash_loop(setup(&full)));
         (idle_traffic(&swarm), writes.join().expect("the measurement does not panic"))
     });
-    row("  PSS with 1,000 idle HTTP services", serve(&swarm, SERVICES)?, 48);
+    print_memory("1,000 idle HTTP services", &serve(&swarm, SERVICES)?, 48);
     row("idle IP traffic per month, 60 s heartbeat", traffic?, 30);
     row("disk writes per day of a lone manager with a crash loop", writes?, 50);
     swarm["w1"].kill()?;
@@ -54,6 +54,11 @@ pub(crate) fn run() -> Result<()> {
 
 fn row(what: &str, bytes: f64, goal_mb: u32) {
     println!("{what:56} {:>6.1} MB {goal_mb:>4} MB", bytes / 1e6);
+}
+
+fn print_memory(with: &str, memory: &Memory, goal_mb: u32) {
+    row(&format!("  PSS with {with}"), memory.pss_kb * 1024.0, goal_mb);
+    println!("{:56} {:>6.1} MB", "    of it anonymous", memory.anonymous_kb * 1024.0 / 1e6);
 }
 
 fn small_worker() -> Result<PathBuf> {
@@ -66,8 +71,8 @@ fn small_worker() -> Result<PathBuf> {
     Ok(target_folder()?.join("small/skep"))
 }
 
-/// The worker's PSS in bytes, after each of that many published services has served a request.
-fn serve(swarm: &Swarm, services: u16) -> Result<f64> {
+/// The worker's memory after each of that many published services has served a request.
+fn serve(swarm: &Swarm, services: u16) -> Result<Memory> {
     let ports = FIRST_PORT..FIRST_PORT + services;
     // A stack's default network has addresses for about 120 services.
     for stack in Vec::from_iter(ports.clone()).chunks(100) {
@@ -84,7 +89,7 @@ fn serve(swarm: &Swarm, services: u16) -> Result<f64> {
         wait_for("a response", get, |response| response.status == 200)?;
     }
     sleep(SETTLE);
-    Ok(memory(&swarm["w1"])?.pss_kb * 1024.0)
+    memory(&swarm["w1"])
 }
 
 /// Bytes per month in both directions. A new period starts with a heartbeat, so the window holds one.

@@ -146,3 +146,19 @@ async fn the_end_of_the_executor_drops_what_it_held() {
     drop(job);
     soon(is_dropped).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_deferred_action_waits_neither_for_an_idle_thread_nor_for_busy_jobs() {
+    let executor = executor(1);
+    let (own, other) = (executor.account(share(0)), executor.account(share(0)));
+    for busy in [None, Some(&own), Some(&other)] {
+        let _busy = busy.map(|account| executor.spawn(account, busy_loop()).abort_on_drop());
+        let (sender, has_run) = oneshot::channel();
+        let job = executor.spawn(&own, async move {
+            crate::executor::defer(Box::new(move || sender.send(()).unwrap()));
+            pending::<()>().await;
+        });
+        soon(has_run).await.unwrap();
+        job.aborter().abort();
+    }
+}
