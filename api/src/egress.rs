@@ -98,7 +98,7 @@ impl FromStr for Destination {
                  192.0.2.7:5432 or [2001:db8::7]:80; `*` is any host or any port",
             )
         };
-        let (host, port) = text.rsplit_once(':').ok_or_else(|| refused("there is no port"))?;
+        let (host, port) = text.rsplit_once(':').ok_or_else(|| refused("the port is missing"))?;
         let port = match port {
             "*" => None,
             port => {
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn what_is_no_destination_is_refused_and_named() {
         for (text, rule) in [
-            ("example.com", "there is no port"),
+            ("example.com", "the port is missing"),
             ("example.com:0", "a port is a number"),
             ("example.com:http", "a port is a number"),
             ("https://example.com:443", "invalid host name"),

@@ -94,7 +94,9 @@ impl Probe {
         let probe = match words.as_slice() {
             [] | [""] | ["CMD-SHELL", ""] => Self::Default,
             ["NONE"] => return Ok(None),
-            ["CMD"] => return Err(refused("`CMD` needs arguments", "say `[\"CMD\", \"check\"]`")),
+            ["CMD"] => {
+                return Err(refused("`CMD` needs arguments", "write it as `[\"CMD\", \"check\"]`"));
+            }
             ["CMD", _, ..] => Self::Command(test[1..].to_vec()),
             ["CMD-SHELL", line] => fetch::of_line(line)?.0,
             ["HTTP", path] => Self::Http { path: path_of(path)?, port: None },

@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client, args: args::Run) -> CliResult<()> {
     let ended = tokio::select! {
         ended = attached(client, &id) => ended,
         () = progress::expiry(job.waiting) => {
-            return Err(CliError::new("the job did not end within the timeout")
+            return Err(CliError::new("the job did not finish within the timeout")
                 .hint(format!("it keeps running; `skep service rm {id}` stops it"))
                 .code(progress::CODE_TIMEOUT));
         }
@@ -147,7 +147,7 @@ async fn ended(client: &Client, service: &str) -> CliResult<Task> {
             }
         }
         if moves.message().await?.is_none() {
-            return Err(CliError::new("the daemon stopped before the job ended"));
+            return Err(CliError::new("the daemon stopped before the job finished"));
         }
     }
 }

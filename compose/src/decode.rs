@@ -208,7 +208,7 @@ fn refuse_external_volume_keys(name: &str, map: &Map<String, Value>) -> Result<(
         Some(key) => Err(ComposeError::new(format!(
             "conflicting parameters \"external\" and {key:?} specified for volume {name:?}"
         ))
-        .hint(format!("an external volume is made outside the stack: remove `{key}`"))),
+        .hint(format!("an external volume is created outside the stack: remove `{key}`"))),
     }
 }
 

@@ -89,7 +89,7 @@ impl Given {
     fn read(self) -> Result<pb::NodeSpec, Failure> {
         if !self.name.is_empty() {
             return Err(Failure::invalid(format!(
-                "a node has the name of its host, or of its daemon's `--node-name`, got `{}`",
+                "a node's name must match its host name or its daemon's `--node-name`, got `{}`",
                 self.name
             )));
         }
@@ -421,7 +421,7 @@ mod tests {
             (json!({ "Role": "worker" }), "invalid Availability: \"\""),
             (
                 json!({ "Name": "n9", "Role": "worker", "Availability": "active" }),
-                "a node has the name of its host, or of its daemon's `--node-name`, got `n9`",
+                "a node's name must match its host name or its daemon's `--node-name`, got `n9`",
             ),
         ] {
             assert_eq!(read(given), Err(Failure::invalid(message)));

@@ -156,7 +156,7 @@ fn check_header(file: &mut (impl Read + Seek)) -> Result<Form, Unread> {
         [] => refused("it is empty"),
         [0x1f, 0x8b, ..] => refused("it is compressed with gzip"),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => refused("it is compressed with zstd"),
-        [0x7f, b'E', b'L', b'F', ..] => refused("it is a Linux program"),
+        [0x7f, b'E', b'L', b'F', ..] => refused("it is a Linux binary"),
         [b'(', b'm' | b'c', ..] => refused("it is WebAssembly text; build the binary from it"),
         [0, b'a', b's', b'm', _, _, 0, 0] => Ok(Form::Module),
         [0, b'a', b's', b'm', _, _, 1, 0] => Ok(Form::Component),
@@ -455,7 +455,7 @@ mod tests {
         for (wasm, reason) in [
             (b"".to_vec(), "is not WebAssembly: it is empty"),
             (b"#!/bin/sh\n".to_vec(), "does not begin with"),
-            (b"\x7fELF....".to_vec(), "a Linux program"),
+            (b"\x7fELF....".to_vec(), "a Linux binary"),
             (b"\x1f\x8b12345678".to_vec(), "compressed with gzip"),
             (b"(component)".to_vec(), "WebAssembly text"),
             (b"\0asm".to_vec(), "version is unknown"),

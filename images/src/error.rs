@@ -195,26 +195,28 @@ impl NotRunnable {
     fn hint(&self) -> &'static str {
         match self {
             Self::Container | Self::Index(_) => {
-                "build the program for `wasm32-wasip2` and load it: `skep image load FILE.wasm -t NAME:TAG`"
+                "build the binary for `wasm32-wasip2` and load it: `skep image load FILE.wasm -t NAME:TAG`"
             }
             Self::NoStart => {
-                "build a program, not a library: for `wasm32-wasip2`, or a command for `wasm32-wasip1`"
+                "build a binary, not a library, for `wasm32-wasip2` or `wasm32-wasip1`"
             }
             Self::NoEntry(_) => {
-                "a component to run is a `wasi:cli/command` (a program) or a `wasi:http/proxy` (a handler)"
+                "build the component for the `wasi:cli/command` or `wasi:http/proxy` world"
             }
             Self::Imports(names) if names.contains("@0.3.") => {
                 "build it for WASI 0.2, or have nodes that run 0.3: `cargo build --release --features wasi-0-3`"
             }
-            Self::Imports(_) => "build it against WASI 0.2 alone, or compose in what it imports",
+            Self::Imports(_) => {
+                "use only WASI 0.2 imports, or compose it with components that provide the others"
+            }
             Self::Artifact(_) | Self::Manifest(_) | Self::Layers(_) | Self::LayerType(_) => {
                 "push it in the CNCF wasm layout: `skep image load FILE.wasm -t NAME:TAG`, then `skep image push NAME:TAG`"
             }
             Self::Config(_) => "docs/images.md lists the supported layouts and their limits",
             Self::NotWasm(_) => {
-                "give the `.wasm` file of a component, or load an image archive without `-t`"
+                "specify a component's `.wasm` file, or load an image archive without `-t`"
             }
-            Self::Malformed(_) => "give the `.wasm` file of a component",
+            Self::Malformed(_) => "specify a component's `.wasm` file",
         }
     }
 }
@@ -280,7 +282,7 @@ impl ImageError {
                 "try again; if the error persists, push the image again".to_owned()
             }
             Self::Archive(_) => {
-                "give an archive that `skep image save` wrote, or a `.wasm` file".to_owned()
+                "specify an archive created by `skep image save`, or a `.wasm` file".to_owned()
             }
             Self::NoRegistry(name) => format!(
                 "load it under a name with a registry, `HOST/{name}`, or set `--default-registry`"

@@ -300,7 +300,7 @@ async fn serve(stream: Connection, client: Client, routes: Routes, stop: Cancell
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a client's connection ended");
+        tracing::debug!(%error, "a client connection closed");
     }
 }
 

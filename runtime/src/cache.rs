@@ -51,7 +51,7 @@ impl CodeCache {
         }
         let dir = folder(&fingerprint);
         if let Err(error) = fs::create_dir_all(&dir) {
-            tracing::warn!(%error, dir = %dir.display(), "compiled code will not be kept");
+            tracing::warn!(%error, dir = %dir.display(), "cannot create the compiled code cache directory");
         }
         Self { dir, fingerprint }
     }

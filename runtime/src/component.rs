@@ -116,13 +116,13 @@ pub enum PrepareError {
         found: Digest,
     },
     /// It is a plain module, and can't be made a component.
-    #[error("it is a module that can't be run as a program of WASI preview1: {0}")]
+    #[error("the module cannot run as a WASI preview1 command: {0}")]
     Module(String),
     /// It is not WebAssembly that can be compiled.
     #[error("it can't be compiled: {0}")]
     Compile(String),
     /// Compiling it takes more than it may.
-    #[error("compiling it takes more than {0}")]
+    #[error("compilation needs more than {0}")]
     Limit(CompileLimit),
     /// The compiler did not get to its end.
     #[error("the compiler crashed: {0}")]
@@ -131,7 +131,7 @@ pub enum PrepareError {
     #[error("{0}")]
     Elsewhere(skep_api::Error),
     /// Its code is for another engine than those that are compiled for here.
-    #[error("code for `{own}` is compiled here, not for `{asked}`")]
+    #[error("this node compiles for engine `{own}`, not for `{asked}`")]
     OtherEngine {
         /// What was asked for.
         asked: String,
@@ -139,10 +139,10 @@ pub enum PrepareError {
         own: String,
     },
     /// Its code can't be written down.
-    #[error("its compiled code can't be kept: {0}")]
+    #[error("cannot cache the compiled code: {0}")]
     Keep(String),
     /// It wants what the host does not have.
-    #[error("it imports what this host does not have: {}", .0.join(", "))]
+    #[error("the component has imports that this host does not provide: {}", .0.join(", "))]
     Imports(Vec<String>),
     /// Its imports do not fit the host's in their types.
     #[error("it can't be linked: {0}")]

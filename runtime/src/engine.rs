@@ -136,7 +136,7 @@ impl Engines {
     pub(crate) fn pooled(&self) -> Result<&Host, String> {
         let made = self.pooled.get_or_init(|| {
             if !has_room_for_pool() {
-                return Err("the limits of this process leave no room for a pool".to_owned());
+                return Err("process limits are too low for an instance pool".to_owned());
             }
             self.make(pool(POOL_INSTANCES_MAX / pool_divisor(), POOL_MEMORY_RESIDENT))
                 .inspect_err(|error| tracing::warn!(error, "requests are served without a pool"))

@@ -352,7 +352,7 @@ impl Runtime {
         };
         let Err(PrepareError::Keep(error)) = kept else { return kept };
         // A full disk, for one, does not keep a task from running.
-        tracing::warn!(error, component = %digest, "compiled code is not kept");
+        tracing::warn!(error, component = %digest, "cannot cache the compiled code on disk");
         let draft = Draft::in_memory().map_err(not_kept)?;
         self.compile_into(target, digest, by, &draft).await.map(|()| draft)
     }

@@ -372,7 +372,7 @@ impl<'a> Run<'a> {
     fn check_length(&self, bytes: usize, place: Place) -> Result<(), TemplateError> {
         let max = if matches!(self.root, Root::File(_)) { FILE_OUTPUT_MAX } else { OUTPUT_MAX };
         if bytes > max {
-            return Err(self.fail(place, format!("makes more than {max} bytes")));
+            return Err(self.fail(place, format!("produces more than {max} bytes")));
         }
         Ok(())
     }

@@ -265,7 +265,7 @@ fn split(text: &str, separator: &str) -> Result<Vec<String>, String> {
         _ => text.split(separator).take(PARTS_MAX + 1).map(str::to_owned).collect(),
     };
     if parts.len() > PARTS_MAX {
-        return Err(format!("error calling split: it makes more than {PARTS_MAX} parts"));
+        return Err(format!("error calling split: it produces more than {PARTS_MAX} parts"));
     }
     Ok(parts)
 }
@@ -277,7 +277,9 @@ fn join(value: &Value, separator: &str) -> Result<String, String> {
             let all: Vec<String> = items.iter().map(plain).collect();
             let between = separator.len().saturating_mul(all.len());
             if between > OUTPUT_MAX {
-                return Err(format!("error calling join: it makes more than {OUTPUT_MAX} bytes"));
+                return Err(format!(
+                    "error calling join: it produces more than {OUTPUT_MAX} bytes"
+                ));
             }
             Ok(all.join(separator))
         }
@@ -303,7 +305,7 @@ fn title(text: &str) -> String {
 
 fn pad(text: &str, before: usize, after: usize) -> Result<String, String> {
     if before.saturating_add(after) > OUTPUT_MAX {
-        return Err(format!("error calling pad: it makes more than {OUTPUT_MAX} bytes"));
+        return Err(format!("error calling pad: it produces more than {OUTPUT_MAX} bytes"));
     }
     if text.is_empty() {
         return Ok(String::new());

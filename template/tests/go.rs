@@ -301,14 +301,14 @@ fn nothing_grows_or_runs_without_bound() {
     let ranges = "{{range 1000}}{{range 1000}}{{range 1000}}{{end}}{{end}}{{end}}";
     let output = "{{$x := pad \"a\" 1000000 0}}{{range 1000}}{{$x}}{{end}}";
     for (template, reason) in [
-        (doubling, "makes more than 16777216 bytes"),
+        (doubling, "produces more than 16777216 bytes"),
         ("{{$x := pad \"a\" 9999999 0}}{{range 99999}}{{$y := $x}}{{end}}", "processes more than"),
         ("{{split (pad \"a\" 9999999 0) \"\"}}", "more than 100000 parts"),
         (&"{{$x := 1}}".repeat(300), "more than 256 variables"),
         (&format!("{{{{.{}}}}}", "a".repeat(300)), "longer than 256 bytes"),
         (ranges, "takes more than 1000000 steps"),
-        (output, "makes more than 16777216 bytes"),
-        ("{{pad \"a\" 99999999999 0}}", "makes more than 16777216 bytes"),
+        (output, "produces more than 16777216 bytes"),
+        ("{{pad \"a\" 99999999999 0}}", "produces more than 16777216 bytes"),
         ("{{pad \"a\" -1 0}}", "-1 must not be negative"),
         ("{{range 99999999999}}{{end}}", "too many"),
     ] {

@@ -73,7 +73,7 @@ pub(super) fn obstacle(obstacle: Obstacle, tasks: &[Task], waits: &Waits) -> Cli
     match obstacle {
         Obstacle::NoNode => {
             let why = tasks.iter().find(|task| has_no_node(task)).map(|t| placement(t, waits));
-            CliError::new(format!("no node takes a task: {}", why.unwrap_or_default()))
+            CliError::new(format!("no node can accept a task: {}", why.unwrap_or_default()))
                 .hint(PLACEMENT_FIX)
         }
         Obstacle::NoEligibleNode => {
@@ -89,10 +89,10 @@ pub(super) fn obstacle(obstacle: Obstacle, tasks: &[Task], waits: &Waits) -> Cli
                 .hint("they are updated when their node returns; drain the node to move them")
         }
         Obstacle::NotRestarted => {
-            CliError::new("a task ended, and the restart policy allows no further attempt")
+            CliError::new("a task exited, and the restart policy allows no further attempt")
         }
         Obstacle::Rejected => CliError::new("nodes reject the service's tasks"),
-        Obstacle::UpdateOver => CliError::new("the update is over, and not all of its tasks run"),
+        Obstacle::UpdateOver => CliError::new("the update finished, but not all tasks are running"),
         Obstacle::Failing => CliError::new("the service's tasks keep failing"),
     }
 }

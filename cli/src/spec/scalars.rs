@@ -99,7 +99,7 @@ fn restart(now: &mut RestartPolicy, flags: &Restart) -> CliResult<()> {
                 return Err(CliError::new(format!(
                     "Error response from daemon: invalid RestartCondition: {other:?}"
                 ))
-                .hint("the condition is none, on-failure or any"));
+                .hint("the condition must be none, on-failure or any"));
             }
         };
     }

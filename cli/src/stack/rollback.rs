@@ -44,9 +44,10 @@ pub(super) async fn undo(client: &Client, stack: &str, actions: &[pb::Action]) -
             "Removing" if history.pruned.iter().any(|(old, _)| is_it(old)) => {
                 request.targets.push(target)
             }
-            "Removing" => {
-                out::note(&format!("service {} was not kept and cannot be restored", action.name))
-            }
+            "Removing" => out::note(&format!(
+                "service {} was not retained and cannot be restored",
+                action.name
+            )),
             _ if action.changes.is_empty() => {}
             _ if history.services.iter().any(|s| is_it(s) && is_rolled_back(s)) => {}
             _ => request.targets.push(target),
@@ -77,7 +78,7 @@ fn plan(history: &History, stack: &str, moment: Time) -> (pb::RollbackStackReque
             At::Forgotten => {
                 let name = &service.spec.name;
                 notes.push(format!(
-                    "service {name} is skipped: its spec of that time is no longer kept"
+                    "service {name} is skipped: its spec for that revision is no longer stored"
                 ));
                 continue;
             }

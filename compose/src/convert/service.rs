@@ -119,8 +119,8 @@ fn refuse_promises(service: &Service) -> Result<(), ComposeError> {
         ("volumes_from", stated(&service.volumes_from), "declare a volume and mount it in both"),
         ("provider", stated(&service.provider), "a service is a component: give it an `image`"),
         ("models", stated(&service.models), "give the model's address with `environment`"),
-        ("post_start", stated(&service.post_start), "let the component do it when it starts"),
-        ("pre_stop", stated(&service.pre_stop), "let the component do it when it is asked to stop"),
+        ("post_start", stated(&service.post_start), "run this step in the component at startup"),
+        ("pre_stop", stated(&service.pre_stop), "run this step in the component at shutdown"),
         ("use_api_socket", service.use_api_socket, "components cannot access the node's sockets"),
     ];
     match refused.iter().find(|(_, stated, _)| *stated) {

@@ -36,7 +36,7 @@ pub(crate) async fn kill(
             let shown: String = other.chars().take(32).collect();
             return Err(Failure::new(
                 StatusCode::NOT_IMPLEMENTED,
-                format!("components get no signals, such as {shown}: KILL and TERM end a task"),
+                format!("signal {shown} is not supported: use KILL or TERM to stop a task"),
             ));
         }
     };
@@ -177,7 +177,7 @@ async fn ended(api: &Api, task: &Task, limit: Option<Duration>) -> Result<Task, 
                 return Err(Failure::new(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     format!(
-                        "task {} did not end within {} s: its node may be out of reach, or busy",
+                        "task {} did not stop within {} s: its node may be unreachable or busy",
                         task.id,
                         limit.as_secs()
                     ),

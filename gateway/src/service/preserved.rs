@@ -105,7 +105,7 @@ impl Preserved {
             (
                 any_mount(|m| !is_zero(&m.bind_options)),
                 "BindOptions",
-                "nodes make no kernel mounts",
+                "nodes do not create kernel mounts",
             ),
             (
                 any_mount(|m| m.tmpfs_options.mode != 0),
@@ -115,7 +115,7 @@ impl Preserved {
             (
                 any_mount(|m| !m.tmpfs_options.options.is_empty()),
                 "TmpfsOptions.Options",
-                "nodes make no kernel mounts",
+                "nodes do not create kernel mounts",
             ),
         ];
         let set = fields.iter().filter(|(is_set, ..)| *is_set);

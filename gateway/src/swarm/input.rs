@@ -206,7 +206,7 @@ impl Spec {
         }
         if self.task_defaults.log_driver.is_some() {
             return Err(Failure::invalid(
-                "a default log driver is not supported: `docker service logs` reads what tasks write",
+                "a default log driver is not supported: `docker service logs` reads task output",
             ));
         }
         let or = |given: Duration, default| if given.is_zero() { default } else { given };
@@ -248,7 +248,7 @@ fn default_egress(labels: &Map) -> Result<DefaultEgress, Failure> {
 fn compat(labels: &Map) -> Result<Compat, Failure> {
     let own = [COMPAT_LABEL, EGRESS_LABEL];
     if let Some(key) = labels.keys().find(|key| !own.contains(&key.as_str())) {
-        return Err(Failure::invalid(format!("a swarm keeps no labels, got `{key}`")));
+        return Err(Failure::invalid(format!("swarm labels are not supported, got `{key}`")));
     }
     let Some(whose) = labels.get(COMPAT_LABEL) else { return Ok(Compat::default()) };
     [Compat::Skep, Compat::Swarm].into_iter().find(|compat| compat.name() == whose).ok_or_else(
@@ -328,9 +328,9 @@ mod tests {
             ),
             (
                 json!({ "TaskDefaults": { "LogDriver": { "Name": "gelf" } } }),
-                "a default log driver is not supported: `docker service logs` reads what tasks write",
+                "a default log driver is not supported: `docker service logs` reads task output",
             ),
-            (json!({ "Labels": { "a": "b" } }), "a swarm keeps no labels, got `a`"),
+            (json!({ "Labels": { "a": "b" } }), "swarm labels are not supported, got `a`"),
             (
                 json!({ "Labels": { "skep.compat": "x" } }),
                 "label skep.compat must be skep or swarm, got `x`",

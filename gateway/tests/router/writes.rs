@@ -74,7 +74,7 @@ async fn a_services_container_is_killed_by_its_id() {
     let path = format!("/containers/{half}{half}/kill?signal=USR1");
     let (status, body, written) = send(active(), "POST", &path, &Value::Null).await;
     assert_eq!((status, written.as_str()), (StatusCode::NOT_IMPLEMENTED, ""));
-    assert!(body.contains("components get no signals, such as USR1"), "{body}");
+    assert!(body.contains("signal USR1 is not supported"), "{body}");
     let path = format!("/containers/{half}{half}");
     let (status, body, _) = send(active(), "DELETE", &path, &Value::Null).await;
     assert_eq!(status, StatusCode::CONFLICT);

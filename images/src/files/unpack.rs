@@ -52,7 +52,10 @@ impl Budget {
 
 /// The error for content that does not fit on the disk.
 pub(crate) fn reserve_reached() -> io::Error {
-    io::Error::new(io::ErrorKind::StorageFull, "it would use the space kept by `--disk-reserve`")
+    io::Error::new(
+        io::ErrorKind::StorageFull,
+        "it would use the space reserved by `--disk-reserve`",
+    )
 }
 
 /// Fills one directory.

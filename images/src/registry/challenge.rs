@@ -12,7 +12,7 @@ use super::session::{Access, Session, read_bounded};
 use crate::name::excerpt;
 use crate::{Auth, ImageError};
 
-const ACT: &str = "give a token";
+const ACT: &str = "issue a token";
 
 enum Challenge {
     Basic,

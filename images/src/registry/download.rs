@@ -25,7 +25,7 @@ impl Session<'_> {
                 let asked = Some(self.registry.clone());
                 return Err(ImageError::NoSuchImage { name: name.to_owned(), asked });
             }
-            _ => return Err(self.refusal("give the manifest", response).await),
+            _ => return Err(self.refusal("serve the manifest", response).await),
         }
         let announced = response.headers().get("docker-content-digest");
         let announced = announced.and_then(|value| value.to_str().ok()?.parse().ok());
@@ -53,7 +53,7 @@ impl Session<'_> {
         let response = self.ask(self.client.head(self.url(&format!("blobs/{blob}"))?)).await?;
         match response.status().is_success() {
             true => Ok(()),
-            false => Err(self.refusal("give a blob", response).await),
+            false => Err(self.refusal("serve a blob", response).await),
         }
     }
 
@@ -69,7 +69,7 @@ impl Session<'_> {
         loop {
             let response = self.get_blob(digest, 0).await?;
             if response.status() != StatusCode::OK {
-                return Err(self.refusal("give a blob", response).await);
+                return Err(self.refusal("serve a blob", response).await);
             }
             match (read_bounded(response, max).await, attempts.next_pause(None)) {
                 (Err(ReadError::Broken(_)), Some(pause)) => tokio::time::sleep(pause).await,
@@ -111,14 +111,14 @@ impl Session<'_> {
         to: &mut Partial,
         seen: &(dyn Fn(u64) + Sync),
     ) -> Result<(), ImageError> {
-        let failed = |reason| self.failed(&format!("give the {what}"), reason);
+        let failed = |reason| self.failed(&format!("serve the {what}"), reason);
         let mut response = self.get_blob(blob.digest, to.written()).await?;
         let start = match response.status() {
             // Support for ranges is optional.
             StatusCode::OK => Some(0),
             StatusCode::PARTIAL_CONTENT => range_start(&response),
             StatusCode::RANGE_NOT_SATISFIABLE => return Ok(()),
-            _ => return Err(self.refusal("give a blob", response).await),
+            _ => return Err(self.refusal("serve a blob", response).await),
         };
         let mut repeated = start
             .and_then(|start| to.written().checked_sub(start))
@@ -129,7 +129,7 @@ impl Session<'_> {
             if to.write(&chunk[skipped as usize..]).await?.is_err() {
                 let size = blob.size;
                 return Err(failed(format!(
-                    "it sends more than the {size} bytes that the manifest says"
+                    "it sends more than the {size} bytes declared in the manifest"
                 )));
             }
             seen(to.written());
@@ -148,7 +148,7 @@ impl Session<'_> {
     fn read_error(&self, name: &str, what: &'static str, error: ReadError) -> ImageError {
         match error {
             ReadError::TooLarge(max) => ImageError::TooLarge { name: name.to_owned(), what, max },
-            ReadError::Broken(_) => self.failed(&format!("give the {what}"), error.to_string()),
+            ReadError::Broken(_) => self.failed(&format!("serve the {what}"), error.to_string()),
         }
     }
 }

@@ -77,7 +77,7 @@ impl<'a> Session<'a> {
         let answer = session.ask(session.client.get(session.root.clone())).await?;
         match answer.status().is_success() {
             true => Ok(()),
-            false => Err(session.refusal("take the login", answer).await),
+            false => Err(session.refusal("accept the login", answer).await),
         }
     }
 
@@ -166,7 +166,7 @@ impl<'a> Session<'a> {
         let url =
             at.join(location).ok().filter(|url| self.settings.may_follow(&self.registry, url));
         url.ok_or_else(|| {
-            self.failed("take the blob", format!("it redirects to `{}`", excerpt(location)))
+            self.failed("accept the blob", format!("it redirects to `{}`", excerpt(location)))
         })
     }
 

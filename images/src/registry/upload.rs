@@ -34,7 +34,7 @@ impl Session<'_> {
                 Ok(response) if response.status() == StatusCode::CREATED => return Ok(()),
                 Ok(response) => {
                     if !self.prepare_retry(&response, &mut attempts).await? {
-                        return Err(self.refusal("take the blob", response).await);
+                        return Err(self.refusal("accept the blob", response).await);
                     }
                 }
                 // A registry that rejects a request may close the connection before it is sent.
@@ -60,7 +60,7 @@ impl Session<'_> {
         if response.status().is_success() {
             return Ok(());
         }
-        Err(self.refusal("take the manifest", response).await)
+        Err(self.refusal("accept the manifest", response).await)
     }
 
     async fn begin_upload(&self, blob: Blob) -> Result<Url, ImageError> {

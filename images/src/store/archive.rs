@@ -272,7 +272,7 @@ impl Archive {
         let index: LayoutIndex = serde_json::from_slice(&bytes)
             .map_err(|error| unreadable(format!("{INDEX_FILE}: {error}")))?;
         match index.manifests.len() {
-            0 => Err(unreadable("there is no image in it")),
+            0 => Err(unreadable("it contains no image")),
             1..=FILES_MAX => Ok(index.manifests),
             _ => Err(unreadable(format!("it lists more than {FILES_MAX} images"))),
         }

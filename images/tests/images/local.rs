@@ -118,7 +118,7 @@ async fn what_cannot_run_is_refused_and_leaves_nothing() {
         (
             "web:1",
             module,
-            "`web:1` is neither a component nor a module with a `_start` function; build a program",
+            "`web:1` is neither a component nor a module with a `_start` function; build a binary",
         ),
         ("web:1", foreign, "`web:1` imports `env.f`, which this host does not offer"),
         (

@@ -33,7 +33,7 @@ pub(crate) fn make_root(now: Time) -> Result<RootCa> {
     name.push(DnType::CommonName, ROOT_NAME);
     let mut params = ca_params(name, BasicConstraints::Unconstrained);
     (params.not_before, params.not_after) = (before(now), date(now.after(ROOT_LIFE)));
-    let cert = params.self_signed(&key).map_err(|e| failed("make a root", &e))?;
+    let cert = params.self_signed(&key).map_err(|e| failed("create the root certificate", &e))?;
     Ok(RootCa { cert: cert.der().to_vec(), key: SecretBytes::new(key.serialize_der()) })
 }
 
@@ -168,7 +168,7 @@ fn name_of(certificate: &X509Certificate<'_>) -> Result<DistinguishedName> {
 
 fn odd_name() -> Error {
     Error::invalid("the desired CA certificate has a name that cannot be cross-signed")
-        .hint("make one with a plain name, such as CN=swarm-ca")
+        .hint("create one with a plain name, such as CN=swarm-ca")
 }
 
 #[cfg(test)]

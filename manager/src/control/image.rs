@@ -106,7 +106,8 @@ impl Found {
         if !more.is_empty() {
             let image = image.split('@').next().unwrap_or_default();
             let more = more.join(", ");
-            self.warnings.push(format!("image {image} asks for more than the one before: {more}"));
+            self.warnings
+                .push(format!("image {image} needs more access than the previous image: {more}"));
         }
     }
 
@@ -402,7 +403,7 @@ mod tests {
             found.compare(&before, &spec("web:2@sha256:new", None));
             let told = more.map(|interface| {
                 format!(
-                    "image web:2 asks for more than the one before: it imports {interface}: needs a \
+                    "image web:2 needs more access than the previous image: it imports {interface}: needs a \
                      network"
                 )
             });

@@ -215,7 +215,7 @@ impl Broker {
         if count >= limit {
             let text = format!("the limit of {limit} concurrent log streams is reached");
             return Err(
-                Error::new(ErrorKind::Unavailable, text).hint("try again when one has ended")
+                Error::new(ErrorKind::Unavailable, text).hint("try again after one has closed")
             );
         }
         state.next += 1;

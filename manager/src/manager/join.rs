@@ -84,7 +84,7 @@ impl Manager {
         let slow = || {
             Error::new(
                 ErrorKind::Unavailable,
-                format!("this node was not made a manager within {} s", JOIN_LIMIT.as_secs()),
+                format!("this node was not promoted to manager within {} s", JOIN_LIMIT.as_secs()),
             )
             .hint("the link to the other managers is too slow or was cut: try again")
         };

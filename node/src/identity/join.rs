@@ -76,7 +76,7 @@ pub(crate) async fn download_root(addr: &str, token: &JoinToken) -> Result<Vec<u
         let message =
             format!("remote CA does not match fingerprint. Expected: {}", token.root.hex());
         return Err(Error::invalid(message).hint(format!(
-            "{addr} is a manager of another swarm, or the swarm's root was rotated: take the token \
+            "{addr} is a manager of another swarm, or the swarm's root was rotated: get the token \
              from `skep swarm join-token` on the manager that you join"
         )));
     }

@@ -128,7 +128,7 @@ metrics! {
     SESSIONS = Gauge "skep_dispatcher_sessions" [] "Nodes that are connected.";
     OBJECTS = Gauge "skep_store_objects" ["kind"] "What is stored.";
     NODE_UP = Gauge "skep_node_up" ["peer" "name"] "Whether a node is ready. `peer` is its id.";
-    TASKS = Gauge "skep_tasks" ["state"] "Tasks by their state, those kept as history included.";
+    TASKS = Gauge "skep_tasks" ["state"] "Tasks by state, including task history.";
     QUOTA_USED = Gauge "skep_tenant_quota_used" ["tenant" "quota"] "Use of the quotas that are charged at admission, as a count or in bytes or nanocpus.";
     QUOTA_LIMIT = Gauge "skep_tenant_quota_limit" ["tenant" "quota"] "Limits of the quotas that have one, as a count or in bytes, nanocpus or seconds.";
     WANTED = Gauge "skep_service_replicas_wanted" ["service"] "Desired tasks of the service.";

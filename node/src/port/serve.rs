@@ -63,7 +63,7 @@ pub(crate) async fn serve(stream: Connection, router: Router, caller: Caller) {
     let serving = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     tokio::select! {
         served = serving => if let Err(error) = served {
-            tracing::debug!(%error, "a node's connection ended");
+            tracing::debug!(%error, "a node connection closed");
         },
         () = silence(heartbeats), if is_worker => {
             tracing::debug!(?caller, "closing a connection whose heartbeats stopped");

@@ -95,7 +95,7 @@ fn destination(app: &App, route: &AppRoute) -> Result<Destination, Error> {
         RouteHandler::Component(index) if *index < app.components.len() => {
             Ok(Destination::Component(*index))
         }
-        RouteHandler::Component(index) => Err(invalid(format!("there is no component {index}"))),
+        RouteHandler::Component(index) => Err(invalid(format!("component {index} does not exist"))),
         RouteHandler::Static { status, headers, body } => {
             let response = Response::builder().status(*status);
             let response =

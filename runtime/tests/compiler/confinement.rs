@@ -186,7 +186,7 @@ pub(crate) async fn compiling_stops_at_the_quota_and_cached_code_is_free() {
         let prepared = tenant.prepare(Digest(sha2::Sha256::digest(wasm).into()), &path).await;
         prepared.map(drop).map_err(|error| error.message)
     };
-    assert_eq!(prepare(explosive()).await.unwrap_err(), "compiling it takes more than 1 s");
+    assert_eq!(prepare(explosive()).await.unwrap_err(), "compilation needs more than 1 s");
     assert!(prepare(small()).await.unwrap_err().ends_with("compile time quota of 1 s per hour"));
     node.prepare(&small()).await.unwrap();
     assert_eq!(prepare(small()).await, Ok(()));

@@ -238,7 +238,7 @@ fn a_component_that_takes_too_much_to_compile_is_refused_by_the_limit() -> Resul
     daemon.load("todo-web", "web:1")?;
     daemon.skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
     let told = || daemon.skep(&["service", "ps", "--no-trunc", "web"])?.ok();
-    let why = "compiling it takes more than 14 MiB of memory";
+    let why = "compilation needs more than 14 MiB of memory";
     wait_for("the limit's name", told, |table| table.contains(why))?;
     Ok(())
 }

@@ -81,7 +81,7 @@ fn a_deploy_that_does_not_work_says_so_with_its_exit_code() -> Result<()> {
     let nowhere = "services: {web: {image: 'web:1', deploy: {placement: {constraints: \
                    ['node.labels.no==way']}}}}";
     let stuck = deploy(&daemon, nowhere, &["s"])?;
-    ends(&stuck, 2, "s_web: no node takes a task: ")?;
+    ends(&stuck, 2, "s_web: no node can accept a task: ")?;
     ends(&stuck, 2, "node.labels.no==way")?;
     ends(
         &deploy(&daemon, nowhere, &["--timeout", "1s", "s"])?,

@@ -119,7 +119,7 @@ impl Line {
 enum SessionError {
     #[error("{}", refusal(.0))]
     Refused(Status),
-    #[error("the manager ended the session")]
+    #[error("the manager closed the session")]
     Closed,
     #[error("the manager did not respond in time")]
     TimedOut,

@@ -111,7 +111,7 @@ async fn announce(pipe: &mut Pipe, purpose: &Purpose) -> StoreResult<()> {
 }
 
 fn ended(_: io::Error) -> skep_runtime::StoreError {
-    failed("the store's process ended; the call may have taken effect")
+    failed("the store's process exited; the call may have taken effect")
 }
 
 /// In a confined process, serves one connection to the store in `directory`.

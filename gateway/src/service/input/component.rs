@@ -83,7 +83,7 @@ impl ContainerSpec {
     /// Refuses what somebody relies on who asks for it.
     fn check(&self) -> Result<(), Failure> {
         const USERS: &str =
-            "components run without users, leave it out: a task sees only what its spec grants";
+            "components run without users; omit it and use grants to control access";
         const NAMES: &str = "tasks resolve the names of the services they share a network with: attach both to \
              one network, with an alias";
         let dns = &self.dns_config;
@@ -95,10 +95,10 @@ impl ContainerSpec {
             (
                 self.privileges.credential_spec.is_some(),
                 "Privileges.CredentialSpec",
-                "there are no Windows accounts: give tasks credentials with a secret",
+                "Windows accounts are not supported; pass credentials in a secret",
             ),
             (dns, "DNSConfig", NAMES),
-            (!isolated, "Isolation", "every component runs in a sandbox of its own, leave it out"),
+            (!isolated, "Isolation", "every component runs in its own sandbox; omit it"),
         ];
         if let Some((_, field, instead)) = refused.iter().find(|(given, ..)| *given) {
             return Err(Failure::invalid(format!(
@@ -174,7 +174,7 @@ impl Mount {
                     ));
                 }
                 if !subpath.is_empty() {
-                    return refuse("Subpath is not supported: use a volume of its own".to_owned());
+                    return refuse("Subpath is not supported: use a separate volume".to_owned());
                 }
                 let source = Some(self.source).filter(|source| !source.is_empty());
                 MountKind::Volume { source, labels }

@@ -63,7 +63,7 @@ fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result
     let mut managers = view.nodes().filter(|node| node.spec.role == NodeRole::Manager);
     if managers.all(|manager| manager.id == node.id) {
         return Err(precondition("attempting to demote the last manager of the swarm").hint(
-            "promote another node first, or take this one out of the swarm: `skep swarm leave --force`",
+            "promote another node first, or remove this one from the swarm: `skep swarm leave --force`",
         ));
     }
     let Some(seat) = &node.seat else {

@@ -145,7 +145,7 @@ fn lacking(view: &View, spec: &ServiceSpec, node: &Node) -> Vec<String> {
     let wants = &spec.task.reservations;
     let mut lacking = Vec::new();
     if let Some(max) = has.tasks_max.filter(|max| load.tasks >= *max) {
-        lacking.push(format!("has no room for another task (it holds {max} at most)"));
+        lacking.push(format!("has reached its task limit ({max})"));
     }
     let cpus = NanoCpus(has.cpus.0.saturating_sub(load.cpus.0));
     if wants.cpus > cpus {

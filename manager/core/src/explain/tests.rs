@@ -67,7 +67,7 @@ fn a_node_that_holds_as_many_tasks_as_it_can_says_so() {
     explains(
         "node n1 tasks=1\nsvc web replicas=2\nrun",
         expect![[r#"
-        web.2 n1: has no room for another task (it holds 1 at most)
+        web.2 n1: has reached its task limit (1)
     "#]],
     );
 }
@@ -180,7 +180,7 @@ fn a_held_task_says_that_the_one_before_it_is_to_stop() {
          wait 10",
         expect![[r#"
             web.1 waits for the task before it to stop, at most 50s more
-            update waits for web.1 to run (assigned, made 10s ago), at most 10m50s more
+            update waits for web.1 to run (assigned, created 10s ago), at most 10m50s more
         "#]],
     );
 }
@@ -330,7 +330,7 @@ fn an_update_says_what_it_waits_for_and_for_how_long() {
         update::lines(&view, web, cluster.now).join("\n")
     };
     expect![[r#"
-        waits for web.1 to run (pending, made 1m40s ago: no suitable node (insufficient resources on 1 node)), at most 8m20s more
+        waits for web.1 to run (pending, created 1m40s ago: no suitable node (insufficient resources on 1 node)), at most 8m20s more
         and for 1 more"#]].assert_eq(&update(&cluster));
     cluster.run("node n1 memory=40g\nrun\nwait 4");
     expect!["waits 6s more: the delay between tasks"].assert_eq(&update(&cluster));

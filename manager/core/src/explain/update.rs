@@ -59,5 +59,5 @@ fn starting(view: &View, service: &Service, id: Id<Task>, now: Time) -> String {
         "" => String::new(),
         err => format!(": {err}"),
     };
-    format!("{name} to run ({state}, made {} ago{err})", format_duration(since))
+    format!("{name} to run ({state}, created {} ago{err})", format_duration(since))
 }

@@ -18,13 +18,13 @@ use crate::change::{Change, Key, Object};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// An object of that id is there already.
-    #[error("cannot create {key}: the id is taken")]
+    #[error("cannot create {key}: the id is already in use")]
     IdTaken {
         /// The object.
         key: Key,
     },
     /// Another object of its kind has the name.
-    #[error("cannot write {key}: the name `{name}` is taken")]
+    #[error("cannot write {key}: the name `{name}` is already in use")]
     NameTaken {
         /// The object.
         key: Key,
@@ -42,13 +42,13 @@ pub enum ApplyError {
         stored: u64,
     },
     /// The object to be written is gone.
-    #[error("cannot write {key}: it is gone")]
+    #[error("cannot write {key}: it no longer exists")]
     Missing {
         /// The object.
         key: Key,
     },
     /// A task was made from a spec that is not kept any more: its service was written or removed.
-    #[error("cannot create task {task}: spec version {} of service {service} is gone", version.0)]
+    #[error("cannot create task {task}: spec version {} of service {service} no longer exists", version.0)]
     SpecGone {
         /// The task.
         task: Id<Task>,

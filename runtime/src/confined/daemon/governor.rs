@@ -209,7 +209,7 @@ impl Group {
             };
             let stderr = stderr.read();
             if let (false, Ok(status)) = (outcome.is_success() && stderr.is_empty(), status) {
-                tracing::warn!(tenant = tenant(), %status, %outcome, ?stderr, "a tenant's process ended");
+                tracing::warn!(tenant = tenant(), %status, %outcome, ?stderr, "a tenant's process exited");
             }
             false
         });

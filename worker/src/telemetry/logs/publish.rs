@@ -83,13 +83,13 @@ pub(crate) async fn serve(
                 };
                 if let Err(error) = published {
                     // As a rule the reader went away meanwhile.
-                    tracing::debug!(id, error = %from_status(&error), "a reading ended");
+                    tracing::debug!(id, error = %from_status(&error), "a log stream closed");
                 }
             });
             readings.insert(id, AbortOnDropHandle::new(reading));
         }
     }
-    Err(Status::new(Code::Unavailable, "the manager ended the stream"))
+    Err(Status::new(Code::Unavailable, "the manager closed the stream"))
 }
 
 async fn publish(
