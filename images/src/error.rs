@@ -195,7 +195,7 @@ impl NotRunnable {
     fn hint(&self) -> &'static str {
         match self {
             Self::Container | Self::Index(_) => {
-                "build the binary for `wasm32-wasip2` and load it: `skep image load FILE.wasm -t NAME:TAG`"
+                "build the program for `wasm32-wasip2` and load it: `skep image load FILE.wasm -t NAME:TAG`"
             }
             Self::NoStart => {
                 "build a binary, not a library, for `wasm32-wasip2` or `wasm32-wasip1`"
