@@ -109,6 +109,8 @@ pub(crate) fn run_until<F: Future<Output = ()>>(
     match ending {
         Ending::Stopped => Ok(()),
         Ending::Returns => {
+            // Just before the exec, SIGPIPE becomes fatal again, so no connection may still be written.
+            runtime.shutdown_timeout(Duration::from_secs(1));
             let error = skep_node::start_anew();
             Err(CliError::new(format!("cannot restart the daemon: {error}")))
         }
