@@ -65,6 +65,12 @@ fn one_good_copy_repairs_a_damaged_image() -> Result<()> {
     let blob = |node: &str| swarm[node].data().join("images/blobs/sha256").join(hex_digest(&wasm));
     for node in ["w1", "m1"] {
         swarm[node].load("hello-http", "web:1")?;
+        // A loaded image is compiled in the background, and a node with its code never reads the blob.
+        let cache = swarm[node].data().join("cache");
+        let is_code = |file: &std::path::PathBuf| file.extension().is_some_and(|it| it == "cwasm");
+        let files = || skep_tests::files_below(&cache);
+        let files = skep_tests::wait_for("compiled code", files, |it| it.iter().any(is_code))?;
+        files.into_iter().filter(is_code).try_for_each(fs::remove_file)?;
         fs::write(blob(node), "damaged")?;
     }
     swarm["m1"].skep(&CREATE.split(' ').collect::<Vec<_>>())?.ok()?;
