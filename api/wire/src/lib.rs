@@ -56,3 +56,6 @@ pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The largest response that a client accepts: all that gRPC can frame. A list or a node's
 /// assignments come in one message, whose size follows the swarm's state.
 pub const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
+
+/// The metadata key of a `LogBroker.Publish` call that says why the node sends no lines.
+pub const LOG_REFUSAL_KEY: &str = "skep-log-refusal-bin";

@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
 use skep_api::{Caller, Error, ErrorKind, Id, LogGrant, Node, Result, ServiceSpec};
 use skep_manager_core::{Key, View};
-use skep_wire::{pb, to_status};
+use skep_wire::{LOG_REFUSAL_KEY, pb, to_status};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -63,6 +63,13 @@ pub(crate) fn node<T>(request: &Request<T>) -> Result<Id<Node>> {
             "Permission denied: unauthorized peer: no node certificate",
         )),
     }
+}
+
+/// The warning for the reader, if the node refuses to publish its lines.
+fn refusal<T>(view: &View, node: Id<Node>, request: &Request<T>) -> Option<String> {
+    let reason = request.metadata().get_bin(LOG_REFUSAL_KEY)?.to_bytes().ok()?;
+    let name = &view.node(node)?.description.hostname;
+    Some(format!("incomplete log stream: node {name}: {}", String::from_utf8_lossy(&reason)))
 }
 
 /// Refuses people of one stack what others' tasks wrote.
@@ -160,7 +167,7 @@ fn wanted(
             drop(view);
             tokio::select! {
                 () = inner.stop.cancelled() => {
-                    return Err(Status::unavailable("the manager stops"));
+                    return Err(Status::unavailable("the manager is stopping"));
                 }
                 // A write matters only to a reading that this node is not part of yet.
                 _ = moved.0.changed(), if inner.broker.readings().length > told.len() => {}
@@ -216,6 +223,7 @@ impl pb::log_broker_server::LogBroker for Logs {
         request: Request<Streaming<pb::PublishRequest>>,
     ) -> Answer<pb::PublishResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
+        let mut refusal = refusal(&self.0.group.board().view(), node, &request);
         let mut messages = request.into_inner();
         let mut publishing = None;
         while let Some(message) = messages.message().await? {
@@ -239,7 +247,7 @@ impl pb::log_broker_server::LogBroker for Logs {
                 volumes: volumes.collect(),
                 ways: ways.collect(),
                 usage: usage.collect(),
-                warnings: Vec::new(),
+                warnings: refusal.take().into_iter().collect(),
             };
             // A reader that went away ends the publishing.
             if !publisher.send(message).await {

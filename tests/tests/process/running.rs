@@ -158,6 +158,19 @@ fn logs_and_tasks_survive_a_clean_stop_of_the_daemon() -> Result<()> {
 }
 
 #[test]
+fn logs_of_more_tasks_than_a_node_reads_at_once_end_with_the_reason() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("hello-http", "hello:1")?;
+    let create = ["service", "create", "-d", "--name", "many", "--replicas", "1001", "hello:1"];
+    daemon.skep(&create)?.ok()?;
+    let warning = || Ok(daemon.skep(&["service", "logs", "many"])?.stderr);
+    let warning = wait_for("the node's refusal", warning, |text| !text.is_empty())?;
+    assert!(warning.contains("limited to 1000 tasks at once"), "{warning}");
+    assert!(warning.contains("`skep service logs TASK`"), "{warning}");
+    Ok(())
+}
+
+#[test]
 fn a_task_sees_its_grant_and_nothing_else() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("files", "files:1")?;

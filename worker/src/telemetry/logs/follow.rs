@@ -1,44 +1,45 @@
-//! Who waits for lines.
+//! Wakes the readers that wait for new lines.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use skep_api::{Id, Service, Task};
 use tokio::sync::Notify;
 
 use super::LogSelection;
 
-/// All who wait for lines.
+/// All readers that wait for lines.
 #[derive(Debug, Default)]
 pub(super) struct Followers {
     /// How many there are, so that a writer takes no lock while there are none.
     count: AtomicUsize,
-    list: Mutex<Vec<Weak<Follower>>>,
+    inboxes: Mutex<Vec<Arc<Inbox>>>,
 }
 
-/// One who waits for lines.
+/// A reader's registration. Dropping it takes the lock that writers hold, so writers must never
+/// own one: they see only its inbox.
 #[derive(Debug)]
 pub(super) struct Follower {
+    inbox: Arc<Inbox>,
+    all: Arc<Followers>,
+}
+
+#[derive(Debug)]
+struct Inbox {
     selection: LogSelection,
-    /// Tasks with lines that it has not read. At most as many as there are tasks.
+    /// Tasks with unread lines. At most as many as there are tasks.
     written: Mutex<BTreeMap<Id<Task>, Id<Service>>>,
     notify: Notify,
-    all: Weak<Followers>,
 }
 
 impl Followers {
-    /// One more, who hears of what is written from now on, until it is dropped.
-    pub(super) fn add(self: &Arc<Self>, selection: LogSelection) -> Arc<Follower> {
-        let follower = Arc::new(Follower {
-            selection,
-            written: Mutex::default(),
-            notify: Notify::new(),
-            all: Arc::downgrade(self),
-        });
-        lock(&self.list).push(Arc::downgrade(&follower));
+    /// Registers a reader, which is notified of every later write until it is dropped.
+    pub(super) fn add(self: &Arc<Self>, selection: LogSelection) -> Follower {
+        let inbox = Arc::new(Inbox { selection, written: Mutex::default(), notify: Notify::new() });
+        lock(&self.inboxes).push(inbox.clone());
         self.count.fetch_add(1, Ordering::SeqCst);
-        follower
+        Follower { inbox, all: self.clone() }
     }
 
     /// A task has written.
@@ -46,10 +47,10 @@ impl Followers {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        for follower in lock(&self.list).iter().filter_map(Weak::upgrade) {
-            if follower.selection.has(task, service) {
-                lock(&follower.written).insert(task, service);
-                follower.notify.notify_one();
+        for inbox in lock(&self.inboxes).iter() {
+            if inbox.selection.has(task, service) {
+                lock(&inbox.written).insert(task, service);
+                inbox.notify.notify_one();
             }
         }
     }
@@ -59,25 +60,57 @@ impl Follower {
     /// Waits until some task has written, and takes those that did.
     pub(super) async fn written(&self) -> BTreeMap<Id<Task>, Id<Service>> {
         loop {
-            let written = std::mem::take(&mut *lock(&self.written));
+            let written = std::mem::take(&mut *lock(&self.inbox.written));
             if !written.is_empty() {
                 return written;
             }
-            self.notify.notified().await;
+            self.inbox.notify.notified().await;
         }
     }
 }
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        if let Some(all) = self.all.upgrade() {
-            all.count.fetch_sub(1, Ordering::SeqCst);
-            // The weak reference to this one can't be upgraded any more.
-            lock(&all.list).retain(|follower| follower.strong_count() > 0);
-        }
+        self.all.count.fetch_sub(1, Ordering::SeqCst);
+        lock(&self.all.inboxes).retain(|inbox| !Arc::ptr_eq(inbox, &self.inbox));
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+    use std::sync::mpsc;
+    use std::thread;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn readers_that_leave_during_a_write_do_not_deadlock_the_writer() {
+        let (followers, stop) = (Arc::new(Followers::default()), Arc::new(AtomicBool::new(false)));
+        let (task, service) = (Id::from_u128(1), Id::from_u128(2));
+        let writer = thread::spawn({
+            let (followers, stop) = (followers.clone(), stop.clone());
+            move || {
+                while !stop.load(Ordering::SeqCst) {
+                    followers.wrote(task, service);
+                }
+            }
+        });
+        let (done, finished) = mpsc::channel();
+        thread::spawn(move || {
+            let selection = LogSelection { tasks: [task].into(), ..LogSelection::default() };
+            for _ in 0..50_000 {
+                drop(followers.add(selection.clone()));
+            }
+            stop.store(true, Ordering::SeqCst);
+            writer.join().expect("the writer stops");
+            done.send(lock(&followers.inboxes).len()).expect("the test waits");
+        });
+        assert_eq!(finished.recv_timeout(Duration::from_mins(5)), Ok(0));
+    }
 }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use futures_util::{Stream, StreamExt};
 use skep_api::PeerNode;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
-use skep_wire::{from_status, pb};
+use skep_wire::{LOG_REFUSAL_KEY, from_status, pb};
 use tokio_util::task::AbortOnDropHandle;
+use tonic::metadata::BinaryMetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use super::{Logs, server};
 use crate::mesh::Links;
@@ -100,9 +101,21 @@ async fn publish(
 ) -> Result<(), Status> {
     // Said at once: a node without a line must say that it has none.
     let first = pb::PublishRequest { subscription: id, ..Default::default() };
-    let lines = server::messages(&logs, request)?.take_while(move |batch| {
+    let lines = match server::messages(&logs, request) {
+        Ok(lines) => lines,
+        // The reader waits for this node, so a refusal must be published too.
+        Err(status) => {
+            let mut refusal = Request::new(futures_util::stream::iter([first]));
+            let error = from_status(&status);
+            let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+            let reason = BinaryMetadataValue::from_bytes((error.message + &hint).as_bytes());
+            refusal.metadata_mut().insert_bin(LOG_REFUSAL_KEY, reason);
+            return broker.publish(refusal).await.map(drop);
+        }
+    };
+    let lines = lines.take_while(move |batch| {
         if let Err(error) = batch {
-            tracing::warn!(id, %error, "the logs can't be read");
+            tracing::warn!(id, %error, "cannot read the logs");
         }
         std::future::ready(batch.is_ok())
     });

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::io;
-use std::sync::Arc;
 
 use skep_api::{Id, Service, Task, Time};
 use tokio::sync::mpsc;
@@ -24,7 +23,7 @@ pub(super) fn start(
     logs: Logs,
     tasks: Vec<(Id<Task>, Id<Service>)>,
     options: LogOptions,
-    follower: Arc<Follower>,
+    follower: Follower,
 ) -> ReceiverStream<io::Result<Vec<LogLine>>> {
     let (sender, receiver) = mpsc::channel(BATCHES_MAX);
     let reader = Reader { logs, options, cursors: BTreeMap::new(), heads: BinaryHeap::new() };
@@ -40,7 +39,7 @@ pub(super) fn start(
 async fn run(
     reader: Reader,
     tasks: Vec<(Id<Task>, Id<Service>)>,
-    follower: Arc<Follower>,
+    follower: Follower,
     sender: &mpsc::Sender<io::Result<Vec<LogLine>>>,
 ) -> io::Result<()> {
     let mut reader = blocking(reader, move |reader| reader.begin(&tasks)).await?.0;
