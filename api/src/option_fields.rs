@@ -28,7 +28,7 @@ impl Fields {
             for field in text.split(',') {
                 let (key, value) = field.split_once('=').ok_or_else(malformed)?;
                 if values.insert(key.trim().to_owned(), value.to_owned()).is_some() {
-                    return Err(invalid(format!("`{}` is given twice", excerpt(key))));
+                    return Err(invalid(format!("`{}` is specified twice", excerpt(key))));
                 }
             }
         }

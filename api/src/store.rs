@@ -102,7 +102,7 @@ impl StoreSpec {
                 "url" => {
                     spec.redis = Some(RedisServer::parse(&text).ok_or(
                         "url must be `redis://[USER@]HOST[:PORT][/DATABASE]`, without TLS; \
-                         give a password through `password_secret`",
+                         set a password with `password_secret`",
                     )?);
                 }
                 "password_secret" if text.starts_with('/') => secret = Some(text),

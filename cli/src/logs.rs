@@ -134,7 +134,7 @@ fn tail(text: &str) -> CliResult<Option<u64>> {
     }
     text.parse().map(Some).map_err(|_| {
         CliError::new(format!("invalid value for --tail: {text}"))
-            .hint("give a number of lines, or `all`")
+            .hint("specify a number of lines, or `all`")
     })
 }
 

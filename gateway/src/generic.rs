@@ -87,7 +87,7 @@ pub(crate) fn read(given: Vec<Input>) -> Result<BTreeMap<String, u64>, Failure> 
             Failure::invalid(format!("generic resource `{kind}` can't be {value}: it is negative"))
         })?;
         if amounts.insert(kind.clone(), value).is_some() {
-            return Err(Failure::invalid(format!("generic resource `{kind}` is there twice")));
+            return Err(Failure::invalid(format!("generic resource `{kind}` is specified twice")));
         }
     }
     Ok(amounts)

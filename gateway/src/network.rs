@@ -223,7 +223,7 @@ impl Given {
             return refuse("ConfigOnly", "specify the network that services should use");
         }
         if self.config_from.values().any(|network| !network.is_empty()) {
-            return refuse("ConfigFrom", "give the settings directly");
+            return refuse("ConfigFrom", "specify the settings directly");
         }
         let ignored = [
             (self.enable_ipv6, "EnableIPv6 has no effect: addresses within a swarm are IPv4"),

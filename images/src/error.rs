@@ -195,7 +195,8 @@ impl NotRunnable {
     fn hint(&self) -> &'static str {
         match self {
             Self::Container | Self::Index(_) => {
-                "build the program for `wasm32-wasip2` and load it: `skep image load FILE.wasm -t NAME:TAG`"
+                "build the application for `wasm32-wasip2` and load it: \
+                 `skep image load FILE.wasm -t NAME:TAG`"
             }
             Self::NoStart => {
                 "build a binary, not a library, for `wasm32-wasip2` or `wasm32-wasip1`"
@@ -272,7 +273,7 @@ impl ImageError {
                 format!("put `client.cert` and `client.key` in `/etc/skep/certs.d/{registry}`")
             }
             Self::Unreachable { reason, .. } if reason.contains("certificate") => {
-                "give the registry's certificate authority with `--registry-ca FILE`".to_owned()
+                "specify the registry's certificate authority with `--registry-ca FILE`".to_owned()
             }
             Self::Unreachable { registry, .. } => format!(
                 "a registry without encryption must be on this machine or be named with `--insecure-registry {registry}`"

@@ -250,7 +250,7 @@ fn authorize_user(
     path: &str,
 ) -> Result<()> {
     if !rule.user {
-        return Err(denied(format!("{path} is for nodes")));
+        return Err(denied(format!("{path} is available only to nodes")));
     }
     let (least, reach) = needed(path);
     if role < least {
@@ -285,7 +285,7 @@ fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()
         NodeRole::Worker if rule.manager => {
             Err(denied("remote certificate not part of OUs: [swarm-manager]".to_owned()))
         }
-        _ => Err(denied(format!("{path} is not for nodes"))),
+        _ => Err(denied(format!("{path} is not available to nodes"))),
     }
 }
 

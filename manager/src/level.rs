@@ -11,7 +11,7 @@ use skep_wire::pb;
 /// What a manager says that meets what it does not know.
 pub(crate) fn too_old(needed: u32, known: u32) -> Error {
     let message = format!(
-        "the swarm's managers use feature level {needed}, and this version of Skep knows {known}"
+        "the swarm's managers use feature level {needed}, and this version of Skep supports {known}"
     );
     Error::new(ErrorKind::FailedPrecondition, message).hint(
         "start this node with the version that the other managers run (`skep node ls` shows it); \

@@ -532,7 +532,9 @@ fn start_error(error: DbError) -> Error {
         }
         DbError::InUse(_) => "another daemon is using this data directory: stop it first",
         DbError::Foreign(_) => "specify a Skep data directory; this one was not touched",
-        DbError::Format { .. } => "use the Skep that wrote it, or a newer one; it was not touched",
+        DbError::Format { .. } => {
+            "use the version of Skep that wrote it, or a newer one; it was not touched"
+        }
         DbError::Damaged { .. } | DbError::Content(..) | DbError::Snapshot(_) => {
             "restore the data directory from a backup; it was not touched"
         }

@@ -27,7 +27,7 @@ pub(crate) fn listen(text: &str) -> Result<SocketAddr> {
             "listen address must be an IP address or network interface (with optional port \
              number), got {text}"
         ))
-        .hint("give an address of this machine, such as --listen-addr 192.0.2.7:2377")
+        .hint("use an address of this machine, such as --listen-addr 192.0.2.7:2377")
     })?;
     let ip = if ip == Ipv4Addr::UNSPECIFIED { everywhere() } else { ip };
     Ok(SocketAddr::new(ip, port.unwrap_or(SWARM_PORT)))
@@ -50,7 +50,7 @@ pub(crate) fn advertised(text: &str) -> Result<(IpAddr, Option<u16>)> {
             "advertise address must be a non-zero IP address or network interface (with optional \
              port number)",
         )
-        .hint("give an address of this machine, such as --advertise-addr 192.0.2.7")
+        .hint("use an address of this machine, such as --advertise-addr 192.0.2.7")
     })
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn interface_addrs() -> Vec<(String, IpAddr)> {
         }
         Err(error) => {
             static WARNED: Once = Once::new();
-            WARNED.call_once(|| tracing::warn!(%error, "the network interfaces can't be listed"));
+            WARNED.call_once(|| tracing::warn!(%error, "cannot list the network interfaces"));
             Vec::new()
         }
     }

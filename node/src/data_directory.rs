@@ -245,7 +245,11 @@ fn read_marker(root: &Path) -> Result<Option<Marker>> {
     if marker.format != FORMAT {
         return Err(Error::new(
             ErrorKind::FailedPrecondition,
-            format!("{} has format {}, this version knows {FORMAT}", root.display(), marker.format),
+            format!(
+                "{} has format {}, this version supports {FORMAT}",
+                root.display(),
+                marker.format
+            ),
         )
         .hint("it was not touched; run the version of Skep that wrote it"));
     }

@@ -38,7 +38,7 @@ fn one(kind: &str, values: &[&str]) -> Result<Generic> {
             "could not parse GenericResource: mixed discrete and named resources in expression \
              '{kind}=[{values}]'"
         ))
-        .hint("give each kind either one count or non-numeric names"));
+        .hint("specify either one count or non-numeric names for each kind"));
     }
     Ok(Generic::Names(values.iter().map(|value| (*value).to_owned()).collect::<BTreeSet<_>>()))
 }

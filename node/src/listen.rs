@@ -92,7 +92,7 @@ async fn open_tcp(
 ) -> Result<String> {
     let failed = |error: io::Error| {
         Error::new(ErrorKind::Unavailable, format!("can't listen on tcp://{address}: {error}"))
-            .hint("give -H an address of this machine and a port that is free")
+            .hint("set -H to an address of this machine and a free port")
     };
     let listener = Listener::bind_host(address).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
@@ -101,7 +101,7 @@ async fn open_tcp(
         None if config.insecure_loopback && bound.ip().is_loopback() => None,
         None => {
             return Err(Error::invalid(format!("tcp://{bound} needs certificates")).hint(
-                "give --tlscacert, --tlscert and --tlskey, or for loopback --insecure-loopback",
+                "pass --tlscacert, --tlscert and --tlskey, or --insecure-loopback for loopback",
             ));
         }
     };
@@ -125,7 +125,7 @@ pub(crate) async fn open_metrics(
 ) -> Result<String> {
     let listener = Listener::bind(address).map_err(|error| {
         Error::new(ErrorKind::Unavailable, format!("can't listen on {address}: {error}"))
-            .hint("give --metrics-addr an address of this machine and a port that is free")
+            .hint("set --metrics-addr to an address of this machine and a free port")
     })?;
     tokio::spawn(skep_api::abort_on_panic(serve_tcp(
         listener,
@@ -145,7 +145,7 @@ fn bind_unix(path: &Path, group: Option<&str>) -> Result<Arc<UnixListener>> {
             ErrorKind::Unavailable,
             format!("can't listen on unix://{}: {error}", path.display()),
         )
-        .hint("give -H a path in a writable directory")
+        .hint("set -H to a path in a writable directory")
     };
     let listener = sockets::bind_unix(path, || create_unix(path)).map_err(failed)?;
     // The socket unit sets the permissions of systemd's sockets.
@@ -185,7 +185,7 @@ fn group_id(group: &str) -> Result<u32> {
         .map(|line| line.split(':').collect::<Vec<_>>())
         .find_map(|fields| (fields.first() == Some(&group)).then(|| fields.get(2)?.parse().ok())?)
         .ok_or_else(|| {
-            Error::invalid(format!("there is no group `{group}` on this machine"))
+            Error::invalid(format!("group `{group}` does not exist on this machine"))
                 .hint(format!("create it with `groupadd {group}`, or omit --group"))
         })
 }
@@ -266,7 +266,7 @@ pub(crate) async fn serve_tcp(
 }
 
 async fn pause(error: &io::Error) {
-    tracing::warn!(%error, "a connection can't be accepted");
+    tracing::warn!(%error, "cannot accept a connection");
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
@@ -311,7 +311,7 @@ pub(crate) fn refused(guard: Guard, uri: &Uri, headers: &HeaderMap) -> Option<St
     }
     if let Some(origin) = headers.get(header::ORIGIN) {
         let origin = String::from_utf8_lossy(origin.as_bytes()).into_owned();
-        return Some(format!("requests of web pages are refused, this one came from {origin:?}"));
+        return Some(format!("requests from web pages are refused; this one came from {origin:?}"));
     }
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host =

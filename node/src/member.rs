@@ -385,7 +385,7 @@ impl Common {
     async fn sit(&self) -> Result<Seat> {
         let bound = Bound::new(self.place().listen_addr)?;
         let remote = self.remotes.list().into_iter().next().ok_or_else(|| {
-            Error::new(ErrorKind::Unavailable, "this node knows no manager that it could join")
+            Error::new(ErrorKind::Unavailable, "this node has no manager address to join")
         })?;
         let asked = remotes::channel(self.remotes.clone(), self.identity.clone());
         let unlock_key = match self.identity.seal_to_join(asked).await {

@@ -100,7 +100,7 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 fn not_opened(addr: SocketAddr, error: &io::Error) -> Error {
     let message = format!("can't listen on {addr} for the swarm's nodes: {error}");
     Error::new(ErrorKind::Unavailable, message)
-        .hint("free the port, or give another one with --listen-addr IP:PORT")
+        .hint("free the port, or choose another with --listen-addr IP:PORT")
 }
 
 /// What every connection needs.
@@ -131,7 +131,7 @@ impl Door {
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a node's connection can't be accepted");
+                    tracing::warn!(%error, "cannot accept a node's connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -155,7 +155,7 @@ impl Door {
             });
         }
         let Ok(room) = nodes.try_acquire_owned() else {
-            return tracing::warn!(?caller, "too many connections, one is closed");
+            return tracing::warn!(?caller, "too many connections; closing one");
         };
         tokio::spawn(async move {
             stop.run_until_cancelled(serving).await;

@@ -147,7 +147,7 @@ pub(crate) fn set_limits() {
     }
     let none = Rlimit { current: Some(0), maximum: Some(0) };
     if let Err(error) = setrlimit(Resource::Core, none) {
-        tracing::warn!(%error, "core dumps can't be switched off");
+        tracing::warn!(%error, "cannot disable core dumps");
     }
 }
 

@@ -154,13 +154,14 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let all: std::result::Result<Vec<_>, _> =
         CertificateDer::pem_file_iter(path).map_err(|error| unusable(path, &error))?.collect();
     match all.map_err(|error| unusable(path, &error))? {
-        none if none.is_empty() => Err(unusable(path, &"there is no certificate in it")),
+        none if none.is_empty() => Err(unusable(path, &"it contains no certificate")),
         some => Ok(some),
     }
 }
 
 fn unusable(path: &Path, why: &dyn std::fmt::Display) -> Error {
     Error::invalid(format!("`{}` can't be used for TLS: {why}", path.display())).hint(
-        "the files must be PEM: a CA certificate, a certificate it signed, and that one's key",
+        "the files must be PEM: a CA certificate, a certificate signed by it, and that \
+         certificate's key",
     )
 }

@@ -85,7 +85,7 @@ impl Ui {
                 ErrorKind::Unavailable,
                 format!("cannot serve the web UI on {place}: {error}"),
             )
-            .hint("give --ui-addr an address of this machine and a port that is free")
+            .hint("set --ui-addr to an address of this machine and a free port")
         })
     }
 

@@ -90,8 +90,9 @@ fn request(deploy: Deploy) -> Result<(pb::DeployStackRequest, Vec<String>)> {
         name => name.to_owned(),
     };
     if stack.is_empty() {
-        return Err(Error::invalid("the stack has no name")
-            .hint("type one, or write `name:` into the file"));
+        return Err(
+            Error::invalid("the stack has no name").hint("enter one, or set `name:` in the file")
+        );
     }
     let conversion = Conversion { env: BTreeMap::new(), compat: options.compat };
     let spec = skep_compose::convert(&stack, &loaded.project, &conversion, &files)?;

@@ -130,7 +130,7 @@ impl Stage {
         loop {
             let came = messages.next().await.unwrap_or_default();
             if came.is_empty() {
-                return Err(Status::unavailable("the manager stops"));
+                return Err(Status::unavailable("the manager is stopping"));
             }
             for message in came {
                 let Told { events, usage } = message?;

@@ -70,7 +70,7 @@ export function rotateAct(kind, name, text) {
   },
   text != null && h("label", null, text ? "Content" : "New content", h("textarea", { ...field, rows: text.split("\n", 20).length + 1 }, text)),
   h("label", null, text == null ? "A file with the new content" : "Or a file", h("input", { type: "file", name: "file" })),
-  h("p", { class: "soft" }, "All services that use it are updated to that."));
+  h("p", { class: "soft" }, "All services that use it will be updated."));
 }
 
 const section = (title, acts) => h("details", { key: "acts", class: "acts" }, h("summary", null, title), acts);

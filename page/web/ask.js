@@ -20,7 +20,7 @@ export async function post(path, body) {
   const sent = body instanceof Blob ? { body } : { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
   const answer = await fetch(api(path), { method: "POST", ...sent });
   if (answer.status === 204) return null;
-  const got = await answer.json().catch(() => ({ message: `the manager answered with ${answer.status}` }));
+  const got = await answer.json().catch(() => ({ message: `the manager responded with ${answer.status}` }));
   if (!answer.ok) throw new Error([got.message, got.hint].filter(Boolean).join(" – "));
   return got;
 }

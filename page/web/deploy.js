@@ -22,7 +22,7 @@ export function deploy(show) {
   const name = stack || link.stack || told?.stack || "NAME";
   return ["Deploy a stack", [
     h("form", { key: "deploy", class: "deploy", onsubmit: submit },
-      h("label", null, "Name", h("input", { value: stack, oninput: set("stack"), autocapitalize: "none", spellcheck: "false", placeholder: link.stack ?? "as in the file" })),
+      h("label", null, "Name", h("input", { value: stack, oninput: set("stack"), autocapitalize: "none", spellcheck: "false", placeholder: link.stack ?? "from the compose file" })),
       h("label", { class: "file" }, "Compose file",
         h("textarea", { value: compose, oninput: set("compose"), rows: 14, spellcheck: "false", placeholder: SAMPLE, required: true })),
       h("label", { class: "choose" }, "Paste it, drop it anywhere on this page with the files that it names, or choose them:",
@@ -30,7 +30,7 @@ export function deploy(show) {
       others.length > 0 && h("p", { class: "soft" }, `With ${others.join(", ")}`),
       refused && h("p", { class: "why", role: "alert" }, refused),
       told && differences(told),
-      h("button", { disabled: busy || !compose.trim() }, busy ? "One moment …" : told ? "Deploy" : "Show what changes"),
+      h("button", { disabled: busy || !compose.trim() }, busy ? "Working …" : told ? "Deploy" : "Show what changes"),
       h("p", { class: "command" }, h("code", null, `skep stack deploy${told ? "" : " --dry-run"} -c compose.yml ${name}`))),
   ]];
 }

@@ -11,7 +11,7 @@ import { ago, bytes, count, health, hue, image, isOld, isThere, plural, taskIs, 
 /** What the sheet shows for `#/KIND/ID`: its title and its content. `changed` shows it anew. */
 export function detail(kind, id, changed) {
   const row = swarm[kind]?.get(id);
-  if (!row) return ["Gone", h("p", { class: "soft" }, "This is not there any more.")];
+  if (!row) return ["Not found", h("p", { class: "soft" }, "This object no longer exists.")];
   return { service: ofService, task: ofTask, node: ofNode }[kind]?.(row, changed) ?? ["", null];
 }
 
@@ -61,7 +61,7 @@ function ofTask(task) {
     facts({
       Service: service && h("a", { href: `#/service/${service.id}` }, service.name),
       Node: task.node && h("a", { href: `#/node/${task.node}` }, swarm.node.get(task.node)?.name ?? task.node),
-      Version: isOld(task) ? "older than its service" : "current",
+      Version: isOld(task) ? "outdated" : "current",
       Status: task.message,
       "Exit code": task.exit,
       Restarts: task.restarts || null,

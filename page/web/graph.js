@@ -23,9 +23,9 @@ export function graph() {
   const height = Math.max(services.length, used.length, 1) * ROW + 10;
   const y = (at, count) => ((at + 0.5) * height) / count;
   const places = new Map(services.map((service, at) => [service.id, y(at, services.length)]));
-  return ["Who may talk to whom", [
+  return ["Service connectivity", [
     services.length === 0 && h("p", { class: "soft" }, "No service is on a network yet."),
-    services.length > 0 && h("svg", { class: "graph", viewBox: `0 0 ${WIDTH} ${height}`, role: "img", "aria-label": "Services and their networks; the list below says the same" },
+    services.length > 0 && h("svg", { class: "graph", viewBox: `0 0 ${WIDTH} ${height}`, role: "img", "aria-label": "Services and their networks; also listed below" },
       used.flatMap((network, at) => network.of.map((service) => line(service, width(network, service), places.get(service.id), y(at, used.length)))),
       services.map((service) => h("text", { x: BETWEEN - 12, y: places.get(service.id) + 5, "text-anchor": "end" }, short(service.name))),
       used.map((network, at) => h("text", { x: WIDTH - BETWEEN + 12, y: y(at, used.length) + 5, class: "net" }, short(network.name)))),

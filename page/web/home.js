@@ -34,7 +34,7 @@ export function home() {
 
 function welcome() {
   return h("section", { class: "card welcome" },
-    h("h2", null, "Nothing runs here yet"),
+    h("h2", null, "No services yet"),
     h("p", null, "Drop a compose file anywhere on this page, or deploy it from a terminal:"),
     h("pre", { tabindex: 0 }, `skep stack deploy -c compose.yml ${link.stack ?? "hello"}`),
     h("a", { class: "button", href: "#/deploy" }, "Deploy your first stack"),
@@ -86,7 +86,7 @@ function hives(nodes) {
   const isMixed = [...swarm.task.values()].some((task) => isThere(task) && (isOld(task) || taskIs(task) === "starting"));
   return h("section", { class: "nodes", "aria-labelledby": "nodes" },
     h("h2", { id: "nodes" }, "Nodes"),
-    isMixed && h("p", { class: "legend" }, "Striped: from before the update. Dashed: on its way."),
+    isMixed && h("p", { class: "legend" }, "Striped: previous version. Dashed: starting."),
     h("div", { class: most > ROOMY_MAX ? "hives dense" : "hives" },
       waiting.length > 0 && h("section", { key: "waiting", class: "hive waiting", "aria-label": "Tasks without a node" },
         h("h3", null, "Waiting for a node"), cells(waiting)),
@@ -128,7 +128,7 @@ function cell(task) {
 function events() {
   const last = [...swarm.event.values()].sort((a, b) => (a.id < b.id ? 1 : -1)).slice(0, EVENTS_SHOWN);
   return last.length > 0 && h("section", { class: "events", "aria-labelledby": "events" },
-    h("h2", { id: "events" }, "What happened"),
+    h("h2", { id: "events" }, "Recent events"),
     h("ol", { tabindex: 0, "aria-labelledby": "events" }, last.map((event) => {
       const [what, happened] = told(event);
       return h("li", { key: event.id, "data-is": event.error ? "bad" : null },

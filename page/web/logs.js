@@ -13,7 +13,7 @@ const ESCAPES = /\x1b\[[0-9;?]*[A-Za-z]/g;
 export function logs(query, command) {
   return h("section", { key: `logs ${query}`, class: "logs", "aria-labelledby": "logs" },
     h("h3", { id: "logs" }, "Logs"),
-    h("input", { type: "search", placeholder: "Only lines with …", "aria-label": "Only lines with", oninput: filter }),
+    h("input", { type: "search", placeholder: "Filter lines …", "aria-label": "Filter lines", oninput: filter }),
     h("div", { class: "lines", role: "log", "aria-labelledby": "logs", tabindex: 0, start: (box) => follow(box, query) }),
     h("p", { class: "command" }, h("code", null, command)));
 }
@@ -33,7 +33,7 @@ function follow(box, query) {
   };
   source.addEventListener("end", () => {
     source.close();
-    add(note("It ended."));
+    add(note("End of log."));
   });
   source.addEventListener("broken", ({ data }) => {
     source.close();

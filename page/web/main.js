@@ -38,22 +38,22 @@ function show() {
   const sheet = link.state === "opening" ? null : kind === "tenants" ? tenants(id, soon) : id ? detail(kind, id, soon) : kind ? sheets[kind]?.() : null;
   document.title = sheet ? `${sheet[0]} · Skep` : "Skep";
   render(app,
-    h("a", { class: "skip", href: "#main", onclick: skip }, "Skip to the swarm"),
+    h("a", { class: "skip", href: "#main", onclick: skip }, "Skip to main content"),
     h("header", { class: "bar" },
       h("a", { class: "brand", href: "#/" }, h("img", { src: "/skep.svg", alt: "", width: 28, height: 28 }), "Skep"),
-      h("nav", { "aria-label": "More of the swarm" }, ["routes", "networks", "configs", "secrets", "images", "volumes"].map((name) =>
+      h("nav", { "aria-label": "Swarm resources" }, ["routes", "networks", "configs", "secrets", "images", "volumes"].map((name) =>
         h("a", { href: `#/${name}`, "aria-current": kind === name && "page" }, name[0].toUpperCase() + name.slice(1))),
         link.state !== "opening" && (!link.stack || ownTenant(soon)) &&
           h("a", { href: "#/tenants", "aria-current": kind === "tenants" && "page" }, link.stack ? "Quotas" : "Tenants")),
       h("span", { class: "live", "data-is": link.state === "live" && !link.trouble ? "good" : "bad" },
-        { opening: "connecting", live: link.trouble ? "no answer" : "live", lost: "connecting again" }[link.state]),
+        { opening: "connecting", live: link.trouble ? "no response" : "live", lost: "reconnecting" }[link.state]),
       may("operator") && h("a", { class: "button", href: "#/upload" }, "Upload"),
       may("operator") && h("a", { class: "button", href: "#/deploy" }, "Deploy"),
       h("button", { type: "button", class: "quiet", onclick: leave }, "Sign out")),
     link.trouble && h("p", { class: "trouble", role: "alert" }, link.trouble.message,
       link.trouble.hint && h("span", null, ` ${link.trouble.hint}`)),
     h("div", { class: sheet ? "stage beside" : "stage" },
-      h("main", { id: "main", tabindex: -1 }, link.state === "opening" ? h("h1", { class: "soft" }, "Looking at the swarm …") : home()),
+      h("main", { id: "main", tabindex: -1 }, link.state === "opening" ? h("h1", { class: "soft" }, "Loading …") : home()),
       sheet && h("aside", { key: `${kind}/${id}`, class: "sheet", "aria-labelledby": "title" },
         h("header", null,
           h("h2", { id: "title", tabindex: -1 }, sheet[0]),
@@ -74,7 +74,7 @@ function door() {
     h("p", null, "Type the code that ", h("code", null, "skep ui"), " prints on a manager", isSecureContext && ", or your access token", "."),
     h("form", { onsubmit: submit },
       h("label", null, isSecureContext ? "Code or token" : "Code", h("input", { name: "code", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true })),
-      h("button", null, "Come in")),
+      h("button", null, "Sign in")),
     refusal && h("p", { role: "alert", class: "trouble" }, refusal));
 }
 

@@ -9,7 +9,7 @@ import { ago, bytes } from "./words.js";
 const TITLES = {
   configs: ["Configs", "No configs yet.", "skep config ls"],
   secrets: ["Secrets", "No secrets yet.", "skep secret ls"],
-  images: ["Images of this manager", "No images here yet.", "skep image ls"],
+  images: ["Images on this manager", "No images here yet.", "skep image ls"],
   volumes: ["Volumes", "No volumes yet.", "skep volume ls --all"],
 };
 
@@ -25,7 +25,7 @@ export function things(kind, changed) {
   }
   const [title, none, command] = TITLES[kind];
   return [title, [
-    kind === "secrets" && h("p", { class: "soft" }, "Names alone: what is in them is shown to nobody but tasks."),
+    kind === "secrets" && h("p", { class: "soft" }, "Only names are shown. Only tasks can read a secret's content."),
     read.trouble && h("p", { class: "why", role: "alert" }, read.trouble),
     read.rows && (read.rows.length === 0 ? h("p", { class: "soft" }, none) :
       h("ul", { class: "things" }, read.rows.map((row) => h("li", { key: `${row.node} ${row.name}` }, thing[kind](row))))),
@@ -37,7 +37,7 @@ async function load(kind, changed) {
   const answer = await fetch(api(`/api/${kind}`)).catch(() => null);
   const got = await answer?.json().catch(() => null);
   if (read.kind !== kind) return;
-  read.trouble = answer?.ok ? null : (got?.message ?? "the manager does not answer");
+  read.trouble = answer?.ok ? null : (got?.message ?? "the manager does not respond");
   if (answer?.ok) read.rows = got.sort(byName);
   changed();
 }

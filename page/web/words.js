@@ -75,7 +75,7 @@ export function health(service, tasks = []) {
   if (update === "rollback_started") return { is: "busy", word: "rolling back", why };
   if (service.asleep) return { is: "good", word: "asleep, a request wakes it", why: [] };
   if (!isShort) return { is: "good", word: isJob(service) ? "completed" : "running", why: [] };
-  if (why.length === 0) return { is: "busy", word: isJob(service) ? "at work" : "starting", why };
+  if (why.length === 0) return { is: "busy", word: isJob(service) ? "in progress" : "starting", why };
   return { is: "bad", word: service.done ? "not all running" : "not running", why };
 }
 
@@ -85,8 +85,8 @@ export function verdict(services, nodes) {
   const down = nodes.filter((node) => node.state === "down");
   const bad = services.filter((service) => service.health.is === "bad");
   const busy = services.filter((service) => service.health.is === "busy");
-  if (bad.length > 3) return ["bad", `${bad.length} of ${services.length} services are in trouble`];
-  if (bad.length > 0) return ["bad", `${names(bad)} ${bad.length === 1 ? "is" : "are"} in trouble`];
+  if (bad.length > 3) return ["bad", `${bad.length} of ${services.length} services have problems`];
+  if (bad.length > 0) return ["bad", `${names(bad)} ${bad.length === 1 ? "has" : "have"} problems`];
   if (down.length > 0) return ["bad", `${names(down)} ${down.length === 1 ? "is" : "are"} down`];
   if (busy.length > 2) return ["busy", `${busy.length} services are changing`];
   if (busy.length > 0) return ["busy", busy.map((each) => `${each.name} is ${each.health.word}`).join(", ")];
@@ -102,8 +102,8 @@ export function told(event) {
     const task = short.replace(/\.([0-9a-z]{25})$/, (_, id) => `.${swarm.node.get(id)?.name ?? id}`);
     const node = swarm.node.get(event.node)?.name;
     const on = node ? ` on ${node}` : "";
-    const words = { create: `is placed${on}`, start: `runs${on}`, kill: "was killed", destroy: "is forgotten" };
-    if (action === "die") return [task, error ? `failed: ${error}` : "ended"];
+    const words = { create: `was scheduled${on}`, start: `started${on}`, kill: "was killed", destroy: "was removed" };
+    if (action === "die") return [task, error ? `failed: ${error}` : "exited"];
     return [task, words[action] ?? action];
   }
   if (kind === "certificate") {
@@ -116,7 +116,7 @@ export function told(event) {
     if (what === "state") return `is ${now}`;
     return old ? `${what} ${old} → ${now}` : `${what} ${now}`;
   });
-  const words = { create: "was made", remove: "was removed", update: "was changed" };
+  const words = { create: "was created", remove: "was removed", update: "was updated" };
   const what = kind === "service" || kind === "node" ? "" : `${kind} `;
   return [`${what}${name}`, parts.length ? parts.join(", ") : (words[action] ?? action)];
 }

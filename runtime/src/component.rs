@@ -119,7 +119,7 @@ pub enum PrepareError {
     #[error("the module cannot run as a WASI preview1 command: {0}")]
     Module(String),
     /// It is not WebAssembly that can be compiled.
-    #[error("it can't be compiled: {0}")]
+    #[error("cannot compile the component: {0}")]
     Compile(String),
     /// Compiling it takes more than it may.
     #[error("compilation needs more than {0}")]
@@ -145,13 +145,13 @@ pub enum PrepareError {
     #[error("the component has imports that this host does not provide: {}", .0.join(", "))]
     Imports(Vec<String>),
     /// Its imports do not fit the host's in their types.
-    #[error("it can't be linked: {0}")]
+    #[error("cannot link the component: {0}")]
     Link(String),
     /// It exports nothing that can be run.
     #[error("it exports neither `wasi:cli/run` nor `wasi:http/incoming-handler` of WASI 0.2")]
     NotRunnable,
     /// The engine could not be made.
-    #[error("the WebAssembly engine can't be started: {0}")]
+    #[error("cannot start the WebAssembly engine: {0}")]
     Engine(String),
 }
 

@@ -60,7 +60,7 @@ pub enum StartError {
     #[error("two files or directories have the target `{0}`")]
     Conflict(String),
     /// The threads that guests run on can't be had.
-    #[error("the threads for components can't be started: {0}")]
+    #[error("cannot start the threads for components: {0}")]
     Threads(String),
 }
 

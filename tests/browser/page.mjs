@@ -71,7 +71,7 @@ await look(desk, "deploy");
 await desk.getByRole("button", { name: "Deploy" }).click();
 
 step("a service that can't run says why");
-await headline(desk, "todo_todo-db is in trouble");
+await headline(desk, "todo_todo-db has problems");
 await desk.locator(".reason", { hasText: "scheduling constraints not satisfied" }).waitFor();
 await desk.locator(".service", { hasText: "2/2" }).waitFor();
 await look(desk, "trouble");
@@ -142,7 +142,7 @@ const phone = await open(address, {
 });
 await phone.getByLabel("Code").fill(code.toUpperCase());
 await look(phone, "door");
-await phone.getByRole("button", { name: "Come in" }).click();
+await phone.getByRole("button", { name: "Sign in" }).click();
 await headline(phone, "Everything is running");
 await look(phone, "phone");
 

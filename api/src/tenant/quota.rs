@@ -66,8 +66,8 @@ quotas! {
     Routes "routes" Count, 0, 10, "Routes";
     Services "services" Count, 0, 10, "Services";
     Networks "networks" Count, 0, 4, "Networks";
-    Secrets "secrets" Count, 0, 32, "Secrets, including kept versions";
-    Configs "configs" Count, 0, 32, "Configs, including kept versions";
+    Secrets "secrets" Count, 0, 32, "Secrets, including retained versions";
+    Configs "configs" Count, 0, 32, "Configs, including retained versions";
     Images "images" Count, 0, 20, "Loaded images";
     Volumes "volumes" Count, 0, 10, "Volumes that services mount";
     Stores "stores" Count, 0, 4, "Key-value and SQLite stores";

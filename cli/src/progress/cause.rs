@@ -27,7 +27,7 @@ const FIXES: [(&str, &str); 5] = [
         "image",
         "check the image name, load it with `skep image load`, or pass `--with-registry-auth`",
     ),
-    ("unhealthy", "correct the health check, or give the task a longer start period"),
+    ("unhealthy", "correct the health check, or increase its start period"),
     ("memory", "raise the service's memory limit"),
 ];
 
@@ -57,7 +57,7 @@ pub(super) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
         TaskState::Ready if !waits.dependencies.is_empty() => dependencies(waits),
         TaskState::Ready if is_retry(task) => {
             let delay = format_duration(restart_delay(service, task));
-            let after = last_failure(service, tasks).map_or("the task ended", failure_text);
+            let after = last_failure(service, tasks).map_or("the task exited", failure_text);
             format!("restart delay of {delay} ({after})")
         }
         TaskState::Ready => "the previous task is stopping".to_owned(),

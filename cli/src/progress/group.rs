@@ -186,12 +186,13 @@ impl Group<'_> {
     }
 
     async fn timed_out(&self) -> CliError {
-        let mut error = CliError::new(format!("not everything runs in time: {}", self.names(", ")))
-            .hint(format!(
-                "the swarm keeps trying; see `skep service ps --no-trunc {}`",
-                self.names(" ")
-            ))
-            .code(CODE_TIMEOUT);
+        let mut error =
+            CliError::new(format!("timed out waiting for services: {}", self.names(", ")))
+                .hint(format!(
+                    "the swarm keeps trying; see `skep service ps --no-trunc {}`",
+                    self.names(" ")
+                ))
+                .code(CODE_TIMEOUT);
         let causes = async {
             for member in &self.members {
                 let Ok((service, tasks)) = observe::service(self.client, member.id).await else {

@@ -82,7 +82,7 @@ pub(super) async fn services(client: &Client, found: &mut Found, stack: &str) ->
                     "two different builds produce the image {}",
                     service.image
                 ))
-                .hint(format!("give service {name} its own `image:`")));
+                .hint(format!("set a different `image:` for service {name}")));
             }
         }
         warn_of_docker_options(name, build);

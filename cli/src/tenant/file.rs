@@ -74,7 +74,7 @@ fn settings(value: &Value) -> Result<TenantSettings, String> {
         let values = values.iter().map(scalar).collect::<Option<_>>();
         let values = values.ok_or_else(|| format!("`{name}` needs a value or a list of values"))?;
         if settings.0.insert(name.clone(), values).is_some() {
-            return Err(format!("`{name}` is given twice"));
+            return Err(format!("`{name}` is specified twice"));
         }
     }
     Ok(settings)
@@ -114,7 +114,7 @@ mod tests {
             ("tenants: {ann: {}, ann: {}}", "duplicate"),
             ("tenants: [ann, 0x10]", "tenant 2 needs a name"),
             ("tenants: {ann: {tasks: }}", "ann: `tasks` needs a value"),
-            ("tenants: {ann: {api-rate: 1, api_rate: 2}}", "given twice"),
+            ("tenants: {ann: {api-rate: 1, api_rate: 2}}", "specified twice"),
         ] {
             assert!(tenants(text).unwrap_err().contains(cause), "{text}");
         }

@@ -126,8 +126,8 @@ fn content(
 ) -> Result<Vec<u8>, ComposeError> {
     read(files, file).map_err(|error| {
         error.hint(format!(
-            "the {kind} `{key}` takes its content from there; `external: true` takes one that is \
-             in the swarm already"
+            "the {kind} `{key}` is read from that file; set `external: true` to use one that \
+             already exists in the swarm"
         ))
     })
 }

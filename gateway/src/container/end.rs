@@ -87,7 +87,7 @@ pub(crate) async fn remove(
     if !flag(&params, "force") {
         let message = match phase(&task) {
             Phase::Exited => format!(
-                "cannot remove container \"/{full}\": it is a task that ended, which the swarm keeps \
+                "cannot remove container \"/{full}\": it is a stopped task, which the swarm keeps \
                  as history (`swarm update --task-history-limit`)"
             ),
             _ => format!(

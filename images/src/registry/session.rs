@@ -306,7 +306,7 @@ impl<'a> Session<'a> {
     }
 
     fn unauthorised(&self, said: Option<String>) -> ImageError {
-        let login = format!("`skep login {}`, or give credentials with the request", self.registry);
+        let login = format!("`skep login {}`, or send credentials with the request", self.registry);
         let reason = match &self.auth {
             Auth::FromConfig => "it requires credentials, or does not exist".to_owned(),
             Auth::Password { user, .. } if self.auth.identity_token().is_none() => {

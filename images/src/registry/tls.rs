@@ -53,7 +53,7 @@ impl Trust {
         let Some(file) = identity else { return Ok(builder.with_no_client_auth()) };
         let key_file = file.with_extension("key");
         let key = PrivateKeyDer::from_pem_slice(&read_pem(&key_file)?)
-            .map_err(|_| unusable(&key_file, "has no private key in it"))?;
+            .map_err(|_| unusable(&key_file, "contains no private key"))?;
         builder
             .with_client_auth_cert(read_certificates(&file)?, key)
             .map_err(|error| unusable(&file, &format!("cannot be used with its key: {error}")))
@@ -63,7 +63,7 @@ impl Trust {
 pub(super) fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, ImageError> {
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read_pem(file)?).collect();
     match parsed {
-        Ok(found) if found.is_empty() => Err(unusable(file, "has no certificate in it")),
+        Ok(found) if found.is_empty() => Err(unusable(file, "contains no certificate")),
         Ok(found) => Ok(found),
         Err(error) => Err(unusable(file, &format!("is not PEM: {error}"))),
     }

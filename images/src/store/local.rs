@@ -36,7 +36,8 @@ impl ImageStore {
     ) -> Result<ImageInfo, ImageError> {
         let name = ImageName::parse(tag)?;
         let Some(tagged) = name.tagged().filter(|_| name.digest.is_none()) else {
-            let reason = "an image is loaded under a tag, its digest follows from it".to_owned();
+            let reason =
+                "load an image under a tag; its digest is computed from its content".to_owned();
             return Err(ImageError::Name { name: excerpt(tag), reason });
         };
         let _turn = self.inner.tenant_turn().await;

@@ -46,7 +46,7 @@ async fn a_linux_container_is_refused_by_its_name_and_with_a_way_out() {
         Artifact::with_config(b"tar", br#"{"os": "linux", "config": {"Cmd": ["sh"]}}"#.to_vec())
             .bend("/layers/0/mediaType", json!("application/vnd.oci.image.layer.v1.tar"))
     };
-    let container = "redis:6.0` is a Linux container, not a component; build the program for";
+    let container = "redis:6.0` is a Linux container, not a component; build the application for";
     for config in [
         "application/vnd.oci.image.config.v1+json",
         "application/vnd.docker.container.image.v1+json",

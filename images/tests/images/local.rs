@@ -128,7 +128,7 @@ async fn what_cannot_run_is_refused_and_leaves_nothing() {
         ),
         ("web:1", component("", &[], "a:b/c@1.0.0"), "exports neither"),
         ("Web:1", command(""), "InvalidArgument: invalid reference format: `Web:1`"),
-        (&format!("web@sha256:{}", "0".repeat(64)), command(""), "loaded under a tag"),
+        (&format!("web@sha256:{}", "0".repeat(64)), command(""), "load an image under a tag"),
     ] {
         let error = shown(test.store.load(name, bytes.as_slice()).await.expect_err(reason));
         assert!(error.contains(reason), "{reason}: {error}");
@@ -189,7 +189,7 @@ fn settings_that_cannot_work_are_refused_at_the_start() {
     let mut config = plain();
     config.ca_files = vec![file];
     let error = ImageStore::open(&root.path().join("a"), config).err().expect("no certificate");
-    assert!(error.to_string().contains("has no certificate in it"), "{error}");
+    assert!(error.to_string().contains("contains no certificate"), "{error}");
     let mut config = plain();
     config.default_registry = Some("me".to_owned());
     let error = ImageStore::open(&root.path().join("b"), config).err().expect("no host");

@@ -141,7 +141,7 @@ pub(crate) fn check_passwords(spec: &ServiceSpec) -> Result<()> {
         if !secrets.any(|of| path::absolute(SECRETS_DIR, &of.target.name).as_ref() == Ok(&file)) {
             let message = format!("store `{label}`: the service has no secret at {file:?}");
             return Err(Error::invalid(message)
-                .hint("add the secret to the service, and give its target as `password_secret`"));
+                .hint("add the secret to the service, and set its target as `password_secret`"));
         }
     }
     Ok(())

@@ -137,7 +137,7 @@ fn a_token_is_good_until_it_runs_out_or_is_removed() {
             "/skep.v1.Control/UpdateNode",
             "/skep.v1.Control/UpdateNode requires the role admin, but this credential has operator",
         ),
-        (b"a token", 99, "/skep.v1.Raft/Append", "/skep.v1.Raft/Append is for nodes"),
+        (b"a token", 99, "/skep.v1.Raft/Append", "/skep.v1.Raft/Append is available only to nodes"),
     ] {
         assert_eq!(ask(token, seconds, path), Err(format!("Permission denied: {why}")));
     }

@@ -46,7 +46,7 @@ pub(crate) fn read_root(cert: &str, key: &[u8]) -> Result<RootCa> {
     }
     let unreadable = |why: &dyn std::fmt::Display| {
         Error::invalid(format!("the desired CA certificate can't be read: {why}"))
-            .hint("give one certificate of a CA in PEM, and its key in PEM (PKCS #8)")
+            .hint("specify one CA certificate in PEM, and its key in PEM (PKCS #8)")
     };
     let blocks: Vec<Pem> = Pem::iter_from_buffer(cert.as_bytes())
         .collect::<std::result::Result<_, _>>()
@@ -58,7 +58,7 @@ pub(crate) fn read_root(cert: &str, key: &[u8]) -> Result<RootCa> {
                 "the desired CA certificate cannot contain multiple certificates",
             ));
         }
-        _ => return Err(unreadable(&"there is no certificate in it")),
+        _ => return Err(unreadable(&"it contains no certificate")),
     };
     let certificate = parse(der)?;
     if !certificate.is_ca() {
@@ -67,7 +67,7 @@ pub(crate) fn read_root(cert: &str, key: &[u8]) -> Result<RootCa> {
     let key = Zeroizing::new(String::from_utf8_lossy(key).into_owned());
     let key = KeyPair::from_pem(&key).map_err(|_| {
         Error::invalid("the signing CA key can't be read")
-            .hint("give it in PEM, in PKCS #8 form: `openssl pkcs8 -topk8 -nocrypt -in KEY`")
+            .hint("convert it to PKCS #8 PEM: `openssl pkcs8 -topk8 -nocrypt -in KEY`")
     })?;
     if key.subject_public_key_info() != certificate.public_key().raw {
         return Err(Error::invalid(
@@ -253,12 +253,12 @@ mod tests {
             (
                 String::new(),
                 &key,
-                "the desired CA certificate can't be read: there is no certificate in it",
+                "the desired CA certificate can't be read: it contains no certificate",
             ),
             (
                 key.clone(),
                 &key,
-                "the desired CA certificate can't be read: there is no certificate in it",
+                "the desired CA certificate can't be read: it contains no certificate",
             ),
             (long, &key, "a CA certificate or key has at most 65536 bytes"),
         ] {

@@ -151,7 +151,7 @@ impl Reader {
             let wait = self.wanted.until.map(|until| board.clock.until(until));
             tokio::select! {
                 () = self.inner.stop.cancelled() => {
-                    return Err(Status::unavailable("the manager stops"));
+                    return Err(Status::unavailable("the manager is stopping"));
                 }
                 _ = self.moved.changed() => {}
                 () = sleep(wait) => {}

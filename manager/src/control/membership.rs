@@ -49,7 +49,7 @@ impl Inner {
             (Some(_), None) => {
                 let message = "if a signing CA cert is provided, its key must also be provided: \
                                external CAs are not supported";
-                return Err(Error::invalid(message).hint("give both: `--ca-cert` and `--ca-key`"));
+                return Err(Error::invalid(message).hint("pass both `--ca-cert` and `--ca-key`"));
             }
         };
         self.write(|view, _| {

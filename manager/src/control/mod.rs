@@ -204,7 +204,9 @@ fn moves(inner: Arc<Inner>) -> impl Stream<Item = std::result::Result<pb::WatchM
     moved.mark_changed();
     stream::try_unfold((inner, moved), |(inner, mut moved)| async move {
         tokio::select! {
-            () = inner.stop.cancelled() => return Err(Status::unavailable("the manager stops")),
+            () = inner.stop.cancelled() => {
+                return Err(Status::unavailable("the manager is stopping"));
+            }
             _ = moved.changed() => {}
         }
         let version = moved.borrow_and_update().index;

@@ -316,7 +316,7 @@ impl Inner {
     ) -> Result<pb::RotateResponse> {
         let actions = self.write(admit).await?;
         let warning = match actions.first() {
-            None => Some("nothing changed: it has this content already".to_owned()),
+            None => Some("nothing changed: the content is the same".to_owned()),
             Some(first) if first.verb == Verb::Create => file_has_it(&self.view(), first),
             Some(_) => None,
         };

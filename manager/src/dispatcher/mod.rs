@@ -449,7 +449,7 @@ fn removed() -> Error {
 async fn ended(talk: &Talk, stop: &CancellationToken) -> Status {
     tokio::select! {
         () = talk.ended.cancelled() => to_status(&SessionError::Invalid.into()),
-        () = stop.cancelled() => Status::unavailable("the manager stops"),
+        () = stop.cancelled() => Status::unavailable("the manager is stopping"),
     }
 }
 

@@ -91,7 +91,7 @@ impl Lost {
             Self::Return => "heartbeat failure for node in \"unknown\" state",
             Self::Closed => "the connection to the node was lost",
             Self::Stopped => "the node was stopped",
-            Self::Restart => "the node did not come back from its restart",
+            Self::Restart => "the node did not reconnect after its restart",
         }
     }
 }

@@ -86,7 +86,7 @@ impl Manager {
                 ErrorKind::Unavailable,
                 format!("this node was not promoted to manager within {} s", JOIN_LIMIT.as_secs()),
             )
-            .hint("the link to the other managers is too slow or was cut: try again")
+            .hint("the link to the other managers is too slow or was interrupted: try again")
         };
         let work = async {
             while let Err(status) = client.join(request.clone()).await {
@@ -102,7 +102,7 @@ impl Manager {
                 seat.is_some_and(|seat| seat.raft_id == member.id)
             };
             let here = moved.wait_for(|shown| seated(&shown.view)).await;
-            here.map(drop).map_err(|_| Error::internal("the manager stops"))?;
+            here.map(drop).map_err(|_| Error::internal("the manager is stopping"))?;
             wait_until_sealed(self.followed.clone(), self.group.board()).await
         };
         tokio::time::timeout(JOIN_LIMIT, work).await.map_err(|_| slow())?

@@ -43,7 +43,7 @@ pub(crate) struct Joined {
 pub(crate) fn remote_address(text: &str) -> Result<String> {
     let bad = || {
         Error::invalid(format!("`{text}` is not the address of a manager"))
-            .hint("give HOST or HOST:PORT, as `skep swarm join-token` prints it")
+            .hint("specify HOST or HOST:PORT, as `skep swarm join-token` prints it")
     };
     let text = text.trim();
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<std::net::IpAddr>() {
@@ -189,7 +189,7 @@ fn not_a_manager(addr: &str, why: &dyn std::fmt::Display) -> Error {
     let port = addr.rsplit_once(':').map_or("2377", |(_, port)| port);
     Error::new(ErrorKind::Unavailable, format!("the server at {addr} is not a manager: {why}"))
         .hint(format!(
-            "give a manager's swarm address, as `skep swarm join-token` prints it; managers listen \
+            "use a manager's swarm address, as `skep swarm join-token` prints it; managers listen \
              on 2377/tcp by default, and this address has port {port}"
         ))
 }

@@ -86,7 +86,7 @@ impl Trusted {
 impl Trusted {
     /// Refuses certificates that are no manager's of this swarm, or were none when they were issued.
     pub(super) fn check_manager(&self, chain: &[Certificate]) -> Result<()> {
-        let nobody = || Error::invalid("there is no certificate");
+        let nobody = || Error::invalid("no certificate was presented");
         let (leaf, above) = chain.split_first().ok_or_else(nobody)?;
         let name = skep_manager::role_name(skep_api::NodeRole::Manager);
         let name = ServerName::try_from(name).map_err(|e| Error::internal(e.to_string()))?;

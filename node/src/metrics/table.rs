@@ -77,7 +77,7 @@ metrics! {
 "Tasks, on every node" {
     RUNNING = Gauge "skep_service_tasks_running" ["service"] "Tasks of the service that run on this node.";
     STARTS = Counter "skep_service_starts_total" ["service"] "Task starts on this node.";
-    SERVICE_CPU = Counter "skep_service_cpu_seconds_total" ["service"] "Their CPU time.";
+    SERVICE_CPU = Counter "skep_service_cpu_seconds_total" ["service"] "CPU time of the service's tasks.";
     THROTTLED = Counter "skep_service_cpu_throttled_seconds_total" ["service"] "Time that tasks were throttled by their CPU limits.";
     MEMORY = Gauge "skep_service_memory_bytes" ["service"] "Memory used by the service's tasks.";
     MEMORY_MAX = Gauge "skep_service_memory_limit_bytes" ["service"] "Memory limit of the service's tasks.";
@@ -100,7 +100,7 @@ metrics! {
     INGRESS_BYTES = Counter "skep_ingress_bytes_total" ["service" "direction"] "Bytes that came from clients (in) and went to them (out).";
     INGRESS_TIMES = Histogram "skep_ingress_duration_seconds" ["service"] "Latency until the response headers, or until a task accepted the connection.";
     ROUTE_REQUESTS = Counter "skep_route_requests_total" ["route" "service" "code"] "Requests to a route on this node, by the class of their status, such as 2xx. The first 500 routes with traffic are named.";
-    ROUTE_TIMES = Histogram "skep_route_request_duration_seconds" ["route" "service"] "The time until their responses began.";
+    ROUTE_TIMES = Histogram "skep_route_request_duration_seconds" ["route" "service"] "Latency of requests to a route, up to the response headers.";
     CALLS = Counter "skep_network_connections_total" ["service"] "Connections of this node's tasks to the service.";
     CALL_FAILURES = Counter "skep_network_failures_total" ["service"] "Connections to the service that no task accepted.";
     CALL_TIMES = Histogram "skep_network_connect_duration_seconds" ["service"] "Latency until a task accepted the connection.";
@@ -116,9 +116,9 @@ metrics! {
     LEADER_CHANGES = Counter "skep_raft_leader_changes_total" [] "Leader changes seen, including the first election.";
     TERM = Gauge "skep_raft_term" [] "The raft group's term.";
     VOTERS = Gauge "skep_raft_voters" [] "Managers with a vote.";
-    LOGGED = Gauge "skep_raft_logged_index" [] "The last entry of its log.";
-    APPLIED = Gauge "skep_raft_applied_index" [] "The last entry that it applied.";
-    SNAPSHOT = Gauge "skep_raft_snapshot_index" [] "The last entry in its snapshot.";
+    LOGGED = Gauge "skep_raft_logged_index" [] "Index of the last entry in the Raft log.";
+    APPLIED = Gauge "skep_raft_applied_index" [] "Index of the last applied entry.";
+    SNAPSHOT = Gauge "skep_raft_snapshot_index" [] "Index of the last entry in the snapshot.";
     RAFT_DISK = Gauge "skep_raft_disk_bytes" [] "Disk space used by the Raft log and snapshot.";
     COMMITS = Histogram "skep_raft_commit_duration_seconds" [] "Latency of committing and applying a change, on the leader.";
 }
@@ -126,7 +126,7 @@ metrics! {
     DECISIONS = Histogram "skep_scheduler_decision_duration_seconds" [] "Duration of reconciliation passes, including scheduling.";
     UNPLACED = Gauge "skep_scheduler_tasks_waiting" [] "Pending tasks; `skep service ps` shows the reason.";
     SESSIONS = Gauge "skep_dispatcher_sessions" [] "Nodes that are connected.";
-    OBJECTS = Gauge "skep_store_objects" ["kind"] "What is stored.";
+    OBJECTS = Gauge "skep_store_objects" ["kind"] "Objects in the swarm's state, by kind.";
     NODE_UP = Gauge "skep_node_up" ["peer" "name"] "Whether a node is ready. `peer` is its id.";
     TASKS = Gauge "skep_tasks" ["state"] "Tasks by state, including task history.";
     QUOTA_USED = Gauge "skep_tenant_quota_used" ["tenant" "quota"] "Use of the quotas that are charged at admission, as a count or in bytes or nanocpus.";

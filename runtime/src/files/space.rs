@@ -285,7 +285,7 @@ impl Space {
         match found {
             Ok(found) => state.used = Some(found.saturating_add(written)),
             Err(error) => {
-                tracing::debug!(%error, "a volume can't be measured");
+                tracing::debug!(%error, "cannot measure a volume's size");
                 // Better too much than too little.
                 let limit = state.limit.map_or(0, |limit| limit.0);
                 state.used = Some(state.used.unwrap_or(limit));

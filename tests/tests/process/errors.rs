@@ -155,7 +155,7 @@ fn a_trap_a_missing_image_and_a_port_that_is_taken_are_told_by_service_ps() -> R
     let port = taken.local_addr()?.port();
     let publish = format!("{port}:80");
     daemon.skep(&["service", "create", "-d", "--name", "w", "-p", &publish, "web:1"])?.ok()?;
-    let in_use = format!("port {port} is in use by another program on this node");
+    let in_use = format!("port {port} is in use by another process on this node");
     let no_image = "No such image: nosuch:1";
     for (service, text) in [("t", "task: trapped: "), ("m", no_image), ("w", in_use.as_str())] {
         let ps = ["service", "ps", "--no-trunc", "--format", "{{.Error}}", service];

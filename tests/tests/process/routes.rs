@@ -93,7 +93,7 @@ fn a_route_reports_a_taken_port_recovers_and_is_observable() -> Result<()> {
     let other_program = TcpListener::bind(("127.0.0.1", port))?;
     create(&daemon, "web", &["--label=skep.routes=web.test"])?;
     let error =
-        format!("port {port} is in use by another program on this node (`skep daemon --http-port`");
+        format!("port {port} is in use by another process on this node (`skep daemon --http-port`");
     wait_for_output(&daemon, &["route", "ls", "--filter=status=failing"], &error)?;
     drop(other_program);
     wait_for_output(&daemon, &["route", "ls"], "Ready")?;

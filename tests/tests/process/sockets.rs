@@ -22,7 +22,7 @@ fn loopback_in_clear_serves_programs_and_no_pages() -> Result<()> {
     assert_eq!(http::get(port, "/_ping")?.status, 200);
     let page = http::send(port, "GET", "/info", &[("origin", "http://localhost")], b"")?;
     assert_eq!(page.status, 403);
-    assert!(page.body.contains("requests of web pages are refused"), "{page:?}");
+    assert!(page.body.contains("requests from web pages are refused"), "{page:?}");
     Ok(())
 }
 

@@ -86,7 +86,7 @@ fn a_deploy_that_does_not_work_says_so_with_its_exit_code() -> Result<()> {
     ends(
         &deploy(&daemon, nowhere, &["--timeout", "1s", "s"])?,
         124,
-        "not everything runs in time: s_web",
+        "timed out waiting for services: s_web",
     )?;
     daemon.skep(&["stack", "rm", "s"])?.ok()?;
 

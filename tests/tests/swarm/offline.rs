@@ -71,7 +71,7 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     let logs = || swarm["w1"].skep(&["logs", "--raw", "lent"])?.ok();
     let read = format!("sum /run/secrets/key: {} ", SECRET.len());
     wait_for("two runs to have read it", logs, |logs| logs.matches(&read).count() == 2)?;
-    wait_ps(&swarm, "lent.1", &["Waiting", "may be used without one for 12s"])?;
+    wait_ps(&swarm, "lent.1", &["Waiting", "may be used offline only for 12s"])?;
     traces.none_in(swarm["w1"].folder(), "on the worker, without managers")?;
     swarm["w1"].kill()?;
     swarm["w1"].restart()?;

@@ -68,7 +68,7 @@ fn goes_not_back(swarm: &mut Swarm, old: u64) -> Result<()> {
     swarm["m3"].stop()?;
     swarm["m3"].set_args(arguments("m3", None));
     let refused = swarm["m3"].start_refused()?.refused()?;
-    let text = format!("feature level {new}, and this version of Skep knows {old}");
+    let text = format!("feature level {new}, and this version of Skep supports {old}");
     ensure!(refused.contains(&text), "{refused}");
     swarm["m3"].set_args(arguments("m3", Some(&new.to_string())));
     swarm["m3"].restart()?;

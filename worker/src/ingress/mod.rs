@@ -425,14 +425,14 @@ fn words((protocol, number): PortKey, error: &io::Error) -> String {
     };
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            format!("port {port} is in use by another program on this node")
+            format!("port {port} is in use by another process on this node")
         }
         io::ErrorKind::AddrNotAvailable => {
             format!("port {port} is not open on this node, which does not have its host address")
         }
         io::ErrorKind::PermissionDenied => {
             let remedy = format!("sysctl -w net.ipv4.ip_unprivileged_port_start={number}");
-            format!("this node's user may not open port {port}: `{remedy}` there allows it")
+            format!("this node's user may not open port {port}: run `{remedy}` on the node")
         }
         _ => format!("port {port} can't be opened on this node: {error}"),
     }

@@ -21,8 +21,9 @@ pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
             continue;
         }
         let (label, key) = (excerpt(label), excerpt(key));
-        return Err(Error::invalid(format!("label {label}: there is no option `{key}`"))
-            .hint(way_out(&key)));
+        return Err(
+            Error::invalid(format!("label {label}: unknown option `{key}`")).hint(way_out(&key))
+        );
     }
     ServiceOptions::parse(labels).map(drop)
 }
@@ -70,7 +71,7 @@ fn way_out(key: &str) -> String {
         _ => {
             let all: Vec<_> =
                 ServiceOption::ALL.iter().map(|known| format!("`{}`", known.label())).collect();
-            format!("there are {}", all.join(", "))
+            format!("the options are {}", all.join(", "))
         }
     }
 }
@@ -118,7 +119,7 @@ mod tests {
         let (_, _, hint) = refusal("skep.", "true");
         assert!(ServiceOption::ALL.iter().all(|option| hint.contains(&option.label())), "{hint}");
         let (_, message, _) = refusal("skep.rebalanse", "true");
-        assert_eq!(message, "label skep.rebalanse: there is no option `rebalanse`");
+        assert_eq!(message, "label skep.rebalanse: unknown option `rebalanse`");
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub fn closed_ports(view: &View, spec: &ServiceSpec) -> Vec<String> {
         let is_closed = |node: &&Node| port < node.description.lowest_port;
         let nodes = view.nodes().filter(is_closed).map(|node| node.description.hostname.clone());
         let (nodes, remedy) = (name_some(nodes)?, open_port(port));
-        Some(format!("port {port} can't be opened on {nodes}: `{remedy}` there allows it"))
+        Some(format!("port {port} can't be opened on {nodes}: run `{remedy}` there"))
     };
     published.filter_map(warning).collect()
 }

@@ -202,7 +202,7 @@ pub(super) fn revision(service: &Service, version: SpecVersion) -> Result<&Servi
         let name = &service.spec.name;
         let versions: Vec<_> = service.history.iter().map(|r| r.version.0.to_string()).collect();
         let has = match versions.as_slice() {
-            [] => "it has no older ones".to_owned(),
+            [] => "it has no older versions".to_owned(),
             versions => format!("it has {}", versions.join(", ")),
         };
         let message = format!("service {name} has no spec of version {}: {has}", version.0);

@@ -247,7 +247,7 @@ fn check_update(update: &UpdateConfig) -> Result<()> {
 
 fn in_template(place: &str, error: expand::ExpandError) -> Error {
     Error::invalid(format!("{place}: {error}")).hint(
-        "templates know .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, \
+        "templates can use .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, \
                .Node.Platform.OS, .Node.Platform.Architecture, .Task.ID, .Task.Name and .Task.Slot",
     )
 }

@@ -36,9 +36,9 @@ enum Shortage {
     Taken { port: u16, protocol: Protocol, by: Id<Service> },
     #[error("no address left on network {0} ({1})")]
     Addresses(String, String),
-    #[error("network {0} has no subnet: the address pool is used up")]
+    #[error("network {0} has no subnet: the address pool is exhausted")]
     Pool(String),
-    #[error("network {0} has no subnet: another one has addresses of {1}")]
+    #[error("network {0} has no subnet: another network overlaps with {1}")]
     Subnet(String, String),
     #[error("network {0} not found")]
     Network(Id<Network>),

@@ -30,8 +30,7 @@ impl<'a> Asked<'a> {
     /// slot's own node for a task of a global service.
     pub(super) fn lines(&mut self, view: &'a View, task: &Task) -> Vec<String> {
         if is_forgotten(view, task) {
-            let line =
-                "is not tried again since its service was updated: as in Swarm, by --compat=swarm";
+            let line = "is not retried because its service was updated (--compat=swarm)";
             return vec![line.to_owned()];
         }
         let version = task.spec_version;
@@ -63,7 +62,7 @@ fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
     let told = nodes.iter().take(NODES_MAX);
     let mut lines: Vec<_> = told.map(|verdict| line(view, task, verdict)).collect();
     if nodes.len() > NODES_MAX {
-        lines.push(format!("and {} more nodes that lack as much or more", nodes.len() - NODES_MAX));
+        lines.push(format!("and {} more nodes that fit no better", nodes.len() - NODES_MAX));
     }
     lines
 }
@@ -102,7 +101,7 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
             let lowest = node.description.lowest_port;
             let low = host_ports(&task.ports).map(|(_, port)| port).min().unwrap_or_default();
             format!(
-                "may open no port below {lowest}, until `{}` there, and a restart of its daemon",
+                "cannot open ports below {lowest}; run `{}` there and restart its daemon",
                 open_port(low)
             )
         }
@@ -113,7 +112,7 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
             taken.next().unwrap_or_else(|| "a port is in use".to_owned())
         }
         Filter::MaxReplicas => format!(
-            "has {} tasks of the service, and may have {}",
+            "has {} tasks of the service; the limit is {}",
             view.spread(task.service, node.id),
             spec.task.placement.max_replicas
         ),

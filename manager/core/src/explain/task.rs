@@ -39,7 +39,7 @@ pub(super) fn held(view: &View, task: &Task, now: Time) -> Option<String> {
     let start = restart::start_at(view, task)?;
     if start > earliest {
         let at_most = left(start, now);
-        return Some(format!("waits for the task before it to stop, at most {at_most} more"));
+        return Some(format!("waits for the previous task to stop, at most {at_most} more"));
     }
     match start > now {
         true => Some(format!("starts in {}", left(start, now))),

@@ -51,7 +51,7 @@ fn a_task_without_a_node_is_told_what_each_node_lacks() {
             web.1 on full by node.labels.zone==east
             web.2 full: port 80/tcp is in use
             web.2 port: port 80/tcp is in use
-            web.2 low: may open no port below 1024, until `sysctl -w net.ipv4.ip_unprivileged_port_start=80` there, and a restart of its daemon
+            web.2 low: cannot open ports below 1024; run `sysctl -w net.ipv4.ip_unprivileged_port_start=80` there and restart its daemon
             web.2 west: does not meet node.labels.zone==east
             web.2 busy: insufficient CPU (needs 1, 0.5 free)
             web.2 small: insufficient memory (needs 2GiB, 1GiB free)
@@ -102,7 +102,7 @@ fn a_task_that_swarm_would_forget_says_so_where_swarm_is_followed() {
     explains(
         &format!("compat swarm\n{script}"),
         expect![[r#"
-        web.1 is not tried again since its service was updated: as in Swarm, by --compat=swarm
+        web.1 is not retried because its service was updated (--compat=swarm)
     "#]],
     );
 }
@@ -125,7 +125,7 @@ fn only_so_many_nodes_are_told_of() {
     assert_eq!(of_first.len(), 11);
     assert_eq!(
         of_first[9..],
-        ["web.1 n10: is paused", "web.1 and 2 more nodes that lack as much or more"]
+        ["web.1 n10: is paused", "web.1 and 2 more nodes that fit no better"]
     );
 }
 
@@ -179,7 +179,7 @@ fn a_held_task_says_that_the_one_before_it_is_to_stop() {
          decide
          wait 10",
         expect![[r#"
-            web.1 waits for the task before it to stop, at most 50s more
+            web.1 waits for the previous task to stop, at most 50s more
             update waits for web.1 to run (assigned, created 10s ago), at most 10m50s more
         "#]],
     );

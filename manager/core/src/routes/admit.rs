@@ -87,7 +87,7 @@ impl Outcome<'_> {
             }
             if is_rival && conflict(route, other) {
                 return Err(refused(format!("it is already in use by {}", self.name(owner))).hint(
-                    "use another host or path; to share the traffic, give both routes a `weight`",
+                    "use another host or path; to share the traffic, set a `weight` on both routes",
                 ));
             }
             if route.tls != other.tls && ![&route.tls, &other.tls].contains(&&RouteTls::Auto) {

@@ -213,7 +213,7 @@ pub(crate) fn ambiguous(kind: &str, input: &str, matches: usize) -> Error {
         ErrorKind::InvalidArgument,
         format!("{kind} {input} is ambiguous ({matches} matches found)"),
     )
-    .hint("give more characters of the id, or the name")
+    .hint("specify more characters of the ID, or the name")
 }
 
 #[cfg(test)]

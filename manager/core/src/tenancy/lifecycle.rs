@@ -60,7 +60,7 @@ pub fn admit_put_tenants(
     for request in requests {
         let result = match names.insert(&request.name) {
             true => put(&mut draft, request, ids),
-            false => Err(Error::invalid("the name is given twice")),
+            false => Err(Error::invalid("the name is specified twice")),
         };
         result.map_err(|error| Error {
             message: format!("tenant {}: {}", excerpt(&request.name), error.message),
@@ -286,7 +286,7 @@ fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
         warnings.extend(errors.map(|error| format!("{error}; update or remove the service")));
         let is_unknown = |name: &&String| !view.nodes().any(|node| tasks::is_named(node, name));
         let unknown = tenant.policy.nodes.iter().filter(is_unknown);
-        warnings.extend(unknown.map(|node| format!("tenant {name}: there is no node {node}")));
+        warnings.extend(unknown.map(|node| format!("tenant {name}: node {node} not found")));
     }
     warnings
 }

@@ -199,7 +199,7 @@ async fn respond(
     peer: SocketAddr,
     stream: &Arc<Stream>,
 ) -> Option<()> {
-    let busy = |_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait already\n");
+    let busy = |_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many queued requests\n");
     let response = visit.answer(head.into_request(stream)?, peer).await.unwrap_or_else(busy);
     stream.send(&ResponseHead::of(&response));
     send_body(response.into_body(), stream).await

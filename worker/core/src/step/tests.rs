@@ -332,7 +332,7 @@ fn a_passing_trouble_after_a_restart_is_told_and_retried() {
 #[test]
 fn trouble_around_a_running_task_is_told_until_it_is_over() {
     let mut troubled = seen(TaskState::Running, Run::Running);
-    troubled.notice = "port 8080 is in use by another program on this node".to_owned();
+    troubled.notice = "port 8080 is in use by another process on this node".to_owned();
     let mut told = troubled.clone();
     told.status.err = told.notice.clone();
     let mut over = told.clone();
@@ -341,7 +341,7 @@ fn trouble_around_a_running_task_is_told_until_it_is_over() {
         (
             TaskState::Running,
             troubled,
-            "report running `before` err `port 8080 is in use by another program on this node`",
+            "report running `before` err `port 8080 is in use by another process on this node`",
         ),
         (TaskState::Running, told, "wait"),
         (TaskState::Running, over, "report running `before`"),

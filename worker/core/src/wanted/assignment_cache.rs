@@ -56,7 +56,7 @@ impl fmt::Display for Withheld {
         match self {
             Self::InMemory => f.write_str("its secrets are kept in memory only"),
             Self::Over(age) => {
-                write!(f, "its secrets may be used without one for {}", format_duration(*age))
+                write!(f, "its secrets may be used offline only for {}", format_duration(*age))
             }
             Self::Lost => f.write_str("its secrets or configs are not on this node's disk"),
         }
@@ -392,7 +392,7 @@ mod tests {
     fn it_is_said_what_is_waited_for() {
         for (why, said) in [
             (Withheld::InMemory, "its secrets are kept in memory only"),
-            (Withheld::Over(AGE), "its secrets may be used without one for 1m40s"),
+            (Withheld::Over(AGE), "its secrets may be used offline only for 1m40s"),
             (Withheld::Lost, "its secrets or configs are not on this node's disk"),
         ] {
             assert_eq!(why.to_string(), format!("waits for a manager: {said}"));

@@ -454,7 +454,7 @@ async fn a_port_in_use_is_told_by_its_task_which_runs() {
     let other = TcpListener::bind(("127.0.0.1", 0)).await.expect("listens");
     let port = other.local_addr().expect("an address").port();
     swarm.assign(published(1, port).into());
-    let text = format!("port {port} is in use by another program on this node");
+    let text = format!("port {port} is in use by another process on this node");
     let is_told = |r: &TaskReport| r.status.state == TaskState::Running && r.status.err == text;
     swarm.managers.told("the trouble", |told| told.iter().any(is_told)).await;
 

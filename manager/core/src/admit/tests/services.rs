@@ -171,7 +171,7 @@ fn who_publishes_a_port_is_told_which_nodes_may_not_open_it() {
     let closed = |nodes: &str, ports: &[&str]| {
         closed_ports(&cluster(nodes).view(), &service_spec("web", ports))
     };
-    let remedy = "`sysctl -w net.ipv4.ip_unprivileged_port_start=80` there allows it";
+    let remedy = "run `sysctl -w net.ipv4.ip_unprivileged_port_start=80` there";
     let low = "node n1 lowest-port=1024\nnode n2 lowest-port=1\nnode n3 lowest-port=81\n";
     let ports = ["port=80:80", "port=1024:80", "port=81", "host-port=82:80"];
     assert_eq!(closed(low, &ports), [format!("port 80 can't be opened on n1, n3: {remedy}")]);

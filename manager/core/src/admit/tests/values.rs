@@ -123,7 +123,7 @@ fn generic_resources_are_reserved_by_number_and_named_for_a_variable() {
 fn a_spec_with_an_option_of_ours_that_is_none_is_refused() {
     let label =
         |key: &str| refused(|spec| drop(spec.labels.insert(key.to_owned(), "2".to_owned())));
-    let unknown = "InvalidArgument: label skep.replicas: there is no option `replicas`";
+    let unknown = "InvalidArgument: label skep.replicas: unknown option `replicas`";
     assert_eq!(label("skep.replicas"), unknown);
     assert_eq!(label("com.docker.stack.namespace"), "admitted");
 }

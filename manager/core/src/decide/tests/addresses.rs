@@ -148,7 +148,7 @@ fn a_network_has_the_subnet_range_and_gateway_that_it_asks_for() {
     twin.subnet = String::new();
     cluster.apply(vec![crate::Change::Create(crate::Object::Network(twin))]);
     cluster.run("svc late net=twin\nrun");
-    let why = "network twin has no subnet: another one has addresses of 10.0.1.0/24";
+    let why = "network twin has no subnet: another network overlaps with 10.0.1.0/24";
     assert_eq!(cluster.find("late.1").status.err, why);
     cluster.run("rm web\nrun\nrm net own\nrun");
     assert_eq!(vips(&cluster, "late"), ["10.0.1.16"]);

@@ -121,7 +121,7 @@ fn an_invalid_policy_is_refused_with_its_cause() {
         ("max=3", "exactly one"),
         ("max=3,requests=1,cpu=1", "exactly one"),
         ("max=3,requests=0", "a number from 1, got `0`"),
-        ("max=3,max=4,cpu=1", "given twice"),
+        ("max=3,max=4,cpu=1", "specified twice"),
         ("max=3,cpu=70", "a percentage"),
         ("max=3,cpu=1 limit-cpu=0.5", "the CPU limit is 0.5"),
         ("max=1000001,cpu=1", "at most 1000000"),

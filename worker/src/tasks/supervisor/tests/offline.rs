@@ -105,7 +105,7 @@ async fn secrets_that_were_lent_are_of_no_use_when_their_time_is_over() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let why = here(&swarm, [Running, Assigned, Assigned]).await;
-    assert_eq!(why[2], "waits for a manager: its secrets may be used without one for 16m40s");
+    assert_eq!(why[2], "waits for a manager: its secrets may be used offline only for 16m40s");
     swarm.worker.stop(Parting::Silent).await;
     assert_eq!(secrets(), 0, "it is erased");
 
