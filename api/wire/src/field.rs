@@ -28,7 +28,13 @@ pub(crate) fn list<P, D>(values: Vec<P>) -> Result<Vec<D>, WireError>
 where
     D: TryFrom<P, Error = WireError>,
 {
-    values.into_iter().map(D::try_from).collect()
+    // `collect` would keep the decoder's buffer, with room for at least four messages, for as
+    // long as the object lives.
+    let mut list = Vec::with_capacity(values.len());
+    for value in values {
+        list.push(D::try_from(value)?);
+    }
+    Ok(list)
 }
 
 /// The messages of a slice.

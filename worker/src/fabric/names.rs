@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use skep_api::{CallingTask, Id, NameTable, Node, Task};
 
@@ -11,11 +12,15 @@ use crate::telemetry::traffic::Meters;
 /// Resolves, beside the services' names, to all tasks of a service: `tasks.db`.
 const TASKS_PREFIX: &str = "tasks.";
 
+/// The addresses of each name. A node may hold ten entries for each service, so they share their
+/// names and addresses.
+type Records = BTreeMap<Arc<str>, Arc<[IpAddr]>>;
+
 /// The names and addresses of one network.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     /// By stack: what its own services are called. That of no name has all services.
-    addrs: BTreeMap<String, BTreeMap<String, Vec<IpAddr>>>,
+    addrs: BTreeMap<String, Records>,
     targets: BTreeMap<IpAddr, Targets>,
     /// Who may speak to the tasks of this network: where each runs, and its address.
     callers: BTreeMap<Id<Task>, (Id<Node>, IpAddr)>,
@@ -35,17 +40,18 @@ impl Names {
             let mut targets =
                 Targets { balance: table.balance, all: targets, meter, sleeper: None };
             targets.may_sleep(loads, service.service, service.sleeps);
-            let task_addrs: Vec<IpAddr> = service.tasks.iter().map(|task| task.addr).collect();
-            let addrs = service.vip.map_or_else(|| task_addrs.clone(), |vip| vec![vip]);
+            let task_addrs: Arc<[IpAddr]> = service.tasks.iter().map(|task| task.addr).collect();
+            let addrs = service.vip.map_or_else(|| task_addrs.clone(), |vip| Arc::from([vip]));
             for name in &service.names {
                 let name = name.to_ascii_lowercase();
-                names.add(&service.stack, format!("{TASKS_PREFIX}{name}"), &task_addrs);
-                names.add(&service.stack, name, &addrs);
+                names.add(&service.stack, &format!("{TASKS_PREFIX}{name}"), &task_addrs);
+                names.add(&service.stack, &name, &addrs);
             }
             for (task, target) in service.tasks.iter().zip(&targets.all) {
-                names.add(&service.stack, task.name.to_ascii_lowercase(), &[task.addr]);
+                names.add(&service.stack, &task.name.to_ascii_lowercase(), &Arc::from([task.addr]));
                 let alone = || Targets { meter: targets.meter.clone(), ..Targets::default() };
                 let behind = names.targets.entry(task.addr).or_insert_with(alone);
+                behind.all.reserve_exact(1);
                 behind.all.push(target.clone());
                 names.callers.insert(task.task, (task.node, task.addr));
             }
@@ -60,7 +66,7 @@ impl Names {
     /// has no name; none if none is called that. A service that has no running task is known by its
     /// virtual address, or by no address at all.
     pub(crate) fn resolve(&self, stack: &str, name: &str) -> Option<&[IpAddr]> {
-        self.addrs.get(stack)?.get(name).map(Vec::as_slice)
+        self.addrs.get(stack)?.get(name).map(Arc::as_ref)
     }
 
     /// The tasks behind an address; none if the network does not have it.
@@ -74,15 +80,16 @@ impl Names {
     }
 
     /// Several services may share an alias: it then means all of them, as in Swarm.
-    fn add(&mut self, stack: &str, name: String, addrs: &[IpAddr]) {
+    fn add(&mut self, stack: &str, name: &str, addrs: &Arc<[IpAddr]>) {
+        let name = Arc::<str>::from(name);
         for stack in [Some(""), Some(stack).filter(|stack| !stack.is_empty())].into_iter().flatten()
         {
-            let names = self.addrs.entry(stack.to_owned()).or_default();
-            let known = names.entry(name.clone()).or_default();
-            let new: Vec<_> = addrs.iter().filter(|addr| !known.contains(addr)).copied().collect();
-            // Most names have one address, and a node may hold ten names for each service.
-            known.reserve_exact(new.len());
-            known.extend(new);
+            let records = self.addrs.entry(stack.to_owned()).or_default();
+            let merge = |known: &mut Arc<[IpAddr]>| {
+                let new = addrs.iter().filter(|addr| !known.contains(addr));
+                *known = known.iter().chain(new).copied().collect();
+            };
+            records.entry(name.clone()).and_modify(merge).or_insert_with(|| addrs.clone());
         }
     }
 }
