@@ -62,7 +62,8 @@ pub(crate) fn run() -> Result<()> {
     let mut workspace = |targets: &[&str], filters: &[&str]| {
         let mut tests = tool();
         tests.args(["test", "--workspace", "--no-fail-fast"]).args(targets).arg("--").args(filters);
-        test(tests.args(skips.arguments()).env("SKEP_FUZZ_SECS", FUZZ_SECS), &mut counts)
+        tests.args(skips.arguments()).env("RUST_TEST_THREADS", test_threads());
+        test(tests.env("SKEP_FUZZ_SECS", FUZZ_SECS), &mut counts)
     };
     let all = part("tests", || workspace(&[], &[]));
     let swarm = part("swarms of several nodes", || {
@@ -73,6 +74,13 @@ pub(crate) fn run() -> Result<()> {
     print!("{skips}");
     println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
     samples.and(all).and(swarm).and(corpus).and(simulated)
+}
+
+/// Two tests per core unless the user chose otherwise: a test with real processes waits for them
+/// more than half of the time.
+fn test_threads() -> String {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::env::var("RUST_TEST_THREADS").unwrap_or_else(|_| (2 * cores).to_string())
 }
 
 /// Builds a worker's binary, which can't compile, and puts it beside the one that the tests are built with.
@@ -110,12 +118,15 @@ fn corpus(counts: &mut Counts) -> Result<()> {
     result
 }
 
-/// The simulator finds what is planted, and nothing in so many seeds; both as fast as they can be.
+/// Checks that the simulator finds each planted bug, and nothing in [`SEEDS`] seeds.
 fn simulator(counts: &mut Counts) -> Result<()> {
-    // One build serves both: a planted bug is off until a test switches it on.
-    let build = ["--release", "-p", "sim", "--features", "planted-bugs"];
-    test(tool().arg("test").args(build).args(["--test", "planted"]), counts)?;
-    command::run(tool().args(["run", "--quiet"]).args(build).args(["--", "--seeds", SEEDS]))
+    // One build serves both: a planted bug is off until a test switches it on. It selects the whole
+    // workspace, so that it shares the dependencies of the other tests.
+    let build = ["--quiet", "--workspace", "--features", "sim/planted-bugs", "--test", "planted"];
+    command::run(tool().arg("build").args(build).args(["--bin", "sim"]))?;
+    test(tool().arg("test").args(build), counts)?;
+    let binary = command::target_folder()?.join("debug/sim");
+    command::run(Command::new(binary).args(["--seeds", SEEDS]))
 }
 
 /// Writes what can be put right without thinking.
