@@ -6,7 +6,10 @@
 mod access;
 mod context;
 mod dropped;
+mod join;
 mod local;
+#[cfg(test)]
+mod manual_tests;
 mod network;
 mod node;
 mod rollout;
@@ -24,6 +27,7 @@ use clap::{Args, Parser, Subcommand};
 
 pub(crate) use access::{Access, AccessCreate};
 pub(crate) use context::{Context, ContextSettings};
+pub(crate) use join::JoinFlags;
 pub(crate) use local::{Build, Cp, Language, New, Run, Up};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};
@@ -276,7 +280,7 @@ pub(crate) struct Daemon {
     #[arg(long = "allow-host-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) allow_host_ports: Vec<u16>,
     #[command(flatten)]
-    pub(crate) join: crate::daemon::join::JoinFlags,
+    pub(crate) join: JoinFlags,
     /// Port for routes over HTTP, opened once a route exists; 0 disables it (default 80)
     #[arg(long, value_name = "PORT")]
     pub(crate) http_port: Option<u16>,

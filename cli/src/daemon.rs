@@ -1,7 +1,7 @@
 //! `skep daemon`: settings from flags and `--config FILE`, then the node.
 
 mod config_file;
-pub(crate) mod join;
+mod join;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
