@@ -360,7 +360,7 @@ proptest! {
     #[test]
     fn any_text_survives_being_printed(key in "[^$]{1,12}", value in "[^$]{0,20}") {
         let text = format!("x-a: {}", serde_json::json!({ &key: value }));
-        let Some(loaded) = load_text(&text) else { return Ok(()) };
+        let loaded = load_text(&text).ok_or_else(|| TestCaseError::reject("invalid YAML"))?;
         let printed = print(&loaded.project);
         let again = load_text(&printed);
         prop_assert_eq!(again.map(|l| l.project), Some(loaded.project), "{}", printed);

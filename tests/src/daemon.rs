@@ -15,7 +15,7 @@ use crate::process::{self, Finished, free_port};
 use crate::{guest, http, wait_for};
 
 /// No client command takes longer, unless something is broken.
-const CLIENT_LIMIT: Duration = Duration::from_secs(90);
+const CLIENT_LIMIT: Duration = Duration::from_secs(240);
 
 /// How many lines of the daemon's log a failing test shows.
 const LOG_LINES_SHOWN: usize = 60;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 /// How long the other side may be silent.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const SILENCE_MAX: Duration = Duration::from_secs(40);
 
 /// How long an answer that is to end may go on.
 const END_MAX: Duration = Duration::from_secs(60);

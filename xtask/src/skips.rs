@@ -28,6 +28,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("promtool", &["metrics::"]),
     ("redis-server", &["redis"]),
     ("sshd", &["sshd"]),
+    ("shellcheck", &["shellcheck"]),
 ];
 
 /// The entries of [`NEEDS`] that are not met.

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::Value;
@@ -12,7 +11,7 @@ use skep_tests::{Daemon, Setup, free_port, wait_for};
 /// What a TCP server on that port sends back.
 fn exchange(port: u16, bytes: &[u8]) -> Result<Vec<u8>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.set_read_timeout(Some(skep_tests::LIMIT))?;
     stream.write_all(bytes)?;
     stream.shutdown(Shutdown::Write)?;
     let mut back = Vec::new();

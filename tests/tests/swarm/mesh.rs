@@ -280,7 +280,7 @@ fn tasks_reach_those_of_other_nodes_on_shared_networks_alone() -> Result<()> {
 
 /// What a certificate of a worker opens, and what it does not.
 async fn check_forgers(swarm: &Swarm) -> Result<()> {
-    ensure!(Forger::new(swarm, None)?.connect(swarm, "m1").await.is_err(), "no certificate");
+    ensure!(Forger::new(swarm, None)?.is_refused(swarm, "m1").await, "no certificate");
     // Each address as one tells it that shares just this network.
     let known = |of: &Service, network, by: &Service| {
         let addr = act(swarm, by, &format!("resolve tasks.{}", of.name))?;
@@ -301,6 +301,6 @@ async fn check_forgers(swarm: &Swarm) -> Result<()> {
     // Once its node is removed, what was stolen from it opens nothing.
     swarm["m1"].skep(&["node", "rm", "-f", "w1"])?.ok()?;
     tokio::time::timeout(SILENCE, connection.closed()).await.context("it is closed at once")?;
-    ensure!(first.connect(swarm, "m1").await.is_err(), "a removed node");
+    ensure!(first.is_refused(swarm, "m1").await, "a removed node");
     Ok(())
 }

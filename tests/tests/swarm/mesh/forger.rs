@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use prost::Message;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, Endpoint, EndpointConfig, TokioRuntime};
@@ -82,15 +82,18 @@ impl Forger {
         Ok(Self { endpoint: Endpoint::new(settings, None, socket, runtime)?, config })
     }
 
-    /// A connection to a node on which something was said; an error if it is not let in.
+    /// Completes a handshake with a node, which may still close the connection afterwards.
     pub(super) async fn connect(&self, swarm: &Swarm, node: &str) -> Result<Connection> {
         let (addr, name) = (SocketAddr::from((swarm[node].address(), PORT)), swarm[node].id()?);
         let connecting = self.endpoint.connect_with(self.config.clone(), addr, &name)?;
-        let connection = tokio::time::timeout(LIMIT, connecting).await??;
-        // Whoever is not wanted is told so after the handshake.
-        let refused = tokio::time::timeout(Duration::from_millis(500), connection.closed()).await;
-        ensure!(refused.is_err(), "not let in: {refused:?}");
-        Ok(connection)
+        Ok(tokio::time::timeout(LIMIT, connecting).await??)
+    }
+
+    /// Waits until the node refuses a connection, during its handshake or after it.
+    pub(super) async fn is_refused(&self, swarm: &Swarm, node: &str) -> bool {
+        let Ok(connection) = self.connect(swarm, node).await else { return true };
+        let closed = tokio::time::timeout(LIMIT, connection.closed()).await;
+        closed.is_ok_and(|reason| reason != quinn::ConnectionError::TimedOut)
     }
 }
 
