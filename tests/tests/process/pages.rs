@@ -90,6 +90,11 @@ fn play(file: &str, heading: &str) -> Result<()> {
     // What npm installs is found from there upwards.
     let packages = repository().join(COMPILERS).join("node_modules");
     std::os::unix::fs::symlink(packages, folder.join("node_modules"))?;
+    // A reader has a clone in which `cargo xtask guests` has run.
+    fs::create_dir_all(folder.join("target"))?;
+    for path in ["target/guests", "samples"] {
+        std::os::unix::fs::symlink(repository().join(path), folder.join(path))?;
+    }
 
     let scripts: Vec<String> = page.steps.iter().map(|step| step.commands.clone()).collect();
     let script = scripts.join(&format!("echo '{MARK}'\n")).replace("skep swarm init", &init);
@@ -123,6 +128,7 @@ fn with_tools<'a>(daemon: &Daemon, shell: &'a mut Command) -> Result<&'a mut Com
     shell
         .env("SKEP_HOST", daemon.host())
         .env("XDG_CONFIG_HOME", daemon.folder())
+        .env("DOCKER_CONFIG", daemon.folder().join("docker"))
         .env("ZIG_GLOBAL_CACHE_DIR", sdk.join("zig-cache"))
         .env("ZIG_LOCAL_CACHE_DIR", sdk.join("zig-cache"));
     Ok(shell)
@@ -177,6 +183,47 @@ fn the_operations_guide_works_as_it_is_written() -> Result<()> {
 #[test]
 fn the_workshop_guide_works_as_it_is_written() -> Result<()> {
     play("workshop.md", "")
+}
+
+#[test]
+fn the_images_guide_works_as_it_is_written() -> Result<()> {
+    play("images.md", "")
+}
+
+#[test]
+fn the_stores_guide_works_as_it_is_written() -> Result<()> {
+    play("stores.md", "")
+}
+
+#[test]
+fn the_guide_to_tenant_data_works_as_it_is_written() -> Result<()> {
+    play("tenant-data.md", "")
+}
+
+#[test]
+fn the_networking_guide_works_as_it_is_written() -> Result<()> {
+    play("networking.md", "")
+}
+
+#[test]
+fn the_routes_guide_works_as_it_is_written() -> Result<()> {
+    play("routes.md", "")
+}
+
+#[test]
+fn the_certificates_guide_works_as_it_is_written() -> Result<()> {
+    play("certificates.md", "")
+}
+
+#[test]
+fn the_restarts_guide_works_as_it_is_written() -> Result<()> {
+    play("restarts.md", "")
+}
+
+/// `cargo xtask test` leaves this one out where there is no `docker`.
+#[test]
+fn dockers_own_client_works_as_the_compatibility_guide_says() -> Result<()> {
+    play("docker-compatibility.md", "")
 }
 
 #[test]
