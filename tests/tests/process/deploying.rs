@@ -32,7 +32,7 @@ fn a_wait_that_cannot_succeed_names_the_fix_and_changes_nothing() -> Result<()> 
     ends(&failed, 2, "s_a: waiting: ")?;
     ends(&failed, 2, "bind mounts are not allowed")?;
     ends(&failed, 2, "--allow-bind PATH")?;
-    ends(&run(&daemon, "service scale --timeout 1s s_a=2")?, 124, "in time: s_a")?;
+    ends(&run(&daemon, "service scale --timeout 1s s_a=2")?, 124, "waiting for services: s_a")?;
     assert_eq!(output(&daemon, "service ls --format {{.Replicas}}")?, "0/2\n");
     Ok(())
 }
