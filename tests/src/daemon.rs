@@ -319,7 +319,13 @@ impl Daemon {
 
     fn spawn(&mut self) -> Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_file())?;
-        let copy: File = log.try_clone()?;
+        let (copy, log_file): (File, _) = (log.try_clone()?, self.log_file());
+        // The socket opens first. The daemon logs it once all its other listeners are open too.
+        let earlier = usize::try_from(log.metadata()?.len())?;
+        let is_listening = || -> Result<bool> {
+            let log = fs::read(&log_file)?;
+            Ok(String::from_utf8_lossy(&log[earlier..]).contains("listening on unix://"))
+        };
         let mut daemon = self.daemon();
         let child = daemon.stdin(Stdio::null()).stdout(log).stderr(copy).spawn();
         let child = child.with_context(|| format!("{} can't be started", self.binary.display()))?;
@@ -329,6 +335,7 @@ impl Daemon {
             "the daemon's answer on its socket",
             || match child.try_wait()? {
                 Some(status) => Ok(Err(status)),
+                None if !is_listening()? => bail!("it is not listening yet"),
                 None => Ok(Ok(http::get_unix(&socket, "/_ping")?.status)),
             },
             |seen| matches!(seen, Err(_) | Ok(200)),
