@@ -26,12 +26,30 @@ fn parse<T: DeserializeOwned + Default>(path: &Path, bytes: &[u8]) -> CliResult<
             invalid(&format!("line {}: {}", before.split('\n').count(), error.message()))
         })
     };
-    parsed.map_err(|error| match text.lines().position(|line| line.contains('\u{a0}')) {
-        Some(line) => error.hint(format!("line {} has a non-breaking space; use a plain space", line + 1)),
-        None => error.hint(
-            "keys are flag names: `data-root: /srv/skep` in a .yaml file, `data-root = \"/srv/skep\"` in TOML",
-        ),
+    parsed.map_err(|error| {
+        let hint = hint(&text, &error.message);
+        error.hint(hint)
     })
+}
+
+/// The likely fix for a parser's error in `text`.
+fn hint(text: &str, error: &str) -> String {
+    if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
+        return format!("line {} has a non-breaking space; use a plain space", line + 1);
+    }
+    let unknown = error.split_once("unknown field `").and_then(|(_, rest)| rest.split_once('`'));
+    match unknown.map(|(key, known)| (key.replace('_', "-").to_lowercase(), known)) {
+        Some((key, known)) if known.contains(&format!("`{key}`")) => {
+            format!("did you mean `{key}`?")
+        }
+        Some(_) => "keys are the names of the flags in `skep daemon --help`".to_owned(),
+        None if error.contains("expected a sequence") => {
+            "a repeatable flag takes a list: put its values in square brackets".to_owned()
+        }
+        None => "write `data-root: /srv/skep` in a .yaml file; TOML needs quotes around text and \
+                 addresses: `data-root = \"/srv/skep\"`"
+            .to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -57,6 +75,9 @@ mod tests {
     fn errors_name_their_cause() {
         for (text, cause) in [
             ("data_root: /x", "unknown field `data_root`"),
+            ("data_root: /x", "did you mean `data-root`?"),
+            ("colour: red", "`skep daemon --help`"),
+            ("host: unix:///x", "takes a list"),
             ("group: a\ngroup: b", "duplicate"),
             ("host:\n\u{a0} - x", "line 2 has a non-breaking space"),
         ] {
@@ -70,6 +91,18 @@ mod tests {
         for line in ["join_token = 'SWMTKN-1-x'", "join-token = SWMTKN-1-x"] {
             let error = settings("a.toml", format!("\n{line}").as_bytes()).unwrap_err().message;
             assert!(error.contains("line 2") && !error.contains("SWMTKN"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_toml_error_suggests_its_fix() {
+        for (text, fix) in [
+            ("join = 192.0.2.1:2377", "needs quotes"),
+            ("host = 'unix:///x'", "takes a list"),
+            ("join_token = 'x'", "did you mean `join-token`?"),
+        ] {
+            let hint = settings("a.toml", text.as_bytes()).unwrap_err().hint.unwrap();
+            assert!(hint.contains(fix), "{text}: {hint}");
         }
     }
 }
