@@ -16,6 +16,11 @@ use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
 use crate::system;
 
+const DISCONNECTED: &str =
+    "WARNING: no manager is reachable; this node keeps trying, and its log has the reason";
+const NO_COMPILER: &str = "WARNING: this manager has no compiler, so tasks start only if another \
+    manager has one; install the full `skep` package here, or demote this node";
+
 impl Swarm {
     /// What the node is and does.
     pub(crate) async fn info(&self, caller: Caller) -> pb::InfoResponse {
@@ -62,8 +67,12 @@ impl Swarm {
         info.warnings.extend(member.expiry_hint().map(|text| format!("WARNING: {text}")));
         info.managers = member.managers();
         info.tasks_running = member.worker().running() as u64;
-        let Some(manager) = member.manager().await else { return info };
+        let Some(manager) = member.manager().await else {
+            info.warnings.extend((!member.worker().is_managed()).then(|| DISCONNECTED.into()));
+            return info;
+        };
         info.manager = true;
+        info.warnings.extend(cfg!(not(feature = "compiler")).then(|| NO_COMPILER.into()));
         info.warnings.extend(manager.disk_warning().map(|text| format!("WARNING: {text}")));
         info.listening.push(format!("tcp://{} (the swarm's nodes)", place.listen_addr));
         let view = match manager.rights_of(caller) {

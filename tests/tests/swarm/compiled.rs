@@ -42,6 +42,8 @@ fn managers_compile_for_a_worker_that_can_not() -> Result<()> {
     swarm.add_with("m9", alone)?;
     let address = swarm["m9"].address().to_string();
     swarm["m9"].skep(&["swarm", "init", "--advertise-addr", &address])?.ok()?;
+    let info = swarm["m9"].skep(&["info"])?;
+    ensure!(info.stderr.contains("this manager has no compiler"), "{info:?}");
     swarm["m9"].load("hello-http", "web:1")?;
     swarm["m9"].skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
     let says_why = |tasks: &Vec<Task>| {
