@@ -94,6 +94,12 @@ pub(crate) fn build(edition: Edition, arch: Arch) -> Result<PathBuf> {
         }
     };
     build.args(["--bin", "skep", "--profile", profile, "--target", arch.triple]);
+    if (edition, arch) == (Edition::Full, AARCH64) {
+        // Position-independent code can fill the GOT beyond the 32 KiB that glibc's libm reaches.
+        // A static binary for this target has a fixed address either way.
+        let flags = format!("target.{}.rustflags=['-Crelocation-model=static']", arch.triple);
+        build.args(["--config", &flags]);
+    }
     build.arg("--");
     if arch == ARMV7 {
         build.args(lld_arguments()?);
