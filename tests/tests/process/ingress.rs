@@ -156,16 +156,17 @@ fn connections_that_come_and_go_by_the_thousand_cost_nobody_anything() -> Result
     let clients = load(other)?;
     come_and_go([web, db], count)?;
     clients.end()?;
+    // The last connections may still wait in the listener's backlog.
+    for name in ["web", "db"] {
+        let line =
+            format!("skep_ingress_connections_total{{service=\"{name}\"}} {}", (count + 200) / 2);
+        let metrics = || Ok(http::get_unix(&daemon.socket(), "/metrics")?.body);
+        wait_for(&line, metrics, |metrics| metrics.lines().any(|seen| seen == line))?;
+    }
     let given_back = |now: &Held| {
         now.files <= before.files + 8 && now.memory_kb <= before.memory_kb + GROWTH_MAX_KB
     };
     wait_for(&format!("files and memory as before, {before:?}"), || Held::by(&daemon), given_back)?;
-    let metrics = http::get_unix(&daemon.socket(), "/metrics")?.body;
-    for name in ["web", "db"] {
-        let line =
-            format!("skep_ingress_connections_total{{service=\"{name}\"}} {}", (count + 200) / 2);
-        ensure!(metrics.lines().any(|seen| seen == line), "no `{line}` in {metrics}");
-    }
     ensure!(http::get(web, "/")?.status == 200, "web answers");
     ensure!(!ask_line(db)?.is_empty(), "db answers");
     Ok(())
