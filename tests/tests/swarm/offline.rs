@@ -104,8 +104,6 @@ fn answers_for_itself(swarm: &Swarm) -> Result<()> {
     for command in [&["image", "ls"][..], &["volume", "ls"], &["info"], &["system", "df"]] {
         worker.skep(command)?.ok()?;
     }
-    let warns = |text: &String| text.contains("no manager is reachable");
-    wait_for("a warning about the managers", || Ok(worker.skep(&["info"])?.stderr), warns)?;
     let used = worker.skep(&["image", "ls", "-q"])?.ok()?;
     for image in used.lines() {
         let refused = worker.skep(&["image", "rm", image])?;
@@ -116,6 +114,8 @@ fn answers_for_itself(swarm: &Swarm) -> Result<()> {
         let said = refused.stderr.contains("This node is not a swarm manager. Worker nodes");
         ensure!(refused.code == 1 && said, "{refused:?}");
     }
+    let warns = |text: &String| text.contains("no manager is reachable");
+    wait_for("a warning about the managers", || Ok(worker.skep(&["info"])?.stderr), warns)?;
     Ok(())
 }
 
