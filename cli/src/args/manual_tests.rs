@@ -32,7 +32,7 @@ fn commands(line: &str) -> Vec<Vec<String>> {
     let words = shlex::split(&line.replace("; ", " ; ")).expect("the line's quotes are closed");
     let is_prefix = |word: &&String| word.contains('=') || ["sudo", "until"].contains(&&***word);
     words
-        .split(|word| ["|", ";", "&&", "&", ">", "<"].contains(&word.as_str()))
+        .split(|word| ["|", ";", "&&", "&", ">", ">>", "<"].contains(&word.as_str()))
         .map(|command| command.iter().skip_while(is_prefix).cloned().collect::<Vec<_>>())
         .filter(|command| command.first().is_some_and(|binary| binary == "skep"))
         .collect()
