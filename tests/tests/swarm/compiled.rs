@@ -30,6 +30,8 @@ fn managers_compile_for_a_worker_that_can_not() -> Result<()> {
 
     // What it was given it keeps: it starts again where no manager is in reach.
     let (ran, kept) = (SystemTime::now(), swarm["w1"].data().join("worker/kept/assignments"));
+    // The cache may be up to date already, so a change makes the worker write it again.
+    swarm["m1"].skep(&["service", "scale", "-d", "web=2"])?.ok()?;
     wait_for("it to be kept", || Ok(kept.metadata()?.modified()?), |written| *written > ran)?;
     swarm.network().part(&["w1"], &["m1", "m2"])?;
     swarm["w1"].kill()?;
