@@ -128,7 +128,8 @@ fn settings_come_from_a_file_too() -> Result<()> {
     assert!(daemon.skep(&["info"])?.ok()?.contains("Name: from-the-file"));
     fs::write(&file, "node_name = \"x\"\n")?;
     let refused = daemon.start_refused()?.refused()?;
-    assert!(refused.contains("node_name") && refused.contains("hint: keys are"), "{refused}");
+    assert!(refused.contains("node_name"), "{refused}");
+    assert!(refused.contains("hint: did you mean `node-name`?"), "{refused}");
     Ok(())
 }
 
