@@ -44,7 +44,7 @@ pub(crate) async fn run(client: &Client, verb: args::Network) -> CliResult<()> {
 
 fn spec(args: NetworkCreate) -> CliResult<NetworkSpec> {
     if args.scope.as_ref().is_some_and(|scope| scope != "swarm") {
-        return Err(CliError::new("only swarm scope is supported").hint("leave --scope out"));
+        return Err(CliError::new("only swarm scope is supported").hint("omit --scope"));
     }
     if !args.aux_addresses.is_empty() {
         return Err(CliError::new("--aux-address is not supported")

@@ -97,7 +97,7 @@ pub(crate) fn parse_env_file(
         }
         if name.trim_end_matches([' ', '\t']).is_empty() || name.contains([' ', '\t']) {
             return Err(wrong(index, format!("variable '{name}' contains whitespaces"))
-                .hint("write NAME=value, without blanks before the `=`"));
+                .hint("write NAME=value, without spaces before the `=`"));
         }
         if let Some(value) = value.or(deployer.get(name).map(String::as_str)) {
             size.add(value.len()).map_err(|why| wrong(index, why))?;

@@ -265,7 +265,7 @@ fn minor(version: &str) -> Result<u8, ComposeError> {
     minor.ok_or_else(|| {
         ComposeError::new(format!("unsupported Compose file version: {version}"))
             .at(&["version".to_owned()])
-            .hint(format!("leave `version` out, or state one from 3.0 to 3.{NEWEST}"))
+            .hint(format!("omit `version`, or use one from 3.0 to 3.{NEWEST}"))
     })
 }
 

@@ -106,7 +106,7 @@ fn what_can_not_be_extended_is_refused() {
     for number in 1..60 {
         long.push_str(&format!("  s{number}: {{extends: s{}}}\n", number - 1));
     }
-    assert_eq!(message(&long), "at most 32 services may extend each other in a row");
+    assert_eq!(message(&long), "an `extends` chain may have at most 32 services");
 }
 
 #[test]

@@ -219,7 +219,7 @@ fn secrets_and_configs_take_their_content_from_variables() {
     let text = "environment variable \"B\" required by config \"b\" is not set";
     assert_eq!(error.message, text);
     let both = refusal("configs: {b: {environment: B, content: x}}");
-    assert_eq!(both, "config b: content and environment exclude each other");
+    assert_eq!(both, "config b: content and environment are mutually exclusive");
     assert_eq!(refusal("secrets: {b: {labels: [x]}}"), "secret b: no content given");
 }
 

@@ -500,7 +500,7 @@ mod tests {
         let error = check_imports(&imports, offers).expect_err("keyvalue").to_string();
         assert_eq!(
             error,
-            "imports `wasi:keyvalue/store@0.2.0-draft`, which this host does not offer"
+            "imports `wasi:keyvalue/store@0.2.0-draft`, which this host does not provide"
         );
         assert_eq!(check_imports(&imports, |_| true), Ok(()));
         let many: Vec<String> = (0..10).map(|n| format!("x{n}")).collect();

@@ -124,7 +124,7 @@ pub enum ImageError {
     #[error("the digest prefix `{0}` matches several images")]
     Ambiguous(String),
     /// The store holds as much as its index may.
-    #[error("the store has {0} images or names already, which is the limit")]
+    #[error("the image store has reached its limit of {0} images or names")]
     StoreFull(usize),
     /// The store's own files are not as we left them.
     #[error("the image store's `{}` is damaged: {reason}", path.display())]
@@ -187,7 +187,7 @@ pub enum NotRunnable {
     #[error("exports neither `wasi:cli/run@0.2` nor `wasi:http/incoming-handler@0.2` ({0})")]
     NoEntry(String),
     /// It needs what this host does not have.
-    #[error("imports {0}, which this host does not offer")]
+    #[error("imports {0}, which this host does not provide")]
     Imports(String),
 }
 
@@ -205,7 +205,8 @@ impl NotRunnable {
                 "build the component for the `wasi:cli/command` or `wasi:http/proxy` world"
             }
             Self::Imports(names) if names.contains("@0.3.") => {
-                "build it for WASI 0.2, or have nodes that run 0.3: `cargo build --release --features wasi-0-3`"
+                "build it for WASI 0.2, or build Skep with WASI 0.3 support: \
+                 `cargo build --release --features wasi-0-3`"
             }
             Self::Imports(_) => {
                 "use only WASI 0.2 imports, or compose it with components that provide the others"

@@ -288,7 +288,7 @@ fn foreign(file: &[u8]) -> Error {
 }
 
 fn wrong_key() -> Error {
-    Error::new(ErrorKind::PermissionDenied, "the key does not open this backup").hint(
+    Error::new(ErrorKind::PermissionDenied, "the key cannot decrypt this backup").hint(
         "use the key that `skep swarm backup` printed for this backup, or that was given with \
          --key-file",
     )
@@ -380,7 +380,7 @@ mod tests {
     async fn a_wrong_key_a_damaged_file_and_something_else_are_told_apart() {
         let (key, other) = (BackupKey::fresh().expect("a key"), BackupKey::fresh().expect("a key"));
         let (file, text) = (written(&key), key.reveal());
-        assert_eq!(refused(&file, &other.reveal()).await, "the key does not open this backup");
+        assert_eq!(refused(&file, &other.reveal()).await, "the key cannot decrypt this backup");
         assert_eq!(refused(&file, "SWMKEY-1-x").await, "invalid backup key");
         for other in [&b"photo"[..], b"", &[0xff; 99]] {
             assert_eq!(refused(other, &text).await, "the file is not a swarm backup");

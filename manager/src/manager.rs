@@ -531,12 +531,12 @@ fn start_error(error: DbError) -> Error {
             "this node is already in a swarm; a new one needs an empty data directory"
         }
         DbError::InUse(_) => "another daemon is using this data directory: stop it first",
-        DbError::Foreign(_) => "specify a Skep data directory; this one was not touched",
+        DbError::Foreign(_) => "specify a Skep data directory; this one was not modified",
         DbError::Format { .. } => {
-            "use the version of Skep that wrote it, or a newer one; it was not touched"
+            "use the version of Skep that wrote it, or a newer one; it was not modified"
         }
         DbError::Damaged { .. } | DbError::Content(..) | DbError::Snapshot(_) => {
-            "restore the data directory from a backup; it was not touched"
+            "restore the data directory from a backup; it was not modified"
         }
         DbError::Key(_) | DbError::Sealed(_) => {
             "the data can't be read without its own key: restore `raft.key` beside `raft.redb`"

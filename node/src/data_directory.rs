@@ -69,7 +69,7 @@ impl Folder {
                 ErrorKind::FailedPrecondition,
                 format!("{} holds files that are not Skep's", root.display()),
             )
-            .hint("it was not touched; specify an empty or new directory with --data-root"));
+            .hint("it was not modified; specify an empty or new directory with --data-root"));
         }
         let lock = OpenOptions::new()
             .create(true)
@@ -251,7 +251,7 @@ fn read_marker(root: &Path) -> Result<Option<Marker>> {
                 marker.format
             ),
         )
-        .hint("it was not touched; run the version of Skep that wrote it"));
+        .hint("it was not modified; run the version of Skep that wrote it"));
     }
     Ok(Some(marker))
 }
@@ -261,7 +261,10 @@ fn damaged(root: &Path, why: &dyn std::fmt::Display) -> Error {
         ErrorKind::FailedPrecondition,
         format!("{} is damaged: {why}", root.join(MARKER).display()),
     )
-    .hint("nothing was touched; restore the directory from a copy, or specify a new one with --data-root")
+    .hint(
+        "nothing was changed; restore the directory from a copy, or specify a new one with \
+         --data-root",
+    )
 }
 
 #[cfg(test)]

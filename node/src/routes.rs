@@ -190,7 +190,7 @@ async fn local(request: extract::Request, next: Next) -> Response<Body> {
         Some(Caller::Local) => next.run(request).await,
         _ => {
             let message = "Permission denied: only managers accept tokens";
-            refuse(Error::new(ErrorKind::PermissionDenied, message).hint("ask a manager")).await
+            refuse(Error::new(ErrorKind::PermissionDenied, message).hint("use a manager")).await
         }
     }
 }

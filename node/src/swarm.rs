@@ -471,7 +471,8 @@ impl State {
         }
         let hint = match managers {
             0 | 1 => {
-                "services, configs and secrets of the swarm are lost with it; to keep them, promote another node first"
+                "the swarm's services, configs and secrets would be lost; to keep them, \
+                 promote another node first"
             }
             _ => "demote it first: `skep node demote` on another manager, then leave",
         };

@@ -157,13 +157,13 @@ pub(crate) fn warnings() -> Vec<String> {
     if let Some(maps) = number("/proc/sys/vm/max_map_count").filter(|maps| *maps < MAP_COUNT_WANTED)
     {
         warnings.push(format!(
-            "WARNING: vm.max_map_count is {maps}: this node can hold few tasks; \
+            "WARNING: vm.max_map_count is {maps}: this limits the node's task count; \
              raise it with `sysctl -w vm.max_map_count=262144`"
         ));
     }
     if getrlimit(Resource::Memlock).current.is_some_and(|bytes| bytes < MEMLOCK_WANTED) {
         warnings.push(
-            "WARNING: too little memory may be locked: secrets could be swapped out; raise the \
+            "WARNING: the locked memory limit is low: secrets could be swapped out; raise the \
              limit with `ulimit -l 65536`, or LimitMEMLOCK= in the unit file"
                 .to_owned(),
         );

@@ -25,7 +25,7 @@ export function deploy(show) {
       h("label", null, "Name", h("input", { value: stack, oninput: set("stack"), autocapitalize: "none", spellcheck: "false", placeholder: link.stack ?? "from the compose file" })),
       h("label", { class: "file" }, "Compose file",
         h("textarea", { value: compose, oninput: set("compose"), rows: 14, spellcheck: "false", placeholder: SAMPLE, required: true })),
-      h("label", { class: "choose" }, "Paste it, drop it anywhere on this page with the files that it names, or choose them:",
+      h("label", { class: "choose" }, "Paste a compose file, or drop or choose it together with the files that it references:",
         h("input", { type: "file", multiple: true, onchange: ({ target }) => take(target.files) })),
       others.length > 0 && h("p", { class: "soft" }, `With ${others.join(", ")}`),
       refused && h("p", { class: "why", role: "alert" }, refused),
@@ -39,7 +39,7 @@ function differences({ actions, warnings }) {
   const signs = { Creating: "+", Updating: "~", Removing: "−" };
   const lines = actions.filter((action) => action.verb !== "Updating" || action.changes.length > 0);
   return h("section", { key: "told", class: "differences", "aria-labelledby": "differences" },
-    h("h3", { id: "differences" }, lines.length > 0 ? "This will change" : "Nothing will change"),
+    h("h3", { id: "differences" }, lines.length > 0 ? "Planned changes" : "Nothing will change"),
     h("ul", null, lines.map(({ verb, kind, name, changes }) =>
       h("li", { "data-verb": verb }, h("span", { class: "sign", "aria-label": verb }, signs[verb] ?? "·"),
         ` ${kind} `, h("strong", null, name), changes.length > 0 && h("span", { class: "soft" }, ` ${changes.join(", ")}`)))),

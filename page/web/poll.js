@@ -42,7 +42,7 @@ export function poll(path, changed, intervalMs = 3000) {
 export async function get(path) {
   const response = await fetch(api(path)).catch(() => null);
   const body = await response?.json().catch(() => null);
-  if (!response?.ok) throw new Error(body?.message ?? "the manager does not respond");
+  if (!response?.ok) throw new Error(body?.message ?? "the manager is not responding");
   return body;
 }
 

@@ -37,7 +37,7 @@ async function load(kind, changed) {
   const answer = await fetch(api(`/api/${kind}`)).catch(() => null);
   const got = await answer?.json().catch(() => null);
   if (read.kind !== kind) return;
-  read.trouble = answer?.ok ? null : (got?.message ?? "the manager does not respond");
+  read.trouble = answer?.ok ? null : (got?.message ?? "the manager is not responding");
   if (answer?.ok) read.rows = got.sort(byName);
   changed();
 }

@@ -97,7 +97,7 @@ pub enum NetworkError {
     #[error("address in use")]
     AddressInUse,
     /// The task does not have that address.
-    #[error("the address is not one of the task's")]
+    #[error("the address does not belong to the task")]
     AddressNotBindable,
     /// The task holds as many sockets as it may.
     #[error("too many sockets")]

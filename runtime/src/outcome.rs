@@ -67,7 +67,7 @@ impl fmt::Display for Outcome {
                 spaced(*limit)
             ),
             Self::Stopped => f.write_str("stopped"),
-            Self::Killed => f.write_str("task: killed when its stop grace period had passed"),
+            Self::Killed => f.write_str("task: killed after its stop grace period expired"),
             Self::Failed(reason) => write!(f, "task: {reason}"),
         }
     }

@@ -1,4 +1,4 @@
-# One task on every node, also on those that join later. The variables say which node it is.
+# One task on every node, including nodes that join later. The variables identify the node.
 services:
   agent:
     image: agent:1.0

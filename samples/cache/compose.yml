@@ -1,4 +1,4 @@
-# Three tasks of a cache, replaced one after the other when the release changes.
+# Three cache tasks, replaced one at a time when the release changes.
 services:
   cache:
     image: cache:${CACHE_RELEASE:-1.0}

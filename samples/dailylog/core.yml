@@ -1,4 +1,4 @@
-# A page, its back end and a database. Who can speak to whom is in the second file.
+# A front end, a back end and a database. A second compose file defines their networks.
 services:
   web:
     image: dailylog-web:1.0

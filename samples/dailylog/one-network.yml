@@ -1,4 +1,4 @@
-# All three on one network, which was made beforehand: everybody can speak to everybody.
+# All three services share one existing network, so each can reach the others.
 services:
   web:
     networks:

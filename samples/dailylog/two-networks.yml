@@ -1,5 +1,4 @@
-# The database has a network of its own, which only the back end shares with it. For the page it is
-# not there.
+# The database shares its network only with the back end. The front end cannot reach it.
 services:
   web:
     networks:

@@ -1,5 +1,5 @@
-# What all versions share: six tasks that have numbers, and one on every node that shows them. The
-# page's port is that of its node, not of the whole swarm.
+# Shared by all versions: six API tasks that generate numbers, and a web task on every node that
+# shows them. The web port is published in host mode, not through the ingress network.
 services:
   numbers-api:
     environment:

@@ -1,5 +1,4 @@
-# The same release, but somebody looks after it: a task without numbers is unhealthy, and a new one
-# takes its place.
+# The same release with a health check: a task with no numbers left is unhealthy and is replaced.
 services:
   numbers-api:
     image: numbers-api:1.0

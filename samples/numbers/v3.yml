@@ -1,5 +1,5 @@
-# Release 2.0 does not get stuck. It comes in two steps of three tasks, and goes again if any of them
-# fails.
+# Release 2.0 fixes the bug. The update runs in two batches of three tasks, and rolls back if a
+# task fails.
 services:
   numbers-api:
     image: numbers-api:2.0

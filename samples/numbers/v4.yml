@@ -1,4 +1,4 @@
-# The way back is to be faster than the way there: all six at once. This replaces no task.
+# Makes rollbacks faster than updates: all six tasks at once. This change replaces no tasks.
 services:
   numbers-api:
     image: numbers-api:2.0

@@ -1,5 +1,5 @@
-# Numbers up to 100, if it were not for a slip: that is the letter O. The new tasks have no number, so
-# they never get healthy, and the swarm goes back to v4 by itself.
+# A deliberate typo: "1O0" contains the letter O. The new tasks never become healthy, so the swarm
+# rolls back to v4 automatically.
 services:
   numbers-api:
     image: numbers-api:2.0

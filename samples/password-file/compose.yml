@@ -1,4 +1,4 @@
-# One secret, mounted as two files: for programs that want a file for each password.
+# One secret mounted as two files, for applications that expect one file per password.
 services:
   login:
     image: password-file:1.0

@@ -1,4 +1,4 @@
-# A registry to pull from. Its images are a config too: an archive that `skep image save` wrote.
+# A read-only registry. Its images come from a config: an archive written by `skep image save`.
 services:
   registry:
     image: registry:1.0

@@ -1,5 +1,5 @@
-# A config made outside the stack tells the web to use the new database service. How to reach it is
-# still missing: the web answers 503 and names the setting.
+# An external config tells the web service to use the new database service. The connection string
+# is still missing, so the web service responds with 503 and names the setting.
 services:
   web:
     image: todo-web:1.0

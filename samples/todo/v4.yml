@@ -1,5 +1,5 @@
-# A secret with the connection string heals it. The database's volume has no name: it goes with
-# the task.
+# A secret with the connection string fixes the error. The database's volume is anonymous, so it is
+# removed with the task.
 services:
   web:
     image: todo-web:1.0

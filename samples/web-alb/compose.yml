@@ -1,4 +1,4 @@
-# Three tasks behind one port. Each names itself on its page.
+# Three tasks behind one port. Each page shows the name of the task that served it.
 services:
   web:
     image: web-alb:1.0

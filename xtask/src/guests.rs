@@ -28,7 +28,7 @@ pub(crate) fn build() -> Result<BTreeMap<String, PathBuf>> {
             let path = out.join(format!("{name}.wasm"));
             copy_if_changed(&built, &path)?;
             if guests.insert(name.clone(), path).is_some() {
-                bail!("two guests are called `{name}`");
+                bail!("two guests are named `{name}`");
             }
         }
     }
@@ -65,7 +65,7 @@ fn build_workspace(
         }
     }
     if !child.wait()?.success() {
-        bail!("the guests of {workspace}/ do not build");
+        bail!("the guests in {workspace}/ failed to build");
     }
     Ok(built)
 }

@@ -54,7 +54,7 @@ macro_rules! quotas {
 
 // Variant, name, unit, lowest limit, default limit, description.
 quotas! {
-    Tasks "tasks" Count, 0, 10, "Tasks at one time";
+    Tasks "tasks" Count, 0, 10, "Concurrent tasks";
     Memory "memory" Size, 1 << 20, 256 << 20, "Memory in use on each node";
     Cpus "cpus" Cpus, 10_000_000, 500_000_000, "CPUs in use on each node";
     ReservedMemory "reserved-memory" Size, 0, 32 << 20, "Memory that tasks reserve";
@@ -76,7 +76,7 @@ quotas! {
     LogRate "log-rate" Size, 1, 64 << 10, "Log output per second on each node";
     CompileTime "compile-time" Seconds, 1, 600, "Compile time per hour on each node";
     ApiRate "api-rate" Count, 1, 50, "API requests per second on each manager";
-    ApiStreams "api-streams" Count, 1, 64, "API requests open at one time on each manager";
+    ApiStreams "api-streams" Count, 1, 64, "Concurrent API requests on each manager";
 }
 
 impl Quota {

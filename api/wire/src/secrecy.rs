@@ -89,7 +89,7 @@ impl SecretOpener {
                     .ok()
                     .map(|text| text.len())
             });
-            let length = length.ok_or_else(|| unusable("Content.data", "does not open"))?;
+            let length = length.ok_or_else(|| unusable("Content.data", "cannot be decrypted"))?;
             content.data.truncate(length);
         }
         Ok(())
@@ -180,7 +180,7 @@ mod tests {
         sealer.seal(&mut lost).expect("seals");
         sealer.seal(&mut next).expect("seals");
         let error = opener.open(&mut next).expect_err("one is missing").to_string();
-        assert_eq!(error, "Content.data: does not open");
+        assert_eq!(error, "Content.data: cannot be decrypted");
         assert!(SecretSealer::new(b"short").is_err());
     }
 

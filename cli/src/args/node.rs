@@ -31,7 +31,7 @@ pub(crate) enum Node {
     Promote(Names),
     /// Demote managers to workers
     Demote(Names),
-    /// Let nodes whose certificates have expired return, with their identity
+    /// Let nodes with expired certificates rejoin, keeping their identity
     Readmit {
         /// How long the nodes have to connect, such as 12h or 7d; 0 withdraws the approval
         #[arg(long, value_name = "DURATION", default_value = "24h")]

@@ -63,7 +63,7 @@ pub(crate) struct Place {
     #[arg(long, value_name = "IP|IF[:PORT]")]
     pub(crate) listen_addr: Option<String>,
     /// Node availability: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active")]
+    #[arg(long, value_name = "AVAILABILITY", default_value = "active")]
     pub(crate) availability: String,
     /// Accepted for Docker compatibility; has no effect
     #[arg(long, value_name = "IP|IF", hide = true)]
@@ -144,10 +144,10 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "N")]
     pub(crate) snapshot_interval: Option<u64>,
     /// Orchestration behaviour: skep, or swarm to match Docker Swarm (default skep)
-    #[arg(long, value_name = "WHOSE")]
+    #[arg(long, value_name = "MODE")]
     pub(crate) compat: Option<String>,
     /// Egress policy for services that list no destinations: allow or deny (default allow)
-    #[arg(long, value_name = "WORD")]
+    #[arg(long, value_name = "POLICY")]
     pub(crate) default_egress: Option<String>,
     /// Accepted for Docker compatibility; has no effect
     #[arg(long, value_name = "N", hide = true)]

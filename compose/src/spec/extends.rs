@@ -59,7 +59,7 @@ impl Loader<'_> {
         }
         chain.push(link);
         if chain.len() > CHAIN_MAX {
-            let why = format!("at most {CHAIN_MAX} services may extend each other in a row");
+            let why = format!("an `extends` chain may have at most {CHAIN_MAX} services");
             return Err(self.in_file(ComposeError::new(why).at(&here), file));
         }
         let base = match base_file {

@@ -242,7 +242,7 @@ fn object(
         }
         [] | [_] => Ok(()),
         _ => Err(ComposeError::new(format!(
-            "{kind} {name}: {} exclude each other",
+            "{kind} {name}: {} are mutually exclusive",
             sources.join(" and ")
         ))
         .at(at)),

@@ -19,7 +19,7 @@ pub(crate) enum TemplateError {
     #[error("required variable {name} is missing a value: {message}")]
     Required { name: String, message: String },
     /// It would become longer than [`RESULT_BYTES_MAX`].
-    #[error("the text would be longer than {RESULT_BYTES_MAX} bytes with its variables filled in")]
+    #[error("the text would exceed {RESULT_BYTES_MAX} bytes after interpolation")]
     TooLong,
     /// It exceeds [`NESTED_MAX`] or [`UNMATCHED_MAX`].
     #[error(

@@ -43,7 +43,7 @@ impl Init {
             more => {
                 let count = more.len();
                 let message =
-                    format!("a swarm has one address pool, got {count}: name a larger one");
+                    format!("a swarm has one address pool, got {count}: use one larger pool");
                 return Err(Failure::invalid(message));
             }
         }
@@ -380,7 +380,7 @@ mod tests {
             (json!({ "SubnetSize": 300 }), "SubnetSize must be at most 29, got 300"),
             (
                 json!({ "DefaultAddrPool": ["10.20.0.0/16", "10.30.0.0/16"] }),
-                "a swarm has one address pool, got 2: name a larger one",
+                "a swarm has one address pool, got 2: use one larger pool",
             ),
             (
                 json!({ "Spec": { "CAConfig": { "SigningCACert": "c" } } }),

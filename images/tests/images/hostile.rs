@@ -103,7 +103,7 @@ async fn what_the_config_hides_is_found_in_the_component() {
     for (bytes, reason) in [
         (b"#!/bin/sh\nexit 1".to_vec(), "is not WebAssembly: it does not begin with `\\0asm`"),
         (module, "is neither a component nor a module with a `_start` function"),
-        (foreign.clone(), "imports `wasi:nn/graph@0.2.0`, which this host does not offer"),
+        (foreign.clone(), "imports `wasi:nn/graph@0.2.0`, which this host does not provide"),
         (component("", &[], "a:b/c"), "exports neither"),
     ] {
         let artifact = Artifact::of(&bytes);

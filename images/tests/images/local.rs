@@ -120,11 +120,11 @@ async fn what_cannot_run_is_refused_and_leaves_nothing() {
             module,
             "`web:1` is neither a component nor a module with a `_start` function; build a binary",
         ),
-        ("web:1", foreign, "`web:1` imports `env.f`, which this host does not offer"),
+        ("web:1", foreign, "`web:1` imports `env.f`, which this host does not provide"),
         (
             "web:1",
             component("", &["wasi:cli/stdin@0.2.0", "wasi:nn/graph@0.2.0"], handler),
-            "`web:1` imports `wasi:nn/graph@0.2.0`, which this host does not offer",
+            "`web:1` imports `wasi:nn/graph@0.2.0`, which this host does not provide",
         ),
         ("web:1", component("", &[], "a:b/c@1.0.0"), "exports neither"),
         ("Web:1", command(""), "InvalidArgument: invalid reference format: `Web:1`"),

@@ -77,7 +77,7 @@ impl Ca {
                 (node, self.0.group.board().view())
             }
             Some(Caller::Local | Caller::User(_)) | None => {
-                let message = "Permission denied: unauthorized peer: certificates are for nodes";
+                let message = "Permission denied: unauthorized peer: the caller is not a node";
                 return Err(Error::new(ErrorKind::PermissionDenied, message));
             }
         };

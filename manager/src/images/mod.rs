@@ -114,7 +114,7 @@ impl Blobs {
         if self.store.is_blob_intact(&blob).await {
             return true;
         }
-        tracing::warn!(%image, %blob, "a blob is damaged and is fetched from another manager");
+        tracing::warn!(%image, %blob, "a blob is damaged; fetching it from another manager");
         let view = self.group.board().view();
         let seats = view.nodes().filter_map(|node| node.seat.as_ref());
         for seat in seats.filter(|seat| seat.addr != self.group.member.addr()) {

@@ -51,7 +51,7 @@ impl Transfers {
         request: Request<pb::OpenTransferRequest>,
     ) -> Result<pb::TransferPayload> {
         let Some(Caller::Node(peer)) = request.extensions().get().copied() else {
-            return Err(Error::new(ErrorKind::PermissionDenied, "transfers are for nodes"));
+            return Err(Error::new(ErrorKind::PermissionDenied, "only nodes may transfer"));
         };
         let pending = pb::TransferPayload { pending: true, ..Default::default() };
         let key = (peer.node, request.get_ref().encode_to_vec());

@@ -283,8 +283,8 @@ fn no_quorum_left(left: usize, there: usize) -> Error {
         "can't remove member from the raft: this would result in a loss of quorum",
     )
     .hint(format!(
-        "only {there} of the {left} remaining managers can be reached: bring the others back, \
-         or demote those that are lost first"
+        "only {there} of the {left} remaining managers can be reached: restart the others, \
+         or demote the lost managers first"
     ))
 }
 

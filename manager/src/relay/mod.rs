@@ -212,6 +212,6 @@ impl pb::relay_server::Relay for Relay {
 fn caller<T>(request: &Request<T>) -> Result<Id<Node>, Status> {
     match request.extensions().get() {
         Some(Caller::Node(peer)) => Ok(peer.node),
-        _ => Err(Status::permission_denied("Permission denied: the relay is for nodes")),
+        _ => Err(Status::permission_denied("Permission denied: only nodes may use the relay")),
     }
 }

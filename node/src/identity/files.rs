@@ -165,7 +165,7 @@ impl Files {
     fn damaged(&self, name: &str, why: &dyn std::fmt::Display) -> Error {
         let message = format!("{} can't be used: {why}", self.0.join(name).display());
         Error::new(ErrorKind::FailedPrecondition, message).hint(
-            "nothing was touched; restore the directory from a copy, or run `skep swarm leave \
+            "nothing was changed; restore the directory from a copy, or run `skep swarm leave \
              --force` and join again",
         )
     }

@@ -132,7 +132,7 @@ fn unreachable(addr: &str, error: &io::Error) -> Error {
             return distrusted(addr, error);
         }
         io::ErrorKind::ConnectionRefused => (
-            "nothing listens on that port".to_owned(),
+            "nothing is listening on that port".to_owned(),
             format!(
                 "check that the manager is running at the address that `skep swarm join-token` \
                  prints; {open}"

@@ -97,7 +97,7 @@ metrics! {
     INGRESS_CONNECTIONS = Counter "skep_ingress_connections_total" ["service"] "Connections of clients to the service's published ports on this node.";
     INGRESS_REQUESTS = Counter "skep_ingress_requests_total" ["service"] "HTTP requests at published ports.";
     INGRESS_FAILURES = Counter "skep_ingress_failures_total" ["service"] "Connections and requests that timed out or failed before a response.";
-    INGRESS_BYTES = Counter "skep_ingress_bytes_total" ["service" "direction"] "Bytes that came from clients (in) and went to them (out).";
+    INGRESS_BYTES = Counter "skep_ingress_bytes_total" ["service" "direction"] "Bytes received from (in) and sent to (out) clients.";
     INGRESS_TIMES = Histogram "skep_ingress_duration_seconds" ["service"] "Latency until the response headers, or until a task accepted the connection.";
     ROUTE_REQUESTS = Counter "skep_route_requests_total" ["route" "service" "code"] "Requests to a route on this node, by the class of their status, such as 2xx. The first 500 routes with traffic are named.";
     ROUTE_TIMES = Histogram "skep_route_request_duration_seconds" ["route" "service"] "Latency of requests to a route, up to the response headers.";

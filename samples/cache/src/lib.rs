@@ -90,7 +90,7 @@ impl Cache {
             }
             "get" => self.entries.get(name).map(|entry| entry.value.clone()).ok_or("missing"),
             "expire" if self.release >= Release::Two => {
-                let seconds = value.parse().map_err(|_| "bad say: expire NAME SECONDS")?;
+                let seconds = value.parse().map_err(|_| "bad request, use: expire NAME SECONDS")?;
                 let until = now.checked_add(Duration::from_secs(seconds));
                 self.entries.get_mut(name).ok_or("missing")?.until = until;
                 Ok(String::new())
@@ -99,7 +99,7 @@ impl Cache {
                 let task = std::env::var("TASK").unwrap_or_default();
                 Ok(format!("{} {task}", self.release.name()))
             }
-            _ => Err("bad the commands are set, get, version, and expire from 2.0 on"),
+            _ => Err("bad the commands are set, get, version and (since 2.0) expire"),
         }
     }
 

@@ -40,7 +40,7 @@ fn answer(request: &Request) -> Answer {
             Err(why) => Answer::html(503, problem(TITLE, &why, &task())),
         },
         ("POST", "/") if request.origin == Origin::Foreign => {
-            Answer::text(403, "a page of another site may not write here")
+            Answer::text(403, "cross-site requests may not add entries")
         }
         ("POST", "/") => match request.field("text").and_then(|text| write(&text)) {
             Ok(()) => Answer::see("/"),
@@ -52,7 +52,7 @@ fn answer(request: &Request) -> Answer {
             Err(why) => Answer::text(503, &why),
         },
         ("GET", "/reach") => Answer::json(200, &reach().into_iter().collect()),
-        _ => Answer::text(404, "there is nothing here; the log is at /"),
+        _ => Answer::text(404, "not found; the log is at /"),
     }
 }
 
@@ -75,12 +75,12 @@ fn write(text: &str) -> Result<(), String> {
 /// Asks the back end, and reads what follows on `ok`.
 fn ask<T>(command: &str, read: impl FnOnce(&str, &mut Client) -> Option<T>) -> Result<T, String> {
     let at = std::env::var("BACK_END").unwrap_or_else(|_| BACK_END.to_owned());
-    let away = |error| format!("the back end at {at} does not answer: {error}");
+    let away = |error| format!("the back end at {at} did not respond: {error}");
     let mut client = Client::connect(&at, ANSWER_MAX).map_err(away)?;
     let answer = client.ask(command).map_err(away)?;
     match answer.split_once(' ').unwrap_or((&answer, "")) {
-        ("ok", rest) => read(rest, &mut client).ok_or_else(|| format!("{at} speaks strangely")),
-        (_, why) => Err(format!("the back end says: {why}")),
+        ("ok", rest) => read(rest, &mut client).ok_or_else(|| format!("{at} sent a bad response")),
+        (_, why) => Err(format!("the back end reported: {why}")),
     }
 }
 

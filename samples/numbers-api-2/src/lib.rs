@@ -23,7 +23,7 @@ wasip2::http::proxy::export!(Numbers);
 
 fn answer(request: &Request) -> Answer {
     if !matches!(request.path.as_str(), "/number" | "/health") {
-        return Answer::text(404, "there is nothing here; ask for /number");
+        return Answer::text(404, "not found; use /number");
     }
     match max(std::env::var("NUMBERS_MAX").ok()) {
         Ok(max) => {
@@ -37,7 +37,7 @@ fn answer(request: &Request) -> Answer {
 fn max(setting: Option<String>) -> Result<u64, String> {
     let Some(text) = setting else { return Ok(MAX_DEFAULT) };
     let max = text.parse().ok().filter(|max| *max > 0);
-    max.ok_or_else(|| format!("NUMBERS_MAX must be a number from 1 on, got `{text}`"))
+    max.ok_or_else(|| format!("NUMBERS_MAX must be a positive integer, got `{text}`"))
 }
 
 #[cfg(test)]

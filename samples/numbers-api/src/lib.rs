@@ -32,12 +32,12 @@ fn answer(request: &Request) -> Answer {
         "/number" => draw(given, max),
         // What a health check asks: whether there would be a number.
         "/health" => Ok(left(given, max).first().copied()),
-        _ => return Answer::text(404, "there is nothing here; ask for /number"),
+        _ => return Answer::text(404, "not found; use /number"),
     };
     match number {
         Ok(Some(number)) => Answer::json(200, &json!({ "number": number, "task": task() })),
         Ok(None) => Answer::text(503, &format!("{} has no number left", task())),
-        Err(error) => Answer::text(500, &format!("{} can't keep a number: {error}", task())),
+        Err(error) => Answer::text(500, &format!("{} can't store a number: {error}", task())),
     }
 }
 

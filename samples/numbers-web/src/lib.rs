@@ -29,7 +29,7 @@ fn answer(request: &Request) -> Answer {
             Ok(number) => Answer::json(200, &number),
             Err(why) => Answer::text(502, &why),
         },
-        _ => Answer::text(404, "there is nothing here; the number is at /"),
+        _ => Answer::text(404, "not found; the number is at /"),
     }
 }
 
@@ -38,7 +38,7 @@ fn number() -> Result<Value, String> {
     let api = std::env::var("NUMBERS_API").unwrap_or_else(|_| "numbers-api".to_owned());
     match pages::get(&api, "/number")? {
         (200, text) => serde_json::from_str(&text).map_err(|error| format!("{api}: {error}")),
-        (status, why) => Err(format!("{api} answers with {status}: {}", why.trim())),
+        (status, why) => Err(format!("{api} responded with {status}: {}", why.trim())),
     }
 }
 

@@ -15,14 +15,14 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// `GET http://SERVICE/PATH`: the status and the text of the answer.
 pub fn get(service: &str, path: &str) -> Result<(u16, String), String> {
-    let failed = |why: String| format!("{service} does not answer: {why}");
+    let failed = |why: String| format!("{service} did not respond: {why}");
     let code = |error: ErrorCode| failed(error.to_string());
     let request = OutgoingRequest::new(Fields::new());
     let set = request
         .set_scheme(Some(&Scheme::Http))
         .and_then(|()| request.set_authority(Some(service)))
         .and_then(|()| request.set_path_with_query(Some(path)));
-    set.map_err(|()| format!("`http://{service}{path}` is no address"))?;
+    set.map_err(|()| format!("`http://{service}{path}` is not a valid URL"))?;
     let options = RequestOptions::new();
     let nanos = u64::try_from(ANSWER_MAX.as_nanos()).ok();
     // A host that knows no limits has one of its own.

@@ -66,7 +66,7 @@ impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooLong => write!(f, "a request has at most {BODY_BYTES_MAX} bytes"),
-            Self::BrokenOff => write!(f, "the request broke off"),
+            Self::BrokenOff => write!(f, "the request was interrupted"),
         }
     }
 }

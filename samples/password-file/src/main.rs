@@ -29,7 +29,7 @@ fn serve() -> Result<(), String> {
         user: setting("PASSWORD", variable, read)?,
     };
     let server = Server::listen(PORT, logins).map_err(|error| format!("port {PORT}: {error}"))?;
-    println!("both passwords are there; listening on port {PORT}");
+    println!("both passwords are set; listening on port {PORT}");
     server.run().map_err(|error| error.to_string())
 }
 
@@ -66,7 +66,7 @@ impl Service for Logins {
         let password = match (command, name) {
             (Some("login"), "root") => &self.root,
             (Some("login"), "user") => &self.user,
-            _ => return Ok("error bad say: login root|user PASSWORD\n".to_owned()),
+            _ => return Ok("error bad request, use: login root|user PASSWORD\n".to_owned()),
         };
         let right = lines::same(said, password);
         Ok(if right { format!("ok {name}\n") } else { "error auth wrong password\n".to_owned() })

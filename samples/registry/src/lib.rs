@@ -68,7 +68,7 @@ fn answer(request: &Request) -> Answer {
     match (name, kind, reference) {
         (Some(name), Some("manifests"), Some(reference)) => manifest(&archives, name, reference),
         (Some(_), Some("blobs"), Some(digest)) => blob(&archives, digest),
-        _ => refuse(404, "NAME_UNKNOWN", "ask for /v2/NAME/manifests/TAG"),
+        _ => refuse(404, "NAME_UNKNOWN", "use /v2/NAME/manifests/TAG"),
     }
 }
 

@@ -105,16 +105,16 @@ impl Database {
         match Refusal::from_word(word) {
             Some(Refusal::Missing) => DatabaseError::Missing(why.to_owned()),
             Some(Refusal::Full) => DatabaseError::Full(why.to_owned()),
-            _ => DatabaseError::Away(format!("the database {} says: {why}", self.at)),
+            _ => DatabaseError::Away(format!("the database {} reported: {why}", self.at)),
         }
     }
 
     fn broken(&self, error: &io::Error) -> DatabaseError {
-        DatabaseError::Away(format!("the database {} does not answer: {error}", self.at))
+        DatabaseError::Away(format!("the database {} did not respond: {error}", self.at))
     }
 
     fn nonsense(&self, line: &str) -> DatabaseError {
         let line: String = line.chars().take(80).collect();
-        DatabaseError::Away(format!("the database {} speaks strangely: {line}", self.at))
+        DatabaseError::Away(format!("the database {} sent a bad response: {line}", self.at))
     }
 }

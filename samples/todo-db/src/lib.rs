@@ -80,7 +80,7 @@ fn serve(release: Release) -> Result<(), String> {
     let password = match read_connection(Path::new(SECRETS_FILE)) {
         Ok(connection) => Some(connection.password),
         Err(error) => {
-            eprintln!("no password, so nobody is served: {SECRETS_FILE}: {error}");
+            eprintln!("no password; refusing all clients: {SECRETS_FILE}: {error}");
             None
         }
     };

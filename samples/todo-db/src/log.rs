@@ -63,7 +63,7 @@ impl fmt::Display for LogError {
                 path.display()
             ),
             Self::Damaged(path, line) => {
-                write!(f, "{} is damaged in line {line}; it was not touched", path.display())
+                write!(f, "{} is damaged in line {line}; it was not modified", path.display())
             }
         }
     }
@@ -133,7 +133,7 @@ impl Log {
             // Rewriting saves room; where there is none for it, the log is good as it is.
             match self.rewrite() {
                 Err(LogError::NotWritten(error)) => {
-                    eprintln!("the log stays as long as it is: {error}");
+                    eprintln!("cannot compact the log: {error}");
                     self.rewritten = self.end;
                 }
                 other => other?,
@@ -152,7 +152,7 @@ impl Log {
         self.file
             .set_len(self.end)
             .and_then(|()| self.file.sync_all())
-            .map_err(|error| LogError::Failed("cutting the log", error))
+            .map_err(|error| LogError::Failed("truncating the log", error))
     }
 
     fn rewrite(&mut self) -> Result<(), LogError> {

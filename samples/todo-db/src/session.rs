@@ -50,7 +50,7 @@ impl Database {
             Err(why) => return Ok(refuse(Refusal::Bad, &why)),
         };
         let Some(password) = &self.password else {
-            let why = "the database has no password yet: give it its secret";
+            let why = "the database has no password yet: mount its secret";
             return Ok(refuse(Refusal::NoPassword, why));
         };
         if let Command::Auth(said) = &command {
@@ -61,7 +61,7 @@ impl Database {
             return Ok("ok\n".to_owned());
         }
         if *client == Client::Unknown {
-            return Ok(refuse(Refusal::Auth, "say the password first: auth PASSWORD"));
+            return Ok(refuse(Refusal::Auth, "authenticate first: auth PASSWORD"));
         }
         self.obey(command)
     }

@@ -28,7 +28,7 @@ impl fmt::Display for ListError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Full => {
-                write!(f, "there are {ITEMS_MAX} items, which is the most: delete one first")
+                write!(f, "the list has reached its limit of {ITEMS_MAX} items: delete one first")
             }
             Self::Missing(id) => write!(f, "there is no item {id}"),
         }

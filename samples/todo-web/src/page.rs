@@ -28,7 +28,7 @@ pub(crate) fn list(items: &[Item], place: &Place<'_>) -> String {
     };
     let mut body = format!(
         "<form class=\"add\" method=\"post\" action=\"/add\">\
-         <input name=\"title\" placeholder=\"What is to be done?\" aria-label=\"New item\" \
+         <input name=\"title\" placeholder=\"What needs doing?\" aria-label=\"New item\" \
          maxlength=\"{TITLE_CHARS_MAX}\" autocomplete=\"off\" enterkeyhint=\"done\" required>\
          <button>Add</button></form>"
     );

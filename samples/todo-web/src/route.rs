@@ -12,7 +12,7 @@ const API: &str = "/api/items";
 /// Answers a request.
 pub(crate) fn answer(request: &Request) -> Answer {
     if request.method != "GET" && request.origin == Origin::Foreign {
-        return Answer::text(403, "a page of another site may not change the list");
+        return Answer::text(403, "cross-site requests may not change the list");
     }
     match (request.method.as_str(), request.path.as_str()) {
         ("GET", "/") => show(),
@@ -21,9 +21,9 @@ pub(crate) fn answer(request: &Request) -> Answer {
         ("POST", "/add" | "/tick" | "/delete") => form(request),
         ("PATCH" | "DELETE", path) if path.starts_with(API) => api_result(api_change(request)),
         (_, "/" | API | "/add" | "/tick" | "/delete") => {
-            Answer::text(405, &format!("{} is not for {}", request.path, request.method))
+            Answer::text(405, &format!("{} does not allow {}", request.path, request.method))
         }
-        _ => Answer::text(404, "there is nothing here; the list is at /"),
+        _ => Answer::text(404, "not found; the list is at /"),
     }
 }
 
@@ -103,7 +103,7 @@ fn api_change(request: &Request) -> Result<Answer, Refused> {
     let id: ItemId = id
         .unwrap_or_default()
         .parse()
-        .map_err(|_| Refused { status: 404, why: format!("`{}` names no item", request.path) })?;
+        .map_err(|_| Refused { status: 404, why: format!("no item at `{}`", request.path) })?;
     let change = if request.method == "DELETE" {
         Change::Delete(id)
     } else {

@@ -51,8 +51,8 @@ impl Settings {
             Storage::Folder => Ok(Self::Folder),
             Storage::Database => read_connection(secrets).map(Self::Database).map_err(|error| {
                 format!(
-                    "the setting `connection` is missing: {CONFIG_FILE} says that the items are \
-                     in the database, and {SECRETS_FILE} should say how to reach it, but {error}"
+                    "the setting `connection` is missing: {CONFIG_FILE} selects the database, \
+                     so {SECRETS_FILE} must have its connection string, but {error}"
                 )
             }),
         }

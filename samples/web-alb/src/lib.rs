@@ -20,13 +20,13 @@ fn answer(request: &Request) -> Answer {
         "/" => Answer::html(200, page(&task())),
         // For programs: the name alone.
         "/task" => Answer::text(200, &task()),
-        _ => Answer::text(404, "there is nothing here; the page is at /"),
+        _ => Answer::text(404, "not found; the page is at /"),
     }
 }
 
 fn page(task: &str) -> String {
     let body =
-        format!("<section><h2>{}</h2><p>Reload to meet another one.</p></section>", escape(task));
+        format!("<section><h2>{}</h2><p>Reload to reach another task.</p></section>", escape(task));
     let node = std::env::var("NODE").unwrap_or_else(|_| "a node without a name".to_owned());
     Page { title: "Hello from", body, foot: &[("Runs on", &node)], ..Page::default() }.html()
 }

@@ -113,7 +113,7 @@ fn numbers_get_stuck_heal_are_replaced_and_go_back() -> Result<()> {
     numbers.sample.deploy_detached(&["core.yml", "v4.yml"])?.ok()?;
     let bad = || numbers.sample.deploy(&["core.yml", "v5-bad.yml"]);
     let bad = numbers.while_asked(bad)?;
-    let slip = "NUMBERS_MAX must be a number from 1 on, got `1O0`";
+    let slip = "NUMBERS_MAX must be a positive integer, got `1O0`";
     ensure!(bad.code == 2 && bad.stderr.contains("service rolled back: "), "{bad:?}");
     ensure!(bad.stderr.contains(slip), "it says what was wrong: {bad:?}");
     wait_for(
@@ -255,7 +255,7 @@ fn a_cache_is_there_while_its_release_changes() -> Result<()> {
     assert_eq!(told("set bee Apis mellifera")?, "ok");
     assert_eq!(
         told("expire bee 1")?,
-        "error bad the commands are set, get, version, and expire from 2.0 on"
+        "error bad the commands are set, get, version and (since 2.0) expire"
     );
     ensure!(told("version")?.starts_with("ok cache 1.0 cache_cache."), "it says which task it is");
 

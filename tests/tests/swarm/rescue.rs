@@ -118,7 +118,7 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     }
     let wrong = format!("SKEPBACKUP-1-{}", "A".repeat(43));
     let refused = restore(&swarm, "new", &file, &wrong)?.refused()?;
-    ensure!(refused.contains("the key does not open this backup"), "{refused}");
+    ensure!(refused.contains("the key cannot decrypt this backup"), "{refused}");
     let (whole, cut) = (fs::read(&path)?, folder.path().join("cut"));
     // In the state, and in an image.
     for length in [500, whole.len() - 1] {

@@ -43,11 +43,11 @@ pub(super) enum Refusal {
     NoEgress,
     #[error("loopback, link-local, multicast and metadata addresses are never reachable")]
     Reserved,
-    #[error("the address is on the task's own network, and no task has it")]
+    #[error("the address is on the task's own network, but is not assigned to a task")]
     OwnNetwork,
     #[error(
-        "this node's own machine is closed to tasks; `skep daemon --allow-host-port PORT` opens one \
-         TCP port"
+        "tasks cannot connect to this node's own machine; `skep daemon --allow-host-port PORT` \
+         opens one TCP port"
     )]
     OwnNode,
     #[error("the swarm's own ports are never reachable")]

@@ -68,7 +68,7 @@ impl Binds {
         }
         let allowed: Vec<_> = self.allowed.iter().map(|path| path.display().to_string()).collect();
         Err(refused(&format!("`{source}` is not in a directory that this node allows"))
-            .hint(format!("allowed are: {}", allowed.join(", "))))
+            .hint(format!("allowed directories: {}", allowed.join(", "))))
     }
 }
 

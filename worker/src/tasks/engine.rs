@@ -161,7 +161,7 @@ impl Engine for Sandboxes {
         if self.images.is_intact(&task.grant.image).await {
             return Ok(false);
         }
-        tracing::warn!(image = task.grant.image, "the image is damaged and is fetched again");
+        tracing::warn!(image = task.grant.image, "the image is damaged; fetching it again");
         self.download(task, grant).await.map(|()| true)
     }
 

@@ -94,7 +94,7 @@ impl Patient {
         let addresses = [loopback, self.member.any_addr()];
         let mut pipes =
             addresses.iter().filter_map(|ip| self.member.accept(SocketAddr::new(*ip, port), peer));
-        pipes.next().ok_or_else(|| format!("nothing listens at port {port}"))
+        pipes.next().ok_or_else(|| format!("nothing is listening on port {port}"))
     }
 
     async fn get(&self, path: &str, port: u16) -> Result<(), String> {

@@ -27,7 +27,8 @@ pub(super) fn render(
         file.data = scope.render(&file.data, &templates.context).map_err(failed)?;
         total += bytes(&file.data).len();
         if total > RENDERED_BYTES_MAX {
-            return Err(failed(format!("a task's templates may yield {RENDERED_BYTES_MAX} bytes")));
+            let why = format!("a task's rendered templates exceed {RENDERED_BYTES_MAX} bytes");
+            return Err(failed(why));
         }
     }
     Ok(rendered)

@@ -94,7 +94,7 @@ fn lose_worker(swarm: &mut Swarm, service: &str, loss: Loss) -> Result<Duration>
     }
     swarm["m1"].skep(&["service", "rm", service])?.ok()?;
     swarm.wait_seen("m1", "w1", "ready", Seen::is_worker)?;
-    until(Instant::now(), "the end of the tasks", || {
+    until(Instant::now(), "the tasks to stop", || {
         swarm.tasks("m1", service).is_ok_and(|tasks| tasks.is_empty())
     })?;
     Ok(took)

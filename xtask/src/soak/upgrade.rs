@@ -22,7 +22,7 @@ fn released_binary() -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("SKEP_OLD_BIN").map(PathBuf::from) {
         return binary.canonicalize().with_context(|| binary.display().to_string());
     }
-    println!("building {RELEASED_COMMIT} (some minutes the first time)");
+    println!("building {RELEASED_COMMIT} (several minutes the first time)");
     let source = target_folder()?.join(RELEASED_COMMIT);
     std::fs::create_dir_all(&source)?;
     let (archive, mut git) = (source.with_extension("tar"), Command::new("git"));

@@ -114,8 +114,8 @@ impl ContainerSpec {
             Some(name) => {
                 let shown: String = name.chars().take(64).collect();
                 Err(Failure::invalid(format!(
-                    "CapabilityAdd: a component can't have `{shown}`: it can do what its spec grants, \
-                     which are networks, directories, secrets and configs"
+                    "CapabilityAdd: a component can't have `{shown}`: it can access only what \
+                     its spec grants: networks, directories, secrets and configs"
                 )))
             }
         }

@@ -297,7 +297,7 @@ struct Attachment {
 fn attachments(given: Vec<Attachment>, warnings: &mut Vec<String>) -> Vec<NetworkAttachment> {
     if given.iter().any(|network| !network.driver_opts.is_empty()) {
         warnings
-            .push("DriverOpts of networks have no effect: a network is a set of names".to_owned());
+            .push("DriverOpts of networks have no effect: Skep has no network drivers".to_owned());
     }
     let attachment = |Attachment { target, aliases, .. }| NetworkAttachment { target, aliases };
     given.into_iter().map(attachment).collect()

@@ -28,7 +28,7 @@ pub fn admit_imports(
                 .hint(format!("build it for WASI 0.2, or have an administrator run `{fix}`")))
         };
         match (settings.wasi_0_3, stack) {
-            (Wasi03Policy::Off, None) => return refuse("is switched off", Wasi03Policy::Admins),
+            (Wasi03Policy::Off, None) => return refuse("is disabled", Wasi03Policy::Admins),
             (Wasi03Policy::Off | Wasi03Policy::Admins, Some(_)) => {
                 return refuse("stack-scoped credentials may not deploy", Wasi03Policy::Everyone);
             }

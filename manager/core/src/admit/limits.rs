@@ -79,7 +79,7 @@ fn inserted_bytes(spec: &ServiceSpec) -> usize {
 
 fn check_count(items: &str, count: usize, limit: usize) -> Result<()> {
     if count > limit {
-        return Err(Error::invalid(format!("{count} {items} are too many; the limit is {limit}"))
+        return Err(Error::invalid(format!("too many {items}: {count}; the limit is {limit}"))
             .hint(format!("remove at least {}", count - limit)));
     }
     Ok(())

@@ -134,7 +134,7 @@ fn check_overlap(view: &View, subnet: Subnet) -> Result<()> {
             let name = &network.spec.name;
             let message = format!("subnet {subnet} overlaps with {other} of network {name}");
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
-                .hint("choose another, or leave it out to get one of the swarm's pool"));
+                .hint("choose another subnet, or omit it to use the swarm's address pool"));
         }
     }
     Ok(())

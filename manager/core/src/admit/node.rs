@@ -79,8 +79,8 @@ fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result
     if answering < quorum {
         let message = "can't remove member from the raft: this would result in a loss of quorum";
         return Err(precondition(message).hint(format!(
-            "of the {} managers that would be left, {answering} can be reached and {quorum} must be: \
-             bring the others back, or demote those that are lost first",
+            "only {answering} of the {} remaining managers can be reached, and a quorum needs \
+             {quorum}: restart the others, or demote the lost managers first",
             left.len()
         )));
     }

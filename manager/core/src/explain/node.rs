@@ -62,7 +62,7 @@ fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
     let told = nodes.iter().take(NODES_MAX);
     let mut lines: Vec<_> = told.map(|verdict| line(view, task, verdict)).collect();
     if nodes.len() > NODES_MAX {
-        lines.push(format!("and {} more nodes that fit no better", nodes.len() - NODES_MAX));
+        lines.push(format!("and {} more nodes that are no better suited", nodes.len() - NODES_MAX));
     }
     lines
 }

@@ -125,7 +125,7 @@ fn only_so_many_nodes_are_told_of() {
     assert_eq!(of_first.len(), 11);
     assert_eq!(
         of_first[9..],
-        ["web.1 n10: is paused", "web.1 and 2 more nodes that fit no better"]
+        ["web.1 n10: is paused", "web.1 and 2 more nodes that are no better suited"]
     );
 }
 

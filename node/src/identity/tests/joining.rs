@@ -131,7 +131,7 @@ async fn an_address_that_is_closed_or_wrong_is_named_with_what_to_open() {
     let addr = listener.local_addr().expect("an address").to_string();
     drop(listener);
     let closed = said(&addr).await;
-    assert!(closed.message.ends_with("nothing listens on that port"), "{closed}");
+    assert!(closed.message.ends_with("nothing is listening on that port"), "{closed}");
     assert!(closed.hint.is_some_and(|hint| hint.contains("/tcp on 127.0.0.1")));
 
     // One that speaks something else, one that hangs up, one that says nothing at all.

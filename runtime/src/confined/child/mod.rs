@@ -83,7 +83,7 @@ pub(crate) fn is_child() -> bool {
 pub(crate) fn memory_quota_exceeded(node_limit: Bytes) -> Option<Outcome> {
     let quota = Bytes(CHILD.get()?.memory_quota.load(Ordering::Relaxed));
     let reason =
-        format!("out of memory: the tenant's memory quota of {} is used up", spaced(quota));
+        format!("out of memory: the tenant's memory quota of {} is exhausted", spaced(quota));
     (quota < node_limit).then_some(Outcome::Failed(reason))
 }
 

@@ -64,7 +64,7 @@ async fn compare(
         let slow: Vec<_> = rounds.iter().filter_map(|round| of(round).slow).collect();
         if !slow.is_empty() {
             let slow = median(slow.iter().map(|slow| slow.as_secs_f64() * 1e3));
-            print!("   99 % within {slow:.2} ms");
+            print!("   p99 {slow:.2} ms");
         }
         println!();
     };
