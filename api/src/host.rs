@@ -57,6 +57,19 @@ impl PortConfig {
     }
 }
 
+/// Whether `HOST[:PORT]` is `localhost` or a loopback address. Names are not resolved.
+pub fn is_loopback_host(host: &str) -> bool {
+    if let Ok(address) = host.parse::<std::net::SocketAddr>() {
+        return address.ip().is_loopback();
+    }
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    };
+    let name = name.trim_start_matches('[').trim_end_matches(']');
+    name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,6 +92,26 @@ mod tests {
             let addr = addr.parse().unwrap();
             port.set_host_ip(addr);
             assert_eq!((port.plain_name(), port.host_ip()), ("a@b", kept.then_some(addr)));
+        }
+    }
+
+    #[test]
+    fn only_loopback_names_and_addresses_are_loopback() {
+        for host in ["localhost", "localhost:80", "127.0.0.1", "127.9.9.9:1", "[::1]", "[::1]:443"]
+        {
+            assert!(is_loopback_host(host), "{host}");
+        }
+        for host in [
+            "localhost:junk",
+            "[::1]junk",
+            "localhost.example.com",
+            "127.0.0.1.nip.io",
+            "128.0.0.1",
+            "[::2]",
+            "example.com:5000",
+            "",
+        ] {
+            assert!(!is_loopback_host(host), "{host}");
         }
     }
 }

@@ -24,6 +24,7 @@ mod durations;
 mod egress;
 mod error;
 mod extension;
+mod filter;
 mod grant;
 mod health;
 mod host;
@@ -69,16 +70,19 @@ pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use demand::{Demand, ScaleToZero};
 pub use depends::{Dependency, DependencyCondition};
 pub use descriptors::DescriptorShares;
-pub use duration::{ParseDurationError, format_duration, parse_duration};
+pub use duration::{ParseDurationError, format_duration, human_duration, parse_duration};
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
 pub use error::{Error, ErrorKind, Result};
 pub use extension::{FileTemplates, GrantExtension, NodeExtension, PortAddress};
+pub use filter::has_labels;
 pub use grant::{
     DirGrant, DirSource, FileGrant, FileSource, Grant, Limits, NetworkGrant, SCRATCH_DEFAULT,
 };
 pub use health::{HealthGrant, HealthRequest, Probe};
-pub use host::{EXTRA_HOSTS_LABEL, HOST_GATEWAY, HOST_GATEWAY_NAME, parse_extra_hosts};
+pub use host::{
+    EXTRA_HOSTS_LABEL, HOST_GATEWAY, HOST_GATEWAY_NAME, is_loopback_host, parse_extra_hosts,
+};
 pub use id::{Id, IdGen, IdParseError};
 pub use logging::{LogFiles, LogGrant};
 pub use object::{
@@ -110,7 +114,7 @@ pub use subnet::Subnet;
 pub use swarm_settings::{SwarmSettings, Wasi03Policy};
 pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus};
 pub use tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
-pub use text::{decode_text, excerpt};
+pub use text::{decode_text, edit_distance, excerpt};
 pub use time::{Skew, Time};
 pub use trusted_proxies::TrustedProxies;
 pub use units::{Bytes, NanoCpus, ParseUnitError};

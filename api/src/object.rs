@@ -474,6 +474,11 @@ pub enum UpdateState {
 }
 
 impl UpdateState {
+    /// Whether an update or a rollback is replacing tasks.
+    pub const fn is_in_progress(self) -> bool {
+        matches!(self, Self::Updating | Self::RollbackStarted)
+    }
+
     /// The word in Docker's API.
     pub const fn name(self) -> &'static str {
         match self {

@@ -24,11 +24,7 @@ impl<'a> Reference<'a> {
 
     /// The parts of a text, if the grammar has it. How long a name may be is not a part of that.
     pub fn parse(text: &'a str) -> Option<Self> {
-        let (text, digest) = cut(text, '@');
-        // The colon of a port stands before the last slash, that of a tag behind it.
-        let last = text.rfind('/').map_or(0, |slash| slash + 1);
-        let (end, tag) = cut(&text[last..], ':');
-        let name = &text[..last + end.len()];
+        let ((name, tag), (_, digest)) = (Self::split_tag(text), cut(text, '@'));
         let (host, path) = match name.split_once('/') {
             Some((host, path)) if names_host(host) => (Some(host), path),
             _ => (None, name),
@@ -38,6 +34,15 @@ impl<'a> Reference<'a> {
             && tag.is_none_or(is_tag)
             && digest.is_none_or(is_digest);
         is_good.then_some(Self { host, path, tag, digest })
+    }
+
+    /// The repository and the tag of any text, without a digest: `host:5000/web` and `1.0`.
+    pub fn split_tag(text: &str) -> (&str, Option<&str>) {
+        let (text, _) = cut(text, '@');
+        // A port's colon comes before the last slash, and a tag's after it.
+        let last = text.rfind('/').map_or(0, |slash| slash + 1);
+        let (end, tag) = cut(&text[last..], ':');
+        (&text[..last + end.len()], tag)
     }
 
     /// How many bytes host and path have.
@@ -156,6 +161,18 @@ mod tests {
             &long,
         ] {
             assert_eq!(Reference::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_tag_is_not_a_port_or_a_digest() {
+        for (text, parts) in [
+            ("host:5000/web:1.0", ("host:5000/web", Some("1.0"))),
+            ("host:5000/web", ("host:5000/web", None)),
+            ("web@sha256:ab", ("web", None)),
+            ("web:1@sha256:ab", ("web", Some("1"))),
+        ] {
+            assert_eq!(Reference::split_tag(text), parts);
         }
     }
 }

@@ -30,6 +30,30 @@ impl Time {
         Self(secs * 1_000_000_000)
     }
 
+    /// Parses RFC 3339 with any offset. Moments outside the years 1970 to 2554 saturate.
+    pub fn parse_rfc3339(text: &str) -> Option<Self> {
+        let nanos = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
+        Some(Self(u64::try_from(nanos.max(0)).unwrap_or(u64::MAX)))
+    }
+
+    /// Parses seconds since 1970 with an optional fraction, such as `1700000000.5`. Saturates.
+    pub fn parse_unix(text: &str) -> Option<Self> {
+        let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+        if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let nanos = format!("{fraction:0<9}")[..9].parse().ok()?;
+        Some(Self::ZERO.after(Duration::new(seconds.parse().ok()?, nanos)))
+    }
+
+    /// RFC 3339 with all nine digits of a second, so that log lines stay aligned, as in Docker.
+    pub fn fixed_width(self) -> String {
+        let text = self.to_string();
+        let text = text.trim_end_matches('Z');
+        let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+        format!("{seconds}.{fraction:0<9}Z")
+    }
+
     /// Nanoseconds since 1970.
     pub const fn as_nanos(self) -> u64 {
         self.0
@@ -117,5 +141,40 @@ mod tests {
         let end = Time::from_nanos(u64::MAX);
         assert_eq!(end.after(Duration::from_secs(1)), end);
         assert_eq!(Time::ZERO.since(end), Duration::ZERO);
+    }
+
+    #[test]
+    fn timestamps_have_one_width() {
+        assert_eq!(Time::from_secs(1).fixed_width(), "1970-01-01T00:00:01.000000000Z");
+        assert_eq!(Time::from_nanos(1_500_000_000).fixed_width(), "1970-01-01T00:00:01.500000000Z");
+    }
+
+    #[test]
+    fn times_are_parsed_strictly_and_saturate() {
+        let (hour, end) = (Some(Time::from_secs(3600)), Some(Time::from_nanos(u64::MAX)));
+        for (text, time) in [
+            ("1970-01-01T01:00:00Z", hour),
+            ("1970-01-01T03:00:00+02:00", hour),
+            ("1969-01-01T00:00:00Z", Some(Time::ZERO)),
+            ("9999-01-01T00:00:00Z", end),
+            ("2026-13-45T99:00:00Z", None),
+            ("yesterday", None),
+        ] {
+            assert_eq!(Time::parse_rfc3339(text), time, "{text}");
+        }
+        for (text, time) in [
+            ("3600", hour),
+            ("0.0000000059", Some(Time::from_nanos(5))),
+            ("1700000000000", end),
+            ("1.+5", None),
+            ("1.é", None),
+            ("", None),
+        ] {
+            assert_eq!(Time::parse_unix(text), time, "{text}");
+        }
+        for nanos in [0, 5, 951_782_400_000_000_000, 1_795_226_468_391_514_516] {
+            let time = Time::from_nanos(nanos);
+            assert_eq!(Time::parse_rfc3339(&time.to_string()), Some(time));
+        }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Cursor, IsTerminal, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
@@ -14,6 +13,7 @@ use tonic::Streaming;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::output_file::OutputFile;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks read ahead of a slow connection.
@@ -90,17 +90,10 @@ pub(crate) async fn import_directory(
     .await
 }
 
-/// Replaces `file` only when the archive is complete. Pipes, devices and links are written through.
 fn save(archive: &mut dyn Read, file: &Path) -> io::Result<()> {
-    if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-        return io::copy(archive, &mut File::create(file)?).map(drop);
-    }
-    let partial = file.with_added_extension(format!("part.{}", std::process::id()));
-    let mut output = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
-    io::copy(archive, &mut output)
-        .and_then(|_| output.sync_all())
-        .and_then(|()| std::fs::rename(&partial, file))
-        .inspect_err(|_| drop(std::fs::remove_file(&partial)))
+    let mut output = OutputFile::create(file)?;
+    io::copy(archive, &mut output)?;
+    output.finish()
 }
 
 async fn download(

@@ -48,7 +48,7 @@ async fn audit(client: &Client, time: RangeInclusive<u64>, format: Option<&str>)
         if !time.contains(&at_ns) {
             continue;
         }
-        let at = logs::fixed_width(Time::from_nanos(at_ns));
+        let at = Time::from_nanos(at_ns).fixed_width();
         let changes = deed.changes.join(", ");
         let pb::Deed { name, from, call, .. } = deed;
         let value =
@@ -84,7 +84,7 @@ fn print(event: &pb::Event, format: Option<&str>) -> CliResult<()> {
 /// `2026-01-02T03:04:05.000000006Z service update ID (name=web, replicas.new=3)`
 fn plain(event: &pb::Event) -> String {
     let attributes: Vec<_> = event.attributes.iter().map(|(k, v)| format!("{k}={v}")).collect();
-    let time = logs::fixed_width(Time::from_nanos(event.at_ns));
+    let time = Time::from_nanos(event.at_ns).fixed_width();
     let pb::Event { kind, action, id, .. } = event;
     match attributes.as_slice() {
         [] => format!("{time} {kind} {action} {id}"),

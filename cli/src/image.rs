@@ -1,10 +1,10 @@
 //! `skep image`: the store of the node that is asked.
 
-use std::io::{IsTerminal, Seek};
+use std::io::{IsTerminal, Seek, Write};
 use std::path::Path;
 
 use futures_util::{Stream, StreamExt};
-use skep_api::{Bytes, SecretBytes, Time};
+use skep_api::{Bytes, Reference, SecretBytes, Time};
 use skep_images::{FilesSource, pack_files};
 use skep_wire::pb;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -14,6 +14,7 @@ use crate::args::{self, ListArgs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::out::{self, Column, List, row};
+use crate::output_file::OutputFile;
 use crate::{filter, inspect, pretty, registry_auth, system};
 
 /// How much of a component goes into one message of the upload.
@@ -170,27 +171,12 @@ async fn save(client: &Client, output: Option<&Path>, names: Vec<String>) -> Cli
         }
         return Ok(());
     };
-    // Beside its place until it is whole, as Docker's client does.
-    let part = path.with_extension(format!("part.{}", std::process::id()));
-    let written = write(&part, &mut chunks).await;
-    if written.is_err() {
-        // It may not even be there.
-        let _ = std::fs::remove_file(&part);
-    }
-    written?;
-    Ok(std::fs::rename(&part, path)?)
-}
-
-async fn write(path: &Path, chunks: &mut tonic::Streaming<pb::Chunk>) -> CliResult<()> {
-    use tokio::io::AsyncWriteExt;
-    let failed = |error: std::io::Error| {
-        CliError::new(format!("open {}: {}", path.display(), crate::flags::os_text(&error)))
-    };
-    let mut file = tokio::fs::File::create(path).await.map_err(failed)?;
+    let mut file = OutputFile::create(path).map_err(|error| CliError::io("open", path, &error))?;
+    let failed = |error| CliError::io("write", path, &error);
     while let Some(chunk) = chunks.message().await? {
-        file.write_all(&chunk.data).await?;
+        file.write_all(&chunk.data).map_err(failed)?;
     }
-    Ok(file.sync_all().await?)
+    file.finish().map_err(failed)
 }
 
 async fn prune(client: &Client, all: bool, force: bool) -> CliResult<()> {
@@ -249,10 +235,9 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
 
 /// `host:5000/web:1.0` as `host:5000/web` and `1.0`.
 fn split_tag(name: &str) -> (&str, &str) {
-    match name.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => (repository, tag),
-        _ if name.is_empty() => ("<none>", "<none>"),
-        _ => (name, "latest"),
+    match Reference::split_tag(name) {
+        ("", _) => ("<none>", "<none>"),
+        (repository, tag) => (repository, tag.unwrap_or("latest")),
     }
 }
 

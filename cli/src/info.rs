@@ -142,7 +142,7 @@ fn words(ns: u64) -> String {
     if duration.as_secs() == 0 {
         return format_duration(duration);
     }
-    crate::ago::human(duration)
+    skep_api::human_duration(duration)
 }
 
 /// The versions of client and daemon; the client's own if there is no daemon.

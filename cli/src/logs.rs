@@ -1,7 +1,7 @@
 //! `service logs`.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use skep_api::{Task, Time, parse_duration};
 use skep_wire::pb;
@@ -9,7 +9,7 @@ use skep_wire::pb;
 use crate::args::Logs;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
-use crate::{out, pretty};
+use crate::out;
 
 /// Prints what a service or a task wrote, each line with who wrote it.
 pub(crate) async fn run(client: &Client, args: &Logs) -> CliResult<()> {
@@ -65,7 +65,7 @@ pub(crate) fn request(args: &Logs) -> CliResult<pb::LogsRequest> {
 pub(crate) fn print(line: &pb::LogLine, name: Option<&String>, args: &Logs) -> CliResult<()> {
     let mut text = Vec::new();
     if args.timestamps {
-        text.extend_from_slice(fixed_width(Time::from_nanos(line.at_ns)).as_bytes());
+        text.extend_from_slice(Time::from_nanos(line.at_ns).fixed_width().as_bytes());
         text.push(b' ');
     }
     if !args.raw {
@@ -79,14 +79,6 @@ pub(crate) fn print(line: &pb::LogLine, name: Option<&String>, args: &Logs) -> C
         return Ok(std::io::stderr().lock().write_all(&text)?);
     }
     out::raw(&text)
-}
-
-/// With nine digits of a second always, so that lines stay aligned, as Docker prints them.
-pub(crate) fn fixed_width(time: Time) -> String {
-    let text = time.to_string();
-    let text = text.trim_end_matches('Z');
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    format!("{seconds}.{fraction:0<9}Z")
 }
 
 /// What stands before a task's lines, by its id.
@@ -140,22 +132,17 @@ fn tail(text: &str) -> CliResult<Option<u64>> {
 
 /// Nanoseconds since 1970 of a moment, or of so long ago, that a flag names.
 pub(crate) fn moment(text: &str, flag: &str) -> CliResult<u64> {
-    if let Some(time) = pretty::parse_time(text) {
+    if let Some(time) = Time::parse_rfc3339(text) {
         return Ok(time.as_nanos());
     }
     if let Ok(duration) = parse_duration(text) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         return Ok(now.saturating_sub(duration).as_nanos() as u64);
     }
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let nanos = format!("{fraction:0<9}").get(..9).and_then(|digits| digits.parse().ok());
-    match (seconds.parse(), nanos) {
-        (Ok(seconds), Some(nanos)) => {
-            Ok((Duration::from_secs(seconds) + Duration::from_nanos(nanos)).as_nanos() as u64)
-        }
-        _ => Err(CliError::new(format!("invalid value for {flag}: {text}"))
-            .hint("use RFC 3339 in UTC (2026-01-02T15:04:05Z), seconds since 1970, or `10m`")),
-    }
+    Time::parse_unix(text).map(Time::as_nanos).ok_or_else(|| {
+        CliError::new(format!("invalid value for {flag}: {text}"))
+            .hint("use RFC 3339 (2026-01-02T15:04:05Z), seconds since 1970, or `10m`")
+    })
 }
 
 #[cfg(test)]
@@ -169,11 +156,5 @@ mod tests {
         assert_eq!(read("12.25").ok(), Some(12_250_000_000));
         assert!(read("10m").is_ok_and(|ns| ns > 0));
         assert!(read("soon").is_err());
-    }
-
-    #[test]
-    fn timestamps_have_one_width() {
-        assert_eq!(fixed_width(Time::from_secs(1)), "1970-01-01T00:00:01.000000000Z");
-        assert_eq!(fixed_width(Time::from_nanos(1_500_000_000)), "1970-01-01T00:00:01.500000000Z");
     }
 }

@@ -27,6 +27,7 @@ mod new;
 mod node;
 mod objects;
 mod out;
+mod output_file;
 mod pretty;
 mod progress;
 mod registry_auth;

@@ -77,9 +77,14 @@ async fn rotate(
 ) -> CliResult<()> {
     let request = pb::RotateRequest { name, data: content(kind, file)? };
     let rotated = match kind {
-        Kind::Config => client.control().rotate_config(request).await?,
-        Kind::Secret => client.control().rotate_secret(request).await?,
+        Kind::Config => client.control().rotate_config(request).await,
+        Kind::Secret => client.control().rotate_secret(request).await,
     };
+    let rotated = rotated.map_err(|status| match status.code() {
+        tonic::Code::NotFound => CliError::from(status)
+            .hint("if a stack created it, its name starts with the stack's: STACK_NAME"),
+        _ => status.into(),
+    })?;
     let pb::RotateResponse { actions, warnings } = rotated.into_inner();
     for warning in warnings {
         out::note(&warning);

@@ -3,7 +3,7 @@
 mod service;
 
 use serde_json::Value;
-use skep_api::{Bytes, Time};
+use skep_api::Bytes;
 
 use crate::ago::pretty_time;
 use crate::out::text;
@@ -85,26 +85,6 @@ pub(crate) fn secret(value: &Value) -> String {
     page.text
 }
 
-/// Reads the moment that an API answer gives; for display only.
-pub(crate) fn parse_time(rfc3339: &str) -> Option<Time> {
-    let (date, rest) = rfc3339.strip_suffix('Z')?.split_once('T')?;
-    let mut date = date.split('-').map(|part| part.parse::<i64>().ok());
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
-    let (clock, fraction) = rest.split_once('.').unwrap_or((rest, "0"));
-    let mut clock = clock.split(':').map(|part| part.parse::<i64>().ok());
-    let (hour, minute, second) = (clock.next()??, clock.next()??, clock.next()??);
-    // Days since 1970 in the proleptic Gregorian calendar, years counted from March.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * year + year.div_euclid(4) - year.div_euclid(100)
-        + year.div_euclid(400)
-        + (153 * month + 2) / 5
-        + day
-        - 719_469;
-    let seconds = days * 86_400 + hour * 3_600 + minute * 60 + second;
-    let nanos: u64 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
-    Some(Time::from_nanos(u64::try_from(seconds).ok()?.checked_mul(1_000_000_000)? + nanos))
-}
-
 /// Objects that have no form for people beyond their JSON.
 pub(crate) fn json(value: &Value) -> String {
     format!("{}\n", crate::out::indented(value))
@@ -148,56 +128,6 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn times_of_the_api_are_read_back() {
-        for nanos in [0, 1, 951_782_400_000_000_001, 1_795_226_468_391_514_516] {
-            let time = Time::from_nanos(nanos);
-            assert_eq!(parse_time(&time.to_string()), Some(time));
-        }
-        assert_eq!(parse_time("yesterday"), None);
-    }
-
-    #[test]
-    fn a_node_is_shown_as_docker_shows_it() {
-        let value = serde_json::json!({
-            "ID": "sny4lxqiqrljaxp7dje577jaq",
-            "CreatedAt": "2026-11-21T02:01:06.6362954Z",
-            "Spec": {"Labels": {"disk": "ssd"}, "Role": "manager", "Availability": "active"},
-            "Description": {
-                "Hostname": "node1",
-                "Platform": {"Architecture": "x86_64", "OS": "linux"},
-                "Resources": {"NanoCPUs": 2_000_000_000, "MemoryBytes": 25_276_514_304_u64},
-                "Engine": {"EngineVersion": "0.1.0"},
-                "TLSInfo": {
-                    "TrustRoot": "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n",
-                    "CertIssuerSubject": "MBMx",
-                    "CertIssuerPublicKey": "MFkw"
-                }
-            },
-            "Status": {"State": "down", "Message": "heartbeat failure", "Addr": "10.99.0.1"},
-            "ManagerStatus": {"Reachability": "unreachable", "Addr": "10.99.0.1:2377"}
-        });
-        let expected = "ID:\t\t\tsny4lxqiqrljaxp7dje577jaq\nLabels:\n - disk=ssd\n\
-            Hostname:              \tnode1\n\
-            Joined at:             \t2026-11-21 02:01:06.6362954 +0000 utc\nStatus:\n \
-            State:\t\t\tDown\n Message:              \theartbeat failure\n \
-            Availability:         \tActive\n Address:\t\t10.99.0.1\nManager Status:\n \
-            Address:\t\t10.99.0.1:2377\n Raft Status:\t\tUnreachable\n Leader:\t\tNo\nPlatform:\n \
-            Operating System:\tlinux\n Architecture:\t\tx86_64\nResources:\n CPUs:\t\t\t2\n \
-            Memory:\t\t23.54GiB\nEngine Version:\t\t0.1.0\nTLS Info:\n TrustRoot:\n\
-            -----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n\n \
-            Issuer Subject:\tMBMx\n Issuer Public Key:\tMFkw\n";
-        assert_eq!(node(&value), expected);
-        let mut worker = value;
-        worker.as_object_mut().expect("an object").remove("ManagerStatus");
-        worker["Status"] = serde_json::json!({"State": "ready"});
-        worker["Description"]["TLSInfo"] = serde_json::json!({});
-        let text = node(&worker);
-        for title in ["Manager Status:", "Address:", "Message:", "TLS Info:"] {
-            assert!(!text.contains(title), "{title} in {text}");
-        }
-    }
 
     #[test]
     fn a_config_is_shown_as_docker_shows_it() {

@@ -3,28 +3,25 @@
 //! They are kept where Docker's client keeps them, `~/.docker/config.json`, so that who is signed in
 //! for one is signed in for the other.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::PathBuf;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
-use skep_api::SecretBytes;
-use skep_images::{CredentialHelper, ImageError, StoredCredentials};
+use skep_api::{Reference, SecretBytes};
+use skep_images::{CredentialHelper, ImageError, StoredCredentials, default_docker_config};
 
 use crate::error::{CliError, CliResult};
 use crate::out;
+use crate::output_file::OutputFile;
 
 /// Nobody's password is longer.
 const PASSWORD_BYTES_MAX: u64 = 64 << 10;
 
 fn config_file() -> CliResult<PathBuf> {
-    if let Some(dir) = std::env::var_os("DOCKER_CONFIG") {
-        return Ok(PathBuf::from(dir).join("config.json"));
-    }
-    let home = std::env::var_os("HOME")
-        .ok_or_else(|| CliError::new("HOME is not set").hint("set HOME or DOCKER_CONFIG"))?;
-    Ok(PathBuf::from(home).join(".docker/config.json"))
+    default_docker_config()
+        .ok_or_else(|| CliError::new("HOME is not set").hint("set HOME or DOCKER_CONFIG"))
 }
 
 fn read() -> CliResult<Map<String, Value>> {
@@ -40,24 +37,14 @@ fn read() -> CliResult<Map<String, Value>> {
         .map_err(|error| CliError::new(format!("cannot read {}: {error}", path.display())))
 }
 
-/// Writes beside the file and renames, readable by its owner alone.
 fn write(config: &Map<String, Value>) -> CliResult<()> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
     let path = config_file()?;
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
     }
-    let beside = path.with_extension(format!("json.{}", std::process::id()));
-    let mut file = std::fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&beside)?;
+    let mut file = OutputFile::create(&path)?;
     file.write_all(out::indented(&Value::Object(config.clone())).as_bytes())?;
-    file.sync_all()?;
-    Ok(std::fs::rename(beside, path)?)
+    Ok(file.finish()?)
 }
 
 /// Stores a user name, and the password that comes on standard input, for a registry.
@@ -88,7 +75,11 @@ pub(crate) fn logout(registry: &str) -> CliResult<()> {
     let erased = helper(registry)?.map_or(Ok(false), |helper| helper.erase());
     let mut config = read()?;
     let known = config.get_mut("auths").and_then(Value::as_object_mut);
-    let in_file = known.and_then(|auths| auths.remove(registry)).is_some();
+    let in_file = known.is_some_and(|auths| {
+        let before = auths.len();
+        auths.retain(|key, _| key != registry && !StoredCredentials::is_key_of(key, registry));
+        auths.len() < before
+    });
     if in_file {
         write(&config)?;
     }
@@ -112,10 +103,7 @@ fn failed(error: ImageError) -> CliError {
 /// The credentials for an image's registry, as Docker's `X-Registry-Auth` has them; none if the
 /// name has no registry in it or nobody signed in there.
 pub(crate) fn for_image(image: &str) -> CliResult<Option<SecretBytes>> {
-    let Some((host, _)) = image.split_once('/') else { return Ok(None) };
-    if !host.contains(['.', ':']) && host != "localhost" {
-        return Ok(None);
-    }
+    let Some(host) = Reference::parse(image).and_then(|image| image.host) else { return Ok(None) };
     let stored = StoredCredentials::find(&config_file()?, host).map_err(|error| {
         failed(error)
             .hint(format!("sign in again with `skep login -u NAME --password-stdin {host}`"))

@@ -127,9 +127,6 @@ async fn of_all_nodes(
 fn fits(volume: &pb::Volume, wanted: &pb::ListVolumesRequest) -> bool {
     let parts = &wanted.name_parts;
     let named = parts.is_empty() || parts.iter().any(|part| volume.name.contains(part));
-    let labelled = wanted.labels.iter().all(|label| match label.split_once('=') {
-        Some((key, value)) => volume.labels.get(key).is_some_and(|is| is == value),
-        None => volume.labels.contains_key(label),
-    });
+    let labelled = skep_api::has_labels(&volume.labels, &wanted.labels);
     named && labelled
 }

@@ -65,7 +65,7 @@ fn check_type(headers: &HeaderMap) -> Result<(), Failure> {
     if name.eq_ignore_ascii_case("application/json") {
         return Ok(());
     }
-    let shown: String = given.chars().take(64).collect();
+    let shown = skep_api::excerpt(&given);
     Err(Failure::invalid(format!(
         "unsupported Content-Type header ({shown}): must be 'application/json'"
     )))
@@ -148,7 +148,7 @@ pub(crate) fn registry_auth(headers: &HeaderMap) -> Result<Option<Vec<u8>>, Fail
 pub(crate) fn version(params: &crate::filters::Params, kind: &str) -> Result<u64, Failure> {
     let text = params.get("version").map_or("", String::as_str);
     text.parse().map_err(|_| {
-        let shown: String = text.chars().take(64).collect();
+        let shown = skep_api::excerpt(text);
         Failure::invalid(format!(
             "invalid {kind} version '{shown}': strconv.ParseUint: parsing \"{shown}\": invalid syntax"
         ))

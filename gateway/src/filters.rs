@@ -23,17 +23,10 @@ pub(crate) fn moment(params: &Params, key: &str) -> Result<Option<u64>, Failure>
     if text.is_empty() {
         return Ok(None);
     }
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let digits = format!("{fraction:0<9}");
-    let digits = digits.get(..9).filter(|digits| digits.bytes().all(|b| b.is_ascii_digit()));
-    let nanos = digits.and_then(|digits| digits.parse::<u64>().ok());
-    match (seconds.parse::<u64>(), nanos) {
-        (Ok(seconds), Some(nanos)) => {
-            let moment = seconds.saturating_mul(1_000_000_000).saturating_add(nanos);
-            Ok((moment != 0).then_some(moment))
-        }
-        _ => {
-            let shown: String = text.chars().take(64).collect();
+    match skep_api::Time::parse_unix(text) {
+        Some(moment) => Ok(Some(moment.as_nanos()).filter(|nanos| *nanos != 0)),
+        None => {
+            let shown = skep_api::excerpt(text);
             Err(Failure::invalid(format!(
                 "invalid value {shown:?} of `{key}`: it must be seconds since 1970, with or without a \
                  fraction"
@@ -59,7 +52,7 @@ impl Filters {
     pub(crate) fn read(params: &Params, known: &[&str]) -> Result<Self, Failure> {
         let read = Self::read_all(params)?;
         if let Some(key) = read.keys().find(|key| !known.contains(&key.as_str())) {
-            let shown: String = key.chars().take(64).collect();
+            let shown = skep_api::excerpt(key);
             return Err(Failure::invalid(format!("invalid filter '{shown}'")));
         }
         Ok(Self(read))

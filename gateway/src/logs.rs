@@ -157,7 +157,7 @@ impl Form {
     fn frame(self, line: &pb::LogLine) -> Vec<u8> {
         let mut text = Vec::with_capacity(line.text.len() + 1);
         if self.timestamps {
-            text.extend_from_slice(fixed_width(line.at_ns).as_bytes());
+            text.extend_from_slice(Time::from_nanos(line.at_ns).fixed_width().as_bytes());
             text.push(b' ');
         }
         if let Some(details) = self.details {
@@ -185,14 +185,6 @@ fn framed(stream: u8, text: &[u8]) -> Vec<u8> {
     frame.extend_from_slice(&length.to_be_bytes());
     frame.extend_from_slice(text);
     frame
-}
-
-/// RFC 3339 with nine digits of a second always, so that lines stay aligned.
-fn fixed_width(nanos: u64) -> String {
-    let text = Time::from_nanos(nanos).to_string();
-    let text = text.trim_end_matches('Z');
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    format!("{seconds}.{fraction:0<9}Z")
 }
 
 #[cfg(test)]

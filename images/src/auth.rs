@@ -58,6 +58,11 @@ pub struct StoredCredentials {
 }
 
 impl StoredCredentials {
+    /// Whether a key under `auths` in Docker's config file holds the credentials of that registry.
+    pub fn is_key_of(key: &str, registry: &str) -> bool {
+        names(key, registry)
+    }
+
     /// Asks the registry's credential helper, then the file's own entries. Blocks.
     pub fn find(file: &Path, registry: &str) -> Result<Self, ImageError> {
         let config = read_config(file)?;

@@ -4,7 +4,6 @@
 //! without one, it never means `docker.io`.
 
 use std::fmt;
-use std::net::{Ipv4Addr, Ipv6Addr};
 
 use skep_api::{Digest, Reference};
 
@@ -89,16 +88,6 @@ impl fmt::Display for ImageName {
     }
 }
 
-/// Whether a registry's `host[:port]` is this machine.
-pub(crate) fn is_loopback(host: &str) -> bool {
-    if let Some(rest) = host.strip_prefix('[') {
-        let address = rest.split(']').next().unwrap_or_default();
-        return address.parse::<Ipv6Addr>().is_ok_and(|address| address.is_loopback());
-    }
-    let name = host.split(':').next().unwrap_or_default();
-    name == "localhost" || name.parse::<Ipv4Addr>().is_ok_and(|address| address.is_loopback())
-}
-
 /// What is wrong with a name that the grammar does not have.
 fn explain(text: &str) -> String {
     if text.is_empty() {
@@ -174,18 +163,6 @@ mod tests {
         ] {
             let error = ImageName::parse(text).expect_err(text).to_string();
             assert!(error.contains(reason), "{text}: {error}");
-        }
-    }
-
-    #[test]
-    fn only_this_machine_is_loopback() {
-        for host in ["localhost", "localhost:5000", "127.0.0.1", "127.9.9.9:1", "[::1]:5000"] {
-            assert!(is_loopback(host), "{host}");
-        }
-        for host in
-            ["localhost.evil.com", "128.0.0.1", "[::2]", "example.com:5000", "127.0.0.1.nip.io"]
-        {
-            assert!(!is_loopback(host), "{host}");
         }
     }
 

@@ -262,10 +262,7 @@ impl NodeControl for Service {
         volumes.retain(|volume| {
             let named =
                 name_parts.is_empty() || name_parts.iter().any(|part| volume.name.contains(part));
-            let labelled = labels.iter().all(|label| match label.split_once('=') {
-                Some((key, value)) => volume.labels.get(key).is_some_and(|v| v == value),
-                None => volume.labels.contains_key(label),
-            });
+            let labelled = skep_api::has_labels(&volume.labels, &labels);
             named && labelled
         });
         Ok(Response::new(pb::ListVolumesResponse { volumes }))

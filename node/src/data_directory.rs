@@ -4,7 +4,7 @@
 //! else's, or of a version that this one doesn't know, is left as it is.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -156,21 +156,10 @@ impl Folder {
         }
     }
 
-    /// Writes beside the marker, then renames: a crash leaves the old one or the new one.
     fn write(&self, marker: &Marker) -> Result<()> {
-        let beside = self.root.join("skep.json.new");
-        let result = (|| {
-            let mut file = OpenOptions::new()
-                .create(true)
-                .truncate(true)
-                .write(true)
-                .mode(0o600)
-                .open(&beside)?;
-            file.write_all(serde_json::to_string(marker)?.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&beside, self.root.join(MARKER))?;
-            File::open(&self.root)?.sync_all()
-        })();
+        let text = serde_json::to_vec(marker).map_err(io::Error::from);
+        let result =
+            text.and_then(|text| crate::atomic_file::write(&self.root.join(MARKER), &text));
         result.map_err(|error: io::Error| {
             let message = format!("can't write {}: {error}", self.root.join(MARKER).display());
             Error::new(ErrorKind::Unavailable, message)

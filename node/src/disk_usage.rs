@@ -41,10 +41,7 @@ pub(crate) async fn prune_volumes(
     let volumes = swarm.volume_store().await?;
     let mut pruned = pb::PruneVolumesResponse::default();
     for volume in volumes.list() {
-        let labelled = request.labels.iter().all(|label| match label.split_once('=') {
-            Some((key, value)) => volume.labels.get(key).is_some_and(|is| is == value),
-            None => volume.labels.contains_key(label),
-        });
+        let labelled = skep_api::has_labels(&volume.labels, &request.labels);
         let wanted = request.all || volume.anonymous_of.is_some();
         if !wanted || !labelled || !volume.used_by.is_empty() {
             continue;

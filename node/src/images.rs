@@ -43,9 +43,7 @@ pub(crate) fn auth(header: Option<Vec<u8>>) -> Result<Auth> {
 pub(crate) fn matches(image: &ImageInfo, references: &[String]) -> bool {
     let hit = |name: &String, reference: &String| match reference.strip_suffix('*') {
         Some(beginning) => name.starts_with(beginning),
-        None => {
-            name == reference || name.rsplit_once(':').is_some_and(|(bare, _)| bare == reference)
-        }
+        None => name == reference || skep_api::Reference::split_tag(name).0 == reference,
     };
     references.is_empty() || image.tags.iter().any(|name| references.iter().any(|r| hit(name, r)))
 }

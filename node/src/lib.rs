@@ -7,6 +7,7 @@
 
 mod addr;
 mod archives;
+mod atomic_file;
 mod catch_panic;
 mod child_process;
 mod config;
@@ -38,6 +39,7 @@ mod system;
 mod tasks;
 mod tls;
 mod ui;
+mod validate;
 
 pub use child_process::compile_if_asked;
 pub use config::{Listen, NodeConfig, NodeOptions, TlsFiles, default_data_root, default_socket};

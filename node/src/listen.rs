@@ -6,7 +6,7 @@
 //! `Host` that is no loopback name, is refused.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -96,15 +96,7 @@ async fn open_tcp(
     };
     let listener = Listener::bind_host(address).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
-    let acceptor = match &config.tls {
-        Some(files) => Some(Tls::for_clients(files)?),
-        None if config.insecure_loopback && bound.ip().is_loopback() => None,
-        None => {
-            return Err(Error::invalid(format!("tcp://{bound} needs certificates")).hint(
-                "pass --tlscacert, --tlscert and --tlskey, or --insecure-loopback for loopback",
-            ));
-        }
-    };
+    let acceptor = api_tls(config, bound)?;
     let how = if acceptor.is_some() { "certificates or tokens" } else { "plaintext" };
     let guard = if acceptor.is_some() { Guard::Closed } else { Guard::OpenLoopback };
     tokio::spawn(skep_api::abort_on_panic(serve_tcp(
@@ -115,6 +107,16 @@ async fn open_tcp(
         stop.clone(),
     )));
     Ok(format!("tcp://{bound} ({how})"))
+}
+
+/// The TLS of the API at `address`, or `None` where the settings allow plaintext.
+pub(crate) fn api_tls(config: &NodeConfig, address: SocketAddr) -> Result<Option<Tls>> {
+    match &config.tls {
+        Some(files) => Tls::for_clients(files).map(Some),
+        None if config.insecure_loopback && address.ip().is_loopback() => Ok(None),
+        None => Err(Error::invalid(format!("tcp://{address} needs certificates"))
+            .hint("pass --tlscacert, --tlscert and --tlskey, or --insecure-loopback for loopback")),
+    }
 }
 
 /// Opens the address for metrics, and answers with nothing but these there.
@@ -175,7 +177,7 @@ fn create_unix(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     bound
 }
 
-fn group_id(group: &str) -> Result<u32> {
+pub(crate) fn group_id(group: &str) -> Result<u32> {
     if let Ok(number) = group.parse() {
         return Ok(number);
     }
@@ -316,22 +318,10 @@ pub(crate) fn refused(guard: Guard, uri: &Uri, headers: &HeaderMap) -> Option<St
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host =
         host.or_else(|| uri.authority().map(http::uri::Authority::as_str)).unwrap_or_default();
-    if is_loopback(host) {
+    if skep_api::is_loopback_host(host) {
         return None;
     }
     Some(format!("the Host of a request must be a loopback name, got {host:?}"))
-}
-
-fn is_loopback(host: &str) -> bool {
-    if let Ok(address) = host.parse::<SocketAddr>() {
-        return address.ip().is_loopback();
-    }
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.parse::<u16>().is_ok() => name,
-        _ => host,
-    };
-    let name = name.trim_start_matches('[').trim_end_matches(']');
-    name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 #[cfg(test)]

@@ -198,11 +198,8 @@ impl Remotes {
     }
 }
 
-/// Written beside, then renamed: a crash leaves the old list or the new one.
 fn write(file: &Path, managers: &[String]) -> io::Result<()> {
-    let beside = file.with_extension("new");
-    std::fs::write(&beside, serde_json::to_vec(managers).map_err(io::Error::other)?)?;
-    std::fs::rename(beside, file)
+    crate::atomic_file::write(file, &serde_json::to_vec(managers)?)
 }
 
 /// A channel to whichever manager can be reached. Connects when it is first used, and again when a

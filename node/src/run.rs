@@ -16,7 +16,7 @@ use crate::restart::Ending;
 use crate::routes::Routes;
 use crate::swarm::{Machine, Swarm, auto_join, place};
 use crate::ui::Ui;
-use crate::{garbage_collection, host_ports, listen, metrics, system};
+use crate::{garbage_collection, listen, metrics, system};
 
 /// Completes when the process is told to stop, by SIGTERM or SIGINT.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
@@ -37,15 +37,6 @@ pub async fn run(config: NodeConfig, stop: impl Future<Output = ()>) -> Result<E
     run_with(config, NodeOptions::default(), stop).await
 }
 
-impl NodeOptions {
-    /// Checks the settings that can be checked without starting a node.
-    pub fn validate(&self, config: &NodeConfig) -> Result<()> {
-        host_ports::check(config, self)?;
-        Binds::new(&config.allow_binds, &config.data_root)?;
-        auto_join::check(self)
-    }
-}
-
 /// Like [`run`], with further settings.
 pub async fn run_with(
     config: NodeConfig,
@@ -53,7 +44,7 @@ pub async fn run_with(
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
     sockets::inherit();
-    options.validate(&config)?;
+    options.check_consistency(&config)?;
     metrics::panics::install_hook();
     system::set_limits();
     for warning in system::warnings() {
@@ -138,7 +129,10 @@ fn remove_sockets(config: &NodeConfig, ending: Ending) {
     }
 }
 
-fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> Result<ImageStore> {
+pub(crate) fn image_settings(
+    config: &NodeConfig,
+    options: &NodeOptions,
+) -> (ImagesConfig, RegistryOptions) {
     let images = ImagesConfig {
         host_offers: skep_runtime::host_links,
         default_registry: config.default_registry.clone(),
@@ -151,6 +145,11 @@ fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> R
     registries.certificate_dirs = vec!["/etc/skep/certs.d".into(), "/etc/docker/certs.d".into()];
     let of_user = default_docker_config().map(|file| file.with_file_name("certs.d"));
     registries.certificate_dirs.extend(of_user);
+    (images, registries)
+}
+
+fn open_images(config: &NodeConfig, options: &NodeOptions, folder: &Folder) -> Result<ImageStore> {
+    let (images, registries) = image_settings(config, options);
     let store = ImageStore::open_with(&folder.images(), images, &registries)?;
     let disk = rustix::fs::statvfs(folder.images());
     let disk_bytes = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));

@@ -4,9 +4,9 @@
 //! erased. In a file elsewhere, `--seal-key-file`, such as one that a TPM or another machine hands out at
 //! boot, it does.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use skep_api::{Error, ErrorKind, Result};
@@ -26,7 +26,7 @@ pub(crate) fn place(file: Option<&Path>) -> &'static str {
 /// The key in that file, which must be there; without, that of the data folder, which is made.
 pub(crate) fn load(file: Option<&Path>, own: &Path) -> Result<SealKey> {
     let key = match file {
-        Some(file) => read(file).map_err(|error| refused(file, &error).hint(HINT))?,
+        Some(file) => return load_file(file),
         None => match read(own) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 make(own).map_err(|error| refused(own, &error))?
@@ -40,6 +40,11 @@ pub(crate) fn load(file: Option<&Path>, own: &Path) -> Result<SealKey> {
         },
     };
     Ok(SealKey::new(key))
+}
+
+/// The key in `--seal-key-file`.
+pub(crate) fn load_file(file: &Path) -> Result<SealKey> {
+    read(file).map(SealKey::new).map_err(|error| refused(file, &error).hint(HINT))
 }
 
 const HINT: &str = "a sealing key has 32 bytes: `head -c 32 /dev/urandom > FILE; chmod 400 FILE`";
@@ -76,23 +81,14 @@ fn read(path: &Path) -> io::Result<Bytes> {
 fn make(path: &Path) -> io::Result<Bytes> {
     let mut key = Bytes::default();
     getrandom::fill(&mut *key).map_err(io::Error::other)?;
-    let beside = path.with_extension("new");
-    match fs::remove_file(&beside) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
-    file.write_all(&*key)?;
-    file.sync_all()?;
-    fs::rename(&beside, path)?;
-    if let Some(folder) = path.parent() {
-        File::open(folder)?.sync_all()?;
-    }
+    crate::atomic_file::write(path, &*key)?;
     Ok(key)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -70,7 +70,7 @@ pub(crate) async fn get_file(swarm: &Swarm, request: pb::GetFileRequest) -> Resu
 
 pub(crate) fn task_id(text: &str) -> Result<Id<Task>> {
     text.parse().map_err(|_| {
-        let shown: String = text.chars().take(64).collect();
+        let shown = skep_api::excerpt(text);
         Error::invalid(format!("`{shown}` is not a task ID"))
     })
 }

@@ -77,7 +77,8 @@ pub(super) const TABLE: &[ServiceOption] = &[
         kind: Kind::Integer { min: 1, max: Some(ServiceOptions::CONCURRENCY_MAX as u64) },
         example: "8",
         help: "How many requests one HTTP task handles at once. Further requests wait. Without \
-               this option, the limit is 128.",
+               this option, the limit is 128. A task also gets no more than a fair share of its \
+               node's request slots.",
         change: OptionChange::ReplacesTasks,
         store: |options, value| options.max_concurrency = value.parse().unwrap_or_default(),
         ..ROW

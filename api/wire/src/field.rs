@@ -69,14 +69,14 @@ pub(crate) fn id_if_known<T>(id: Id<T>) -> String {
 
 /// An address.
 pub(crate) fn addr(field: &'static str, text: &str) -> Result<IpAddr, WireError> {
-    let shown = || text.chars().take(64).collect::<String>();
+    let shown = || skep_api::excerpt(text);
     text.parse()
         .map_err(|_| WireError::malformed(field, format!("`{}` is not an IP address", shown())))
 }
 
 /// An address with its port.
 pub(crate) fn socket(field: &'static str, text: &str) -> Result<SocketAddr, WireError> {
-    let shown = || text.chars().take(64).collect::<String>();
+    let shown = || skep_api::excerpt(text);
     text.parse().map_err(|_| {
         WireError::malformed(field, format!("`{}` is not an IP address with a port", shown()))
     })

@@ -69,7 +69,7 @@ pub(crate) fn kind(text: &str) -> Result<WorkloadKind, WireError> {
         .into_iter()
         .find(|kind| kind.to_string() == text)
         .ok_or_else(|| {
-            let shown: String = text.chars().take(64).collect();
+            let shown = skep_api::excerpt(text);
             WireError::malformed("Image.kind", format!("`{shown}` is not a kind of workload"))
         })
 }

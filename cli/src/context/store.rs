@@ -37,7 +37,7 @@ impl Store {
         })
     }
 
-    /// Applies `change` under a lock and replaces the file atomically.
+    /// Applies `change` under a lock and saves the file.
     pub(super) fn update(change: impl FnOnce(&mut Self) -> CliResult<()>) -> CliResult<()> {
         let path = path().ok_or_else(|| {
             CliError::new("cannot locate the configuration directory")
@@ -50,11 +50,9 @@ impl Store {
         let mut store = Self::read()?;
         change(&mut store)?;
         let write = || {
-            let partial = path.with_extension("new");
-            let mut file = File::create(&partial)?;
+            let mut file = crate::output_file::OutputFile::create(&path)?;
             file.write_all(&serde_json::to_vec_pretty(&store)?)?;
-            file.sync_all()?;
-            fs::rename(partial, &path)
+            file.finish()
         };
         write().map_err(failed)
     }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skep_api::{Bytes, NanoCpus, format_duration};
 
-use super::{Page, parse_time};
+use super::Page;
 use crate::ago::ago;
 use crate::out::text;
 
@@ -61,7 +61,7 @@ fn update_status(page: &mut Page, status: &Value) {
     for (name, key) in [("Started", "/StartedAt"), ("Completed", "/CompletedAt")] {
         // Docker tells the end of updates, not of rollbacks.
         let told = name == "Started" || text(status, "/State") == "completed";
-        if let Some(at) = parse_time(&text(status, key)).filter(|_| told) {
+        if let Some(at) = skep_api::Time::parse_rfc3339(&text(status, key)).filter(|_| told) {
             page.line(&format!(" {name}:\t{}", ago(at)));
         }
     }

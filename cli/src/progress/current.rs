@@ -50,5 +50,5 @@ pub(super) fn has_converged(service: &Service, task: &Task) -> bool {
 /// Whether an update or a rollback is in progress.
 pub(super) fn is_updating(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
-    matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+    state.is_some_and(UpdateState::is_in_progress)
 }

@@ -35,21 +35,12 @@ fn reference(image: &str) -> Result<(), String> {
         };
     }
     if Reference::parse(&image.to_ascii_lowercase()).is_some() {
-        let name = name_of(image);
+        let name = skep_api::Reference::split_tag(image).0;
         return Err(format!(
             "invalid reference format: repository name ({name}) must be lowercase"
         ));
     }
     Err("invalid reference format".to_owned())
-}
-
-/// The reference without its tag and digest.
-fn name_of(image: &str) -> &str {
-    let name = image.split_once('@').map_or(image, |(name, _)| name);
-    match name.rsplit_once(':') {
-        Some((name, tag)) if !tag.contains('/') => name,
-        _ => name,
-    }
 }
 
 #[cfg(test)]

@@ -131,7 +131,7 @@ fn grace(params: &Params) -> Result<Option<Duration>, Failure> {
             u64::try_from(seconds).map_or(GRACE_MAX, |s| Duration::from_secs(s).min(GRACE_MAX)),
         )),
         Err(_) => {
-            let shown: String = text.chars().take(64).collect();
+            let shown = skep_api::excerpt(text);
             Err(Failure::invalid(format!("invalid value {shown:?} of `t`: it must be seconds")))
         }
     }

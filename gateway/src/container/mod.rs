@@ -192,12 +192,12 @@ impl Wanted {
             ["created", "dead", "exited", "paused", "removing", "restarting", "running"];
         let states = filters.take("status");
         if let Some(bad) = states.iter().find(|state| !STATES.contains(&state.as_str())) {
-            let shown: String = bad.chars().take(64).collect();
+            let shown = skep_api::excerpt(bad);
             return Err(Failure::invalid(format!("invalid filter 'status={shown}'")));
         }
         let exited = filters.take("exited");
         if let Some(bad) = exited.iter().find(|code| code.parse::<i32>().is_err()) {
-            let shown: String = bad.chars().take(64).collect();
+            let shown = skep_api::excerpt(bad);
             return Err(Failure::invalid(format!("invalid filter 'exited={shown}'")));
         }
         let mut tasks = filters.take("is-task");
@@ -235,10 +235,7 @@ impl Wanted {
             && passes(&self.exited, |wanted| has_ended && wanted == code)
             && passes(&self.ancestors, |wanted| is_of(image, wanted))
             && passes(&self.tasks, |is| matches!(is, "true" | "1"))
-            && self.labels.iter().all(|label| match label.split_once('=') {
-                Some((key, value)) => labels.get(key).is_some_and(|is| is == value),
-                None => labels.contains_key(label),
-            })
+            && skep_api::has_labels(&labels, &self.labels)
     }
 }
 

@@ -1,7 +1,6 @@
 //! A task in the JSON that Docker has for containers.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::Serialize;
 use skep_api::{MountKind, PublishMode, ServiceSpec, Task, TaskState, Time};
@@ -12,33 +11,14 @@ use crate::network::Networks;
 
 /// Says of a container what Docker's client shows as its status: `Up 5 minutes`.
 pub(super) fn human(task: &Task, now: Time) -> String {
-    let since = units(now.since(task.status.at));
+    let since = skep_api::human_duration(now.since(task.status.at));
     match phase(task) {
         Phase::Created => "Created".to_owned(),
-        Phase::Running => format!("Up {}", units(now.since(started(task)))),
+        Phase::Running => format!("Up {}", skep_api::human_duration(now.since(started(task)))),
         Phase::Exited => {
             let code = task.status.exit.map_or(0, |exit| exit.code);
             format!("Exited ({code}) {since} ago")
         }
-    }
-}
-
-/// A duration as Docker says it.
-fn units(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
-    match (seconds, minutes, hours) {
-        (0, ..) => "Less than a second".to_owned(),
-        (1, ..) => "1 second".to_owned(),
-        (..60, ..) => format!("{seconds} seconds"),
-        (_, 1, _) => "About a minute".to_owned(),
-        (_, ..60, _) => format!("{minutes} minutes"),
-        (.., 1) => "About an hour".to_owned(),
-        (.., ..48) => format!("{hours} hours"),
-        (.., ..336) => format!("{} days", hours / 24),
-        (.., ..1440) => format!("{} weeks", hours / 24 / 7),
-        (.., ..17520) => format!("{} months", hours / 24 / 30),
-        _ => format!("{} years", hours / 24 / 365),
     }
 }
 

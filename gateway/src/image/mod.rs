@@ -196,12 +196,8 @@ fn digests(image: &ImageInfo) -> Vec<String> {
     names.iter().map(|name| format!("{name}@{}", image.digest)).collect()
 }
 
-/// The name without its tag; a colon before a slash belongs to a registry's port.
 fn repository(name: &str) -> &str {
-    match name.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => repository,
-        _ => name,
-    }
+    skep_api::Reference::split_tag(name).0
 }
 
 #[cfg(test)]

@@ -314,8 +314,7 @@ impl Transfer {
                 ]
                 .concat(),
                 Self::Push { image: name } => {
-                    let tag = name.strip_prefix(repository(name)).unwrap_or_default();
-                    let tag = tag.trim_start_matches(':');
+                    let tag = skep_api::Reference::split_tag(name).1.unwrap_or_default();
                     let (digest, size) = (image.digest, image.size);
                     text(format!("{tag}: digest: {digest} size: {size}"))
                 }

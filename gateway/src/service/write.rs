@@ -44,7 +44,7 @@ pub(crate) async fn update(
         "" | "none" => false,
         "previous" => true,
         other => {
-            let shown: String = other.chars().take(64).collect();
+            let shown = skep_api::excerpt(other);
             return Err(Failure::invalid(format!("unrecognized rollback option {shown}")));
         }
     };
@@ -52,7 +52,7 @@ pub(crate) async fn update(
     match params.get("registryAuthFrom").map_or("", String::as_str) {
         "" | "spec" | "previous-spec" => {}
         other => {
-            let shown: String = other.chars().take(64).collect();
+            let shown = skep_api::excerpt(other);
             return Err(Failure::invalid(format!("unsupported registryAuthFrom value {shown:?}")));
         }
     }

@@ -154,7 +154,7 @@ impl Rotates {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
             "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
             other => {
-                let shown: String = other.chars().take(64).collect();
+                let shown = skep_api::excerpt(other);
                 Err(Failure::invalid(format!("invalid value for {key}: {shown}")))
             }
         };

@@ -14,7 +14,9 @@ use super::mirror::Mirror;
 use super::policy;
 use super::retry::Holds;
 use super::tls::{Trust, read_certificates};
-use crate::name::{ImageName, is_loopback};
+use skep_api::is_loopback_host;
+
+use crate::name::ImageName;
 use crate::{ImageError, ImagesConfig, RegistryOptions};
 
 /// How long a connection, with its encryption, may take.
@@ -122,7 +124,7 @@ impl Settings {
             .tls_backend_preconfigured(tls)
             .redirect(redirects);
         // This machine is reached directly, whatever proxy the environment names.
-        let builder = if is_loopback(registry) { builder.no_proxy() } else { builder };
+        let builder = if is_loopback_host(registry) { builder.no_proxy() } else { builder };
         builder.build().map_err(|error| {
             ImageError::Setting(format!("cannot set up TLS for registries: {}", innermost(&error)))
         })
@@ -137,7 +139,7 @@ impl Settings {
         let directories: Vec<_> =
             self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
         // No public authority vouches for this machine.
-        let is_public = !is_loopback(registry);
+        let is_public = !is_loopback_host(registry);
         crate::blobs::blocking(move || {
             if is_public {
                 trust.system = rustls_native_certs::load_native_certs().certs;
@@ -164,7 +166,7 @@ pub(crate) fn host_of(url: &Url) -> String {
 }
 
 fn plain_allowed(insecure: &[String], host: &str) -> bool {
-    is_loopback(host) || insecure.iter().any(|named| named == host)
+    is_loopback_host(host) || insecure.iter().any(|named| named == host)
 }
 
 fn may_follow(insecure: &[String], registry: &str, url: &Url) -> bool {

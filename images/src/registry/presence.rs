@@ -56,7 +56,7 @@ impl Session<'_> {
         // The proxy below would replace that of the environment.
         let mut proxies = ["http_proxy", "https_proxy", "all_proxy"].into_iter();
         let is_set = |name: &str| std::env::var_os(name).is_some();
-        if !crate::name::is_loopback(&self.registry)
+        if !skep_api::is_loopback_host(&self.registry)
             && proxies.any(|name| is_set(name) || is_set(&name.to_uppercase()))
         {
             return None;

@@ -193,15 +193,7 @@ impl ImageStore {
         config: ImagesConfig,
         options: &RegistryOptions,
     ) -> Result<Self, ImageError> {
-        if let Some(prefix) = &config.default_registry {
-            let example = ImageName::parse(&format!("{}/x", prefix.trim_end_matches('/')));
-            if example.map_or(true, |name| name.host.is_none()) {
-                return Err(ImageError::Setting(format!(
-                    "default registry `{prefix}` must begin with a host, like `ghcr.io/me`"
-                )));
-            }
-        }
-        let settings = Settings::new(&config, options)?;
+        let settings = Self::settings(&config, options)?;
         // The index first: a damaged store is reported before anything in it is touched.
         let mut index = Index::read(root)?;
         let blobs = Blobs::open(root)?;
@@ -226,6 +218,26 @@ impl ImageStore {
         let store = Self { inner: Arc::new(Inner { shared, settings, tenant: None }) };
         store.inner.sweep()?;
         Ok(store)
+    }
+
+    /// Checks the settings as [`Self::open_with`] does, without opening a store.
+    pub fn check_settings(
+        config: &ImagesConfig,
+        options: &RegistryOptions,
+    ) -> Result<(), ImageError> {
+        Self::settings(config, options).map(drop)
+    }
+
+    fn settings(config: &ImagesConfig, options: &RegistryOptions) -> Result<Settings, ImageError> {
+        if let Some(prefix) = &config.default_registry {
+            let example = ImageName::parse(&format!("{}/x", prefix.trim_end_matches('/')));
+            if example.map_or(true, |name| name.host.is_none()) {
+                return Err(ImageError::Setting(format!(
+                    "default registry `{prefix}` must begin with a host, like `ghcr.io/me`"
+                )));
+            }
+        }
+        Settings::new(config, options)
     }
 
     /// All images, by name; those without a name at the end.

@@ -56,7 +56,7 @@ impl Transport {
         let client = reqwest::Client::builder().tls_backend_preconfigured(tls).https_only(true);
         // instant-acme panics on a directory URL that does not parse.
         let url: http::Uri = settings.directory.parse()?;
-        let is_loopback = matches!(url.host(), Some("localhost" | "127.0.0.1" | "[::1]"));
+        let is_loopback = url.host().is_some_and(skep_api::is_loopback_host);
         let client = if is_loopback { client.no_proxy() } else { client };
         Ok(Self(client.timeout(REQUEST_MAX).build()?))
     }

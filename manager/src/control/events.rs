@@ -65,12 +65,7 @@ impl Wanted {
                     "type" => any(&|value| value == event.kind),
                     "event" => any(&|value| value == event.action),
                     "scope" => any(&|value| value == event.scope()),
-                    "label" => values.iter().all(|label| match label.split_once('=') {
-                        Some((key, value)) => {
-                            event.attributes.get(key).is_some_and(|is| is == value)
-                        }
-                        None => event.attributes.contains_key(label),
-                    }),
+                    "label" => skep_api::has_labels(&event.attributes, values),
                     kind => {
                         kind == event.kind
                             && any(&|text| event.id.starts_with(text) || name.starts_with(text))

@@ -40,7 +40,7 @@ pub(crate) fn nodes(view: &View, wanted: &pb::ListRequest) -> Vec<pb::Node> {
             let Node { id, description: d, spec, .. } = n;
             matches(wanted, &row(*id, &d.hostname, &d.engine_labels))
                 && role(n)
-                && wanted.node_labels.iter().all(|label| has_label(&spec.labels, label))
+                && skep_api::has_labels(&spec.labels, &wanted.node_labels)
         })
         .map(pb::Node::from)
         .collect()
@@ -106,7 +106,7 @@ fn matches_task(view: &View, wanted: &pb::ListTasksRequest, task: &Task) -> bool
         && any(&wanted.id_prefixes, |prefix| id.starts_with(prefix))
         && any(&wanted.name_prefixes, |prefix| name.starts_with(prefix))
         && any(&wanted.desired_states, |state| state == task.desired.name())
-        && wanted.labels.iter().all(|label| has_label(labels, label))
+        && skep_api::has_labels(labels, &wanted.labels)
         && (!wanted.up_to_date || is_current())
 }
 
@@ -201,20 +201,12 @@ fn matches(wanted: &pb::ListRequest, row: &Row<'_>) -> bool {
     any(&wanted.id_prefixes, |prefix| row.id.starts_with(prefix))
         && any(&wanted.name_prefixes, |prefix| name.starts_with(&prefix.to_lowercase()))
         && any(&wanted.names, |whole| whole.to_lowercase() == name)
-        && wanted.labels.iter().all(|label| has_label(row.labels, label))
+        && skep_api::has_labels(row.labels, &wanted.labels)
 }
 
 /// Whether any of the values does, or there is none to ask for.
 fn any(values: &[String], is: impl Fn(&str) -> bool) -> bool {
     values.is_empty() || values.iter().any(|value| is(value))
-}
-
-/// `key`, or `key=value`.
-fn has_label(labels: &BTreeMap<String, String>, wanted: &str) -> bool {
-    match wanted.split_once('=') {
-        Some((key, value)) => labels.get(key).is_some_and(|is| is == value),
-        None => labels.contains_key(wanted),
-    }
 }
 
 /// The objects that a filter names. One that is not found may be gone: then its id must be given.

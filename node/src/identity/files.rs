@@ -8,9 +8,9 @@
 //!
 //! Certificate and key are one file, since one is worth nothing without the other.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -140,21 +140,11 @@ impl Files {
         }
     }
 
-    /// Writes beside the file, then renames: a crash leaves the old one or the new one.
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {
-        let (path, fresh) = (self.0.join(name), self.0.join(format!("{name}.new")));
+        let path = self.0.join(name);
         let write = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-            match fs::remove_file(&fresh) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-            let mut file =
-                OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
-            file.write_all(content)?;
-            file.sync_all()?;
-            fs::rename(&fresh, &path)?;
-            File::open(&self.0)?.sync_all()
+            crate::atomic_file::write(&path, content)
         };
         write().map_err(|error| {
             let message = format!("can't write {}: {error}", path.display());

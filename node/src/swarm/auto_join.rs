@@ -42,9 +42,10 @@ pub(crate) async fn run(swarm: &Arc<Swarm>) -> Infallible {
             tracing::info!(manager, "joined the swarm");
             break;
         };
-        let warning = format!("cannot join the swarm yet, retrying: {error}");
+        let hint = error.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+        let warning = format!("cannot join the swarm yet, retrying: {error}{hint}");
         if swarm.join_warning.send_replace(Some(warning.clone())).as_ref() != Some(&warning) {
-            tracing::warn!(hint = error.hint, "{warning}");
+            tracing::warn!("{warning}");
         }
         pause = (pause + RETRY_STEP).min(RETRY_MAX);
         tokio::time::sleep(pause).await;

@@ -100,6 +100,17 @@ fn a_restart_with_invalid_settings_is_refused_and_the_node_keeps_serving() -> Re
         ("http-port = 81\nhttps-port = 81", "both 81"),
         ("allow-bind = ['/missing']", "/missing"),
         ("join-token = 'SWMTKN-1-x'", "without a manager"),
+        ("group = 'no-such-group'", "no-such-group"),
+        ("otlp = 'collector'", "collector"),
+        ("default-registry = 'me'", "default registry"),
+        ("registry-ca = ['/missing.pem']", "/missing.pem"),
+        ("registry-mirror = ['ghcr.io=ftp://x']", "ftp://x"),
+        ("seal-key-file = '/missing.key'", "/missing.key"),
+        ("listen-addr = 'no-such-if'", "no-such-if"),
+        ("advertise-addr = '0.0.0.0'", "advertise address"),
+        ("ui-addr = '127.0.0.1'", "--ui-addr"),
+        ("metrics-addr = '192.0.2.77:9100'", "--metrics-addr"),
+        ("ui-addr = '127.0.0.1:0'\ntlscacert = '/a'\ntlscert = '/b'\ntlskey = '/c'", "/b"),
     ] {
         fs::write(&file, settings)?;
         let refused = daemon.skep(&["daemon", "restart"])?;

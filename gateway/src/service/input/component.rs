@@ -112,7 +112,7 @@ impl ContainerSpec {
         match self.capability_add.iter().find(capability) {
             None => Ok(()),
             Some(name) => {
-                let shown: String = name.chars().take(64).collect();
+                let shown = skep_api::excerpt(name);
                 Err(Failure::invalid(format!(
                     "CapabilityAdd: a component can't have `{shown}`: it can access only what \
                      its spec grants: networks, directories, secrets and configs"
@@ -157,7 +157,7 @@ struct TmpfsOptions {
 
 impl Mount {
     fn read(self) -> Result<skep_api::Mount, Failure> {
-        let shown: String = self.kind.chars().take(64).collect();
+        let shown = skep_api::excerpt(&self.kind);
         let refuse = |reason: String| {
             Err(Failure::invalid(format!("invalid mount config for type \"{shown}\": {reason}")))
         };
@@ -167,7 +167,7 @@ impl Mount {
                 if !["", "local"].contains(&driver_config.name.as_str())
                     || !driver_config.options.is_empty()
                 {
-                    let driver: String = driver_config.name.chars().take(64).collect();
+                    let driver = skep_api::excerpt(&driver_config.name);
                     return refuse(format!(
                         "volume driver `{driver}` or its options are not supported: a volume is a \
                          directory on one node; use a bind mount for shared storage"
@@ -290,7 +290,7 @@ fn id<T>(kind: &str, text: &str, name: &str) -> Result<Id<T>, Failure> {
         return Ok(Id::from_u128(0));
     }
     text.parse().map_err(|_| {
-        let shown: String = name.chars().take(64).collect();
+        let shown = skep_api::excerpt(name);
         Failure::invalid(format!("{kind} not found: {shown}"))
     })
 }

@@ -147,7 +147,7 @@ impl TaskSpec {
     fn read(self, warnings: &mut Vec<String>) -> Result<skep_api::TaskSpec, Failure> {
         let other = self.plugin_spec.is_some() || self.network_attachment_spec.is_some();
         if other || !["", "container"].contains(&self.runtime.as_str()) {
-            let shown: String = self.runtime.chars().take(64).collect();
+            let shown = skep_api::excerpt(&self.runtime);
             return Err(Failure::invalid(format!(
                 "Runtime `{shown}` is not supported: services are made of components, which take \
                  the place of containers"
@@ -234,7 +234,7 @@ impl Restart {
             "on-failure" => RestartCondition::OnFailure,
             "any" => RestartCondition::Any,
             _ => {
-                let shown: String = self.condition.chars().take(64).collect();
+                let shown = skep_api::excerpt(&self.condition);
                 return Err(Failure::invalid(format!("invalid RestartCondition: \"{shown}\"")));
             }
         };
@@ -324,7 +324,7 @@ struct UpdateConfig {
 impl UpdateConfig {
     fn read(self) -> Result<skep_api::UpdateConfig, Failure> {
         let default = skep_api::UpdateConfig::default();
-        let shown = |text: &str| text.chars().take(64).collect::<String>();
+        let shown = skep_api::excerpt;
         let failure_action = match self.failure_action.as_str() {
             "" | "pause" => UpdateFailureAction::Pause,
             "continue" => UpdateFailureAction::Continue,
@@ -381,7 +381,7 @@ impl EndpointSpec {
             "" | "vip" => EndpointMode::Vip,
             "dnsrr" => EndpointMode::DnsRoundRobin,
             _ => {
-                let shown: String = self.mode.chars().take(64).collect();
+                let shown = skep_api::excerpt(&self.mode);
                 return Err(Failure::invalid(format!("invalid ResolutionMode: \"{shown}\"")));
             }
         };
@@ -392,7 +392,7 @@ impl EndpointSpec {
 
 impl Port {
     fn read(self) -> Result<PortConfig, Failure> {
-        let shown = |text: &str| text.chars().take(64).collect::<String>();
+        let shown = skep_api::excerpt;
         let protocol = match self.protocol.to_lowercase().as_str() {
             "" | "tcp" => Protocol::Tcp,
             "udp" => Protocol::Udp,

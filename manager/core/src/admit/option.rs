@@ -76,22 +76,10 @@ fn way_out(key: &str) -> String {
     }
 }
 
-/// How many letters must be put in, taken out or replaced to turn one word into the other. Hyphens
-/// and underscores count as the same letter.
+/// The edit distance, ignoring case and the difference between hyphens and underscores.
 fn distance(from: &str, to: &str) -> usize {
-    let plain = |c: char| if c == '-' { '_' } else { c.to_ascii_lowercase() };
-    let to: Vec<char> = to.chars().map(plain).collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (i, a) in from.chars().map(plain).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in to.iter().enumerate() {
-            let replaced = diagonal + usize::from(a != *b);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[to.len()]
+    let plain = |name: &str| skep_api::excerpt(name).replace('-', "_").to_ascii_lowercase();
+    skep_api::edit_distance(&plain(from), &plain(to))
 }
 
 #[cfg(test)]

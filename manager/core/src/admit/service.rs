@@ -150,7 +150,7 @@ pub(super) fn draft_update(
 /// that is over is spoken of no more (semantics part 4). One that is under way is left alone.
 fn resumed(service: &Service) -> Option<Change> {
     let status = service.update_status.as_ref()?;
-    let under_way = matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted);
+    let under_way = status.state.is_in_progress();
     let spec_version = SpecVersion(service.meta.version);
     let next = || Service { spec_version, update_status: None, ..service.clone() };
     (!under_way).then(|| Change::Update(Object::Service(next())))

@@ -100,7 +100,7 @@ fn steps(view: &View) -> impl Iterator<Item = (Time, Change)> {
         let policy = service.spec.autoscale()?;
         let tasks = service.replicas().filter(|tasks| *tasks > policy.floor())?;
         let update = service.update_status.as_ref().map(|status| status.state);
-        if matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted)) {
+        if update.is_some_and(UpdateState::is_in_progress) {
             return None;
         }
         let confirmed = service.demand.unwrap_or_default().at.max(service.meta.updated_at);

@@ -110,7 +110,7 @@ fn made(task: &Task) -> Option<Made> {
 /// Whether an update or a rollback of the service is under way.
 fn is_updating(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
-    matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+    state.is_some_and(UpdateState::is_in_progress)
 }
 
 /// The moment from which a held task may be started, if nothing else holds it.

@@ -95,6 +95,11 @@ impl Exporter {
         Ok(Self(inner))
     }
 
+    /// Checks an address as [`Self::start`] does, without sending anything.
+    pub fn check_address(address: &str) -> Result<(), Error> {
+        Collector::new(address).map(drop)
+    }
+
     /// Sends what waits, if the collector takes it soon.
     pub async fn finish(&self) {
         self.0.stop.cancel();
