@@ -18,6 +18,7 @@ mod errors;
 mod fleet;
 mod foreground;
 mod greedy;
+mod guide_examples;
 mod host_access;
 mod images;
 mod ingress;

@@ -5,7 +5,7 @@
 //! `LANGUAGE NAME` | is written to the file of that name
 //! `sh` | runs, all of them in one shell that ends with the first command that fails
 //! `text` | is what the commands right above it print, with ids masked and `<any>` for any text
-//! any other | is for the reader
+//! any other | is for the reader; `guide_examples.rs` runs those in `console`
 //!
 //! Two things are changed, so that tests can run beside each other: port 8080 is another one, and a new
 //! swarm listens on a port of its own.
@@ -23,7 +23,7 @@ const COMPILERS: &str = "target/sdk";
 
 /// A page takes seconds, but for the interpreters that are compiled whole: on a machine that builds
 /// beside it, that takes its time.
-const LIMIT: Duration = Duration::from_secs(600);
+pub(crate) const LIMIT: Duration = Duration::from_secs(600);
 
 /// Commands, and what they print.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -118,13 +118,14 @@ fn play(file: &str, heading: &str) -> Result<()> {
 }
 
 /// Gives a shell what a reader has: `skep` for the daemon, and compilers.
-fn with_tools<'a>(daemon: &Daemon, shell: &'a mut Command) -> Result<&'a mut Command> {
+pub(crate) fn with_tools<'a>(daemon: &Daemon, shell: &'a mut Command) -> Result<&'a mut Command> {
     let tools = daemon.folder().join("tools");
-    fs::create_dir_all(&tools)?;
-    let client = daemon.client();
-    std::os::unix::fs::symlink(client.get_program(), tools.join("skep"))?;
+    if !tools.exists() {
+        fs::create_dir(&tools)?;
+        std::os::unix::fs::symlink(daemon.client().get_program(), tools.join("skep"))?;
+    }
     let sdk = repository().join(COMPILERS);
-    with_guest_compiler(shell, vec![tools, sdk.join("bin")])?;
+    with_guest_compiler(shell, vec![tools, daemon.folder().join("bin"), sdk.join("bin")])?;
     shell
         .env("SKEP_HOST", daemon.host())
         .env("XDG_CONFIG_HOME", daemon.folder())

@@ -8,6 +8,8 @@ use std::process::{Child, Command};
 use anyhow::{Result, ensure};
 use skep_tests::{Daemon, Finished, binary, free_port, guest, wait_for};
 
+use crate::guide_examples;
+
 /// An sshd with its own keys, stopped on drop.
 struct Sshd {
     process: Child,
@@ -87,6 +89,18 @@ fn a_stack_is_deployed_through_sshd() -> Result<()> {
     skep(&format!("-H {url} stack deploy --build app"))?.ok()?;
     daemon.wait_running("app_web", 1)?;
     assert_eq!(fs::read_to_string(at("sshd.log"))?.matches("Accepted publickey").count(), 1);
+
+    fs::write(
+        at("compose.yaml"),
+        "{name: shop, services: {web: {build: app.wasm, command: [wait]}}}",
+    )?;
+    let hosts =
+        ["ssh://ann@server.example", "ssh://node1", "ssh://node2"].map(|host| (host, &**url));
+    guide_examples::run(&daemon, "remote-access.md", &["ssh://"], &hosts)?;
+    daemon.wait_running("shop_web", 1)?;
+    skep("volume create data")?.ok()?;
+    let copy = [&hosts[..], &[("import data", "import copy")]].concat();
+    assert_eq!(guide_examples::run(&daemon, "volumes.md", &["ssh://"], &copy)?, "copy\n");
 
     symlink(daemon.socket(), at("ann's$socket"))?;
     skep(&format!("context create prod -H {url}{}", at("ann's$socket").display()))?.ok()?;

@@ -5,6 +5,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use skep_tests::{Access, Daemon, Registry, free_port};
 
+use crate::guide_examples;
+
 /// Runs cosign in the daemon's directory. A closed proxy port keeps it off the internet.
 fn cosign(daemon: &Daemon, line: &str) -> Result<String> {
     let mut command = Command::new("cosign");
@@ -64,6 +66,20 @@ fn only_registry_images_signed_with_cosign_by_the_required_keys_are_admitted() -
     run(&format!("{create} {new}"))?.ok()?;
     run("swarm update --signing-key=")?.ok()?;
     run("service create -d --replicas 0 local:1")?.ok().map(drop)
+}
+
+#[test]
+#[ignore = "needs cosign 3; `cargo xtask soak signatures` runs it"]
+fn the_guide_to_signed_images_works_with_a_registry() -> Result<()> {
+    let (daemon, registry) = (Daemon::start_swarm()?, Registry::start(Access::Open)?);
+    let image = registry.image("shop/web:1");
+    daemon.load("hello-http", &image)?;
+    let offline =
+        format!("HOME=$PWD COSIGN_PASSWORD= HTTPS_PROXY=http://127.0.0.1:{} cosign ", free_port()?);
+    let values = [("registry.example.com/shop/web:1", image.as_str()), ("cosign ", &offline)];
+    let steps =
+        ["generate-key-pair", "swarm update", "image push", "cosign sign", "service create"];
+    guide_examples::run(&daemon, "signed-images.md", &steps, &values).map(drop)
 }
 
 #[test]

@@ -1,0 +1,185 @@
+//! Runs the guides' `console` examples: commands that need a second node, a certificate or an
+//! address of the reader's own. Each is read from its guide, and only its placeholders are replaced.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use skep_tests::{Daemon, Setup, free_port, repository, wait_for};
+
+use crate::pages::{LIMIT, with_tools};
+
+/// A placeholder in a guide, and its value in a test.
+type Replacement<'a> = (&'a str, &'a str);
+
+/// The first `console` command of a guide that contains `fragment`, without its comment.
+fn example(guide: &str, fragment: &str, replacements: &[Replacement<'_>]) -> Result<String> {
+    let text = fs::read_to_string(repository().join("docs").join(guide))?.replace("\\\n", " ");
+    let line = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("$ "))
+        .find(|line| line.contains(fragment))
+        .with_context(|| format!("{guide} has no command that contains `{fragment}`"))?;
+    let command = line.split_once(" # ").map_or(line, |(command, _)| command).to_owned();
+    Ok(replacements.iter().fold(command, |command, (from, to)| command.replace(from, to)))
+}
+
+/// Runs examples in one shell, in the daemon's directory, and returns their output.
+pub(crate) fn run(
+    daemon: &Daemon,
+    guide: &str,
+    fragments: &[&str],
+    replacements: &[Replacement<'_>],
+) -> Result<String> {
+    let commands = fragments.iter().map(|fragment| example(guide, fragment, replacements));
+    let script = commands.collect::<Result<Vec<_>>>()?.join("\n");
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &script]).current_dir(daemon.folder());
+    daemon.run_within(with_tools(daemon, &mut shell)?, LIMIT)?.ok().context(script)
+}
+
+/// Restarts a daemon with the flags of a `skep daemon` example. It keeps the test's unix socket.
+fn restart_as(daemon: &mut Daemon, guide: &str, replacements: &[Replacement<'_>]) -> Result<()> {
+    let command = example(guide, "skep daemon -", replacements)?;
+    let command = command.replace("-H $SKEP_HOST", "").replace("-H unix:///run/skep/skep.sock", "");
+    let flags = command.split_whitespace().skip(2).take_while(|word| *word != ">");
+    daemon.stop()?;
+    daemon.set_args(flags.map(str::to_owned).collect());
+    daemon.restart()
+}
+
+/// A daemon with that node name, and the loopback address on which it listens for other nodes.
+fn node(name: &str) -> Result<(Daemon, String)> {
+    let address = loopback()?;
+    let args = ["--node-name", name, "--listen-addr", &address].map(str::to_owned).to_vec();
+    Ok((Daemon::start_with(Setup { args, ..Setup::default() })?, address))
+}
+
+fn loopback() -> Result<String> {
+    Ok(format!("127.0.0.1:{}", free_port()?))
+}
+
+fn skep(daemon: &Daemon, line: &str) -> Result<String> {
+    daemon.skep(&Vec::from_iter(line.split(' ')))?.ok().map(|output| output.trim().to_owned())
+}
+
+/// The access token that a command prints.
+fn new_token(daemon: &Daemon, line: &str) -> Result<String> {
+    let output = skep(daemon, line)?;
+    let token = output.split_whitespace().find(|word| word.starts_with("skep_"));
+    token.map(str::to_owned).with_context(|| format!("no token in: {output}"))
+}
+
+/// Writes the `ca.pem`, `cert.pem` and `key.pem` that the examples name.
+fn write_certificate(daemon: &Daemon) -> Result<()> {
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
+    for (name, pem) in [("ca.pem", &certificate), ("cert.pem", &certificate), ("key.pem", &key)] {
+        fs::write(daemon.folder().join(name), pem)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_node_is_added_receives_a_store_and_is_readmitted() -> Result<()> {
+    let ((first, address), (mut second, _)) = (node("node1")?, node("node2")?);
+    run(&first, "operations.md", &["swarm init --advertise"], &[("192.0.2.1", "127.0.0.1")])?;
+    let token = skep(&first, "swarm join-token -q worker")?;
+    let join = [("SWMTKN-1-...", token.as_str()), ("192.0.2.1:2377", &address)];
+    run(&second, "operations.md", &["swarm join"], &join)?;
+    let nodes = || run(&first, "operations.md", &["node ls"], &[]);
+    wait_for("two ready nodes", nodes, |nodes| nodes.matches("Ready").count() == 2)?;
+
+    first.load("files", "web:1")?;
+    run(&first, "volumes.md", &["service create"], &[("IMAGE", "web:1 wait")])?;
+    let tasks = run(&first, "image-transfers.md", &["service ps"], &[("ps web", "ps db")])?;
+    ensure!(tasks.starts_with("web:1  Running"), "{tasks}");
+
+    let stack = "services: {web: {image: 'web:1', command: [wait], x-skep: {stores: [default]}}}";
+    fs::write(first.folder().join("stack.yml"), stack)?;
+    skep(&first, "stack deploy -c stack.yml guestbook")?;
+    // An empty file is an empty SQLite database.
+    fs::write(first.folder().join("empty.db"), "")?;
+    skep(&first, "store import --node node1 guestbook/default empty.db")?;
+    run(&first, "stores.md", &["web=0", "store export", "store import", "web=3"], &[])?;
+    let stores = skep(&first, "store ls")?;
+    ensure!(stores.contains("node2") && !stores.contains("node1"), "{stores}");
+
+    second.stop()?;
+    let readmit = || run(&first, "addresses.md", &["node readmit"], &[("barn-pi", "node2")]);
+    let approval = wait_for("an approval once the node is disconnected", readmit, |_| true)?;
+    assert_eq!(approval, "Node node2 will be readmitted if it connects within 24h.\n");
+    Ok(())
+}
+
+#[test]
+fn a_manager_is_named_by_dns_and_recovered_from_its_log_and_from_a_backup() -> Result<()> {
+    let (mut lost, _) = node("lost")?;
+    let advertised = |daemon: &Daemon| skep(daemon, "node inspect -f {{.ManagerStatus.Addr}} self");
+    run(&lost, "addresses.md", &["manager.example"], &[("manager.example", "localhost")])?;
+    ensure!(advertised(&lost)?.starts_with("localhost:"));
+    run(&lost, "addresses.md", &["--force-new-cluster"], &[("192.0.2.9", "127.0.0.1")])?;
+    wait_for("the new address", || advertised(&lost), |at| at.starts_with("127.0.0.1:"))?;
+
+    skep(&lost, "network create backend")?;
+    let (restored, _) = node("restored")?;
+    let backup = restored.folder().join("first.backup");
+    let key = skep(&lost, &format!("swarm backup --quiet {}", backup.display()))?;
+    fs::write(restored.folder().join("backup.key"), key)?;
+    lost.stop()?;
+    run(&restored, "operations.md", &["--restore"], &[("192.0.2.1", "127.0.0.1")])?;
+    assert_eq!(skep(&restored, "network inspect -f {{.Name}} backend")?, "backend");
+    Ok(())
+}
+
+#[test]
+fn a_daemon_starts_with_the_flags_that_the_guides_show() -> Result<()> {
+    let (mut daemon, closed, ui) = (Daemon::start_swarm()?, loopback()?, loopback()?);
+    restart_as(&mut daemon, "images.md", &[("mirror.example.com", &closed)])?;
+    restart_as(&mut daemon, "networking.md", &[])?;
+    write_certificate(&daemon)?;
+    restart_as(&mut daemon, "page.md", &[("192.0.2.1:2378", &ui)])?;
+    let link = wait_for("a leader", || run(&daemon, "page.md", &["skep ui"], &[]), |_| true)?;
+    ensure!(link.starts_with(&format!("https://{ui}/#")), "{link}");
+    let directory = format!("https://{closed}/directory");
+    run(&daemon, "certificates.md", &["--acme-directory"], &[("letsencrypt", &directory)]).map(drop)
+}
+
+/// `cargo xtask test` skips this where there is no `docker`.
+#[test]
+fn skep_and_dockers_own_client_connect_over_tcp() -> Result<()> {
+    let (mut daemon, api) = (Daemon::start_swarm()?, loopback()?);
+    let token = new_token(&daemon, "access create --role viewer ann")?;
+    skep(&daemon, "access create --role viewer --cert carol-docker carol")?;
+    write_certificate(&daemon)?;
+    restart_as(&mut daemon, "operations.md", &[("0.0.0.0:2376", &api)])?;
+    let values = [("skep_...", token.as_str()), ("manager.example:2376", &api)];
+    for fragments in [&["SKEP_TOKEN"][..], &["cp ca.pem", "DOCKER_CERT_PATH"]] {
+        let list = || run(&daemon, "operations.md", fragments, &values);
+        wait_for("the list of services", list, |list| list.contains("REPLICAS"))?;
+    }
+    Ok(())
+}
+
+/// `cargo xtask test` skips this where there is no `openssl` or `curl`.
+#[test]
+fn a_workshop_participant_deploys_with_openssl_and_curl() -> Result<()> {
+    // Tenants' ports are the same in every swarm, so this one publishes on an address of its own.
+    let ingress = Some(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 77)));
+    let mut daemon = Daemon::start_with(Setup { ingress, ..Setup::default() })?;
+    let (api, ui, guide) = (loopback()?, loopback()?, "workshop.md");
+    run(&daemon, guide, &["openssl req"], &[("192.0.2.1", "127.0.0.1")])?;
+    restart_as(&mut daemon, guide, &[("192.0.2.1:2376", &api), ("192.0.2.1:2378", &ui)])?;
+    daemon.init_swarm()?;
+    let token = new_token(&daemon, "tenant create ann")?;
+    let values = [
+        ("192.0.2.1:2376", api.as_str()),
+        ("skep_...", &token),
+        ("curl http://192.0.2.1", "curl --noproxy '*' http://127.0.0.77"),
+    ];
+    let steps = ["SKEP_TOKEN", "skep new", "skep build", "service create", "curl", "service logs"];
+    let output = run(&daemon, guide, &steps, &values)?;
+    ensure!(output.contains("Hello"), "{output}");
+    Ok(())
+}
