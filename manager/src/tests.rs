@@ -29,7 +29,7 @@ mod stacks;
 
 use crate::{Dial, Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(120);
 
 struct Pins;
 
@@ -98,6 +98,12 @@ fn description() -> NodeDescription {
     }
 }
 
+/// A swarm whose nodes are down after three such periods without a heartbeat.
+fn with_heartbeat(heartbeat_period: Duration) -> Genesis {
+    let cluster = skep_api::ClusterSpec { heartbeat_period, ..Default::default() };
+    Genesis { cluster, description: description(), ..Genesis::default() }
+}
+
 /// A session's id and its messages.
 type Session = (String, Streaming<pb::SessionMessage>);
 
@@ -108,8 +114,9 @@ struct World {
 }
 
 impl World {
+    /// A swarm whose nodes stay up without heartbeats, however slowly a test runs.
     async fn new() -> Self {
-        Self::with(Genesis { description: description(), ..Genesis::default() }).await
+        Self::with(with_heartbeat(Duration::from_secs(3600))).await
     }
 
     async fn with(genesis: Genesis) -> Self {

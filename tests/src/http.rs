@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 /// How long the other side may be silent.
-const SILENCE_MAX: Duration = Duration::from_secs(40);
+const SILENCE_MAX: Duration = crate::LIMIT;
 
 /// How long an answer that is to end may go on.
-const END_MAX: Duration = Duration::from_secs(60);
+const END_MAX: Duration = crate::LIMIT;
 
 /// An answer.
 #[derive(Debug, Clone)]

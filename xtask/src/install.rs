@@ -8,13 +8,14 @@ use anyhow::{Result, bail};
 use crate::command::{found, output, repository, run};
 
 /// A program, and the Debian package that has it.
-const NEEDED: [(&str, &str); 12] = [
+const NEEDED: [(&str, &str); 13] = [
     ("shellcheck", "shellcheck"),
     ("redis-server", "redis-server"),
     ("sshd", "openssh-server"),
     ("docker-registry", "docker-registry"),
     ("pebble", "pebble"),
     ("curl", "curl"),
+    ("openssl", "openssl"),
     ("skopeo", "skopeo"),
     ("promtool", "prometheus"),
     // Swarms of several nodes: namespaces, what is lost between them, clocks that are wrong.

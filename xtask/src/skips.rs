@@ -1,20 +1,34 @@
 //! The tests that this machine cannot run. They are listed with the reason, and fail a CI run.
 
 use std::fmt;
+use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 
 use crate::command::found;
 use crate::install::is_root;
 
-/// Stands for the privilege in [`NEEDS`]; every other entry is a program.
+/// The prerequisites in [`NEEDS`] that are not programs.
 const ROOT: &str = "root";
+const USER_NAMESPACES: &str = "user namespaces";
+const LANDLOCK: &str = "Landlock";
 /// Stands for the whole `swarm` test binary; every other entry is a part of test names.
 const SWARM: &str = "all multi-node tests";
 
 /// Each prerequisite, and the tests that need it.
 const NEEDS: &[(&str, &[&str])] = &[
     (ROOT, &[SWARM, "as_root"]),
+    (
+        USER_NAMESPACES,
+        &[
+            "the_disk_holds",
+            "removing_objects_makes_room",
+            "a_full_disk_and_recovers",
+            "a_full_disk_is_told",
+        ],
+    ),
+    (LANDLOCK, &["isolation_by_landlock"]),
     ("ip", &[SWARM]),
     ("nft", &[SWARM]),
     ("faketime", &[SWARM]),
@@ -23,13 +37,18 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("chromium", &["in_a_browser"]),
     ("docker-registry", &["registry"]),
     ("pebble", &["pebble"]),
-    ("curl", &["certificates::"]),
+    ("curl", &["certificates::", "and_curl", "pages::"]),
+    ("openssl", &["with_openssl"]),
     ("skopeo", &["registry"]),
     ("promtool", &["metrics::"]),
     ("redis-server", &["redis"]),
     ("sshd", &["sshd"]),
     ("shellcheck", &["shellcheck"]),
 ];
+
+/// Queries Landlock's version with `landlock_create_ruleset`, system call 444.
+const HAS_LANDLOCK: &str =
+    "import ctypes, sys; sys.exit(ctypes.CDLL(None).syscall(444, None, ctypes.c_size_t(0), 1) < 1)";
 
 /// The entries of [`NEEDS`] that are not met.
 pub(crate) struct Skips(Vec<(&'static str, &'static [&'static str])>);
@@ -39,7 +58,18 @@ impl Skips {
     pub(crate) fn find() -> Result<Self> {
         let root = is_root()?;
         let in_ci = std::env::var_os("CI").is_some_and(|ci| !ci.is_empty() && ci != "false");
-        let skips = Self::without(|need| if need == ROOT { !root } else { !found(need) });
+        let skips = Self::without(|need| !match need {
+            // Root in a container may lack the capability to create namespaces.
+            ROOT => root && succeeds("unshare", &["--net", "--mount", "true"]),
+            USER_NAMESPACES => succeeds(
+                "unshare",
+                &["--mount", "--map-root-user", "mount", "-t", "tmpfs", "none", "/tmp"],
+            ),
+            LANDLOCK => succeeds("python3", &["-c", HAS_LANDLOCK]),
+            // Only root has its directory on `PATH`.
+            "sshd" => Path::new("/usr/sbin/sshd").is_file(),
+            program => found(program),
+        });
         ensure!(!in_ci || skips.0.is_empty(), "CI must run every test:\n{skips}");
         Ok(skips)
     }
@@ -61,6 +91,10 @@ impl Skips {
     fn tests(&self) -> impl Iterator<Item = &'static str> {
         self.0.iter().flat_map(|(_, tests)| tests.iter().copied())
     }
+}
+
+fn succeeds(program: &str, args: &[&str]) -> bool {
+    Command::new(program).args(args).output().is_ok_and(|output| output.status.success())
 }
 
 impl fmt::Display for Skips {

@@ -242,6 +242,8 @@ impl Pulse {
     /// Stands for election if a majority misses the leader too.
     async fn campaign(&mut self, server: &Server, others: &[Other]) {
         let (group, me) = (&self.group, self.group.member.id);
+        #[cfg(test)]
+        group.member.pre_votes.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let limit = question_limit(group.member.circle.longest());
         let configs = server.membership_config.membership().get_joint_config();
         let mut answers: FuturesUnordered<_> = others

@@ -31,6 +31,9 @@ pub(crate) struct Member {
     /// Why it takes no part any more.
     trouble: watch::Sender<Option<Error>>,
     handed_over: Mutex<Option<Instant>>,
+    /// How many pre-votes it has started.
+    #[cfg(test)]
+    pub(crate) pre_votes: std::sync::atomic::AtomicU32,
 }
 
 impl Member {
@@ -45,7 +48,19 @@ impl Member {
         let trouble = watch::Sender::new(None);
         let (handed_over, addresses) = (Mutex::default(), Addresses::default());
         addresses.set(id, &addr);
-        Self { id, node, level, links, addresses, circle, log, trouble, handed_over }
+        Self {
+            id,
+            node,
+            level,
+            links,
+            addresses,
+            circle,
+            log,
+            trouble,
+            handed_over,
+            #[cfg(test)]
+            pre_votes: 0.into(),
+        }
     }
 
     /// Where the others reach it.

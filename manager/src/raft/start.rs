@@ -262,7 +262,7 @@ fn config() -> Config {
         heartbeat_interval: OPENRAFT_LIMIT_MS,
         election_timeout_min: VOTE_LIMIT_MS,
         election_timeout_max: VOTE_LIMIT_MS + 1,
-        // Ours: see `pulse`.
+        // Ours: see `heartbeat`.
         enable_heartbeat: false,
         enable_elect: false,
         // Ours: the interval is a setting of the cluster, which may change.

@@ -8,11 +8,12 @@ use super::*;
 /// A worker that the first node's manager has never heard of by itself.
 const OTHER: Id<Node> = Id::from_u128(8);
 
-/// A swarm whose nodes are lost after three such periods.
-fn beating(period_ms: u64) -> Genesis {
-    let heartbeat_period = Duration::from_millis(period_ms);
-    let cluster = skep_api::ClusterSpec { heartbeat_period, ..Default::default() };
-    Genesis { cluster, description: description(), ..Genesis::default() }
+/// Lets one node go without heartbeats for hours, or returns it to the swarm's period.
+async fn set_long_period(world: &World, id: Id<Node>, is_long: bool) {
+    let mut node = world.manager.view().node(id).expect("known").clone();
+    node.spec.labels =
+        is_long.then(|| ("skep.heartbeat".to_owned(), "1h".to_owned())).into_iter().collect();
+    world.manager.group.propose(vec![Change::Update(Object::Node(node))]).await.expect("set");
 }
 
 /// Adds a node as a join does.
@@ -48,7 +49,8 @@ async fn a_second_session_ends_the_first_and_a_report_of_an_unknown_task_is_igno
     let late = world.dispatcher().heartbeat(beat(&first)).await.expect_err("invalid");
     assert_eq!((late.code(), late.message()), (Code::InvalidArgument, "session invalid"));
     let period = world.dispatcher().heartbeat(beat(&second)).await.expect("alive").into_inner();
-    assert!((900_000_000..=1_100_000_000).contains(&period.period_ns));
+    assert!((3240..=3960).contains(&Duration::from_nanos(period.period_ns).as_secs()));
+    assert_eq!(skep_api::ClusterSpec::default().heartbeat_period, Duration::from_secs(1));
 
     create(&world, &spec("web", 1)).await;
     world.wait_for("task", |view| view.tasks().count() == 1).await;
@@ -97,13 +99,14 @@ async fn behaviour_119_and_126_assignments_are_told_in_full_then_as_batches_of_c
 
 #[tokio::test]
 async fn a_node_that_stops_beating_is_down_and_comes_back() {
-    let world = World::with(beating(50)).await;
+    let world = World::with(with_heartbeat(Duration::from_millis(50))).await;
     let state = |view: &View| view.node(node()).map(|n| n.status.state);
     let (session, _messages) = world.session().await.expect("a session");
     world.wait_for("down node", |view| state(view) == Some(NodeState::Down)).await;
     let beat = pb::HeartbeatRequest { session_id: session, ..Default::default() };
     let late = world.dispatcher().heartbeat(beat).await.expect_err("down");
     assert_eq!(late.message(), "node not registered");
+    set_long_period(&world, node(), true).await;
     let (_session, _messages) = world.session().await.expect("a session");
     assert_eq!(state(&world.manager.view()), Some(NodeState::Ready));
     world.manager.shutdown().await;
@@ -143,25 +146,27 @@ async fn a_node_that_beats_while_it_counts_as_down_is_to_say_again_that_it_is_th
 
 #[tokio::test]
 async fn after_a_change_of_leadership_a_node_is_unknown_until_it_is_back_or_down() {
-    let world = World::with(beating(300)).await;
+    let world = World::with(with_heartbeat(Duration::from_millis(300))).await;
     join(&world).await;
+    set_long_period(&world, OTHER, true).await;
     let (_, _messages) = world.session_of(OTHER).await.expect("a session");
     assert_eq!(state(&world.manager.view(), OTHER), Some((NodeState::Ready, "")));
     let ready_since = world.manager.view().node(OTHER).map(|node| node.status.since);
 
     let world = world.again().await;
     let unknown = "Node moved to \"unknown\" state due to leadership change in cluster";
-    // It may be down already if this test was kept waiting.
-    let now = world.manager.view();
-    if state(&now, OTHER).is_some_and(|(state, _)| state == NodeState::Unknown) {
-        assert_eq!(state(&now, OTHER), Some((NodeState::Unknown, unknown)));
-        assert!(now.node(OTHER).map(|node| node.status.since) > ready_since);
-    }
+    let is_unknown = |view: &View| state(view, OTHER) == Some((NodeState::Unknown, unknown));
+    world.wait_for("unknown node", is_unknown).await;
+    assert!(world.manager.view().node(OTHER).map(|node| node.status.since) > ready_since);
+
+    set_long_period(&world, OTHER, false).await;
+    let world = world.again().await;
     let is_down = |view: &View| state(view, OTHER).is_some_and(|s| s.0 == NodeState::Down);
     world.wait_for("down node", is_down).await;
     let why = "heartbeat failure for node in \"unknown\" state";
     assert_eq!(state(&world.manager.view(), OTHER), Some((NodeState::Down, why)));
 
+    set_long_period(&world, OTHER, true).await;
     let (_, _messages) = world.session_of(OTHER).await.expect("it may come back");
     assert_eq!(state(&world.manager.view(), OTHER), Some((NodeState::Ready, "")));
     world.manager.shutdown().await;

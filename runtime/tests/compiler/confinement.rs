@@ -148,7 +148,11 @@ pub(crate) async fn native_code_reaches_only_its_own_directory() {
     // Without Landlock, a process with a directory can reach others, as the security model states.
     let (store, volume) = match Confinement::available().landlock {
         Some(_) => ("own", "own"),
-        None => ("own read write list proc", "own read write list link proc"),
+        None => {
+            let is_skipped = std::env::args().any(|arg| arg == "isolation_by_landlock");
+            assert!(is_skipped, "this test needs Landlock, or `--skip isolation_by_landlock`");
+            ("own read write list proc", "own read write list link proc")
+        }
     };
     assert_eq!(probe("volume"), volume);
     let tenants = Tenants::new(node.runtime.clone());

@@ -74,7 +74,7 @@ fn stack() -> String {
 /// Where nodes take connections between tasks.
 const MESH_PORT: u16 = 7946;
 
-const SILENCE: Duration = Duration::from_secs(30);
+const SILENCE: Duration = skep_tests::LIMIT;
 
 /// Has a task do something, and answers what it says. It is told through a node that does not run it.
 fn act(swarm: &Swarm, by: &Service, words: &str) -> Result<String> {
@@ -132,11 +132,17 @@ fn check_who_reaches_whom(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
+/// The guest gives up on a datagram after a few seconds, so this repeats it.
+fn wait_for_echo(swarm: &Swarm, by: &Service) -> Result<String> {
+    let send = || act(swarm, by, "ask-udp dns 53 hello");
+    wait_for("a datagram's echo", send, |echo| echo.starts_with("hello from "))
+}
+
 fn check_datagrams(swarm: &Swarm) -> Result<()> {
     let [a, _, c, ..] = &SERVICES;
     let vip = act(swarm, a, "resolve dns")?;
-    let answer = act(swarm, a, "ask-udp dns 53 hello")?;
-    ensure!(answer == format!("hello from {vip}:53"), "{answer}");
+    let echo = wait_for_echo(swarm, a)?;
+    ensure!(echo == format!("hello from {vip}:53"), "{echo}");
     let refused = act(swarm, c, &format!("ask-udp {vip} 53 hello"))?;
     ensure!(refused == "error: PermissionDenied", "{refused}");
     // Through a node that does not run it.
@@ -157,18 +163,11 @@ fn check_datagrams(swarm: &Swarm) -> Result<()> {
 fn check_silence(swarm: &Swarm) -> Result<()> {
     /// The link is given up after five seconds; the machine may be busy.
     const NOTICED_MAX: Duration = Duration::from_secs(15);
-    let [a, b, _, d, ..] = &SERVICES;
+    let [a, _, _, d, ..] = &SERVICES;
     std::thread::scope(|scope| {
         let hanging = scope.spawn(|| act(swarm, a, "hang b 7000"));
-        // Its connection stands once b is busy with it: b serves one at a time.
-        let busy = || {
-            let address = SocketAddr::from((swarm["m1"].address(), b.port));
-            let mut stream = swarm.network().connect(CLIENT, address)?;
-            stream.set_read_timeout(Some(Duration::from_millis(300)))?;
-            stream.write_all(b"cwd\n")?;
-            Ok(stream.read(&mut [0]).is_err())
-        };
-        wait_for("b to be busy", busy, |busy| *busy)?;
+        let logs = || swarm["m1"].skep(&["service", "logs", "t_a"])?.ok();
+        wait_for("a to hold a connection to b", logs, |logs| logs.contains("holding"))?;
         swarm["w2"].freeze()?;
         let frozen = Instant::now();
         let said = hanging.join().map_err(|_| anyhow::anyhow!("the client panicked"))??;
@@ -240,8 +239,7 @@ fn check_without_udp(swarm: &Swarm) -> Result<()> {
     };
     wait_for("b to be reached over TCP", tried, |(said, blocked)| said == "/" && *blocked)?;
     ensure!(act(swarm, b, "cwd")? == "/", "a published port leads there too");
-    let answer = act(swarm, a, "ask-udp dns 53 hello")?;
-    ensure!(answer.starts_with("hello from "), "{answer}");
+    wait_for_echo(swarm, a)?;
     let told = check()?.ok()?;
     ensure!(told.contains("w2") && told.contains("over TCP: UDP is blocked"), "{told}");
     let around = |seen: &Seen| seen.all["Status"]["Message"].to_string().contains("UDP to w2:7946");
@@ -259,8 +257,7 @@ fn check_partition(swarm: &Swarm) -> Result<()> {
     wait_for("an indirect path", check, |paths| paths.contains("indirect"))?;
     let [a, ..] = &SERVICES;
     wait_for("b to be reached", || act(swarm, a, "talk b 7000 cwd"), |said| said == "/")?;
-    let answer = act(swarm, a, "ask-udp dns 53 hello")?;
-    ensure!(answer.starts_with("hello from "), "{answer}");
+    wait_for_echo(swarm, a)?;
     swarm.network().heal()
 }
 

@@ -53,11 +53,17 @@ fn socket(network: &Network, host: &str) -> Result<UdpSocket> {
 
 /// Whether what is sent comes back.
 fn comes_back(socket: &UdpSocket, echo: &Echo) -> Result<bool> {
-    // A host that was never asked may be looked up first: the first packet of all may be late.
+    // Numbered, so that a late echo does not pass for a later one.
+    static NEXT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+    let sent = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed).to_be_bytes();
+    let mut buffer = [0; 64];
+    // The first packet to a host waits for address resolution.
     for _ in 0..3 {
-        socket.send_to(b"hi", echo.address)?;
-        if socket.recv(&mut [0; 64]).is_ok() {
-            return Ok(true);
+        socket.send_to(&sent, echo.address)?;
+        while let Ok(length) = socket.recv(&mut buffer) {
+            if buffer[..length] == sent {
+                return Ok(true);
+            }
         }
     }
     Ok(false)
@@ -96,9 +102,8 @@ fn what_is_lost_one_way_is_not_lost_the_other_way() -> Result<()> {
     let (at_a, at_b) = (SocketAddr::from((a, PORT)), SocketAddr::from((b, PORT)));
     let bind = |host, at| network.inside(host, move || Ok(UdpSocket::bind(at)?));
     let (from_a, from_b) = (bind("a", at_a)?, bind("b", at_b)?);
-    for socket in [&from_a, &from_b] {
-        socket.set_read_timeout(Some(SILENCE))?;
-    }
+    from_a.set_read_timeout(Some(skep_tests::LIMIT))?;
+    from_b.set_read_timeout(Some(SILENCE))?;
     network.lose(&["a"], &["b"])?;
     from_a.send_to(b"lost", at_b)?;
     from_b.send_to(b"heard", at_a)?;
@@ -155,8 +160,7 @@ fn packets_are_late_by_as_much_as_was_said() -> Result<()> {
     network.delay(DELAY)?;
     a.set_read_timeout(Some(Duration::from_secs(20)))?;
     let start = Instant::now();
-    a.send_to(b"hi", echo.address)?;
-    a.recv(&mut [0; 64])?;
+    ensure!(comes_back(&a, &echo)?, "no delayed echo");
     let took = start.elapsed();
     ensure!(took >= DELAY * 2, "there and back took {took:?}");
     // Streams too, with packets as large as the link takes, and through what loses some.
@@ -179,13 +183,14 @@ fn packets_are_late_by_as_much_as_was_said() -> Result<()> {
 
 #[test]
 fn what_a_dead_run_left_is_swept_and_what_runs_stays() -> Result<()> {
+    // First, because a process sweeps when it creates its first network.
+    let network = Network::new()?;
+    network.add("a")?;
     // No process has an id above the kernel's limit.
     let dead = "skt-99999999-0-m1";
     let ip = |args: &[&str]| Command::new("ip").args(args).status();
     ensure!(ip(&["netns", "add", dead])?.success(), "the namespace is made");
     let mut left = Command::new("ip").args(["netns", "exec", dead, "sleep", "60"]).spawn()?;
-    let network = Network::new()?;
-    network.add("a")?;
     wait_for(
         "the process to be there",
         || Ok(Command::new("ip").args(["netns", "pids", dead]).output()?.stdout),

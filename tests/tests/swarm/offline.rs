@@ -10,7 +10,7 @@ use skep_tests::wait_for;
 /// How long users wait for the tasks of a node that starts without managers.
 const START_MAX: Duration = Duration::from_secs(5);
 /// For how long the secret of a service is lent to its node.
-const LENT: Duration = Duration::from_secs(12);
+const LENT: Duration = Duration::from_secs(30);
 /// Nothing else here looks like it.
 const SECRET: &[u8] = b"comb-of-4417-cells-and-a-drone-Hx7pL2";
 
@@ -71,7 +71,7 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     let logs = || swarm["w1"].skep(&["logs", "--raw", "lent"])?.ok();
     let read = format!("sum /run/secrets/key: {} ", SECRET.len());
     wait_for("two runs to have read it", logs, |logs| logs.matches(&read).count() == 2)?;
-    wait_ps(&swarm, "lent.1", &["Waiting", "may be used offline only for 12s"])?;
+    wait_ps(&swarm, "lent.1", &["Waiting", "may be used offline only for 30s"])?;
     traces.none_in(swarm["w1"].folder(), "on the worker, without managers")?;
     swarm["w1"].kill()?;
     swarm["w1"].restart()?;

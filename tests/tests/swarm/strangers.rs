@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -66,6 +67,8 @@ fn garbage_on_the_port_lets_nobody_in_and_harms_nobody() -> Result<()> {
 fn thousands_of_half_open_connections_keep_no_node_out() -> Result<()> {
     // Many times what any node keeps of those that did not say who they are.
     const CONNECTIONS: usize = 10_000;
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let mut swarm = Swarm::form(1, 1)?;
     let address = SocketAddr::from((swarm["m1"].address(), PORT));
     let open = swarm.network().inside(CLIENT, || {

@@ -36,11 +36,18 @@ impl Output for Lines {
 /// Servers of the host at one port, for all its addresses; they count who came.
 async fn servers() -> (u16, Arc<AtomicUsize>) {
     let hits = Arc::new(AtomicUsize::new(0));
-    let tcp = TcpListener::bind("0.0.0.0:0").await.expect("listens");
-    let port = tcp.local_addr().expect("an address").port();
-    let mut all = vec![tcp];
-    // A machine may have no IPv6, or give both families at once.
-    all.extend(TcpListener::bind(("::", port)).await);
+    let (port, all, datagrams) = loop {
+        let tcp = TcpListener::bind("0.0.0.0:0").await.expect("listens");
+        let port = tcp.local_addr().expect("an address").port();
+        let Ok(udp) = UdpSocket::bind(("0.0.0.0", port)).await else { continue };
+        let (tcp6, udp6) =
+            (TcpListener::bind(("::1", port)).await, UdpSocket::bind(("::1", port)).await);
+        let errors = [tcp6.as_ref().err(), udp6.as_ref().err()];
+        // Any other error means that the machine has no IPv6, which then no task can reach.
+        if !errors.iter().flatten().any(|error| error.kind() == std::io::ErrorKind::AddrInUse) {
+            break (port, std::iter::once(tcp).chain(tcp6), std::iter::once(udp).chain(udp6));
+        }
+    };
     for listener in all {
         let hits = hits.clone();
         tokio::spawn(async move {
@@ -49,8 +56,7 @@ async fn servers() -> (u16, Arc<AtomicUsize>) {
             }
         });
     }
-    for addr in ["0.0.0.0", "::"] {
-        let Ok(socket) = UdpSocket::bind((addr, port)).await else { continue };
+    for socket in datagrams {
         let hits = hits.clone();
         tokio::spawn(async move {
             while socket.recv_from(&mut [0; 16]).await.is_ok() {

@@ -91,6 +91,12 @@ impl Fabric {
         }
     }
 
+    /// How many calls are waiting for a newer table.
+    #[cfg(test)]
+    pub(crate) fn waiting_calls(&self) -> usize {
+        self.tables.receiver_count()
+    }
+
     /// A datagram of the node `from`.
     pub(crate) fn take_packet(&self, from: Id<Node>, packet: Packet) {
         let Packet { to, data } = packet;

@@ -1,5 +1,7 @@
 //! Managers that die, and links that are cut.
 
+use std::sync::atomic::Ordering;
+
 use super::*;
 use crate::raft::ProposeError;
 
@@ -55,11 +57,12 @@ async fn a_follower_that_was_cut_off_changes_no_leader_when_it_is_back() {
     let away = leader % 3 + 1;
     swarm.links.cut_off(away, &[1, 2, 3], true);
     wait_for("lone follower", || swarm.one(away).leader().is_none()).await;
-    // Long enough for it to lose its patience several times.
-    let tries = tokio::time::Instant::now() + Duration::from_secs(3);
+    let pre_votes = || swarm.one(away).group.member.pre_votes.load(Ordering::Relaxed);
+    let (enough, limit) = (pre_votes() + 3, tokio::time::Instant::now() + LIMIT);
     let rest: Vec<u8> = (1..=3).filter(|n| *n != away).collect();
     let mut n = 0;
-    while tokio::time::Instant::now() < tries {
+    while n == 0 || pre_votes() < enough {
+        assert!(tokio::time::Instant::now() < limit, "the follower starts no pre-vote");
         swarm.write_surely(leader, &format!("while{n}")).await;
         n += 1;
     }

@@ -152,8 +152,9 @@ impl Swarm {
             });
             follow.then_some(*leader)
         };
-        wait_for("leader that all follow", || found().is_some()).await;
-        found().unwrap_or(0)
+        let leader = std::sync::OnceLock::new();
+        wait_for("leader that all follow", || found().map(|n| leader.set(n)).is_some()).await;
+        *leader.get().expect("it was found")
     }
 
     async fn leader(&self) -> &Manager {

@@ -8,8 +8,9 @@
 //!   `exit N`, `fail` (main returns an error);
 //! - memory: `grow N` (MiB, kept), `try-grow N` (copes with a refusal), `recurse`;
 //! - sockets: `resolve NAME`, `talk HOST PORT TEXT` (sends, shuts its side down, reads all),
-//!   `connect HOST PORT`, `bind ADDR`, `udp ADDR`, `sockets N`, `hang HOST PORT` (connects, and waits
-//!   for the end), `ask-udp HOST PORT TEXT` (until it is answered), `echo-udp PORT`, `swallow PORT`
+//!   `connect HOST PORT`, `bind ADDR`, `udp ADDR`, `sockets N`, `hang HOST PORT` (connects to a task
+//!   that runs `obey`, logs `holding` once it has responded, and waits for the connection to end),
+//!   `ask-udp HOST PORT TEXT` (until it is answered), `echo-udp PORT`, `swallow PORT`
 //!   (reads all that comes), `pour HOST PORT MIB` (to one that does, and says how many MB a second);
 //! - `obey PORT`: does what connections say, a line of words each, and answers with the results.
 
@@ -218,7 +219,12 @@ fn sockets(act: &str, on: &[&str]) -> Option<Acted> {
             .map(|peer| peer.to_string()),
         ("talk", [host, port, text]) => talk(host, number(port) as u16, text),
         ("hang", [host, port]) => TcpStream::connect((*host, number(port) as u16))
-            .and_then(|mut stream| stream.read(&mut [0]))
+            .and_then(|mut stream| {
+                stream.write_all(b"cwd\n")?;
+                stream.read_exact(&mut [0; 2])?;
+                println!("holding");
+                stream.read(&mut [0])
+            })
             .map(|read| format!("{read} bytes")),
         ("swallow", [port]) => swallow(number(port) as u16),
         ("pour", [host, port, mib]) => pour(host, number(port) as u16, number(mib)),

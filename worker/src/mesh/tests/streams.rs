@@ -124,12 +124,14 @@ async fn a_caller_that_is_not_listed_yet_is_waited_for() {
     let api_alone = || table(FRONT, vec![named(FRONT, "api", Some(20), &[(21, TWO)])]);
     two.set_names(&api_alone());
     let late = async {
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        while two.waiting_calls() == 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
         let (task, node, addr) = (Id::from_u128(11), Id::from_u128(ONE), ip(FRONT, 11));
         let callers = vec![CallingTask { task, node, addr }];
         two.set_names(&skep_api::NameTable { callers, ..api_alone() });
     };
-    let (connected, ()) = tokio::join!(web.connect(at(FRONT, 20, 80)), late);
+    let (connected, ()) = tokio::join!(web.connect(at(FRONT, 20, 80)), in_time("a call", late));
     connected.expect("it starts, and is nobody's target");
 }
 
@@ -145,12 +147,14 @@ async fn a_task_that_never_reads_holds_up_itself_alone() {
     let (mut stuck, _never_read) = connect().await;
     let mut sent = 0;
     let block = [7; 16 << 10];
+    while sent < 2 * PIPE_BUFFER_MAX {
+        sent += in_time("filling the buffers", stuck.pipe.write(&block)).await.expect("written");
+    }
     let quiet = std::time::Duration::from_millis(500);
     while let Ok(written) = tokio::time::timeout(quiet, stuck.pipe.write(&block)).await {
         sent += written.expect("written");
         assert!(sent < 8 * PIPE_BUFFER_MAX, "{sent} bytes wait somewhere");
     }
-    assert!(sent >= 2 * PIPE_BUFFER_MAX, "{sent}");
     let (mut near, mut far) = connect().await;
     let data = vec![3; 4 << 20];
     let sending = async {

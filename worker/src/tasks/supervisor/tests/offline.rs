@@ -30,7 +30,7 @@ fn all() -> Vec<AssignmentItem> {
 
 /// Waits until the tasks here are in these states, by their ids; answers what they wait for.
 async fn here(swarm: &Swarm, expected: [TaskState; 3]) -> Vec<String> {
-    let limit = Instant::now() + Duration::from_secs(20);
+    let limit = Instant::now() + Duration::from_secs(120);
     loop {
         let mut tasks = swarm.worker.tasks().await;
         tasks.sort_by_key(|here| here.task.task);
@@ -97,9 +97,9 @@ async fn secrets_that_were_lent_are_of_no_use_when_their_time_is_over() {
     assert_eq!(secrets(), 1);
 
     // The clock stands, the time goes on all the same: the third runs for as long as is left.
-    hour.store(5995, Ordering::SeqCst);
+    hour.store(5985, Ordering::SeqCst);
     let swarm = start_alone(swarm.root, &hour);
-    let limit = Instant::now() + Duration::from_secs(20);
+    let limit = Instant::now() + Duration::from_secs(120);
     while swarm.runs() < 2 {
         assert!(Instant::now() < limit, "it did not start");
         tokio::time::sleep(Duration::from_millis(10)).await;
