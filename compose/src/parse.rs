@@ -3,7 +3,7 @@
 //! Only the first document of a text counts, as with Go's `Unmarshal`. Anchors are expanded and
 //! merge keys (`<<`) are merged here, so that nobody behind this module knows of either.
 
-mod spaces;
+pub(crate) mod spaces;
 
 use std::collections::BTreeMap;
 

@@ -2,11 +2,13 @@
 //!
 //! Three odd cases are written in quotes instead, because yaml.v3 writes them so that they are read
 //! back as something else or can't be read: a text that starts with a line break, a key `<<`, and
-//! Unicode's own line breaks.
+//! Unicode's own line breaks. So is a key with a non-breaking space, which the loader would take for
+//! mistyped indentation.
 
 use serde_json::{Map, Value};
 
 use crate::model::Project;
+use crate::parse::spaces::is_unusual;
 use crate::scalar::{self, Scalar};
 use crate::{Dialect, host_ip, number};
 
@@ -143,7 +145,7 @@ fn is_simple_key(key: &str) -> bool {
 fn text(text: &str, place: Place, at: usize, out: &mut String) {
     let style = match (style(text), place) {
         (Style::Literal, Place::Key) => Style::Double,
-        (Style::Plain, Place::Key) if text == "<<" => Style::Double,
+        (Style::Plain, Place::Key) if text == "<<" || text.contains(is_unusual) => Style::Double,
         (style, _) => style,
     };
     match style {
@@ -362,6 +364,13 @@ mod tests {
             ("+.inf", "\"+.inf\""),
         ] {
             assert_eq!(written(json!(text)), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_key_with_a_non_breaking_space_is_quoted() {
+        for key in ["\u{a0}", "-\u{3000}", "a:\u{202f}b"] {
+            assert_eq!(written(json!({key: 1})), format!("\"{key}\": 1"));
         }
     }
 

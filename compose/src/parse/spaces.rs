@@ -51,6 +51,6 @@ impl UnusualSpaces {
     }
 }
 
-fn is_unusual(c: char) -> bool {
+pub(crate) fn is_unusual(c: char) -> bool {
     matches!(c, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{205f}' | '\u{3000}')
 }

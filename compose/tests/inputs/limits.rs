@@ -38,7 +38,7 @@ fn expansion_is_limited() {
         format!("services:\n{}", numbered(&format!("  s#: {{image: a, {keys}}}\n"), 600))
     };
     for (text, limit) in [
-        (format!("x-a: {}", "$A".repeat(1000)), "longer than 4194304 bytes"),
+        (format!("x-a: {}", "$A".repeat(1000)), "exceed 4194304 bytes"),
         (numbered("x-#: $A\n", 1000), "at most 16777216 bytes"),
         (services("environment: [A]"), PROJECT),
         (services("env_file: [{path: .env, format: raw}]"), PROJECT),
