@@ -107,11 +107,14 @@ pub(crate) fn gateway() -> Result<()> {
     command::run(&mut fuzz)
 }
 
-/// Runs every fuzz test for longer, with a new seed.
+/// Runs the property tests with a new seed, and every fuzz test for longer too.
 pub(crate) fn fuzz() -> Result<()> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     let seed = since.as_secs().to_string();
-    println!("SKEP_FUZZ_SEED={seed}");
+    println!("SKEP_FUZZ_SEED={seed} PROPTEST_RNG_SEED={seed}");
+    let mut properties = cargo();
+    properties.env("PROPTEST_RNG_SEED", &seed).args(["test", "--workspace", "--lib"]);
+    command::run(properties.args(["--test", "properties", "--test", "roundtrip"]))?;
     let mut tests = cargo();
     tests.env("SKEP_FUZZ_SEED", seed).env("SKEP_FUZZ_CASES", "200000");
     command::run(tests.args(["test", "--workspace", "--no-fail-fast", "--tests", "fuzz"]))

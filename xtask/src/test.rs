@@ -172,6 +172,8 @@ fn tool() -> Command {
     command.env("CARGO_TERM_COLOR", if seen { "always" } else { "never" });
     // Errors of tests say what was seen and what was waited for; where is in the name.
     command.env("RUST_LIB_BACKTRACE", "0");
+    // The same tree gives the same verdict. `soak fuzz` explores other seeds.
+    command.env("PROPTEST_RNG_SEED", std::env::var_os("PROPTEST_RNG_SEED").unwrap_or("1".into()));
     command
 }
 
