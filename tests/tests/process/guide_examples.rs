@@ -67,7 +67,7 @@ fn skep(daemon: &Daemon, line: &str) -> Result<String> {
 /// The access token that a command prints.
 fn new_token(daemon: &Daemon, line: &str) -> Result<String> {
     let output = skep(daemon, line)?;
-    let token = output.split_whitespace().find(|word| word.starts_with("skep_"));
+    let token = output.split([' ', '=', '\n']).find(|word| word.starts_with("skep_"));
     token.map(str::to_owned).with_context(|| format!("no token in: {output}"))
 }
 
@@ -96,12 +96,13 @@ fn a_node_is_added_receives_a_store_and_is_readmitted() -> Result<()> {
     let tasks = run(&first, "image-transfers.md", &["service ps"], &[("ps web", "ps db")])?;
     ensure!(tasks.starts_with("web:1  Running"), "{tasks}");
 
-    let stack = "services: {web: {image: 'web:1', command: [wait], x-skep: {stores: [default]}}}";
+    let stack =
+        "services: {web: {image: 'web:1', command: [wait], x-skep: {stores: {default: {}}}}}";
     fs::write(first.folder().join("stack.yml"), stack)?;
     skep(&first, "stack deploy -c stack.yml guestbook")?;
-    // An empty file is an empty SQLite database.
-    fs::write(first.folder().join("empty.db"), "")?;
-    skep(&first, "store import --node node1 guestbook/default empty.db")?;
+    let create = "import sqlite3; sqlite3.connect('new.db').execute('create table t (a)')";
+    first.run(Command::new("python3").args(["-c", create]).current_dir(first.folder()))?.ok()?;
+    skep(&first, "store import --node node1 guestbook/default new.db")?;
     run(&first, "stores.md", &["web=0", "store export", "store import", "web=3"], &[])?;
     let stores = skep(&first, "store ls")?;
     ensure!(stores.contains("node2") && !stores.contains("node1"), "{stores}");

@@ -83,6 +83,22 @@ fn a_credential_helper_keeps_the_registry_password() -> Result<()> {
 }
 
 #[test]
+fn logout_removes_every_entry_for_a_host_and_an_empty_docker_config_means_the_default() -> Result<()>
+{
+    let home = tempfile::tempdir()?;
+    let file = home.path().join(".docker/config.json");
+    fs::create_dir(home.path().join(".docker"))?;
+    let auths = r#"{"auths": {"a.test": {}, "https://a.test/v2/": {}, "b.test": {}}}"#;
+    fs::write(&file, auths)?;
+    let mut logout = std::process::Command::new(skep_tests::binary()?);
+    logout.args(["logout", "a.test"]).env("HOME", home.path()).env("DOCKER_CONFIG", "");
+    assert!(logout.current_dir(home.path()).output()?.status.success());
+    let left: serde_json::Value = serde_json::from_slice(&fs::read(&file)?)?;
+    assert_eq!(left, serde_json::json!({"auths": {"b.test": {}}}));
+    Ok(())
+}
+
+#[test]
 fn a_task_whose_only_image_copy_is_damaged_fails_after_a_restart() -> Result<()> {
     let mut daemon = Daemon::start_swarm()?;
     daemon.load("hello-http", "web:1")?;

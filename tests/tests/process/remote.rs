@@ -98,7 +98,7 @@ fn a_stack_is_deployed_through_sshd() -> Result<()> {
         ["ssh://ann@server.example", "ssh://node1", "ssh://node2"].map(|host| (host, &**url));
     guide_examples::run(&daemon, "remote-access.md", &["ssh://"], &hosts)?;
     daemon.wait_running("shop_web", 1)?;
-    skep("volume create data")?.ok()?;
+    daemon.skep(&["volume", "create", "data"])?.ok()?;
     let copy = [&hosts[..], &[("import data", "import copy")]].concat();
     assert_eq!(guide_examples::run(&daemon, "volumes.md", &["ssh://"], &copy)?, "copy\n");
 

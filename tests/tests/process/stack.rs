@@ -62,6 +62,8 @@ fn a_stack_is_rehearsed_deployed_changed_and_put_back() -> Result<()> {
     ends(&daemon.skep(&["stack", "rollback", "site"])?, 0, "Rolling back service site_web")?;
     let file = daemon.skep(&["stack", "config", "site"])?.ok()?;
     ensure!(file.contains("content: one"), "{file}");
+    let unprefixed = daemon.skep_input(&["config", "rotate", "page", "-"], b"x")?.refused()?;
+    assert!(unprefixed.contains("STACK_NAME"), "{unprefixed}");
     let by_hand = daemon.skep_input(&["config", "rotate", "site_page", "-"], b"by hand")?;
     ends(&by_hand, 0, "Creating config site_page-v3\nUpdating service site_web (id: ")?;
     ends(&by_hand, 0, "if the compose file of site has this config, change it there too")?;
