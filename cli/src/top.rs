@@ -1,10 +1,10 @@
 //! `skep top`: what nodes, services and tasks use at this moment.
 //!
-//! [`seen`] keeps what managers and nodes tell, [`tables`] makes text of it, and [`screen`] has the
+//! [`model`] keeps what managers and nodes tell, [`tables`] makes text of it, and [`screen`] has the
 //! terminal. Where there is none, the tables are printed once.
 
+mod model;
 mod screen;
-mod seen;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -16,8 +16,8 @@ use skep_wire::pb;
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::Streaming;
 
+use self::model::Seen;
 use self::screen::{Keys, Screen};
-use self::seen::Seen;
 use self::tables::{Order, tables};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};

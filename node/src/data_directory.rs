@@ -12,7 +12,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind, Result};
 
-use crate::swarm::place::{Addressing, Place};
+use crate::swarm::addressing::{Addressing, Place};
 
 /// The layout this version writes and reads. Raised when an older version must not touch it.
 const FORMAT: u32 = 1;

@@ -41,7 +41,7 @@ use crate::remotes::{self, Remotes};
 use crate::routes::Part;
 use crate::seal_key;
 use crate::swarm::Machine;
-use crate::swarm::place::Place;
+use crate::swarm::addressing::Place;
 
 /// How long to wait before what managers said is tried again, at first and at most.
 const RETRY_MIN: Duration = Duration::from_secs(1);

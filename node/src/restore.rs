@@ -13,7 +13,7 @@ use tokio::io::AsyncRead;
 use crate::dialer::Dialer;
 use crate::identity::Identity;
 use crate::swarm::Swarm;
-use crate::swarm::place::Place;
+use crate::swarm::addressing::Place;
 
 /// How long managers of the swarm as it was have to say that they are there still. They are as near as
 /// those of any swarm; most are gone, and answer nothing.

@@ -14,7 +14,7 @@ use crate::config::{NodeConfig, NodeOptions};
 use crate::data_directory::Folder;
 use crate::restart::Ending;
 use crate::routes::Routes;
-use crate::swarm::{Machine, Swarm, auto_join, place};
+use crate::swarm::{Machine, Swarm, addressing, auto_join};
 use crate::ui::Ui;
 use crate::{garbage_collection, listen, metrics, system};
 
@@ -81,7 +81,7 @@ pub async fn run_with(
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,
         never = auto_join::run(&swarm) => match never {},
-        error = place::follow_machine(&swarm) => return Err(error),
+        error = addressing::follow_machine(&swarm) => return Err(error),
         never = garbage_collection::keep(&swarm) => match never {},
     };
     let parting = prepare_stop(&swarm, ending).await;

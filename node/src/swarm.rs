@@ -1,7 +1,7 @@
 //! The node's part in its swarm: none, that of a member, or that of a manager which waits for its key.
 
+pub(crate) mod addressing;
 pub(crate) mod auto_join;
-pub(crate) mod place;
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,7 @@ use skep_worker::{Binds, Exporter, Parting};
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
 use tonic::service::Routes as Services;
 
-use self::place::Place;
+use self::addressing::Place;
 use crate::config::NodeConfig;
 use crate::control::Service;
 use crate::data_directory::Folder;

@@ -8,23 +8,23 @@
 //! Who comes in has a code that `skep ui` made, and the rights of who had it made (`door`, `room`). Other pages are kept out by the `Host` and the
 //! `Origin` of requests (`guard`). It keeps no state of the swarm and must not know the store.
 
-mod act;
+mod actions;
 mod api;
 mod assets;
 mod auth;
 mod body;
+mod colors;
 mod deploy;
 mod failure;
 mod guard;
-mod hues;
 mod live;
 mod logs;
 mod resources;
 mod rotate;
 mod routes;
 mod rows;
-mod scene;
 mod session;
+mod snapshot;
 mod tenants;
 mod upload;
 mod usage;

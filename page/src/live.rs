@@ -20,8 +20,8 @@ use tonic::{Code, Status};
 
 use crate::api::Api;
 use crate::rows::{Rows, difference, trouble};
-use crate::scene;
 use crate::session::Brush;
+use crate::snapshot;
 use crate::usage::Hour;
 
 /// After a picture comes a rest of so many times what it took.
@@ -141,7 +141,7 @@ impl Stage {
             let before = show.borrow().clone();
             let brush = self.brush.lock().await;
             let start = Instant::now();
-            let mut rows = scene::paint(&self.api, &told, &before).await?;
+            let mut rows = snapshot::paint(&self.api, &told, &before).await?;
             rows.extend(hour.rows());
             show.send_replace(Arc::new(rows));
             tokio::time::sleep((start.elapsed() * REST).min(REST_MAX)).await;

@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use serde::Deserialize;
 use skep_wire::pb;
 
-use crate::act::Done;
+use crate::actions::Done;
 use crate::api::Api;
 use crate::failure::{Failure, refused};
 

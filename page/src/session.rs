@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 
 use crate::api::Api;
 use crate::live::{self, Stage};
-use crate::{act, body, deploy, logs, resources, rotate, routes, tenants, upload};
+use crate::{actions, body, deploy, logs, resources, rotate, routes, tenants, upload};
 
 /// Whoever paints the swarm has it: there is one, however many accesses look.
 pub(crate) type Brush = Arc<Mutex<()>>;
@@ -38,7 +38,7 @@ impl Room {
             .route("/api/routes", get(routes::list))
             .route("/api/tenants", get(tenants::list))
             .route("/api/tenants/usage", get(tenants::usage))
-            .route("/api/act", post(act::act))
+            .route("/api/act", post(actions::act))
             .route("/api/rotate/{kind}/{name}", post(rotate::rotate))
             .layer(limit(body::BODY_BYTES_MAX))
             .route("/api/deploy", post(deploy::deploy).layer(limit(body::DEPLOY_BYTES_MAX)))

@@ -78,8 +78,8 @@ pub use compiler::{CompileElsewhere, CompileLimit, Compiled};
 pub use compiler::{CompileLimits, Compiler, compile_if_asked};
 pub use component::{Component, PrepareError};
 pub use confined::{
-    ConfinedImage, ConfinedPart, ConfinedSandbox, ConfinedVisit, Confinement, DirectoryAccess,
-    TenantLoad, TenantRuntime, Tenants, run_confined_if_asked,
+    ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, Confinement,
+    DirectoryAccess, TenantLoad, TenantRuntime, Tenants, run_confined_if_asked,
 };
 pub use datagram::{DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox};
 pub use descriptors::{FileShare, FileSlot};

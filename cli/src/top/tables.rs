@@ -6,7 +6,7 @@ use std::fmt;
 
 use skep_api::{Bytes, Id, Node, NodeRole, NodeState, Service, TaskState};
 
-use super::seen::{Rates, Seen};
+use super::model::{Rates, Seen};
 use crate::out;
 use crate::tasks::{capital, natural};
 

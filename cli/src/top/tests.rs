@@ -4,7 +4,7 @@ use skep_api::{
 };
 use skep_wire::pb;
 
-use super::seen::Seen;
+use super::model::Seen;
 use super::tables::{Line, Look, Order, page, tables};
 
 const SPAN_NS: u64 = 2_000_000_000;

@@ -5,14 +5,14 @@
 //! `docker rm -f` of a task's container does in Docker, too. Any of the swarm's tasks can be looked
 //! at and ended, whatever node it is on; the list is of this node, as Docker's.
 
-mod end;
 mod id;
-mod shown;
+mod inspect;
 mod stats;
+mod stop;
 
-pub(crate) use self::end::{kill, remove, restart, stop, wait};
 pub(crate) use self::id::{container_id, task_of};
 pub(crate) use self::stats::stats;
+pub(crate) use self::stop::{kill, remove, restart, stop, wait};
 
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
@@ -20,7 +20,7 @@ use serde::Serialize;
 use skep_api::{Task, TaskState};
 use skep_wire::pb;
 
-use self::shown::{Container, Summary};
+use self::inspect::{Container, Summary};
 use crate::api::{Api, required};
 use crate::failure::Failure;
 use crate::filters::{Filters, Params, flag, passes};
@@ -224,7 +224,7 @@ impl Wanted {
 
     fn accepts(&self, task: &Task, spec: &skep_api::ServiceSpec) -> bool {
         let (id, name) = (container_id(task.id), task.name(&spec.name));
-        let labels = shown::labels(task, spec);
+        let labels = inspect::labels(task, spec);
         let code = task.status.exit.map_or(0, |exit| exit.code).to_string();
         let image = &spec.task.component.image;
         let (state, has_ended) = (phase(task).name(), phase(task) == Phase::Exited);

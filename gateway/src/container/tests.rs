@@ -2,7 +2,7 @@
 
 use skep_api::{ExitInfo, Id, ServiceSpec, Slot, TaskState, Time};
 
-use super::shown::{Container, Summary};
+use super::inspect::{Container, Summary};
 use super::*;
 use crate::network::Networks;
 

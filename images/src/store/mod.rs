@@ -6,6 +6,7 @@
 
 mod archive;
 mod assemble;
+mod garbage_collection;
 mod ingest;
 mod local;
 mod owners;
@@ -14,7 +15,6 @@ mod remote;
 mod requirements;
 mod runnable;
 mod signature;
-mod tidy;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,10 +33,10 @@ use crate::registry::client::Settings;
 use crate::{ImageError, RegistryOptions, blobs};
 
 pub use self::archive::Saved;
+pub use self::garbage_collection::Tidy;
 pub use self::peers::{BlobSource, Pieces};
 pub use self::requirements::Requirements;
 pub use self::runnable::{RunnableImage, RunnablePart};
-pub use self::tidy::Tidy;
 pub use self::transfer::{Downloader, Outbox};
 
 /// How many pulls go on at once, as in Docker: more only share the same line, and each may need

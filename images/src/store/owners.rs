@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use skep_api::{Digest, Quota, TenantStorage};
 use tokio::sync::OwnedMutexGuard;
 
-use super::tidy::{age, is_loaded};
+use super::garbage_collection::{age, is_loaded};
 use super::{ImageStore, Inner, Job, Pruned, lock, on_files};
 use crate::ImageError;
 use crate::blobs::digest_of;

@@ -11,10 +11,10 @@ mod feed;
 mod node_writes;
 mod reachability;
 mod reports;
+mod service_load;
 mod session;
 mod sessions;
 mod timing;
-mod uses;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -35,9 +35,9 @@ use tonic::{Request, Status};
 use self::feed::Feed;
 use self::node_writes::NodeWrites;
 use self::reports::{REPORTS_MAX, Reports};
+use self::service_load::Uses;
 use self::sessions::{Goodbye, Lost, Session, SessionError, Sessions};
 pub use self::timing::Heartbeats;
-use self::uses::Uses;
 use crate::clock;
 use crate::raft::{Group, ProposeError};
 use crate::relay::Relay;
@@ -383,7 +383,7 @@ impl Inner {
         let node = self.talk(request, &request.get_ref().session_id)?.node;
         let (view, now) = (self.group.board().view(), self.now());
         let changes = self.uses().report(&view, node, request.get_ref(), now);
-        if uses::is_slow(view.heartbeat_period(node)) {
+        if service_load::is_slow(view.heartbeat_period(node)) {
             self.slow_load.notify_one();
         }
         self.reports.write(changes).await
@@ -400,7 +400,7 @@ impl Inner {
             if let Err(error) = self.reports.write(changes).await {
                 tracing::debug!(%error, "cannot record the load of services");
             }
-            tokio::time::sleep(uses::REPEAT_EVERY).await;
+            tokio::time::sleep(service_load::REPEAT_EVERY).await;
         }
     }
 

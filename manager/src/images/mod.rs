@@ -5,8 +5,8 @@
 //! managers that come later, fetch what they lack when they see it in the store.
 
 mod compile;
-mod follow;
-mod hold;
+mod replicate;
+mod sync;
 mod transfers;
 
 use std::path::PathBuf;
@@ -28,8 +28,8 @@ use tokio_util::io::ReaderStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response};
 
-pub(crate) use self::follow::{fetch_listed, follow, listed};
-pub(crate) use self::hold::hold_by_most;
+pub(crate) use self::replicate::hold_by_most;
+pub(crate) use self::sync::{fetch_listed, follow, listed};
 pub(crate) use self::transfers::Transfers;
 use crate::control::ResolveImage;
 use crate::raft::Group;

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{Common, Member};
 use crate::identity::NodeKey;
-use crate::swarm::place::Place;
+use crate::swarm::addressing::Place;
 
 /// How often the leader contacts lost nodes and probes new ones. A node that is off costs a packet.
 const CONTACT_EVERY: Duration = Duration::from_secs(5);

@@ -6,9 +6,9 @@
 //! know what they run compile themselves, and a build without a compiler has managers do it.
 
 #[cfg(feature = "compiler")]
-mod footprint;
+mod compile;
 #[cfg(feature = "compiler")]
-mod inside;
+mod footprint;
 mod limit;
 #[cfg(feature = "compiler")]
 mod limits;
@@ -18,7 +18,7 @@ mod process;
 mod queue;
 
 #[cfg(feature = "compiler")]
-pub(crate) use self::inside::{compile, read_component};
+pub(crate) use self::compile::{compile, read_component};
 pub use self::limit::CompileLimit;
 #[cfg(feature = "compiler")]
 pub use self::limits::CompileLimits;

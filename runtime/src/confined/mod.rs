@@ -23,7 +23,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use child::run_confined_if_asked;
 pub(crate) use child::{SpaceLease, is_child, memory_quota_exceeded, root_certificates};
 pub use daemon::{
-    ConfinedImage, ConfinedPart, ConfinedSandbox, ConfinedVisit, TenantLoad, TenantRuntime, Tenants,
+    ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
+    Tenants,
 };
 #[cfg(feature = "compiler")]
 pub(crate) use kernel::close_inherited_descriptors;

@@ -12,7 +12,7 @@ use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, DirectoryEntry, ErrorCode};
 
 use super::memory::Open;
-use super::opened::ListingPermit;
+use super::open_files::ListingPermit;
 
 /// How many names of a folder are read at once.
 const BATCH: usize = 256;

@@ -16,13 +16,13 @@ mod archive;
 mod copy;
 mod descriptor;
 mod host;
-mod hosted;
+mod host_files;
 mod image;
 mod layers;
 mod listing;
 mod memory;
 mod memory_streams;
-mod opened;
+mod open_files;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod read_stream;
@@ -42,7 +42,7 @@ pub(crate) use copy::Access;
 pub use copy::TaskFile;
 pub use image::ImageFiles;
 pub use memory::MEMORY_ENTRY_COST;
-pub use opened::OPEN_FILES_MAX;
+pub use open_files::OPEN_FILES_MAX;
 pub use resolve::PATH_MAX;
 pub use space::{DiskReserve, Space};
 pub(crate) use tree::Tree;
@@ -53,7 +53,7 @@ pub(crate) struct Files {
     /// The open roots of the host's folders, made when first needed: by mount, the handle.
     roots: Vec<Option<u32>>,
     /// What belongs to the host's files and folders that are open, those roots too, by handle.
-    opened: BTreeMap<u32, Arc<opened::Opened>>,
+    opened: BTreeMap<u32, Arc<open_files::Opened>>,
     #[cfg(feature = "wasi-0-3")]
     turns: p3::Turns,
 }

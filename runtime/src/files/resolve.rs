@@ -10,7 +10,7 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use super::FilesView;
 use super::descriptor::{Descriptor, Fd};
 use super::memory::Open;
-use super::opened::Opened;
+use super::open_files::Opened;
 use super::tree::{Found, MountSource, Place, VirtualFile};
 
 /// The longest path, as on Linux.

@@ -10,7 +10,7 @@ use wasmtime_wasi::filesystem::{Dir, FsPerms, OpenMode};
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 
 use super::memory::MemoryFs;
-use super::opened::FileQuota;
+use super::open_files::FileQuota;
 use super::space::Space;
 use crate::memory::MemoryBudget;
 use crate::{FileData, ImageFiles, PlanDir, PlanDirSource, PlanFile, StartError};

@@ -7,7 +7,6 @@ mod cache;
 mod commands;
 mod components;
 mod conform;
-mod elsewhere;
 mod escapes;
 mod files;
 mod hostile;
@@ -17,6 +16,7 @@ mod isolation;
 mod lifetime;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
+mod precompiled;
 mod preview1;
 mod proposals;
 mod reuse;

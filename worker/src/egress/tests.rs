@@ -1,5 +1,5 @@
 //! Tasks and the world, on real sockets. What is no address of this machine is made so in a network
-//! namespace (`tests/tests/swarm/outside.rs`); here its published ports stand for the world.
+//! namespace (`tests/tests/swarm/egress.rs`); here its published ports stand for the world.
 
 use std::future::poll_fn;
 

@@ -10,11 +10,11 @@
 //! | a link was not used for a minute | it is closed |
 //! | a node was removed | its links are closed, and it gets no other |
 
-mod attend;
 mod fallback;
 mod load;
 mod reachability;
 mod relay;
+mod serve;
 mod stores;
 
 use std::collections::BTreeMap;

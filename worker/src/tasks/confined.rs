@@ -10,7 +10,7 @@ use hyper::{Request, Response};
 use skep_api::{Assignment, Error, TenantGrant, WorkloadKind};
 use skep_images::RunnableImage;
 use skep_runtime::{
-    ConfinedImage, ConfinedSandbox, ConfinedVisit, FileTree, HttpBody, Outcome, Plan,
+    ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody, Outcome, Plan,
     PlanExtension, SandboxStats, TenantRuntime,
 };
 use skep_worker_core::Usage;
@@ -105,9 +105,9 @@ impl Running for ConfinedSandbox {
 }
 
 #[async_trait]
-impl Visit for ConfinedVisit {
+impl Visit for ConfinedRequestPermit {
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
-        ConfinedVisit::serve(*self, io, peer).await;
+        ConfinedRequestPermit::serve(*self, io, peer).await;
     }
 
     async fn answer(
@@ -115,6 +115,6 @@ impl Visit for ConfinedVisit {
         request: Request<HttpBody>,
         peer: SocketAddr,
     ) -> Result<Response<HttpBody>, Request<HttpBody>> {
-        ConfinedVisit::answer(*self, request, peer).await
+        ConfinedRequestPermit::answer(*self, request, peer).await
     }
 }

@@ -1,6 +1,6 @@
 //! Requests that change several objects, and tell what they do to each.
 
-use super::differ;
+use super::diff;
 use crate::change::{Change, Key, Object};
 use crate::draft::Draft;
 use crate::store::View;
@@ -62,10 +62,10 @@ impl Actions {
         let differs = |change: &Change| match change {
             Change::Update(Object::Service(next)) => {
                 let before = view.service(next.id)?;
-                Some(differ::differences(&before.spec, &next.spec))
+                Some(diff::differences(&before.spec, &next.spec))
             }
             Change::Update(Object::Network(next)) => {
-                Some(differ::network_differences(&view.network(next.id)?.spec, &next.spec))
+                Some(diff::network_differences(&view.network(next.id)?.spec, &next.spec))
             }
             _ => None,
         };

@@ -11,7 +11,7 @@ mod audit;
 mod authority;
 mod automation;
 mod config;
-mod differ;
+mod diff;
 mod image;
 mod imports;
 mod limits;

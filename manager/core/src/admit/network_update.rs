@@ -8,7 +8,7 @@
 
 use skep_api::{Compat, Network, NetworkSpec, Result, STACK_LABEL, Subnet};
 
-use super::differ::network_differences;
+use super::diff::network_differences;
 use super::network;
 use crate::change::{Change, Object};
 use crate::store::View;

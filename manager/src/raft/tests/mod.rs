@@ -3,8 +3,8 @@
 
 mod changes;
 mod faults;
-mod passing_on;
-mod switchboard;
+mod forwarding;
+mod network;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ use skep_wire::{from_status, pb};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use self::switchboard::{Switchboard, USER};
+use self::network::{Switchboard, USER};
 use crate::{Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage};
 
 /// How long anything may take that is to happen. The machine may have other things to do.

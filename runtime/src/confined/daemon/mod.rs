@@ -5,10 +5,10 @@ mod governor;
 mod image;
 mod process;
 mod quota;
+mod request;
 mod sandbox;
 mod stderr;
 mod tenant;
-mod visit;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,10 +22,10 @@ use tokio::sync::oneshot;
 
 use self::governor::Order;
 pub use self::image::{ConfinedImage, ConfinedPart};
+pub use self::request::ConfinedRequestPermit;
 pub use self::sandbox::ConfinedSandbox;
 use self::tenant::Tenant;
 pub use self::tenant::TenantLoad;
-pub use self::visit::ConfinedVisit;
 use super::protocol::ToChild;
 use super::{Confinement, DirectoryAccess, lock, relay};
 use crate::{Pipe, Runtime};

@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use super::calls::Run;
 use super::image::Launch;
-use super::{ConfinedImage, ConfinedVisit, TenantRuntime};
+use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
 use crate::confined::channel::Stream;
 use crate::confined::lock;
 use crate::confined::protocol::{Blob, Command, Ending, Event, Status, ToChild, shorten};
@@ -100,9 +100,9 @@ impl ConfinedSandbox {
     }
 
     /// See [`Sandbox::enter`](crate::Sandbox::enter).
-    pub fn enter(&self) -> Result<ConfinedVisit, ServeError> {
+    pub fn enter(&self) -> Result<ConfinedRequestPermit, ServeError> {
         match self.0.launch.image.kind {
-            WorkloadKind::Http => ConfinedVisit::new(&self.0).ok_or(ServeError::Stopping),
+            WorkloadKind::Http => ConfinedRequestPermit::new(&self.0).ok_or(ServeError::Stopping),
             WorkloadKind::Command => Err(ServeError::NotHttp),
         }
     }

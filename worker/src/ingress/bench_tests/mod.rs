@@ -4,10 +4,10 @@
 //! the machine may be busy with other things.
 #![expect(clippy::print_stdout, reason = "a measurement is there to be read")]
 
-mod far;
 mod guests;
 mod http;
 mod loopback;
+mod remote;
 mod streams;
 
 use std::time::{Duration, Instant};
@@ -97,7 +97,7 @@ async fn from_clients_to_tasks_and_from_task_to_task() {
     let guests = guests::Guests::new();
     let task = http::start(&guests).await;
     http::compare_local(&task).await;
-    far::compare_requests(&task).await;
+    remote::compare_requests(&task).await;
     streams::compare_connections().await;
     streams::compare_bytes(&guests).await;
 }

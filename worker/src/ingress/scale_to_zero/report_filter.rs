@@ -1,6 +1,6 @@
 //! Selects the load samples to report, so that repeats follow the node's heartbeat period.
 //!
-//! The leader counts a report for a whole period (`manager/src/dispatcher/uses.rs`). Until then, only
+//! The leader counts a report for a whole period (`manager/src/dispatcher/service_load.rs`). Until then, only
 //! a service's first load and a higher one need to be sent.
 
 use std::collections::BTreeMap;

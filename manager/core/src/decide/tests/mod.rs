@@ -1,13 +1,13 @@
 //! What managers decide, as tables. Numbers are those of semantics part 14.
 
 mod addresses;
-mod amid;
 mod autoscaling;
+mod during_update;
 mod edge;
 mod enforcer;
-mod everywhere;
 mod faults;
 mod fitting;
+mod global_and_job_properties;
 mod global_updates;
 mod globals;
 mod history;

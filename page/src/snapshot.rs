@@ -8,7 +8,7 @@ use skep_wire::pb;
 use tonic::Status;
 
 use crate::api::Api;
-use crate::hues::hues;
+use crate::colors::hues;
 use crate::rows::{Rows, event, network, node, row, service, swarm, task};
 
 /// Services that are asked what they wait for at a time. Where more are in trouble, one cause is behind

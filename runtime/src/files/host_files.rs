@@ -12,7 +12,7 @@ use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsResult};
 use super::FilesView;
 use super::descriptor::Fd;
 use super::listing::Listing;
-use super::opened::{HostReadStream, HostWriteStream, Opened};
+use super::open_files::{HostReadStream, HostWriteStream, Opened};
 use super::resolve::HostTarget;
 use super::space::BLOCK_COST;
 use super::threads::ThreadLease;

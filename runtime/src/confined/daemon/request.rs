@@ -18,13 +18,13 @@ use crate::http::plain;
 use crate::{HttpBody, Pipe, REQUESTS_MAX, REQUESTS_QUEUED_MAX};
 
 /// Like a [`Visit`](crate::Visit), for a [`ConfinedSandbox`](crate::ConfinedSandbox).
-pub struct ConfinedVisit {
+pub struct ConfinedRequestPermit {
     task: Arc<Task>,
     unsent: Option<TaskTrackerToken>,
     is_health_check: bool,
 }
 
-impl ConfinedVisit {
+impl ConfinedRequestPermit {
     pub(super) fn new(task: &Arc<Task>) -> Option<Self> {
         // Taken before the check, so that a stop either waits for this visit or refuses it.
         let unsent = Some(task.unsent.token());
@@ -116,7 +116,7 @@ impl ConfinedVisit {
     }
 }
 
-impl Drop for ConfinedVisit {
+impl Drop for ConfinedRequestPermit {
     fn drop(&mut self) {
         let mut state = lock(&self.task.state);
         state.visits -= 1;
