@@ -60,7 +60,7 @@ await look(desk, "empty");
 step("a stack is deployed from files, and what it changes is told first");
 await desk.getByRole("link", { name: "Deploy your first stack" }).click();
 await desk.getByLabel("Name", { exact: true }).fill("todo");
-await desk.getByLabel(/choose them/).setInputFiles([
+await desk.getByLabel(/drop or choose/).setInputFiles([
   file("v5.yml", readFileSync(join(SAMPLE, "v5.yml"))),
   file("secrets.json", readFileSync(join(SAMPLE, "secrets.json"))),
   file(".env", Buffer.from(`TODO_PORT=${TODO_PORT}`)),
