@@ -94,17 +94,7 @@ impl Folder {
 
     /// The node's place in its swarm, if it is in one.
     pub(crate) fn place(&self) -> Result<Option<Place>> {
-        let Some(Marker { node_id: Some(id), advertise_addr, listen_addr, addressing, .. }) =
-            read_marker(&self.root)?
-        else {
-            return Ok(None);
-        };
-        let node_id = id.parse().map_err(|error| damaged(&self.root, &error))?;
-        let listen_addr = listen_addr.parse().map_err(|error| damaged(&self.root, &error))?;
-        let fixed = || advertise_addr.parse().map(|addr| Addressing::fixed(addr, listen_addr));
-        let addressing =
-            addressing.map_or_else(fixed, Ok).map_err(|error| damaged(&self.root, &error))?;
-        Ok(Some(Place { node_id, advertise_addr, listen_addr, addressing }))
+        read_place(&self.root)
     }
 
     /// Makes the node who it is from now on, durably.
@@ -221,6 +211,20 @@ fn is_empty(root: &Path) -> io::Result<bool> {
         }
     }
     Ok(true)
+}
+
+/// The place that a data directory records. This needs no lock, so the node may be running.
+pub(crate) fn read_place(root: &Path) -> Result<Option<Place>> {
+    let Some(Marker { node_id: Some(id), advertise_addr, listen_addr, addressing, .. }) =
+        read_marker(root)?
+    else {
+        return Ok(None);
+    };
+    let node_id = id.parse().map_err(|error| damaged(root, &error))?;
+    let listen_addr = listen_addr.parse().map_err(|error| damaged(root, &error))?;
+    let fixed = || advertise_addr.parse().map(|addr| Addressing::fixed(addr, listen_addr));
+    let addressing = addressing.map_or_else(fixed, Ok).map_err(|error| damaged(root, &error))?;
+    Ok(Some(Place { node_id, advertise_addr, listen_addr, addressing }))
 }
 
 fn read_marker(root: &Path) -> Result<Option<Marker>> {

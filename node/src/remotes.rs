@@ -32,7 +32,8 @@ const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The managers that a node knows.
 pub(crate) struct Remotes {
-    file: PathBuf,
+    /// Locked while it is written, so that dialling does not wait for the disk.
+    file: Mutex<PathBuf>,
     state: Mutex<State>,
 }
 
@@ -68,7 +69,7 @@ impl Remotes {
             Err(error) => return Err(error),
         };
         Ok(Self {
-            file,
+            file: Mutex::new(file),
             state: Mutex::new(State { managers, fallbacks: Vec::new(), own: None, line: None }),
         })
     }
@@ -86,8 +87,11 @@ impl Remotes {
             return;
         }
         state.managers = managers;
-        if let Err(error) = write(&self.file, &state.managers) {
-            tracing::warn!(%error, file = %self.file.display(), "cannot save the list of managers");
+        drop(state);
+        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = self.state().managers.clone();
+        if let Err(error) = write(&file, &newest) {
+            tracing::warn!(%error, file = %file.display(), "cannot save the list of managers");
         }
     }
 

@@ -64,7 +64,7 @@ impl Ui {
         if self.acceptor.is_none() && !bound.ip().is_loopback() {
             tracing::warn!(
                 "the web UI on {bound} is not encrypted, so its sessions can be intercepted; set \
-                 --tlscert and --tlskey"
+                 --tlscacert, --tlscert and --tlskey"
             );
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! `daemon --validate`: finds the settings that would stop a daemon as it starts.
 //!
-//! A running daemon calls this before it restarts, so nothing here opens the data directory or
-//! holds a port. Whether a port is free is therefore not checked.
+//! A running daemon calls this before it restarts, so nothing here locks the data directory,
+//! creates a file or holds a port.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
@@ -11,16 +11,20 @@ use skep_images::ImageStore;
 use skep_worker::{Binds, Exporter};
 
 use crate::config::{Listen, NodeConfig, NodeOptions};
-use crate::swarm::auto_join;
+use crate::swarm::{addressing, auto_join};
 use crate::tls::Tls;
-use crate::{addr, host_ports, listen, run, seal_key};
+use crate::{addr, data_directory, host_ports, listen, run, seal_key};
 
 impl NodeOptions {
     /// Checks the settings that can be checked without starting a node.
     pub fn validate(&self, config: &NodeConfig) -> Result<()> {
         self.check_consistency(config)?;
+        if config.data_root.metadata().is_ok_and(|found| !found.is_dir()) {
+            let message = format!("{} is not a directory", config.data_root.display());
+            return Err(Error::invalid(message).hint("choose another one with --data-root"));
+        }
         check_listeners(config)?;
-        self.check_swarm_addresses()?;
+        self.check_swarm_addresses(config)?;
         let (images, registries) = run::image_settings(config, self);
         ImageStore::check_settings(&images, &registries)?;
         config.otlp.as_deref().map(Exporter::check_address).transpose()?;
@@ -36,32 +40,53 @@ impl NodeOptions {
         auto_join::check(self)
     }
 
-    fn check_swarm_addresses(&self) -> Result<()> {
-        self.listen_addr.as_deref().map(addr::listen).transpose()?;
-        match self.advertise_addr.as_deref() {
-            Some(text) if !text.is_empty() && addr::host_name(text).is_none() => {
-                addr::advertised(text).map(drop)
-            }
-            _ => Ok(()),
+    /// A member starts with an address that it has used before, even if the machine has lost it.
+    fn check_swarm_addresses(&self, config: &NodeConfig) -> Result<()> {
+        // The user who validates a file may have no access to the data directory.
+        let place = data_directory::read_place(&config.data_root).ok().flatten();
+        let [advertise, listen] = addressing::changed_flags(place.as_ref(), self);
+        if !listen.is_empty() {
+            own_address("--listen-addr", &addr::listen(&listen)?.to_string())?;
         }
+        if !advertise.is_empty() && addr::host_name(&advertise).is_none() {
+            addr::advertised(&advertise)?;
+        }
+        Ok(())
     }
 }
 
 fn check_listeners(config: &NodeConfig) -> Result<()> {
+    let mut addresses = Vec::new();
     for listen in &config.listen {
         match listen {
             Listen::Unix(_) => drop(config.group.as_deref().map(listen::group_id).transpose()?),
-            Listen::Tcp(address) => drop(listen::api_tls(config, own_address("-H", address)?)?),
+            Listen::Tcp(text) => {
+                let address = own_address("-H", text)?;
+                listen::api_tls(config, address)?;
+                addresses.push(("-H", address));
+            }
         }
     }
-    if let Some(address) = &config.ui_addr {
-        own_address("--ui-addr", address)?;
+    if let Some(text) = &config.ui_addr {
+        addresses.push(("--ui-addr", own_address("--ui-addr", text)?));
         config.tls.as_ref().map(Tls::for_browsers).transpose()?;
     }
     if let Some(address) = config.metrics_addr {
-        own_address("--metrics-addr", &address.to_string())?;
+        addresses.push(("--metrics-addr", own_address("--metrics-addr", &address.to_string())?));
+    }
+    for (index, (flag, address)) in addresses.iter().enumerate() {
+        if let Some((other, _)) = addresses[..index].iter().find(|(_, at)| overlap(*at, *address)) {
+            return Err(Error::invalid(format!("{other} and {flag} both listen on {address}"))
+                .hint("give each its own port"));
+        }
     }
     Ok(())
+}
+
+fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    let has_wildcard = a.ip().is_unspecified() || b.ip().is_unspecified();
+    let shares_ip = a.ip() == b.ip() || (has_wildcard && a.is_ipv4() == b.is_ipv4());
+    a.port() != 0 && a.port() == b.port() && shares_ip
 }
 
 /// The first address of `HOST:PORT` that this machine can listen on.

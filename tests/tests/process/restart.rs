@@ -107,8 +107,10 @@ fn a_restart_with_invalid_settings_is_refused_and_the_node_keeps_serving() -> Re
         ("registry-mirror = ['ghcr.io=ftp://x']", "ftp://x"),
         ("seal-key-file = '/missing.key'", "/missing.key"),
         ("listen-addr = 'no-such-if'", "no-such-if"),
+        ("listen-addr = '192.0.2.77'", "--listen-addr"),
         ("advertise-addr = '0.0.0.0'", "advertise address"),
         ("ui-addr = '127.0.0.1'", "--ui-addr"),
+        ("ui-addr = '0.0.0.0:9401'\nmetrics-addr = '127.0.0.1:9401'", "both listen on"),
         ("metrics-addr = '192.0.2.77:9100'", "--metrics-addr"),
         ("ui-addr = '127.0.0.1:0'\ntlscacert = '/a'\ntlscert = '/b'\ntlskey = '/c'", "/b"),
     ] {

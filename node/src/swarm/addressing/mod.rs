@@ -111,14 +111,12 @@ impl Place {
 
     /// The place to start with, after the daemon's flags or the machine's addresses have changed.
     pub(crate) async fn at_start(&self, options: &NodeOptions) -> Result<Self> {
-        let flags = flags(options);
-        let [advertise, listen] = [0, 1]
-            .map(|n| if flags[n] == self.addressing.flags[n] { "" } else { flags[n].as_str() });
-        let mut place = self.amended(advertise, listen).await?;
+        let [advertise, listen] = changed_flags(Some(self), options);
+        let mut place = self.amended(&advertise, &listen).await?;
         if !listen.is_empty() {
             place.bind()?;
         }
-        place.addressing.flags = flags;
+        place.addressing.flags = flags(options);
         place.follow(&Host::read());
         if !can_bind(place.listen_addr.ip()) {
             // Listening everywhere would expose a port that the user has restricted.
@@ -173,6 +171,17 @@ impl Place {
             _ => self.addressing.resolved.to_string(),
         };
     }
+}
+
+/// The daemon's `--advertise-addr` and `--listen-addr`; empty where `place` has applied that value.
+pub(crate) fn changed_flags(place: Option<&Place>, options: &NodeOptions) -> [String; 2] {
+    let mut flags = flags(options);
+    for (flag, applied) in flags.iter_mut().zip(place.iter().flat_map(|at| &at.addressing.flags)) {
+        if flag == applied {
+            flag.clear();
+        }
+    }
+    flags
 }
 
 fn flags(options: &NodeOptions) -> [String; 2] {
