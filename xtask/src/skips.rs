@@ -18,7 +18,7 @@ const SWARM: &str = "all multi-node tests";
 
 /// Each prerequisite, and the tests that need it.
 const NEEDS: &[(&str, &[&str])] = &[
-    (ROOT, &[SWARM, "as_root"]),
+    (ROOT, &[SWARM]),
     (
         USER_NAMESPACES,
         &[
@@ -28,6 +28,7 @@ const NEEDS: &[(&str, &[&str])] = &[
             "a_full_disk_is_told",
         ],
     ),
+    // Part of a test: `runtime/tests/compiler/confinement.rs` looks for this name in its arguments.
     (LANDLOCK, &["isolation_by_landlock"]),
     ("ip", &[SWARM]),
     ("nft", &[SWARM]),
@@ -37,7 +38,17 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("chromium", &["in_a_browser"]),
     ("docker-registry", &["registry"]),
     ("pebble", &["pebble"]),
-    ("curl", &["certificates::", "and_curl", "pages::"]),
+    (
+        "curl",
+        &[
+            "certificates::",
+            "and_curl",
+            "getting_started_works",
+            "pages::a_component_in_",
+            "the_stores_guide",
+            "as_the_compatibility_guide_says",
+        ],
+    ),
     ("openssl", &["with_openssl"]),
     ("skopeo", &["registry"]),
     ("promtool", &["metrics::"]),
@@ -111,10 +122,13 @@ mod tests {
 
     #[test]
     fn a_missing_prerequisite_skips_its_tests_and_is_named() {
-        let skips = Skips::without(|need| need == ROOT);
-        assert_eq!(skips.arguments(), ["--skip", "as_root"]);
+        let skips = Skips::without(|need| need == ROOT || need == "pebble");
+        assert_eq!(skips.arguments(), ["--skip", "pebble"]);
         assert_eq!(skips.swarm_arguments(), ["--skip", "::"]);
-        assert_eq!(skips.to_string(), "skipped without root: all multi-node tests, as_root\n");
+        assert_eq!(
+            skips.to_string(),
+            "skipped without root: all multi-node tests\nskipped without pebble: pebble\n"
+        );
         assert!(Skips::without(|_| false).swarm_arguments().is_empty());
     }
 }
