@@ -174,7 +174,7 @@ pub(crate) enum Verb {
     /// Manage images
     #[command(subcommand, arg_required_else_help = true)]
     Image(Image),
-    /// Log in to a registry, reading the password from standard input
+    /// Store credentials for a registry without checking them, reading the password from standard input
     Login {
         /// User name
         #[arg(short, long)]
@@ -242,8 +242,8 @@ pub(crate) struct Daemon {
     pub(crate) insecure_loopback: bool,
     /// Web UI address, as `host:port` (default: loopback, started by `skep ui`)
     ///
-    /// Uses TLS if --tlscert and --tlskey are set. Browsers must use this host name or an IP
-    /// address.
+    /// Uses TLS if --tlscacert, --tlscert and --tlskey are set. Browsers must use this host name
+    /// or an IP address.
     #[arg(long, value_name = "ADDR")]
     pub(crate) ui_addr: Option<String>,
     /// Size of each task log file, unless the service sets one (default 1m)

@@ -135,13 +135,14 @@ pub(crate) fn moment(text: &str, flag: &str) -> CliResult<u64> {
     if let Some(time) = Time::parse_rfc3339(text) {
         return Ok(time.as_nanos());
     }
-    if let Ok(duration) = parse_duration(text) {
+    // As in Docker, `0` is the year 1970 and not a duration.
+    if let Some(duration) = parse_duration(text).ok().filter(|_| text != "0") {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         return Ok(now.saturating_sub(duration).as_nanos() as u64);
     }
     Time::parse_unix(text).map(Time::as_nanos).ok_or_else(|| {
         CliError::new(format!("invalid value for {flag}: {text}"))
-            .hint("use RFC 3339 (2026-01-02T15:04:05Z), seconds since 1970, or `10m`")
+            .hint("use RFC 3339 (2026-01-02T15:04:05Z), seconds since 1970, or a duration in s, m or h (10m)")
     })
 }
 
@@ -155,6 +156,7 @@ mod tests {
         assert_eq!(read("1970-01-01T00:00:01.5Z").ok(), Some(1_500_000_000));
         assert_eq!(read("12.25").ok(), Some(12_250_000_000));
         assert!(read("10m").is_ok_and(|ns| ns > 0));
+        assert_eq!(read("0").ok(), Some(0));
         assert!(read("soon").is_err());
     }
 }

@@ -24,8 +24,15 @@ impl OutputFile {
             return Ok(Self { file, path: path.to_owned(), partial: None });
         }
         let partial = path.with_added_extension(format!("part.{}", std::process::id()));
+        // A killed client may have left one, and process IDs repeat in containers.
+        let _ = fs::remove_file(&partial);
         let file = options.create_new(true).open(&partial)?;
         Ok(Self { file, path: path.to_owned(), partial: Some(partial) })
+    }
+
+    /// For settings, which stay whole and private behind a link too: this replaces its target.
+    pub(crate) fn create_resolved(path: &Path) -> io::Result<Self> {
+        Self::create(path.canonicalize().as_deref().unwrap_or(path))
     }
 
     pub(crate) fn finish(mut self) -> io::Result<()> {
@@ -80,6 +87,12 @@ mod tests {
         write(&link, "new")?.finish()?;
         assert!(link.is_symlink());
         assert_eq!(fs::read_to_string(&file)?, "new");
+
+        drop(OutputFile::create_resolved(&link)?);
+        assert_eq!(fs::read_to_string(&link)?, "new");
+        std::mem::forget(write(&file, "killed")?);
+        OutputFile::create_resolved(&link)?.finish()?;
+        assert!(link.is_symlink() && fs::read(&file)?.is_empty());
         Ok(())
     }
 }

@@ -130,6 +130,47 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_node_is_shown_as_docker_shows_it() {
+        let value = serde_json::json!({
+            "ID": "sny4lxqiqrljaxp7dje577jaq",
+            "CreatedAt": "2026-11-21T02:01:06.6362954Z",
+            "Spec": {"Labels": {"disk": "ssd"}, "Role": "manager", "Availability": "active"},
+            "Description": {
+                "Hostname": "node1",
+                "Platform": {"Architecture": "x86_64", "OS": "linux"},
+                "Resources": {"NanoCPUs": 2_000_000_000, "MemoryBytes": 25_276_514_304_u64},
+                "Engine": {"EngineVersion": "0.1.0"},
+                "TLSInfo": {
+                    "TrustRoot": "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n",
+                    "CertIssuerSubject": "MBMx",
+                    "CertIssuerPublicKey": "MFkw"
+                }
+            },
+            "Status": {"State": "down", "Message": "heartbeat failure", "Addr": "10.99.0.1"},
+            "ManagerStatus": {"Reachability": "unreachable", "Addr": "10.99.0.1:2377"}
+        });
+        let expected = "ID:\t\t\tsny4lxqiqrljaxp7dje577jaq\nLabels:\n - disk=ssd\n\
+            Hostname:              \tnode1\n\
+            Joined at:             \t2026-11-21 02:01:06.6362954 +0000 utc\nStatus:\n \
+            State:\t\t\tDown\n Message:              \theartbeat failure\n \
+            Availability:         \tActive\n Address:\t\t10.99.0.1\nManager Status:\n \
+            Address:\t\t10.99.0.1:2377\n Raft Status:\t\tUnreachable\n Leader:\t\tNo\nPlatform:\n \
+            Operating System:\tlinux\n Architecture:\t\tx86_64\nResources:\n CPUs:\t\t\t2\n \
+            Memory:\t\t23.54GiB\nEngine Version:\t\t0.1.0\nTLS Info:\n TrustRoot:\n\
+            -----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n\n \
+            Issuer Subject:\tMBMx\n Issuer Public Key:\tMFkw\n";
+        assert_eq!(node(&value), expected);
+        let mut worker = value;
+        worker.as_object_mut().expect("an object").remove("ManagerStatus");
+        worker["Status"] = serde_json::json!({"State": "ready"});
+        worker["Description"]["TLSInfo"] = serde_json::json!({});
+        let text = node(&worker);
+        for title in ["Manager Status:", "Address:", "Message:", "TLS Info:"] {
+            assert!(!text.contains(title), "{title} in {text}");
+        }
+    }
+
+    #[test]
     fn a_config_is_shown_as_docker_shows_it() {
         let value = serde_json::json!({
             "ID": "hj9tfvxc3j60m1i7cderxm38w",

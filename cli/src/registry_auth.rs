@@ -42,7 +42,7 @@ fn write(config: &Map<String, Value>) -> CliResult<()> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
     }
-    let mut file = OutputFile::create(&path)?;
+    let mut file = OutputFile::create_resolved(&path)?;
     file.write_all(out::indented(&Value::Object(config.clone())).as_bytes())?;
     Ok(file.finish()?)
 }
@@ -74,10 +74,12 @@ pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
 pub(crate) fn logout(registry: &str) -> CliResult<()> {
     let erased = helper(registry)?.map_or(Ok(false), |helper| helper.erase());
     let mut config = read()?;
+    let address = registry.split_once("://").map_or(registry, |(_, address)| address);
+    let host = address.split_once('/').map_or(address, |(host, _)| host);
     let known = config.get_mut("auths").and_then(Value::as_object_mut);
     let in_file = known.is_some_and(|auths| {
         let before = auths.len();
-        auths.retain(|key, _| key != registry && !StoredCredentials::is_key_of(key, registry));
+        auths.retain(|key, _| key != registry && !StoredCredentials::is_key_of(key, host));
         auths.len() < before
     });
     if in_file {

@@ -387,7 +387,7 @@ impl<'text> Reader<'text> {
             Content::Scalar(Value::String(text)) => KeyName::Text(text),
             Content::Scalar(Value::Null) => KeyName::Other("interface {}(nil)".to_owned()),
             Content::Scalar(value) => KeyName::Other(value.to_string()),
-            Content::List(_) | Content::Mapping(_) => KeyName::Other("a list or a map".to_owned()),
+            Content::List(_) | Content::Mapping(_) => KeyName::Other(COLLECTION_KEY.to_owned()),
         };
         Ok(Key { at: node.at, name })
     }
@@ -505,6 +505,9 @@ fn check_keys(node: &Node, path: &mut Vec<String>, marks: &mut usize) -> Result<
     Ok(())
 }
 
+/// Stands in messages for a key that has no text.
+const COLLECTION_KEY: &str = "a list or a map";
+
 fn other_key(key: &Key, path: &[String]) -> ComposeError {
     let place = match path {
         [] => "at top level".to_owned(),
@@ -512,7 +515,10 @@ fn other_key(key: &Key, path: &[String]) -> ComposeError {
     };
     let text = key.name.text().unwrap_or_default();
     ComposeError::new(format!("non-string key {place}: {text}"))
-        .hint(format!("put it in quotes: \"{text}\""))
+        .hint(match text == COLLECTION_KEY {
+            true => "a key must be text; put it in quotes if it has brackets or braces".to_owned(),
+            false => format!("put it in quotes: \"{text}\""),
+        })
         .on(key.at)
 }
 

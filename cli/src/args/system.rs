@@ -9,7 +9,7 @@ pub(crate) struct Events {
     /// Start time: RFC 3339, a Unix timestamp, or a duration ago such as `10m`
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
-    /// Stop streaming at this time
+    /// Stop at this time, given as for --since
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
     /// Filter: type, event, service, node, network, secret, config, container, label or scope

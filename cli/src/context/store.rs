@@ -50,7 +50,7 @@ impl Store {
         let mut store = Self::read()?;
         change(&mut store)?;
         let write = || {
-            let mut file = crate::output_file::OutputFile::create(&path)?;
+            let mut file = crate::output_file::OutputFile::create_resolved(&path)?;
             file.write_all(&serde_json::to_vec_pretty(&store)?)?;
             file.finish()
         };

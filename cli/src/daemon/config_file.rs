@@ -46,6 +46,11 @@ fn hint(text: &str, error: &str) -> String {
         None if error.contains("expected a sequence") => {
             "a repeatable flag takes a list: put its values in square brackets".to_owned()
         }
+        None if error.contains("address syntax") => {
+            "`metrics-addr` takes an IP address and a port, such as 127.0.0.1:9323, and \
+             `ingress-addr` only an IP address"
+                .to_owned()
+        }
         None => "write `data-root: /srv/skep` in a .yaml file; TOML needs quotes around text and \
                  addresses: `data-root = \"/srv/skep\"`"
             .to_owned(),
@@ -99,6 +104,8 @@ mod tests {
         for (text, fix) in [
             ("join = 192.0.2.1:2377", "needs quotes"),
             ("host = 'unix:///x'", "takes a list"),
+            ("metrics-addr = 'localhost:9323'", "an IP address and a port"),
+            ("ingress-addr = '127.0.0.1:80'", "only an IP address"),
             ("join_token = 'x'", "did you mean `join-token`?"),
         ] {
             let hint = settings("a.toml", text.as_bytes()).unwrap_err().hint.unwrap();

@@ -91,7 +91,7 @@ fn logout_removes_every_entry_for_a_host_and_an_empty_docker_config_means_the_de
     let auths = r#"{"auths": {"a.test": {}, "https://a.test/v2/": {}, "b.test": {}}}"#;
     fs::write(&file, auths)?;
     let mut logout = std::process::Command::new(skep_tests::binary()?);
-    logout.args(["logout", "a.test"]).env("HOME", home.path()).env("DOCKER_CONFIG", "");
+    logout.args(["logout", "http://a.test/"]).env("HOME", home.path()).env("DOCKER_CONFIG", "");
     assert!(logout.current_dir(home.path()).output()?.status.success());
     let left: serde_json::Value = serde_json::from_slice(&fs::read(&file)?)?;
     assert_eq!(left, serde_json::json!({"auths": {"b.test": {}}}));

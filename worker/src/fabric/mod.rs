@@ -2,7 +2,7 @@
 //!
 //! There is no host network in here. A task resolves the names of the services it shares a network
 //! with, and connects to their addresses and its own; what these do not know is the matter of
-//! [`outside`](crate::egress). What the names mean comes from the managers' tables alone, and is replaced whole when one changes. A connection
+//! [`egress`](crate::egress). What the names mean comes from the managers' tables alone, and is replaced whole when one changes. A connection
 //! leads to the task that [`balance`](crate::ingress::balance) chooses, or to another one of its service if that
 //! does not take it: by a pipe, or by a stream to another node. Datagrams go the same ways: those of one
 //! socket to one virtual address go to one task as long as it takes them. What other nodes lead here is
