@@ -208,4 +208,23 @@ mod tests {
         let (_port, place) = Place::new("", "127.0.0.9:0", &NodeOptions::default()).await.unwrap();
         assert_eq!(place.advertise_addr, place.listen_addr.to_string());
     }
+
+    #[test]
+    fn only_flags_that_a_member_has_not_applied_count_as_changed() {
+        let at = SocketAddr::from(([192, 0, 2, 1], 2377));
+        let flags = ["eth0", "wlan0"].map(str::to_owned);
+        let place = Place {
+            node_id: Id::from_u128(1),
+            advertise_addr: at.to_string(),
+            listen_addr: at,
+            addressing: Addressing { flags, ..Addressing::fixed(at, at) },
+        };
+        let options = NodeOptions {
+            advertise_addr: Some("eth1".to_owned()),
+            listen_addr: Some("wlan0".to_owned()),
+            ..NodeOptions::default()
+        };
+        assert_eq!(changed_flags(Some(&place), &options), ["eth1", ""]);
+        assert_eq!(changed_flags(None, &options), ["eth1", "wlan0"]);
+    }
 }
