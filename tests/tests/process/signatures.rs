@@ -69,14 +69,18 @@ fn only_registry_images_signed_with_cosign_by_the_required_keys_are_admitted() -
 }
 
 #[test]
-#[ignore = "needs cosign 3; `cargo xtask soak signatures` runs it"]
+#[ignore = "Debian 12 has no cosign package; `cargo xtask soak signatures` runs it"]
 fn the_guide_to_signed_images_works_with_a_registry() -> Result<()> {
     let (daemon, registry) = (Daemon::start_swarm()?, Registry::start(Access::Open)?);
     let image = registry.image("shop/web:1");
     daemon.load("hello-http", &image)?;
     let offline =
         format!("HOME=$PWD COSIGN_PASSWORD= HTTPS_PROXY=http://127.0.0.1:{} cosign ", free_port()?);
-    let values = [("registry.example.com/shop/web:1", image.as_str()), ("cosign ", &offline)];
+    let mut values = vec![("registry.example.com/shop/web:1", &*image), ("cosign ", &offline)];
+    // The guide tells users of cosign 2 to omit this flag.
+    if !cosign(&daemon, "sign --help")?.contains("--use-signing-config") {
+        values.push(("--use-signing-config=false", ""));
+    }
     let steps =
         ["generate-key-pair", "swarm update", "image push", "cosign sign", "service create"];
     guide_examples::run(&daemon, "signed-images.md", &steps, &values).map(drop)
