@@ -49,7 +49,7 @@ cargo xtask TASK
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
   soak upgrade     a rolling upgrade of three nodes from the first release, under load
   soak sim         many more seeds of the simulator than `test` runs, until one fails
-  soak fuzz        every parser, with new seeds and 200,000 inputs each
+  soak fuzz        the property tests with new seeds, and every parser with 200,000 inputs
   soak sandbox     a component of 69 MB (yosys), from its registry
   soak gateway     ten minutes of random requests to the Docker API
   soak ports       50,000 connections to published ports that are added and removed
