@@ -3,9 +3,9 @@
 //! Never runs backwards. The wall clock is asked once, at the start, and believed only if it is
 //! ahead of what the store has seen: a device without a battery-backed clock wakes up in 1970.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::Time;
 
 /// Tells cluster time.
@@ -50,7 +50,7 @@ impl Clock {
     }
 
     fn since(&self) -> MutexGuard<'_, Since> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,8 +4,9 @@
 //! for how far back it goes. A start applies the log again, so that the last events are known again.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_manager_core::Told;
 use tokio::sync::watch;
 
@@ -76,7 +77,7 @@ impl Journal {
     }
 
     fn kept(&self) -> MutexGuard<'_, VecDeque<Arc<Told>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 }
 

@@ -9,9 +9,10 @@
 //! Every manager does so for itself, whoever leads. One that was away when the key changed still
 //! wants the one before, and follows once it has caught up.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_api::{Error, ErrorKind, Result, SecretBytes};
 use skep_manager_core::View;
 use tokio::sync::watch;
@@ -90,7 +91,7 @@ impl Lock {
     async fn finish(&self) -> Result<()> {
         let (db, ring) = (self.db.clone(), self.ring.clone());
         let done = blocking(move || {
-            let ring = ring.lock().unwrap_or_else(PoisonError::into_inner);
+            let ring = ring.lock();
             if ring.is_changing() { db.seal_anew(ring.sealer()) } else { Ok(()) }
         });
         done.await.map_err(|why| Error::internal(why.to_string()))
@@ -99,7 +100,7 @@ impl Lock {
     async fn follow(&self, wanted: Wanted) -> Result<()> {
         let (db, ring) = (self.db.clone(), self.ring.clone());
         let done = blocking(move || {
-            let mut ring = ring.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut ring = ring.lock();
             follow(&db, &mut ring, wanted).map(|news| (ring.version(), news, node_seal(&ring)))
         });
         let (version, news, seal) = done.await.map_err(|why| Error::internal(why.to_string()))?;

@@ -9,11 +9,12 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::middleware::{from_fn, from_fn_with_state};
 use futures_util::stream::{self, Stream};
+use parking_lot::Mutex;
 use skep_api::{
     Availability, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, NodeDescription,
     NodeRole, NodeSpec, NodeState, NodeStatus, PeerNode, RaftSeat, Result, Role, SecretBytes,
@@ -385,12 +386,12 @@ impl Manager {
     pub async fn shutdown(&self) {
         self.stop.cancel();
         let mut tasks = {
-            let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tasks = self.tasks.lock();
             std::mem::take(&mut *tasks)
         };
         self.group.stop().await;
         while tasks.join_next().await.is_some() {}
-        let closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let closed = self.closed.lock().take();
         if let Some(closed) = closed {
             // An error is what is waited for: the database, which held the other end, is closed.
             let _ = closed.await;

@@ -7,9 +7,9 @@ mod tenant;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Mutex;
 
 use futures_util::Stream;
+use parking_lot::Mutex;
 use skep_api::{Digest, Error, ImageInfo, Result, SecretBytes, Workload};
 use skep_images::{Auth, ImageError, ImageStore, Progress, ProgressStep, Transfer};
 use skep_manager::{ResolveImage, ResolvedImage};
@@ -56,7 +56,7 @@ pub(crate) struct Reporter {
 
 impl Progress for Reporter {
     fn report(&self, step: &ProgressStep) {
-        let mut told = self.told.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut told = self.told.lock();
         if told.get(&step.digest) == Some(&step.transfer) {
             return;
         }

@@ -10,10 +10,11 @@ mod serve;
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use parking_lot::Mutex;
 use skep_api::{Caller, Error, ErrorKind, Result};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
@@ -176,7 +177,7 @@ impl Guests {
     }
 
     fn receive(&self, guest: impl Future<Output = ()> + Send + 'static) {
-        let mut here = self.here.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut here = self.here.lock();
         here.retain(|guest| !guest.is_finished());
         if here.len() == self.max
             && let Some(first) = here.pop_front()

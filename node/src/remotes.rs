@@ -7,12 +7,13 @@ use std::io;
 use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::Caller;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -88,7 +89,7 @@ impl Remotes {
         }
         state.managers = managers;
         drop(state);
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.file.lock();
         let newest = self.state().managers.clone();
         if let Err(error) = write(&file, &newest) {
             tracing::warn!(%error, file = %file.display(), "cannot save the list of managers");
@@ -198,7 +199,7 @@ impl Remotes {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

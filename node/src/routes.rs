@@ -4,7 +4,7 @@
 //! Who asks goes with every request to the services, which decide what they may. Docker's API asks them
 //! in its client's name: it has a way of its own to them for each.
 
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::body::Body;
@@ -12,6 +12,7 @@ use axum::extract;
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Request, Response, StatusCode, Version, header};
+use parking_lot::RwLock;
 use skep_api::{Caller, Error, ErrorKind, Remote};
 use skep_manager::{Manager, proof_of};
 use tokio::sync::watch;
@@ -93,7 +94,7 @@ impl Routes {
                 .layer(from_fn(local)),
             Part::Manager(manager) => manager.guard(own).merge(manager.router()),
         };
-        *self.0.grpc.write().unwrap_or_else(std::sync::PoisonError::into_inner) = routes;
+        *self.0.grpc.write() = routes;
     }
 
     /// What is counted here, for the users of the node's own sockets and of its address for metrics. It
@@ -131,7 +132,7 @@ impl Routes {
     }
 
     fn current_grpc(&self) -> Router {
-        self.0.grpc.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+        self.0.grpc.read().clone()
     }
 
     /// Answers a client's request.

@@ -9,13 +9,14 @@
 //! and no comparison tells how much of a guess was right. A daemon that starts anew knows none any more.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_api::{Caller, Error, ErrorKind, Result, Role};
@@ -133,7 +134,7 @@ impl Door {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 }
 

@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The longest datagram: what UDP over IPv4 carries.
 pub const DATAGRAM_MAX: usize = 65_507;
@@ -152,7 +153,7 @@ enum End {
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, State> {
         // Nothing above can panic half-way through a change.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

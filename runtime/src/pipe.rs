@@ -8,10 +8,11 @@
 use std::any::Any;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// How many bytes may wait in one direction: what one read or write of a guest moves at most.
@@ -216,7 +217,7 @@ enum End {
 impl Channel {
     fn lock(&self) -> MutexGuard<'_, State> {
         // Nothing below can panic half-way through a change.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn reset(&self) {

@@ -9,9 +9,10 @@ use std::io;
 #[cfg(feature = "compiler")]
 use std::path::Path;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use skep_api::{Bytes, Digest, DurationCounts, ErrorKind};
 use tokio::sync::OnceCell;
 
@@ -243,7 +244,7 @@ impl Runtime {
 
     /// The component if it is in use, else the preparation to join.
     fn find(&self, digest: Digest) -> Found {
-        let mut components = self.0.components.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut components = self.0.components.lock();
         components.retain(|_, slot| match slot {
             Slot::Preparing(preparing) => Arc::strong_count(preparing) > 1,
             Slot::Loaded(loaded) => loaded.strong_count() > 0,
@@ -271,7 +272,7 @@ impl Runtime {
         preparing: &Preparing,
         result: &Result<Component, PrepareError>,
     ) {
-        let mut components = self.0.components.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut components = self.0.components.lock();
         let is_ours = matches!(components.get(&digest),
             Some(Slot::Preparing(ours)) if Arc::ptr_eq(ours, preparing));
         let refused = components.values().filter(|slot| matches!(slot, Slot::Refused(_))).count();

@@ -1,8 +1,9 @@
 //! A running task.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_api::{Bytes, WorkloadKind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -327,13 +328,13 @@ struct Captured(Mutex<String>);
 
 impl Captured {
     fn take(&self) -> String {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 
 impl Output for Captured {
     fn line(&self, _: OutputStream, text: &[u8]) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         if kept.len() < AGAIN_OUTPUT_MAX {
             let room = AGAIN_OUTPUT_MAX - kept.len();
             let text = String::from_utf8_lossy(text);

@@ -4,10 +4,11 @@
 //! when the instance is gone. Nothing but the begun line is kept, and a guest that writes faster than
 //! [`LOG_RATE_MAX`](crate::LOG_RATE_MAX) is made to wait: it loses nothing.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
@@ -45,14 +46,14 @@ impl Pace {
     /// How long to wait before the next write; none if it may come now.
     pub(crate) fn wait(&self) -> Option<Duration> {
         let (began, rate) = &*self.rate;
-        rate.lock().unwrap_or_else(PoisonError::into_inner).wait(began.elapsed())
+        rate.lock().wait(began.elapsed())
     }
 
     fn take(&self, bytes: &[u8]) {
         let lines = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
         let (_, rate) = &*self.rate;
         let cost = bytes.len() as u64 + lines * LINE_COST;
-        rate.lock().unwrap_or_else(PoisonError::into_inner).take(cost);
+        rate.lock().take(cost);
     }
 }
 
@@ -78,7 +79,7 @@ impl LineWriter {
     pub(crate) fn feed(&self, bytes: &[u8]) {
         // A panic in the output leaves the begun line as it was.
         self.pace.take(bytes);
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).feed(bytes);
+        self.lines.lock().feed(bytes);
     }
 }
 
@@ -197,7 +198,7 @@ mod tests {
 
     impl Output for Seen {
         fn line(&self, _: OutputStream, text: &[u8]) {
-            self.0.lock().unwrap().push(text.to_vec());
+            self.0.lock().push(text.to_vec());
         }
     }
 
@@ -208,7 +209,7 @@ mod tests {
             writer.feed(write);
         }
         drop(writer);
-        std::mem::take(&mut seen.0.lock().unwrap())
+        std::mem::take(&mut seen.0.lock())
     }
 
     #[test]
@@ -248,7 +249,7 @@ mod tests {
         let writer = |_| LineWriter::new(OutputStream::Stdout, seen.clone(), pace.clone());
         let writers: Vec<_> = (0..=LONG_LINES_MAX).map(writer).collect();
         writers.iter().for_each(|writer| writer.feed(&[b'x'; SHORT_LINE_MAX + 1]));
-        assert_eq!(seen.0.lock().unwrap().len(), 1, "only the last one is split");
+        assert_eq!(seen.0.lock().len(), 1, "only the last one is split");
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! What the instances of one task share.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_api::Limits;
 
 use crate::StartError;
@@ -102,7 +103,7 @@ impl Task {
 
     /// Remembers a listener, so that a stop can end it.
     pub(crate) fn add_listener(&self, closer: ListenerCloser) {
-        let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = self.listeners.lock();
         if listeners.is_stopping {
             closer.close();
             return;
@@ -114,7 +115,7 @@ impl Task {
     /// Ends all listeners, and those to come: for a server that is the notice to stop.
     pub(crate) fn close_listeners(&self) {
         let open = {
-            let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut listeners = self.listeners.lock();
             listeners.is_stopping = true;
             std::mem::take(&mut listeners.open)
         };

@@ -3,10 +3,11 @@
 //! A thread raises the epoch of the engines while guests compute, and sleeps soon after the last one
 //! stopped: guests that wait cost nothing.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use wasmtime::Engine;
 
 /// How long a guest computes before it yields, unless another one has to go first. It costs nothing
@@ -35,7 +36,7 @@ struct Inner {
 impl Ticker {
     /// Has the engine's epoch raised too.
     pub(crate) fn add(&self, engine: &Engine) {
-        self.0.engines.lock().unwrap_or_else(PoisonError::into_inner).push(engine.clone());
+        self.0.engines.lock().push(engine.clone());
     }
 
     /// Starts the thread.
@@ -54,7 +55,7 @@ impl Ticker {
 
     /// Makes all guests that compute yield.
     pub(crate) fn tick(&self) {
-        let engines = self.0.engines.lock().unwrap_or_else(PoisonError::into_inner);
+        let engines = self.0.engines.lock();
         engines.iter().for_each(Engine::increment_epoch);
     }
 
@@ -93,11 +94,11 @@ impl Ticker {
     /// Waits for a guest to compute. Who begins looks at the flag after it has counted itself, and
     /// this at the count after it has set the flag: one of the two sees the other.
     fn sleep(&self) {
-        let mut held = self.0.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock.lock();
         self.0.is_asleep.store(true, Ordering::SeqCst);
         while self.0.running.load(Ordering::SeqCst) == 0 && !self.0.has_ended.load(Ordering::SeqCst)
         {
-            held = self.0.wanted.wait(held).unwrap_or_else(PoisonError::into_inner);
+            self.0.wanted.wait(&mut held);
         }
         self.0.is_asleep.store(false, Ordering::SeqCst);
     }

@@ -3,9 +3,10 @@
 //! Like secrets, they are held in memory only. A key is parsed at its first handshake.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -54,7 +55,7 @@ impl Certificates {
         let address = |bytes: &SecretBytes| bytes.expose().as_ptr();
         for (index, shard) in self.shards.iter().enumerate() {
             let encoded = wanted.secret(RouteCertificate::shard_id(index));
-            let mut shard = shard.write().unwrap_or_else(PoisonError::into_inner);
+            let mut shard = shard.write();
             if shard.encoded.as_ref().map(address) == encoded.map(address) {
                 continue;
             }
@@ -119,7 +120,7 @@ impl Certificates {
 
     fn exact(&self, host: &str) -> Option<Arc<Entry>> {
         let shard = self.shards[RouteCertificate::shard(host)].read();
-        shard.unwrap_or_else(PoisonError::into_inner).hosts.get(host).cloned()
+        shard.hosts.get(host).cloned()
     }
 }
 

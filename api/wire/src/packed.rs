@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use prost::Message;
 use prost::bytes::Bytes;
 use skep_api::{AssignmentItem, AssignmentKey, Assignments};
@@ -66,7 +66,7 @@ impl SharedItem {
         let base = base.filter(|base| base.is_packable());
         let serial = base.map(|base| base.serial);
         // Held while compressing, so that concurrent streams do not repeat the work.
-        let mut deltas = self.deltas.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deltas = self.deltas.lock();
         if let Some((_, fragment)) = deltas.iter().find(|(from, _)| *from == serial) {
             return Ok(fragment.clone());
         }

@@ -1,9 +1,9 @@
 //! Backing off from a registry that is busy or limits the request rate.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use reqwest::Response;
 use reqwest::header::RETRY_AFTER;
 
@@ -56,7 +56,7 @@ pub(super) struct Holds(Mutex<BTreeMap<String, Instant>>);
 
 impl Holds {
     pub(super) fn set(&self, key: String, delay: Duration) {
-        let mut holds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut holds = self.0.lock();
         let now = Instant::now();
         holds.retain(|_, until| *until > now);
         if holds.len() < HOLDS_MAX {
@@ -65,7 +65,7 @@ impl Holds {
     }
 
     pub(super) fn remaining(&self, key: &str) -> Option<Duration> {
-        let holds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let holds = self.0.lock();
         holds.get(key)?.checked_duration_since(Instant::now())
     }
 }

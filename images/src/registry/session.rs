@@ -5,10 +5,10 @@
 //! never in clear to a host that must be encrypted. Any later request may be challenged too: tokens
 //! expire, and some registries protect only certain repositories.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use oci_distribution::errors::OciEnvelope;
+use parking_lot::Mutex;
 use reqwest::header::AUTHORIZATION;
 use reqwest::{Client, Request, RequestBuilder, Response, StatusCode, Url};
 use skep_api::Bytes;
@@ -182,7 +182,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) fn granted(&self) -> Auth {
-        self.granted.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.granted.lock().clone()
     }
 
     /// Sends a request whose body is in memory, and repeats it after a challenge or a pause.
@@ -235,7 +235,7 @@ impl<'a> Session<'a> {
         let Some(granted) = Box::pin(self.answer(response.headers())).await? else {
             return Ok(false);
         };
-        *self.granted.lock().unwrap_or_else(PoisonError::into_inner) = granted;
+        *self.granted.lock() = granted;
         Ok(true)
     }
 

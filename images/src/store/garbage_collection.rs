@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use skep_api::{Bytes, Digest};
 
-use super::{ImageStore, Inner, Pruned, lock, on_files};
+use super::{ImageStore, Inner, Pruned, on_files};
 use crate::ImageError;
 use crate::index::{Index, Key, Origin};
 
@@ -65,13 +65,13 @@ impl ImageStore {
 
     /// The images that are kept for a rollback from `image`.
     pub fn rollback_images(&self, image: Digest) -> Vec<Digest> {
-        let rollbacks = lock(&self.inner.rollbacks);
+        let rollbacks = self.inner.rollbacks.lock();
         rollbacks.iter().filter(|(from, _)| *from == image).map(|(_, to)| *to).collect()
     }
 
     /// Has [`Self::tidy`] keep `previous` for as long as `image` is in use.
     pub fn keep_for_rollback(&self, image: Digest, previous: Digest) {
-        lock(&self.inner.rollbacks).insert((image, previous));
+        self.inner.rollbacks.lock().insert((image, previous));
     }
 
     /// Takes away what nothing uses, by age and size. `is_used` knows images, `code_bytes` how much code
@@ -86,10 +86,10 @@ impl ImageStore {
             let index = inner.index();
             let now = SystemTime::now();
             inner.expire_transfers();
-            lock(&inner.rollbacks).retain(|(image, _)| {
+            inner.rollbacks.lock().retain(|(image, _)| {
                 is_used(*image) || (inner.blobs.has(image) && inner.unused(*image) < RECENT)
             });
-            let rollbacks = lock(&inner.rollbacks).clone();
+            let rollbacks = inner.rollbacks.lock().clone();
             let is_needed = |image| is_used(image) || rollbacks.iter().any(|(_, to)| *to == image);
             let lying = index.images.iter().map(|(key, image)| {
                 let stays = is_needed(key.0) || is_loaded(&index, *key);
@@ -147,7 +147,7 @@ impl Inner {
     }
 
     fn expire_transfers(&self) {
-        if let Some(outbox) = lock(&self.outbox).upgrade() {
+        if let Some(outbox) = self.outbox.lock().upgrade() {
             outbox.expire();
         }
         let age_max = if self.room() == 0 { RECENT } else { INCOMING_AGE_MAX };

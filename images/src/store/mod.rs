@@ -20,9 +20,10 @@ mod transfer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use parking_lot::{Mutex, RwLock};
 use skep_api::{Bytes, Digest, ImageInfo, TenantStorage, Workload};
 use tokio::sync::Semaphore;
 
@@ -290,7 +291,7 @@ impl ImageStore {
 
 impl Inner {
     fn index(&self) -> Arc<Index> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.index.read().clone()
     }
 
     /// Changes the index on disk, then in memory. If either `edit` or the disk fails, neither
@@ -299,21 +300,21 @@ impl Inner {
         &self,
         edit: impl FnOnce(&mut Index) -> Result<T, ImageError>,
     ) -> Result<T, ImageError> {
-        let _writing = lock(&self.writing);
+        let _writing = self.writing.lock();
         let mut index = (*self.index()).clone();
         let done = edit(&mut index)?;
         index.write(&self.root)?;
-        *self.index.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(index);
+        *self.index.write() = Arc::new(index);
         Ok(done)
     }
 
     /// Removes the blobs that no image needs and nobody is bringing in. Blocks.
     fn sweep(&self) -> Result<(), ImageError> {
-        let _writing = lock(&self.writing);
+        let _writing = self.writing.lock();
         let index = self.index();
         self.unpacked.retain(&index);
         let needed = index.blobs();
-        let pins = lock(&self.pins);
+        let pins = self.pins.lock();
         for digest in self.blobs.all()? {
             if !needed.contains(&digest) && !pins.contains_key(&digest) {
                 self.blobs.remove(&digest)?;
@@ -369,7 +370,7 @@ impl Inner {
 
     /// The lock under which a job is done.
     fn flight(&self, job: Job) -> Arc<Flight> {
-        let mut flights = lock(&self.flights);
+        let mut flights = self.flights.lock();
         flights.retain(|_, flight| flight.strong_count() > 0);
         if let Some(flight) = flights.get(&job).and_then(Weak::upgrade) {
             return flight;
@@ -392,14 +393,14 @@ impl Pins {
     }
 
     fn add(&mut self, digest: Digest) {
-        *lock(&self.inner.pins).entry(digest).or_default() += 1;
+        *self.inner.pins.lock().entry(digest).or_default() += 1;
         self.digests.push(digest);
     }
 }
 
 impl Drop for Pins {
     fn drop(&mut self) {
-        let mut pins = lock(&self.inner.pins);
+        let mut pins = self.inner.pins.lock();
         for digest in &self.digests {
             if let Some(count) = pins.get_mut(digest) {
                 *count -= 1;
@@ -428,11 +429,6 @@ fn forget_incomplete(index: &mut Index, blobs: &Blobs) {
 
 fn no_such_image(name: &str) -> ImageError {
     ImageError::NoSuchImage { name: crate::name::excerpt(name), asked: None }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic while one of these was held cannot leave half a change: see `change`.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs file work on the store off the async threads.

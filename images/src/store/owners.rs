@@ -13,7 +13,7 @@ use skep_api::{Digest, Quota, TenantStorage};
 use tokio::sync::OwnedMutexGuard;
 
 use super::garbage_collection::{age, is_loaded};
-use super::{ImageStore, Inner, Job, Pruned, lock, on_files};
+use super::{ImageStore, Inner, Job, Pruned, on_files};
 use crate::ImageError;
 use crate::blobs::digest_of;
 use crate::index::Key;
@@ -73,26 +73,26 @@ impl ImageStore {
     pub fn abandon(&self, tenant: &str) {
         let directory = self.inner.claims_directory(tenant);
         if directory.exists() {
-            lock(&self.inner.abandoned).entry(directory).or_insert_with(Instant::now);
+            self.inner.abandoned.lock().entry(directory).or_insert_with(Instant::now);
         }
     }
 
     /// Whether a removed tenant still has images here.
     pub fn has_abandoned(&self) -> bool {
-        !lock(&self.inner.abandoned).is_empty()
+        !self.inner.abandoned.lock().is_empty()
     }
 
     /// Deletes the images of removed tenants. One that is `in_use` waits for a later call.
     pub async fn remove_abandoned(&self, in_use: BTreeSet<Digest>) -> Result<Pruned, ImageError> {
         on_files(&self.inner, move |inner| {
-            let (abandoned, mut due) = (lock(&inner.abandoned).clone(), Vec::new());
+            let (abandoned, mut due) = (inner.abandoned.lock().clone(), Vec::new());
             for (directory, since) in abandoned {
                 let is_late = since.elapsed() > REMOVAL_TIME_MAX;
                 let claims = claims(&directory).into_iter();
                 due.extend(claims.filter(|(image, _)| is_late || !in_use.contains(image)));
             }
             let pruned = inner.withdraw(due, &in_use)?;
-            lock(&inner.abandoned).retain(|directory, _| fs::remove_dir(directory).is_err());
+            inner.abandoned.lock().retain(|directory, _| fs::remove_dir(directory).is_err());
             Ok(pruned)
         })
         .await

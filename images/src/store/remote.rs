@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use skep_api::{Bytes, Digest, ImageInfo, Workload};
 
 use super::ingest::{Offer, Source};
-use super::{ImageStore, Inner, Job, Pins, Resolved, lock, no_such_image, on_files};
+use super::{ImageStore, Inner, Job, Pins, Resolved, no_such_image, on_files};
 use crate::blobs::Partial;
 use crate::index::{Key, Origin};
 use crate::layout::Blob;
@@ -67,7 +67,7 @@ impl ImageStore {
     /// it, or it is a manager itself.
     pub fn prefers_registry(&self, name: &str) -> bool {
         let has_mirror = |name: ImageName| !self.inner.settings.mirrors_of(&name).is_empty();
-        lock(&self.inner.outbox).strong_count() > 0 || ImageName::parse(name).is_ok_and(has_mirror)
+        self.inner.outbox.lock().strong_count() > 0 || ImageName::parse(name).is_ok_and(has_mirror)
     }
 
     /// Asks a registry whether it knows somebody. It is named as Docker's clients name one: by its

@@ -1,7 +1,7 @@
 //! What an image needs of a node, for admission and scheduling.
 
 use super::ingest::Offer;
-use super::{ImageStore, Inner, lock};
+use super::{ImageStore, Inner};
 use crate::component::{PREVIEW1, PREVIEW1_START};
 use crate::index::Key;
 use crate::name::ImageName;
@@ -37,7 +37,7 @@ impl ImageStore {
             return Some(requirements);
         }
         let digest = ImageName::parse(name).ok()?.digest?;
-        let claimed = lock(&self.inner.claimed);
+        let claimed = self.inner.claimed.lock();
         claimed.iter().find(|(image, _)| *image == digest).map(|(_, found)| found.clone())
     }
 }
@@ -48,7 +48,7 @@ impl Inner {
         requirements.imports.truncate(crate::component::ITEMS_MAX);
         requirements.imports.shrink_to_fit();
         requirements.needs_new_node |= !offer.layout.is_basic;
-        let mut claimed = lock(&self.claimed);
+        let mut claimed = self.claimed.lock();
         claimed.retain(|(image, _)| *image != offer.digest);
         if claimed.len() == CLAIMED_MAX {
             claimed.pop_front();

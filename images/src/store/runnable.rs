@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use skep_api::{App, Digest};
 
 use super::local::Stored;
-use super::{ImageStore, Inner, Job, Pins, lock, no_such_image};
+use super::{ImageStore, Inner, Job, Pins, no_such_image};
 use crate::index::{Index, Key};
 use crate::{ImageError, ProcessDefaults};
 
@@ -84,7 +85,7 @@ impl Unpacked {
 
     /// Releases the images that were removed. Blocks.
     pub(super) fn retain(&self, index: &Index) {
-        let mut images = lock(&self.images);
+        let mut images = self.images.lock();
         // Directories are deleted with this copy, outside the lock.
         let _before = images.clone();
         images.retain(|digest, _| index.images.contains_key(&Key(*digest)));
@@ -92,7 +93,7 @@ impl Unpacked {
     }
 
     fn get(&self, digest: Digest) -> Option<Arc<RunnableImage>> {
-        let image = lock(&self.images).get(&digest).cloned()?;
+        let image = self.images.lock().get(&digest).cloned()?;
         let is_there = image.parts.iter().flat_map(|part| &part.files).all(|files| files.is_dir());
         is_there.then_some(image)
     }
@@ -122,7 +123,7 @@ impl ImageStore {
         }
         let offer = inner.describe(&Stored { blobs: &inner.blobs, name }, digest).await?;
         let runnable = Arc::new(inner.assemble(&offer, &mut pins).await?);
-        lock(&inner.unpacked.images).insert(digest, runnable.clone());
+        inner.unpacked.images.lock().insert(digest, runnable.clone());
         Ok(runnable)
     }
 

@@ -11,8 +11,9 @@ mod root;
 mod tests;
 mod token;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pem::{EncodeConfig, LineEnding, Pem};
 use skep_api::{
     Authority, Availability, Caller, ClusterSpec, Error, ErrorKind, Id, IdGen, Meta, Node, Peer,
@@ -101,7 +102,7 @@ impl Ca {
         // Refused before a node is made for it.
         leaf::public_key(&request.csr)?;
         let admitted = {
-            let mut ids = self.0.ids.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut ids = self.0.ids.lock();
             admit_join(role, availability, &mut ids)?
         };
         let Admitted { id, changes } = admitted;

@@ -22,11 +22,12 @@ mod stores;
 mod tenants;
 mod write;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{
     Author, ClusterSpec, ConfigSpec, Error, Id, IdGen, NetworkSpec, Node, NodeSpec, Result,
     SecretBytes, SecretSpec,
@@ -194,7 +195,7 @@ impl Inner {
     }
 
     fn ids(&self) -> MutexGuard<'_, IdGen> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ids.lock()
     }
 }
 

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::{Id, Node};
 use skep_manager_core::{Advance, Assigner, AssignmentSet, View};
 use skep_wire::SharedItem;
@@ -53,13 +54,13 @@ struct Streams {
 impl Feed {
     /// Signals when the node's session message may have changed.
     pub(super) fn session(&self, node: Id<Node>) -> watch::Receiver<()> {
-        lock(&self.sessions).entry(node).or_default().subscribe()
+        self.sessions.lock().entry(node).or_default().subscribe()
     }
 
     /// The node's assignments. Closes when the node is removed or subscribes again.
     pub(super) fn assignments(&self, node: Id<Node>) -> watch::Receiver<Latest> {
         let (slot, latest) = watch::channel(None);
-        lock(&self.joining).insert(node, slot);
+        self.joining.lock().insert(node, slot);
         self.joined.notify_one();
         latest
     }
@@ -70,7 +71,7 @@ impl Feed {
         let mut announced = Duration::ZERO;
         loop {
             // In this order, so that no stream starts from a view older than its request.
-            let joining = std::mem::take(&mut *lock(&self.joining));
+            let joining = std::mem::take(&mut *self.joining.lock());
             let view = moved.borrow_and_update().view.clone();
             let is_resized = std::mem::replace(&mut announced, jitter(&view)) != announced;
             // A long pass must not delay heartbeats.
@@ -92,9 +93,9 @@ impl Feed {
                 streams.publish(*node);
             }
             if advance.swarm || is_resized {
-                lock(&self.sessions).retain(|_, session| session.send(()).is_ok());
+                self.sessions.lock().retain(|_, session| session.send(()).is_ok());
             } else {
-                let sessions = lock(&self.sessions);
+                let sessions = self.sessions.lock();
                 let written = advance.written.iter().filter_map(|node| sessions.get(node));
                 written.for_each(|session| session.send_replace(()));
             }
@@ -137,10 +138,6 @@ fn pause(took: Duration, messages: usize) -> Option<Duration> {
     let sending = SEND_COST.saturating_mul(u32::try_from(messages).unwrap_or(u32::MAX));
     let pause = (took + sending).saturating_mul(PAUSE_FACTOR).min(*PAUSES.end());
     PAUSES.contains(&pause).then_some(pause)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

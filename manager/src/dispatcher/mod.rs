@@ -16,11 +16,12 @@ mod session;
 mod sessions;
 mod timing;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use skep_api::{
     Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, NodeStatus, Peer,
@@ -180,11 +181,11 @@ impl Dispatcher {
 
 impl Inner {
     fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 
     fn uses(&self) -> MutexGuard<'_, Uses> {
-        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.uses.lock()
     }
 
     fn now(&self) -> skep_api::Time {
@@ -267,7 +268,7 @@ impl Inner {
         if self.group.board().view().node(node).is_none() {
             return Err(removed());
         }
-        let id = self.ids.lock().unwrap_or_else(PoisonError::into_inner).next::<Session>();
+        let id = self.ids.lock().next::<Session>();
         let (now, period) = (self.now(), self.period(node));
         // The first heartbeat follows the registration, which is slow while all nodes reconnect.
         let from = now.after(timing::jitter(&self.group.board().view()));
@@ -318,7 +319,7 @@ impl Inner {
         if self.sessions().is_period_shortened(talk.node, period) {
             self.moved.notify_one();
         }
-        let random = self.ids.lock().unwrap_or_else(PoisonError::into_inner).below(256);
+        let random = self.ids.lock().below(256);
         Ok(sessions::next_beat(period, random as u8))
     }
 

@@ -1,8 +1,9 @@
 //! Edits of node objects, written in batches: after a change of leader, every node registers again.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Error, ErrorKind, Id, Node, Result};
 use skep_manager_core::{Change, ENTRY_CHANGES_MAX, Object};
 use tokio::sync::oneshot;
@@ -81,6 +82,6 @@ impl NodeWrites {
     }
 
     fn waiting(&self) -> MutexGuard<'_, VecDeque<Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }

@@ -3,8 +3,9 @@
 //! Who reports while nothing is being written writes at once, and takes along what others brought
 //! meanwhile: a batch is what gathered while the last commit was in flight. No timers.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_api::{Error, ErrorKind, Id, Node, Result, TaskReport};
 use skep_manager_core::{Change, View};
 use tokio::sync::{Mutex as Turn, oneshot};
@@ -61,7 +62,7 @@ impl Reports {
     }
 
     fn waiting(&self) -> std::sync::MutexGuard<'_, Vec<Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http_body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 use skep_api::Error;
 use skep_wire::to_status;
 use tonic::Status;
@@ -33,7 +34,7 @@ impl Unread {
 
     /// The body again, if it was never read. A reader that is left reads nothing.
     pub(super) fn take_back(self) -> Option<axum::body::Body> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         match std::mem::replace(&mut *state, State::Taken) {
             State::Unread(body) => Some(body),
             State::Read(_) | State::Taken => None,
@@ -52,7 +53,7 @@ impl Body for Reader {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Self::Data>, axum::Error>>> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         *state = match std::mem::replace(&mut *state, State::Taken) {
             State::Unread(body) | State::Read(body) => State::Read(body),
             State::Taken => State::Taken,
@@ -66,7 +67,7 @@ impl Body for Reader {
     /// Without this the end of each body went on as an empty frame of its own, of which the `h2` crate
     /// allows a hundred before it closes the connection for all.
     fn is_end_stream(&self) -> bool {
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.0.lock() {
             State::Unread(body) | State::Read(body) => body.is_end_stream(),
             State::Taken => true,
         }

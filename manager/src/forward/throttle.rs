@@ -4,9 +4,10 @@
 //! A request is refused if it would wait too long, or if too many are open.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::{Error, ErrorKind, Quota, Result, Tenant};
 
 /// An idle tenant may send this much of its rate at once.
@@ -34,7 +35,7 @@ pub(super) struct Permit {
 
 impl Throttle {
     pub(super) fn admit(&self, tenant: &Tenant, now: Instant) -> Result<Permit> {
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.0.lock();
         if !accounts.contains_key(&tenant.id) {
             accounts.retain(|_, of| of.busy_until > now || Arc::strong_count(&of.open) > 1);
         }

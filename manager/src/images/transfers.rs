@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use parking_lot::Mutex;
 use prost::Message;
 use skep_api::{Caller, Error, ErrorKind, Id, Node, Peer, Result};
 use skep_images::Outbox;
@@ -63,13 +64,13 @@ impl Transfers {
             return Ok(pending);
         };
         let result = done.ok().and_then(|result| result.clone());
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
+        self.jobs.lock().remove(&key);
         result.unwrap_or_else(|| Err(Error::internal("preparing the transfer failed")))
     }
 
     /// The job for a request, started if necessary; none if the node has too many.
     fn job(&self, key: &JobKey, peer: Peer, request: pb::OpenTransferRequest) -> Option<Job> {
-        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.jobs.lock();
         if let Some(job) = jobs.get(key) {
             return Some(job.clone());
         }

@@ -1,8 +1,9 @@
 //! The open readings, and how far each node is with each.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState};
 use skep_manager_core::{View, mesh_places};
 use skep_wire::pb;
@@ -93,7 +94,7 @@ pub(super) struct Reading {
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        lock(&self.state).open.remove(&self.id);
+        self.state.lock().open.remove(&self.id);
         self.moved.send_replace(());
     }
 }
@@ -126,7 +127,7 @@ impl Publisher {
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        if let Some(open) = lock(&self.state).open.get_mut(&self.id) {
+        if let Some(open) = self.state.lock().open.get_mut(&self.id) {
             open.nodes.insert(self.node, Progress::Done);
             open.close_if_done();
             if open.asks_again() {
@@ -159,7 +160,7 @@ impl Broker {
 
     /// Those that are open.
     pub(super) fn readings(&self) -> Queue {
-        let length = lock(&self.state).open.values().filter(|open| open.tenant.is_none()).count();
+        let length = self.state.lock().open.values().filter(|open| open.tenant.is_none()).count();
         Queue { length, limit: READINGS_MAX }
     }
 
@@ -204,7 +205,7 @@ impl Broker {
         let tenant = tenant.map(|tenant| tenant.id.clone());
         let mut open = Open { request, tenant, wanted, sender: Some(sender), nodes };
         open.close_if_done();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let others = state.open.values().map(|other| &other.tenant);
         let own = others.clone().filter(|other| **other == open.tenant).count();
         let (count, limit) = match open.tenant {
@@ -228,7 +229,7 @@ impl Broker {
 
     /// Looks at the nodes of a reading again: those that are gone are not waited for. Says which.
     pub(super) fn review(&self, reading: &Reading, view: &View) -> Option<Vec<String>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let open = state.open.get_mut(&reading.id)?;
         let mut warnings = Vec::new();
         for (node, progress) in &mut open.nodes {
@@ -258,7 +259,7 @@ impl Broker {
         node: Id<Node>,
         told: &mut Vec<u64>,
     ) -> Option<pb::SubscriptionsMessage> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut message = pb::SubscriptionsMessage::default();
         told.retain(|id| {
             let still = state.open.contains_key(id);
@@ -282,7 +283,7 @@ impl Broker {
 
     /// The way from a node to a reader.
     pub(super) fn publisher(&self, id: u64, node: Id<Node>) -> Result<Publisher> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let gone = || Error::not_found(format!("log stream {id} is closed"));
         let open = state.open.get_mut(&id).ok_or_else(gone)?;
         // Only who was asked, and once.
@@ -316,5 +317,5 @@ fn ids<T>(what: &str, texts: &[String]) -> Result<BTreeSet<Id<T>>> {
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }

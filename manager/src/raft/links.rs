@@ -1,9 +1,10 @@
 //! Channels to other managers, by their address.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tonic::transport::Channel;
 
 /// Channels that are kept. More than managers a swarm can have: beyond that all are made anew.
@@ -81,7 +82,7 @@ impl Links {
     }
 
     fn ways(&self) -> MutexGuard<'_, BTreeMap<String, Way>> {
-        self.ways.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ways.lock()
     }
 }
 

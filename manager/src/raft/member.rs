@@ -1,8 +1,8 @@
 //! This member: who it is, and what it needs to speak to the others.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::{Error, Id, Node};
 use tokio::sync::watch;
 
@@ -103,12 +103,12 @@ impl Member {
 
     /// A leader hands over to this member.
     pub(crate) fn hand_over(&self) {
-        *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.handed_over.lock() = Some(Instant::now());
     }
 
     /// Whether a leader just handed over to this member.
     pub(crate) fn was_handed_over(&self) -> bool {
-        let at = *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = *self.handed_over.lock();
         at.is_some_and(|at| at.elapsed() < HANDED_OVER)
     }
 }

@@ -28,9 +28,10 @@ mod timing;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex as Lock, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use openraft::{BasicNode, CommittedLeaderId};
+use parking_lot::Mutex as Lock;
 use skep_api::{Error, Id, Node, RaftSeat, abort_on_panic};
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -180,8 +181,7 @@ impl Group {
     /// Stops. What was acknowledged is on the disk already.
     pub(crate) async fn stop(&self) {
         self.end();
-        let mut tasks =
-            std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
         while tasks.join_next().await.is_some() {}
         if let Some(raft) = self.raft.get()
             && let Err(error) = raft.shutdown().await
@@ -191,7 +191,7 @@ impl Group {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(abort_on_panic(task));
+        self.tasks.lock().spawn(abort_on_panic(task));
     }
 
     fn publish(&self, standing: Standing) {

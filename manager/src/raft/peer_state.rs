@@ -2,9 +2,9 @@
 //! how far their logs were seen to be. Bounded by the number of members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_wire::pb;
 
 use super::rollback_detection::{Progress, Recall};
@@ -65,7 +65,7 @@ impl Circle {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// A leader was heard, or a vote was given. Answers how long it was silent before.

@@ -112,7 +112,7 @@ impl Group {
             poke: Notify::new(),
             handing: AtomicBool::new(false),
             stop: CancellationToken::new(),
-            tasks: std::sync::Mutex::default(),
+            tasks: parking_lot::Mutex::default(),
             counted: Counted::default(),
         });
         if db.has_gap().map_err(StartError::Db)? {

@@ -7,10 +7,11 @@ mod probes;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, future, stream};
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Caller, Id, Node, NodeState, PeerNode};
 use skep_manager_core::mesh_places;
 use skep_wire::pb;
@@ -144,7 +145,7 @@ impl Relay {
     }
 
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<Id<Node>, Peer>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 }
 

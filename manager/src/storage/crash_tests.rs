@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::storage::RaftLogStorageExt;
 use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader, storage::RaftLogStorage};
+use parking_lot::{Mutex, MutexGuard};
 use redb::StorageBackend;
 use skep_api::{Config, ConfigSpec, Id, IdGen, Meta, Time};
 use skep_manager_core::{Change, Entry, Object};
@@ -75,7 +76,7 @@ impl Platter {
 
 impl Disk {
     fn platter(&self) -> MutexGuard<'_, Platter> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The power goes after so many operations.

@@ -10,9 +10,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use prost::Message;
 use redb::backends::FileBackend;
 use redb::{
@@ -241,7 +242,7 @@ impl Db {
 
     /// The guard must outlive the transaction that is begun with it.
     fn redb(&self) -> RwLockReadGuard<'_, Database> {
-        self.redb.read().unwrap_or_else(PoisonError::into_inner)
+        self.redb.read()
     }
 
     /// The disk that holds the file.
@@ -391,13 +392,13 @@ impl Db {
 
     /// What opens all that a transaction begun before sees.
     fn sealer(&self) -> Arc<Sealer> {
-        self.sealer.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.sealer.read().clone()
     }
 
     /// Seals with `sealer` from now on, and seals anew what another key sealed, all in one. Until
     /// then `sealer` opens both.
     pub(crate) fn seal_anew(&self, sealer: Sealer) -> Result<(), DbError> {
-        *self.sealer.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(sealer);
+        *self.sealer.write() = Arc::new(sealer);
         self.write(|batch| batch.seal_anew())
     }
 

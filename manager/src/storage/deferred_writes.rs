@@ -7,8 +7,9 @@
 
 use std::io;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::{BackendError, StorageBackend};
 
 use super::space::Space;
@@ -70,7 +71,7 @@ impl Held {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Option<Vec<Op>>> {
-        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.waiting.lock()
     }
 
     /// Notes `op` if writes are held back; answers whether they are.

@@ -5,10 +5,11 @@
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
+use parking_lot::{Mutex, MutexGuard};
 use skep_wire::pb;
 
 use super::db::{Db, DbError, record};
@@ -52,7 +53,7 @@ pub(crate) struct Known(Arc<Mutex<Memory>>);
 impl Known {
     /// The vote and the last log id that are on the disk for good.
     pub(crate) fn durable(&self) -> (Vote, Option<LogId>) {
-        let memory = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let memory = self.0.lock();
         (memory.vote, memory.last)
     }
 }
@@ -103,7 +104,7 @@ impl LogStore {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     fn purged(&self) -> Result<Option<LogId>, DbError> {

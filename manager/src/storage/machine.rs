@@ -4,12 +4,13 @@
 //! raft applies the log behind it.
 
 use std::io::Cursor;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError,
 };
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use skep_api::Time;
 use skep_manager_core::{Dirty, Event, Store, Told, View, tell};
@@ -77,7 +78,7 @@ impl Board {
     }
 
     fn marks(&self) -> MutexGuard<'_, Marks> {
-        self.dirty.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dirty.lock()
     }
 
     /// What is stored now.

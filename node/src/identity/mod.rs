@@ -23,8 +23,9 @@ mod tests;
 mod tls;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use skep_api::{Digest, Error, ErrorKind, NodeRole, Peer, Result, SecretBytes, Time};
@@ -195,7 +196,7 @@ impl Identity {
     }
 
     fn stored(&self) -> MutexGuard<'_, OnDisk> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stored.lock()
     }
 
     fn write(&self, next: &Credentials, stored: &OnDisk) -> Result<()> {

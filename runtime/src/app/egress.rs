@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::allowed_hosts::AllowedHost;
 use crate::{Connection, Inbox, Listener, Network, NetworkError, Output, OutputStream, Plan};
@@ -53,7 +54,7 @@ impl Egress {
     }
 
     fn check_socket(&self, scheme: &str, to: SocketAddr) -> Result<(), NetworkError> {
-        let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let resolved = self.resolved.lock();
         if resolved.iter().any(|(ip, name)| *ip == to.ip() && self.allows(scheme, name, to.port()))
         {
             return Ok(());
@@ -62,7 +63,7 @@ impl Egress {
     }
 
     fn deny(&self, destination: &str) -> NetworkError {
-        let mut logged_at = self.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged_at = self.logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *logged_at = Some(Instant::now());
             let line = format!(
@@ -83,7 +84,7 @@ impl Network for Egress {
             return Err(self.deny(&name));
         }
         let ips = self.network.resolve(&name).await?;
-        let mut resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resolved = self.resolved.lock();
         resolved.retain(|(ip, known)| *known != name || !ips.contains(ip));
         ips.iter().for_each(|ip| resolved.push_front((*ip, name.clone())));
         resolved.truncate(RESOLVED_MAX);

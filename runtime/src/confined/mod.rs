@@ -18,7 +18,7 @@ mod kernel;
 mod protocol;
 mod relay;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 pub use child::run_confined_if_asked;
 pub(crate) use child::{SpaceLease, is_child, memory_quota_exceeded, root_certificates};
@@ -31,5 +31,5 @@ pub(crate) use kernel::close_inherited_descriptors;
 pub use kernel::{Confinement, DirectoryAccess};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -2,10 +2,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::pool::{Account, Pool};
@@ -191,12 +192,8 @@ impl Job {
     /// Whether it is over.
     fn poll(self: &Arc<Self>) -> bool {
         let waker = Waker::from(self.clone());
-        let mut work = match self.work.try_lock() {
-            Ok(work) => work,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            // Its state lets one thread in at a time.
-            Err(TryLockError::WouldBlock) => return false,
-        };
+        // The job's state admits one thread at a time.
+        let Some(mut work) = self.work.try_lock() else { return false };
         let Some(work) = work.as_mut() else { return true };
         let mut cx = Context::from_waker(&waker);
         contain(|| work.poll(&mut cx)).is_none_or(|poll| poll.is_ready())
@@ -204,7 +201,7 @@ impl Job {
 
     /// Lets go of the future.
     fn finish(&self) {
-        let work = self.work.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let work = self.work.lock().take();
         // Dropping an instance runs host code too, and this thread serves all tasks.
         contain(|| drop(work));
         self.state.store(DONE, Ordering::SeqCst);

@@ -1,10 +1,11 @@
 //! The threads.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, Runtime};
 
@@ -290,17 +291,15 @@ impl Pool {
         until: Option<Nanos>,
     ) -> MutexGuard<'a, State> {
         state.idle += 1;
-        state = match until.filter(|_| !state.has_timer) {
+        match until.filter(|_| !state.has_timer) {
             Some(until) => {
                 state.has_timer = true;
                 let pause = Duration::from_nanos(until.saturating_sub(self.now()));
-                let woken = self.work.wait_timeout(state, pause);
-                let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+                self.work.wait_for(&mut state, pause);
                 state.has_timer = false;
-                state
             }
-            None => self.work.wait(state).unwrap_or_else(PoisonError::into_inner),
-        };
+            None => self.work.wait(&mut state),
+        }
         state.idle -= 1;
         state.notified = state.notified.saturating_sub(1);
         state
@@ -323,7 +322,7 @@ impl Pool {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // Nothing above can panic half-way through a change.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

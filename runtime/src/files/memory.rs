@@ -11,9 +11,10 @@ mod symlink;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::Bytes;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, ErrorCode, OpenFlags};
 
@@ -102,7 +103,7 @@ impl MemoryFs {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // A panic below would be our bug; the tree is still the best there is.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Cancels a handler whose client has left or stopped reading, so that its slot becomes free.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// How long a handler may go on after its client disconnected: enough to finish a transaction.
 const DISCONNECT_GRACE_MAX: Duration = Duration::from_secs(10);
@@ -55,7 +56,7 @@ impl Delivery {
     }
 
     fn lock(&self) -> MutexGuard<'_, (Phase, Duration)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,12 +6,13 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi_http::p2::bindings::http::types;
@@ -59,7 +60,7 @@ impl EarlyBody {
 
     fn track(&self, rest: WasiBody) -> WasiBody {
         let buffer = Arc::new(Mutex::new(Buffer { frames: VecDeque::new(), rest }));
-        *lock(&self.0) = Arc::downgrade(&buffer);
+        *self.0.lock() = Arc::downgrade(&buffer);
         BufferedBody(buffer).boxed_unsync()
     }
 
@@ -67,8 +68,8 @@ impl EarlyBody {
     /// after each poll of the guest, which is when a body can appear.
     pub(super) async fn buffer(&self, memory: &Arc<MemoryBudget>) -> Refusal {
         poll_fn(|cx| {
-            let Some(buffer) = lock(&self.0).upgrade() else { return Poll::Pending };
-            let mut buffer = lock(&buffer);
+            let Some(buffer) = self.0.lock().upgrade() else { return Poll::Pending };
+            let mut buffer = buffer.lock();
             while let Some(frame) = ready!(Pin::new(&mut buffer.rest).poll_frame(cx)) {
                 let size = frame.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len);
                 match memory.charge((size + FRAME_COST) as u64) {
@@ -83,7 +84,7 @@ impl EarlyBody {
 
     /// The response is set: from now on the client's pace holds the handler back.
     pub(super) fn stop_buffering(&self) {
-        *lock(&self.0) = Weak::new();
+        *self.0.lock() = Weak::new();
     }
 }
 
@@ -95,14 +96,10 @@ impl Body for BufferedBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
-        let mut buffer = lock(&self.0);
+        let mut buffer = self.0.lock();
         match buffer.frames.pop_front() {
             Some((frame, _charge)) => Poll::Ready(Some(frame)),
             None => Pin::new(&mut buffer.rest).poll_frame(cx),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,9 +4,10 @@
 //! `SSL_CERT_FILE` names), as for any program on it.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig, RootCertStore};
@@ -32,7 +33,7 @@ pub(super) async fn encrypt(pipe: Pipe, host: &str) -> Result<TlsStream<Pipe>, E
 
 /// Reads the machine's certificates if need be, which waits for the disk.
 fn settings() -> Result<Arc<ClientConfig>, Error> {
-    let mut known = SETTINGS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = SETTINGS.lock();
     if let Some((since, settings)) = &*known
         && since.elapsed() < ROOTS_AGE_MAX
     {

@@ -5,7 +5,7 @@
 //! stream: any data in either direction restores the whole allowance.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, Sleep, sleep};
 use wasmtime_wasi_http::{Error, WasiBody};
 
@@ -55,18 +56,18 @@ impl UploadWatch {
 
     /// Whether the body has failed because its client was too slow.
     pub fn has_expired(&self) -> bool {
-        self.0.as_ref().is_some_and(|allowance| lock(allowance).has_expired)
+        self.0.as_ref().is_some_and(|allowance| allowance.lock().has_expired)
     }
 
     /// Notes that the response has begun, and counts its data as progress of a two-way stream.
     pub fn responded(self, response: Response<WasiBody>) -> Response<WasiBody> {
         let is_open_stream = |shared: &Arc<Mutex<Allowance>>| {
-            Arc::strong_count(shared) > 1 && !lock(shared).has_length
+            Arc::strong_count(shared) > 1 && !shared.lock().has_length
         };
         let Some(allowance) = self.0.filter(is_open_stream) else { return response };
-        lock(&allowance).sent();
+        allowance.lock().sent();
         let count = move |frame: Frame<Bytes>| {
-            lock(&allowance).sent();
+            allowance.lock().sent();
             frame
         };
         response.map(|body| body.map_frame(count).boxed_unsync())
@@ -106,7 +107,7 @@ impl Body for Upload {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let Self { body, allowance, timer, log } = self.get_mut();
-        let mut allowance = lock(allowance);
+        let mut allowance = allowance.lock();
         if !allowance.has_expired {
             if let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) {
                 let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
@@ -142,7 +143,7 @@ impl Body for Upload {
 }
 
 fn lock(allowance: &Mutex<Allowance>) -> MutexGuard<'_, Allowance> {
-    allowance.lock().unwrap_or_else(PoisonError::into_inner)
+    allowance.lock()
 }
 
 #[cfg(test)]
@@ -190,7 +191,7 @@ mod tests {
             let (_body, watch) = UploadWatch::start(body, None);
             let allowance = watch.0.clone().unwrap();
             watch.responded(Response::new(sized()));
-            assert_eq!(lock(&allowance).is_two_way, expected);
+            assert_eq!(allowance.lock().is_two_way, expected);
         }
     }
 

@@ -5,9 +5,10 @@
 //! serves next, and the others' time is soon over when there is less to do.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -83,7 +84,7 @@ impl<T> Warm<T> {
 
     fn lock(&self) -> MutexGuard<'_, Vec<Waiting<T>>> {
         // Each change is one call on a vector.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 

@@ -10,8 +10,9 @@ mod handles;
 mod ledger;
 mod meter;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::Bytes;
 
 pub(crate) use self::handles::handle_bytes;
@@ -104,7 +105,7 @@ impl NodeMemory {
     }
 
     fn lock(&self) -> MutexGuard<'_, Ledger<Evict>> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ledger.lock()
     }
 }
 

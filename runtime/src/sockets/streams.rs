@@ -2,10 +2,11 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult};
 
 use crate::pipe::{PipeReader, PipeWriter};
@@ -46,7 +47,7 @@ impl Receiver {
 
     fn lock(&self) -> MutexGuard<'_, PipeReader> {
         // Nothing under the lock can panic half-way through a change.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -85,7 +86,7 @@ impl Sender {
 
     fn lock(&self) -> MutexGuard<'_, Sending> {
         // Nothing under the lock can panic half-way through a change.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {

@@ -7,9 +7,9 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use sim::{Setting, run};
 
 const USAGE: &str = "\
@@ -101,7 +101,7 @@ fn run_all(args: &Args) -> BTreeMap<u64, String> {
                 print!("{}", report.trace);
             }
             let Some(violation) = report.violation else { continue };
-            let mut failed = failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut failed = failed.lock();
             failed.insert(seed, violation.to_string());
             if args.failures == Failures::First {
                 stop.fetch_min(seed, Ordering::Relaxed);
@@ -113,7 +113,7 @@ fn run_all(args: &Args) -> BTreeMap<u64, String> {
             scope.spawn(work);
         }
     });
-    failed.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)
+    failed.into_inner()
 }
 
 fn parse(mut args: impl Iterator<Item = String>) -> Option<Args> {

@@ -3,9 +3,10 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_tests::{Daemon, Setup, free_port, http, wait_for};
 use skep_wire::pb::otlp::any_value::Value;
@@ -43,7 +44,7 @@ impl Collector {
     }
 
     fn told(&self) -> Told {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.told.lock().clone()
     }
 
     /// The spans of a trace, in the order in which they lead to each other, as service and name.
@@ -76,7 +77,7 @@ fn serve(stream: TcpStream, told: &Mutex<Told>) -> Result<()> {
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body)?;
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = told.lock();
         if head.starts_with("POST /v1/traces ") {
             for group in ExportTraceServiceRequest::decode(&*body)?.resource_spans {
                 let service = service(group.resource);

@@ -14,10 +14,11 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use skep_api::{Assignments, Id, LoadMetric, Node, NodeDescription};
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 use skep_wire::pb::log_broker_client::LogBrokerClient;
@@ -109,7 +110,7 @@ impl Line {
     }
 
     fn set(&self, session: Option<String>) -> Option<String> {
-        let mut known = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.session.lock();
         std::mem::replace(&mut known, session)
     }
 }

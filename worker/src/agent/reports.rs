@@ -1,8 +1,8 @@
 //! What is to be told to the managers: the newest status of each task, until it has arrived.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Id, Task, TaskReport};
 use tokio::sync::Notify;
 
@@ -67,7 +67,7 @@ impl Reports {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -25,10 +25,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use rustix::process::{Resource, getrlimit};
 use skep_api::{
     DescriptorShares, Destination, Grant, HOST_GATEWAY, HOST_GATEWAY_NAME, Id, PeerNode, Protocol,
@@ -137,7 +138,7 @@ impl Outside {
             log: OnceLock::new(),
             denials: Mutex::default(),
         });
-        let mut exits = lock(&self.exits);
+        let mut exits = self.exits.lock();
         exits.retain(|_, exit| exit.strong_count() > 0);
         exits.insert(task, Arc::downgrade(&exit));
         exit
@@ -145,8 +146,8 @@ impl Outside {
 
     /// A task's grant is another one: what it opens from now on goes by that.
     pub(crate) fn regrant(&self, task: Id<Task>, grant: &Grant) {
-        if let Some(exit) = lock(&self.exits).get(&task).and_then(Weak::upgrade) {
-            *exit.allowed.write().unwrap_or_else(PoisonError::into_inner) = allowed(grant);
+        if let Some(exit) = self.exits.lock().get(&task).and_then(Weak::upgrade) {
+            *exit.allowed.write() = allowed(grant);
         }
     }
 }
@@ -223,7 +224,7 @@ impl Exit {
         data: &Bytes,
     ) -> Result<(), NetworkError> {
         let to = self.permitted(Protocol::Udp, to)?;
-        let mut sockets = lock(&self.datagrams);
+        let mut sockets = self.datagrams.lock();
         if let Some(socket) = sockets.get(&from)
             && socket.send(to, data)?
         {
@@ -241,7 +242,7 @@ impl Exit {
     fn permitted(&self, protocol: Protocol, to: SocketAddr) -> Result<SocketAddr, NetworkError> {
         let allowed = self.allowed();
         let names = match meant(to.ip()) {
-            Some(addr) => lock(&self.names).recent(&addr, NAMED_IDLE).cloned(),
+            Some(addr) => self.names.lock().recent(&addr, NAMED_IDLE).cloned(),
             None => None,
         };
         judge(protocol, to, names.as_ref(), &allowed, &self.outside.node).map_err(|why| {
@@ -265,19 +266,19 @@ impl Exit {
 
     fn log_denial(&self, to: String, rule: Refusal) {
         tracing::debug!(task = %self.task, to, %rule, "egress denied");
-        let line = lock(&self.denials).line(to, rule, clock::now());
+        let line = self.denials.lock().line(to, rule, clock::now());
         if let Some((line, log)) = line.zip(self.log.get().and_then(Weak::upgrade)) {
             log.line(OutputStream::Stderr, line.as_bytes());
         }
     }
 
     fn allowed(&self) -> Allowed {
-        self.allowed.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.allowed.read().clone()
     }
 
     /// A name led the task to an address.
     fn led(&self, name: &Arc<str>, addr: IpAddr) {
-        let mut table = lock(&self.names);
+        let mut table = self.names.lock();
         let mut names = table.recent(&addr, NAMED_IDLE).cloned().unwrap_or_default();
         if names.len() >= NAMES_MAX && !names.contains(name) {
             names.clear();
@@ -325,8 +326,4 @@ fn error(error: &io::Error) -> NetworkError {
         io::ErrorKind::PermissionDenied => NetworkError::AccessDenied,
         _ => NetworkError::Unreachable,
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use skep_api::{PeerNode, PeerPlace, Protocol};
 use tokio::sync::watch;
 
@@ -32,7 +32,7 @@ struct Known {
 
 impl ThisNode {
     pub(super) fn know(&self, advertised: Option<IpAddr>, standing: watch::Receiver<Standing>) {
-        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.write();
         (known.advertised, known.standing) = (advertised, Some(standing));
     }
 
@@ -42,15 +42,15 @@ impl ThisNode {
             PeerPlace::Removed => None,
         });
         let peers = places.collect();
-        self.0.write().unwrap_or_else(PoisonError::into_inner).peers = peers;
+        self.0.write().peers = peers;
     }
 
     pub(super) fn set_published(&self, ports: BTreeMap<(Protocol, u16), IpAddr>) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).published = ports;
+        self.0.write().published = ports;
     }
 
     pub(super) fn allow_host_ports(&self, ports: BTreeSet<u16>) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).host_ports = ports;
+        self.0.write().host_ports = ports;
     }
 
     pub(super) fn has_host_ports(&self) -> bool {
@@ -65,7 +65,7 @@ impl ThisNode {
     }
 
     fn known(&self) -> RwLockReadGuard<'_, Known> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 }
 

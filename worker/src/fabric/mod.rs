@@ -16,13 +16,14 @@ mod routed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{Request, Response, StatusCode};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use skep_api::{Assignment, Id, NameTable, Network, NetworkGrant, Node, Service, Task};
 use skep_runtime::{Answerer, Connection, HttpBody, Inbox, Listener, NetworkError, Pipe, Server};
 use tokio::sync::watch;
@@ -224,11 +225,11 @@ impl Fabric {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 }
 

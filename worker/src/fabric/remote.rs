@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use skep_api::{Id, Node, PortRoute, RoutedTask};
 use skep_runtime::Pipe;
 use tokio::net::UdpSocket;
@@ -191,7 +192,7 @@ impl Entrances {
         client: SocketAddr,
         task: RoutedTask,
     ) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         // Ports that were closed are forgotten by the way: there are few.
         all.retain(|_, entrance| entrance.socket.strong_count() > 0);
         let new = || Entrance { socket: Weak::new(), clients: Table::new(CLIENTS_MAX) };
@@ -202,7 +203,7 @@ impl Entrances {
 
     /// Sends an answer to a client, if that asked this task lately.
     fn answer(&self, published: u16, client: SocketAddr, from: RoutedTask, data: &[u8]) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let Some(entrance) = all.get_mut(&published) else { return };
         if entrance.clients.recent(&client, CLIENT_IDLE) == Some(&from)
             && let Some(socket) = entrance.socket.upgrade()

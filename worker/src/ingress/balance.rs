@@ -14,9 +14,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::{Balance, Id, Node, Service, Sleeps, Task};
 
 use crate::ingress::scale_to_zero::{Sleeper, Sleepers, Using};
@@ -142,7 +143,7 @@ impl Loads {
 
     /// What is open with a task.
     pub(crate) fn load(&self, task: Id<Task>) -> Arc<Load> {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         if let Some(load) = tasks.loads.get(&task).and_then(Weak::upgrade) {
             return load;
         }
@@ -320,7 +321,7 @@ mod tests {
         for task in 1..10_000 {
             loads.load(Id::from_u128(task));
         }
-        let known = loads.tasks.lock().expect("lock").loads.len();
+        let known = loads.tasks.lock().loads.len();
         assert!(known < 200, "{known}");
         assert_eq!(loads.load(Id::from_u128(0)).open.load(Ordering::Relaxed), 1);
     }

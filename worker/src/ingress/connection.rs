@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
@@ -13,6 +13,7 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use skep_api::TrustedProxies;
 use skep_runtime::{HttpError, http_server};
 use tokio::net::TcpStream;
@@ -75,7 +76,7 @@ impl Server {
             let opening = Box::pin(connection.server.open(socket.clone()));
             let Some(Some(stream)) = connection.unless_dismissed(opening).await else { return };
             connection.serve_http(stream).await;
-            let tunnel = connection.tunnel.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let tunnel = connection.tunnel.lock().take();
             let rest = async {
                 if let Some(tunnel) = tunnel {
                     let _active = connection.client.ask();
@@ -178,7 +179,7 @@ impl Connection {
         else {
             return own_response(StatusCode::BAD_GATEWAY, "the task sent no final response\n");
         };
-        *self.tunnel.lock().unwrap_or_else(PoisonError::into_inner) = Some(tunnel);
+        *self.tunnel.lock() = Some(tunnel);
         response.map(|body| Held::new(body, None))
     }
 }

@@ -11,9 +11,10 @@ mod report_filter;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_api::{Id, Service, Sleeps};
 use tokio::sync::Notify;
 use tokio::sync::watch::error::RecvError;
@@ -63,9 +64,9 @@ impl Drop for Using {
 impl Sleepers {
     /// A service that sleeps in this way from now on.
     pub(crate) fn of(&self, service: Id<Service>, sleeps: Sleeps) -> Arc<Sleeper> {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         if let Some(sleeper) = known.get(&service).and_then(Weak::upgrade) {
-            *lock(&sleeper.sleeps) = sleeps;
+            *sleeper.sleeps.lock() = sleeps;
             return sleeper;
         }
         known.retain(|_, sleeper| sleeper.strong_count() > 0);
@@ -80,7 +81,7 @@ impl Sleepers {
     /// Waits until managers are to be told of services that are used, and how much is open with each.
     pub(crate) async fn next(&self) -> Vec<(Id<Service>, u64)> {
         loop {
-            let pause = self.all().map(|(_, sleeper)| lock(&sleeper.sleeps).idle / TELLS).min();
+            let pause = self.all().map(|(_, sleeper)| sleeper.sleeps.lock().idle / TELLS).min();
             let tick = async {
                 match pause {
                     Some(pause) => tokio::time::sleep(pause.min(TELL_PAUSE_MAX)).await,
@@ -92,7 +93,7 @@ impl Sleepers {
                 () = tick => {}
             }
             let used = self.used();
-            if !used.is_empty() || !lock(&self.cpu).is_empty() {
+            if !used.is_empty() || !self.cpu.lock().is_empty() {
                 return used;
             }
         }
@@ -100,7 +101,7 @@ impl Sleepers {
 
     /// Queues CPU samples, which end the wait of [`Self::next`].
     pub(crate) fn set_cpu(&self, samples: BTreeMap<Id<Service>, u64>) {
-        let mut cpu = lock(&self.cpu);
+        let mut cpu = self.cpu.lock();
         *cpu = samples;
         if !cpu.is_empty() {
             self.news.notify_one();
@@ -109,7 +110,7 @@ impl Sleepers {
 
     /// Takes the queued CPU samples.
     pub(crate) fn take_cpu(&self) -> BTreeMap<Id<Service>, u64> {
-        std::mem::take(&mut *lock(&self.cpu))
+        std::mem::take(&mut *self.cpu.lock())
     }
 
     /// What was used since this was asked last.
@@ -118,7 +119,7 @@ impl Sleepers {
     }
 
     fn all(&self) -> impl Iterator<Item = (Id<Service>, Arc<Sleeper>)> + use<> {
-        let known = lock(&self.known).clone();
+        let known = self.known.lock().clone();
         known.into_iter().filter_map(|(service, sleeper)| Some((service, sleeper.upgrade()?)))
     }
 }
@@ -145,7 +146,7 @@ impl Sleeper {
 
     /// How long who calls it waits for a task.
     pub(crate) fn wait(&self) -> Duration {
-        lock(&self.sleeps).wait
+        self.sleeps.lock().wait
     }
 
     /// How much is open with it; none if it was not used since this was asked last.
@@ -193,10 +194,6 @@ impl Patience {
         self.pause = (self.pause * 2).min(PAUSE_MAX);
         Some(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -22,12 +22,13 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::{Request, Response};
+use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, Endpoint, Incoming};
 use rustls::pki_types::CertificateDer;
 use skep_api::{Id, Node, PeerNode, PeerPlace};
@@ -154,7 +155,7 @@ impl Links {
     pub(crate) fn serve(&self, fabric: &Arc<Fabric>) {
         if self.0.fabric.set(Arc::downgrade(fabric)).is_ok() {
             tokio::spawn(skep_api::abort_on_panic(self.clone().accept()));
-            let listener = self.0.listener.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let listener = self.0.listener.lock().take();
             if let Some(listener) = listener {
                 tokio::spawn(skep_api::abort_on_panic(self.clone().accept_around(listener)));
             }
@@ -470,7 +471,7 @@ impl Other {
 
 impl Inner {
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<Id<Node>, Other>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 
     fn fabric(&self) -> Option<Arc<Fabric>> {

@@ -4,10 +4,11 @@
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use skep_wire::pb::RelayFrame;
@@ -61,7 +62,7 @@ impl AsyncUdpSocket for Tunnel {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut incoming = self.incoming.lock();
         match ready!(incoming.poll_next_unpin(cx)) {
             Some(Ok(RelayFrame { content: Some(Content::Packet(packet)) })) => {
                 let len = packet.len().min(buffers[0].len());

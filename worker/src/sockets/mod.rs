@@ -18,8 +18,9 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::SocketType;
 
@@ -161,7 +162,7 @@ fn claim<T: AsFd + Send + Sync + 'static>(
 
 fn table() -> MutexGuard<'static, Table> {
     static TABLE: LazyLock<Mutex<Table>> = LazyLock::new(Mutex::default);
-    TABLE.lock().unwrap_or_else(PoisonError::into_inner)
+    TABLE.lock()
 }
 
 /// The handed-over and the activated descriptors that the environment names for process `pid`.

@@ -17,10 +17,11 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task};
@@ -403,12 +404,12 @@ impl Volumes {
     }
 
     fn users(&self) -> MutexGuard<'_, BTreeMap<String, BTreeSet<Id<Task>>>> {
-        self.0.users.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.users.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // The maps are changed last, after what can fail.
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
 

@@ -6,13 +6,14 @@
 
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use skep_runtime::{FileShare, FileSlot, StoreResult};
 
 use super::database::connect;
-use super::{failed, lock};
+use super::failed;
 
 const EXHAUSTED: &str = "the store has used its share of the home node's file descriptors; \
                          close some connections, or raise that node's `RLIMIT_NOFILE`";
@@ -43,7 +44,7 @@ impl Descriptors {
     pub(super) fn connect(&self, path: &Path) -> StoreResult<ChargedConnection> {
         let acquire = || self.share.try_acquire().ok_or_else(|| failed(EXHAUSTED));
         let log = acquire()?;
-        let reused = lock(&self.retained).pop();
+        let reused = self.retained.lock().pop();
         let slot = Some(reused.map_or_else(acquire, Ok)?);
         let file = RetainedSlot { slot, retained: self.retained.clone() };
         Ok(ChargedConnection { connection: connect(path)?, _log: log, _file: file })
@@ -66,6 +67,6 @@ impl DerefMut for ChargedConnection {
 
 impl Drop for RetainedSlot {
     fn drop(&mut self) {
-        lock(&self.retained).extend(self.slot.take());
+        self.retained.lock().extend(self.slot.take());
     }
 }

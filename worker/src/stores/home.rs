@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use skep_api::{Id, StoreRecord, StoreTable, TenantGrant};
 use skep_runtime::{DiskReserve, StoreError, StoreResult, TenantRuntime, Tenants};
 use tokio::sync::{OnceCell, watch};
@@ -14,7 +15,7 @@ use super::descriptors::Descriptors;
 use super::key_value::KeyValue;
 use super::sql::{Session, Sql};
 use super::tenant::TenantStore;
-use super::{Request, Response, failed, lock};
+use super::{Request, Response, failed};
 
 pub(super) const KEY_VALUE_FILE: &str = "key-value.db";
 pub(super) const SQL_FILE: &str = "sqlite.db";
@@ -49,7 +50,7 @@ impl Home {
 
     /// Applies new size limits, and closes the stores that no task can use any more.
     pub(super) fn set_table(&self, table: StoreTable) {
-        let mut stores = lock(&self.stores);
+        let mut stores = self.stores.lock();
         let mut unused = std::mem::take(&mut *stores);
         for (id, hosted) in table.hosted.iter().filter(|(_, hosted)| !hosted.clients.is_empty()) {
             let store = match hosted.tenant.as_ref().map(|grant| self.tenant(grant)) {
@@ -72,7 +73,7 @@ impl Home {
     }
 
     pub(super) fn store(&self, id: Id<StoreRecord>) -> Option<Arc<Store>> {
-        lock(&self.stores).get(&id).cloned()
+        self.stores.lock().get(&id).cloned()
     }
 
     pub(super) fn directory(&self, id: Id<StoreRecord>) -> PathBuf {

@@ -2,8 +2,9 @@
 //!
 //! Reads never wait for a write. Writes that arrive during a commit share the next one.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension};
 use skep_runtime::StoreResult;
 use tokio::sync::{Semaphore, oneshot};
@@ -12,7 +13,7 @@ use super::database::{Database, blocking, sqlite};
 use super::descriptors::ChargedConnection;
 use super::read_cache::ReadCache;
 use super::{
-    MESSAGE_BYTES_MAX, PAGE_KEYS_MAX, Request, Response, blob, check_size, failed, lock, number,
+    MESSAGE_BYTES_MAX, PAGE_KEYS_MAX, Request, Response, blob, check_size, failed, number,
 };
 
 /// The table, also in an export. Its name is reserved in a guest's database.
@@ -51,13 +52,13 @@ impl KeyValue {
     /// Reads one key on the calling thread, if a connection is idle. For guests' threads only: a
     /// switch of threads costs more than the read.
     pub(super) fn try_get(&self, key: &str) -> Option<StoreResult<Option<Vec<u8>>>> {
-        let miss = match lock(&self.cache).get(key) {
+        let miss = match self.cache.lock().get(key) {
             Ok(value) => return Some(Ok(value)),
             Err(miss) => miss,
         };
-        let reader = lock(&self.idle_readers).pop()?;
+        let reader = self.idle_readers.lock().pop()?;
         let value = get(&reader, key)
-            .inspect(|value| lock(&self.cache).insert(&miss, key, value.as_deref()));
+            .inspect(|value| self.cache.lock().insert(&miss, key, value.as_deref()));
         self.release(reader);
         Some(value)
     }
@@ -70,7 +71,7 @@ impl KeyValue {
         }
         let (sender, mut response) = oneshot::channel();
         {
-            let mut queued = lock(&self.queued);
+            let mut queued = self.queued.lock();
             queued.retain(|(_, caller)| !caller.is_closed());
             queued.push((request, sender));
         }
@@ -80,10 +81,10 @@ impl KeyValue {
             writer = self.writer.clone().lock_owned() => writer,
         };
         blocking(move || {
-            let writes = std::mem::take(&mut *lock(&this.queued));
-            lock(&this.cache).begin_commit();
+            let writes = std::mem::take(&mut *this.queued.lock());
+            this.cache.lock().begin_commit();
             this.commit(&mut writer, writes);
-            lock(&this.cache).end_commit();
+            this.cache.lock().end_commit();
             Ok(())
         })
         .await?;
@@ -91,7 +92,7 @@ impl KeyValue {
     }
 
     fn read(&self, request: &Request) -> StoreResult<Response> {
-        let idle = lock(&self.idle_readers).pop();
+        let idle = self.idle_readers.lock().pop();
         let mut reader = idle.map_or_else(|| self.database.connect(), Ok)?;
         let response = reader.transaction().map_err(sqlite).and_then(|view| apply(&view, request));
         self.release(reader);
@@ -99,7 +100,7 @@ impl KeyValue {
     }
 
     fn release(&self, reader: ChargedConnection) {
-        let mut idle = lock(&self.idle_readers);
+        let mut idle = self.idle_readers.lock();
         if idle.len() < READERS_MAX {
             idle.push(reader);
         }

@@ -36,9 +36,10 @@ mod tenant;
 mod tests;
 
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_api::{Bytes, Id, Node, StoreTable};
 use skep_runtime::{StoreError, StoreResult, Tenants};
 use skep_wire::pb;
@@ -96,7 +97,7 @@ impl NodeStores {
 
     /// Follows the node's assignments.
     pub(crate) fn update(&self, wanted: &WantedSet, volumes: &crate::Volumes) {
-        let (json, mut assigned) = (wanted.config(StoreTable::ID), lock(&self.assigned));
+        let (json, mut assigned) = (wanted.config(StoreTable::ID), self.assigned.lock());
         if json != assigned.as_ref() {
             *assigned = json.cloned();
             match json.map(|json| serde_json::from_slice(json)).transpose() {
@@ -156,8 +157,4 @@ fn blob(value: Option<Vec<u8>>) -> pb::SqlValue {
 
 fn failed(why: impl Display) -> StoreError {
     StoreError::Other(why.to_string())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -12,7 +12,7 @@ use skep_runtime::Space;
 
 use super::database::blocking;
 use super::home::{KEY_VALUE_FILE, SQL_FILE};
-use super::{Home, NodeStores, Request, jobs, lock};
+use super::{Home, NodeStores, Request, jobs};
 use crate::storage::volumes::Volumes;
 
 pub(super) type Quotas = BTreeMap<Id<StoreRecord>, Arc<Space>>;
@@ -48,12 +48,12 @@ impl Home {
                 Err(error) => tracing::error!(%error, %store, "the disk quota is not applied"),
             }
         }
-        *lock(&self.quotas) = quotas;
+        *self.quotas.lock() = quotas;
     }
 
     /// Applies the quota to a request. Reads carry a limit too, which concurrent writes would see.
     pub(super) async fn charge(&self, id: Id<StoreRecord>, request: &Request) -> Option<Charge> {
-        let quota = lock(&self.quotas).get(&id)?.clone();
+        let quota = self.quotas.lock().get(&id)?.clone();
         let available = quota.available().await;
         let name = if matches!(request, Request::Sql(_)) { SQL_FILE } else { KEY_VALUE_FILE };
         let file = self.directory(id).join(name);

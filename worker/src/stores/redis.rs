@@ -5,9 +5,10 @@
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use redis::{Cmd, FromRedisValue, cmd};
 use skep_api::{RedisServer, SecretBytes};
 use skep_runtime::{FileData, Network, NetworkError, Pipe, Plan, StoreResult};
@@ -16,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::{
     BATCH_KEYS_MAX, MESSAGE_BYTES_MAX, PAGE_KEYS_MAX, Request, Response, blob, check_size, failed,
-    lock, number,
+    number,
 };
 
 /// One task's connections to a server; more calls wait.
@@ -54,7 +55,7 @@ impl Redis {
             let _permit = self.permits.acquire().await;
             let mut connection = self.connection().await?;
             let response = apply(&mut connection, request).await?;
-            lock(&self.idle).push(connection);
+            self.idle.lock().push(connection);
             Result::Ok(response)
         };
         let RedisServer { host, port, .. } = &self.server;
@@ -62,7 +63,7 @@ impl Redis {
     }
 
     async fn connection(&self) -> Result<Connection> {
-        while let Some(mut idle) = lock(&self.idle).pop() {
+        while let Some(mut idle) = self.idle.lock().pop() {
             // An idle connection is readable only if the server has closed it.
             if idle.fill_buf().now_or_never().is_none() {
                 return Ok(idle);

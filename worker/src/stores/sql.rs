@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prost::Message;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::types::{ToSqlOutput, ValueRef};
@@ -21,7 +22,7 @@ use super::confine::{CancelOnDrop, as_host, confine};
 use super::database::{Database, THREADS_MAX, blocking, close, sqlite};
 use super::descriptors::ChargedConnection;
 use super::tenant::TenantSession;
-use super::{MESSAGE_BYTES_MAX, Response, check_size, failed, lock};
+use super::{MESSAGE_BYTES_MAX, Response, check_size, failed};
 
 /// The connections to one database; more wait. Each holds two file descriptors.
 const CONNECTIONS_MAX: usize = 256;
@@ -80,7 +81,7 @@ impl Sql {
     }
 
     fn budget(&self, statement: &pb::SqlStatement) -> Arc<SqlMemory> {
-        let mut budgets = lock(&self.budgets);
+        let mut budgets = self.budgets.lock();
         budgets.get(&statement.task).and_then(Weak::upgrade).unwrap_or_else(|| {
             let bytes = statement.memory_bytes.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_MAX);
             let budget = SqlMemory::new(bytes as usize);
@@ -94,7 +95,7 @@ impl Sql {
         let max = self.database.size_bytes.load(Ordering::Relaxed) + LOG_SURPLUS_BYTES_MAX;
         let log = self.database.path.with_extension("db-wal");
         let truncate_is_blocked =
-            || lock(&self.host).query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
+            || self.host.lock().query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
         if log.metadata().is_ok_and(|log| log.len() > max)
             && truncate_is_blocked().map_err(sqlite)?
         {

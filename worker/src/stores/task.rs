@@ -3,9 +3,10 @@
 //! Every call looks its store up in the node's current table, so an open handle follows an import.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use skep_api::{Assignment, Id, Service, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task};
 use skep_runtime::{
     KeyPage, KeyValueStore, Plan, PlanExtension, SqlConnection, SqlRows, SqlValue, StoreError,
@@ -19,7 +20,7 @@ use super::redis::Redis;
 use super::remote::{exchange, from_wire};
 use super::sql::{INTERRUPTED, MEMORY_BYTES_MAX, Session, is_rollback};
 use super::{
-    KEY_BYTES_MAX, NodeStores, Request, Response, check_limits, check_size, failed, in_time, lock,
+    KEY_BYTES_MAX, NodeStores, Request, Response, check_limits, check_size, failed, in_time,
 };
 use crate::tasks::engine::Stream;
 
@@ -303,7 +304,7 @@ impl SqlConnection for SqlHandle {
         let parameters = parameters.into_iter().map(encode).collect();
         let statement = pb::SqlStatement { text, parameters, task: task.to_string(), memory_bytes };
         let response = in_time(self.call(statement)).await?;
-        *lock(&self.last) = (response.number, response.changes);
+        *self.last.lock() = (response.number, response.changes);
         let (columns, mut values) = (response.names, response.values.into_iter().map(decode));
         let count = values.len().checked_div(columns.len()).unwrap_or(0);
         let rows = (0..count).map(|_| values.by_ref().take(columns.len()).collect()).collect();
@@ -311,11 +312,11 @@ impl SqlConnection for SqlHandle {
     }
 
     fn last_insert_rowid(&self) -> i64 {
-        lock(&self.last).0
+        self.last.lock().0
     }
 
     fn changes(&self) -> u64 {
-        lock(&self.last).1
+        self.last.lock().1
     }
 }
 

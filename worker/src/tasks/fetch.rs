@@ -3,9 +3,9 @@
 //! The managers come first, also for an image from a registry, because only they send deltas.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Assignment, Digest, Error, Reference, StorageGrant};
 use skep_images::{Auth, Downloader, ImageError, ImageStore, Progress, ProgressStep, Transfer};
 use skep_wire::pb;
@@ -113,7 +113,7 @@ impl Fetcher {
     }
 
     fn steps(&self) -> MutexGuard<'_, BTreeMap<String, ProgressStep>> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 }
 

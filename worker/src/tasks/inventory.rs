@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::AddAssign;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Assignment, Bytes, Id, Service, Task};
 use skep_runtime::{RequestCounts, SandboxStats};
 
@@ -195,7 +196,7 @@ impl Present {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // Each change is one call on a map.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

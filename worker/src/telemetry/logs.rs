@@ -29,9 +29,10 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::Stream;
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{
     Assignment, Bytes, Error, ErrorKind, Id, LogFiles, LogGrant, Node, Service, Task, Time,
 };
@@ -265,7 +266,7 @@ impl Logs {
     }
 
     fn services(&self) -> MutexGuard<'_, BTreeMap<Id<Task>, Id<Service>>> {
-        self.0.services.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.services.lock()
     }
 }
 

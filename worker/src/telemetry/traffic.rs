@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::ops::AddAssign;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{DurationCounts, Durations, Id, Service};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -98,7 +99,7 @@ impl Meters {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Id<Service>, Arc<Meter>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -121,7 +122,7 @@ impl Meter {
     }
 
     fn callers(&self) -> MutexGuard<'_, BTreeMap<Id<Service>, u64>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.callers.lock()
     }
 
     pub(crate) fn request(&self) {

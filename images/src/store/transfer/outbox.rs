@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::{Digest, Error, Result};
 use skep_wire::pb;
 use tokio::sync::Semaphore;
@@ -13,7 +14,7 @@ use tokio::sync::Semaphore;
 use super::{DELTA_BYTES_MAX, RANGE_BYTES_MAX, codec};
 use crate::ImageStore;
 use crate::blobs::{blocking, digest_of, hash_open_file};
-use crate::store::{Job, lock};
+use crate::store::Job;
 
 /// The cached payloads. Each holds a file descriptor.
 const PAYLOADS_MAX: usize = 64;
@@ -44,7 +45,7 @@ impl ImageStore {
     pub fn outbox(&self) -> Arc<Outbox> {
         let (payloads, encodings) = (Mutex::default(), Semaphore::new(ENCODINGS_MAX));
         let outbox = Arc::new(Outbox { store: self.clone(), payloads, encodings });
-        *lock(&self.inner.outbox) = Arc::downgrade(&outbox);
+        *self.inner.outbox.lock() = Arc::downgrade(&outbox);
         outbox
     }
 
@@ -106,7 +107,7 @@ impl Outbox {
 
     /// Deletes the payloads that no node is reading.
     pub(in crate::store) fn expire(&self) {
-        lock(&self.payloads).retain(|payload| payload.used.elapsed() < IDLE_MAX);
+        self.payloads.lock().retain(|payload| payload.used.elapsed() < IDLE_MAX);
     }
 
     async fn offer(
@@ -132,7 +133,7 @@ impl Outbox {
             })
         })
         .await;
-        let mut payloads = lock(&self.payloads);
+        let mut payloads = self.payloads.lock();
         payloads.sort_by_key(|payload| std::cmp::Reverse(payload.used));
         payloads.truncate(PAYLOADS_MAX - 1);
         let (file, used) = (Arc::new(file), Instant::now());
@@ -141,7 +142,7 @@ impl Outbox {
     }
 
     fn find(&self, is: impl Fn(&Payload) -> bool) -> Option<(pb::TransferPayload, Arc<File>)> {
-        let mut payloads = lock(&self.payloads);
+        let mut payloads = self.payloads.lock();
         let payload = payloads.iter_mut().find(|payload| is(payload))?;
         payload.used = Instant::now();
         Some((payload.description.clone(), payload.file.clone()))

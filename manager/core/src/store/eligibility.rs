@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use skep_api::{Bytes, Id, NanoCpus, Node};
 
 /// How many fields are remembered: services of one swarm have few different constraints, and a field
@@ -84,8 +85,7 @@ impl Fields {
 
     /// The field of that key, made unless it is known.
     pub(crate) fn get(&self, key: FieldKey, make: impl FnOnce(&FieldKey) -> Field) -> Arc<Field> {
-        // Whoever panicked while holding the lock left whole fields.
-        let mut fields = self.0.fields.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fields = self.0.fields.lock();
         if let Some(known) = fields.get(&key) {
             return Arc::clone(known);
         }

@@ -1,6 +1,5 @@
 //! The database's part in log compaction: saving snapshots, measuring the log, shrinking the file.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use redb::{ReadableDatabase, ReadableTable};
@@ -129,7 +128,7 @@ impl Db {
     /// Returns the file's free pages to the file system. Transactions wait meanwhile.
     pub(crate) fn shrink(&self) -> Result<(), DbError> {
         self.file.release().map_err(|error| failed(redb::Error::Io(error)))?;
-        let mut redb = self.redb.write().unwrap_or_else(PoisonError::into_inner);
+        let mut redb = self.redb.write();
         redb.compact().map(drop).map_err(failed)
     }
 }

@@ -2,16 +2,16 @@
 
 use std::fmt;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
 use super::{CHILD, Child};
 use crate::confined::channel::{Frame, Stream};
-use crate::confined::lock;
 use crate::confined::protocol::{Blob, Call, RunId, ToDaemon};
 
 /// Disk space that is requested ahead of need, so that most writes need no call.
@@ -48,7 +48,7 @@ impl Client {
 impl SpaceLease {
     /// Whether there was room. May block.
     pub(crate) fn take(&self, bytes: u64) -> bool {
-        let mut unused = lock(&self.unused);
+        let mut unused = self.unused.lock();
         if let Some(missing @ 1..) = bytes.checked_sub(*unused) {
             let is_granted = |&bytes: &u64| {
                 let stream = self.client.open(Call::TakeSpace { space: self.space, bytes });
@@ -65,7 +65,7 @@ impl SpaceLease {
 
 impl fmt::Debug for SpaceLease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a lease of {} bytes", lock(&self.unused))
+        write!(f, "a lease of {} bytes", self.unused.lock())
     }
 }
 

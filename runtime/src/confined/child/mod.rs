@@ -14,8 +14,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, Weak};
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
 use skep_api::{Bytes, Digest};
@@ -25,7 +26,7 @@ use tokio::sync::mpsc;
 pub(crate) use self::client::{SpaceLease, root_certificates};
 use super::channel::{Channel, Side, Stream};
 use super::protocol::{Command, Directory, RunId, Setup, ToChild, VERB};
-use super::{Confinement, DirectoryAccess, kernel, lock, relay};
+use super::{Confinement, DirectoryAccess, kernel, relay};
 use crate::component::Prepared;
 use crate::memory::Charge;
 use crate::outcome::spaced;
@@ -177,7 +178,7 @@ impl Dispatcher {
                 }
             }
             ToChild::Accept { listener, local, peer } => {
-                if let Some(listener) = lock(&child.listeners).get(&listener) {
+                if let Some(listener) = child.listeners.lock().get(&listener) {
                     let _ =
                         listener.send(Connection { pipe: relay::pipe(stream, ()), local, peer });
                 }

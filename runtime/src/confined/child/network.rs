@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::client::{Client, block_on};
 use crate::confined::channel::Stream;
 use crate::confined::protocol::{Blob, Call};
-use crate::confined::{lock, relay};
+use crate::confined::relay;
 use crate::{Connection, Datagram, Inbox, Listener, Network, NetworkError, inbox, listener};
 
 /// The longest DNS name, with its final dot.
@@ -52,8 +52,8 @@ impl Network for Client {
 
     fn listen(&self, at: SocketAddr) -> Result<Listener, NetworkError> {
         let (id, (sender, mut accepted)) = (self.next_id(), mpsc::unbounded_channel());
-        lock(&self.child.listeners).retain(|_, listener| !listener.is_closed());
-        lock(&self.child.listeners).insert(id, sender);
+        self.child.listeners.lock().retain(|_, listener| !listener.is_closed());
+        self.child.listeners.lock().insert(id, sender);
         let stream = Arc::new(self.open(Call::Listen { listener: id, at }));
         let (handle, listener) = listener(block_on(response(&stream))?, BACKLOG);
         listener.keep(Binding(stream.clone()));

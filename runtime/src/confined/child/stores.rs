@@ -1,13 +1,13 @@
 //! A task's stores, through the daemon.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::client::Client;
 use crate::confined::channel::{FRAME_BYTES_MAX, Stream};
-use crate::confined::lock;
 use crate::confined::protocol::{Blob, Call, Executed, ITEMS_MAX, KeyValueCall, ToDaemon};
 use crate::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
@@ -106,15 +106,15 @@ impl SqlConnection for Sql {
     async fn execute(&self, statement: String, parameters: Vec<SqlValue>) -> StoreResult<SqlRows> {
         let request = Call::ExecuteSql(self.id, statement, parameters);
         let (rows, row_id, changes) = call::<Executed>(self.client, request).await?.0;
-        *lock(&self.last) = (row_id, changes);
+        *self.last.lock() = (row_id, changes);
         Ok(rows)
     }
 
     fn last_insert_rowid(&self) -> i64 {
-        lock(&self.last).0
+        self.last.lock().0
     }
 
     fn changes(&self) -> u64 {
-        lock(&self.last).1
+        self.last.lock().1
     }
 }

@@ -18,7 +18,7 @@ use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::{
     Blob, Command, Directory, Ending, Event, MountSource, MountSpec, PartSpec, Status, TaskSpec,
 };
-use crate::confined::{lock, relay};
+use crate::confined::relay;
 use crate::http::plain;
 use crate::{
     AppPart, Component, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan,
@@ -106,7 +106,7 @@ async fn load(
         true => Received::File(part.code_name.as_ref()),
         false => Received::Bytes(content(control, part.code_len).await?),
     };
-    let mut loaded = lock(&child.components);
+    let mut loaded = child.components.lock();
     if let Some(prepared) = loaded.get(&part.digest).and_then(Weak::upgrade) {
         return Ok(Component(prepared));
     }

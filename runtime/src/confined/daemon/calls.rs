@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use super::process::{Lease, Process};
 use crate::confined::channel::{Stream, encode};
 use crate::confined::protocol::{Blob, Call, Executed, KeyValueCall, RunId, ToChild, ToDaemon};
-use crate::confined::{lock, relay};
+use crate::confined::relay;
 use crate::http::ROOTS_AGE_MAX;
 use crate::{
     Connection, DATAGRAM_MAX, Inbox, Listener, Network, NetworkError, Pipe, Space, SqlConnection,
@@ -56,7 +57,7 @@ pub(super) fn accept(process: &Process, call: ToDaemon, stream: Stream) {
         tokio::spawn(send_root_certificates(stream));
         return;
     };
-    let Some(run) = lock(&process.runs).get(&id).and_then(Weak::upgrade) else { return };
+    let Some(run) = process.runs.lock().get(&id).and_then(Weak::upgrade) else { return };
     stream.charge(call.items() * ITEM_COST);
     tokio::spawn(async move {
         let serve = std::pin::pin!(run.serve(call, &stream));
@@ -176,7 +177,7 @@ impl Run {
     }
 
     async fn execute(&self, id: u64, text: String, values: Vec<SqlValue>) -> StoreResult<Executed> {
-        let connection = lock(&self.sql).get(&id).cloned().ok_or(StoreError::NoSuchStore)?;
+        let connection = self.sql.lock().get(&id).cloned().ok_or(StoreError::NoSuchStore)?;
         let rows = connection.execute(text, values).await?;
         Ok((rows, connection.last_insert_rowid(), connection.changes()))
     }
@@ -187,14 +188,14 @@ struct OpenSql<'a>(&'a Run, u64);
 
 impl<'a> OpenSql<'a> {
     fn new(run: &'a Run, id: u64, connection: Arc<dyn SqlConnection>) -> Self {
-        lock(&run.sql).insert(id, connection);
+        run.sql.lock().insert(id, connection);
         Self(run, id)
     }
 }
 
 impl Drop for OpenSql<'_> {
     fn drop(&mut self) {
-        lock(&self.0.sql).remove(&self.1);
+        self.0.sql.lock().remove(&self.1);
     }
 }
 
@@ -214,7 +215,7 @@ fn bind<S: Send + 'static>(stream: &Stream, socket: S) -> Weak<Mutex<Option<S>>>
 
     impl<S> Drop for Unbind<S> {
         fn drop(&mut self) {
-            lock(&self.0).take();
+            self.0.lock().take();
         }
     }
 
@@ -228,7 +229,7 @@ async fn next<S, T>(
     poll: fn(&mut S, &mut Context<'_>) -> Poll<Option<T>>,
 ) -> Option<T> {
     let socket = socket.upgrade()?;
-    poll_fn(|cx| lock(&socket).as_mut().map_or(Poll::Ready(None), |socket| poll(socket, cx))).await
+    poll_fn(|cx| socket.lock().as_mut().map_or(Poll::Ready(None), |socket| poll(socket, cx))).await
 }
 
 async fn send_root_certificates(stream: Stream) -> Option<()> {

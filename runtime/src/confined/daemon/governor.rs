@@ -19,7 +19,6 @@ use super::process::Process;
 use super::quota::{CpuAccount, fair_share};
 use super::stderr::Stderr;
 use super::tenant::Tenant;
-use crate::confined::lock;
 use crate::confined::protocol::{ToChild, VERB};
 use crate::memory::Charge;
 use crate::outcome::spaced;
@@ -141,7 +140,7 @@ fn govern(runtime: &Runtime, groups: &mut Vec<Group>, elapsed: Duration) -> Dura
         }
         group.limit_memory(runtime);
         group.reap();
-        let mut load = lock(&group.tenant.load);
+        let mut load = group.tenant.load.lock();
         load.cpu += used;
         load.throttled += if is_paused { elapsed } else { Duration::ZERO };
         for (received, sent) in group.members.iter().map(|it| it.process.channel.take_traffic()) {
@@ -192,7 +191,7 @@ impl Group {
     }
 
     fn reap(&mut self) {
-        lock(&self.tenant.processes).retain(|_, process| {
+        self.tenant.processes.lock().retain(|_, process| {
             if process.is_unused() {
                 process.end(Outcome::Stopped);
             }

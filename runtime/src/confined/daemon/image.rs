@@ -15,7 +15,7 @@ use super::process::{describe, open_directory};
 use super::{TenantRuntime, cannot_start};
 use crate::confined::channel::Stream;
 use crate::confined::protocol::{Directory, FileSpec, MountSource, MountSpec, PartSpec, TaskSpec};
-use crate::confined::{Confinement, DirectoryAccess, lock};
+use crate::confined::{Confinement, DirectoryAccess};
 use crate::files::Tree;
 use crate::runtime::Maker;
 use crate::{
@@ -114,7 +114,7 @@ impl TenantRuntime {
         }
         let charge = |time: Duration| {
             bucket.take(time.as_secs_f64());
-            lock(&self.tenant.load).compile_time += time;
+            self.tenant.load.lock().compile_time += time;
         };
         Ok(self.node.runtime.compile_file(digest, by, Duration::from_secs(quota), charge).await?)
     }

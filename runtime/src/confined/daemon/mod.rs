@@ -15,8 +15,9 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 
+use parking_lot::Mutex;
 use skep_api::{Error, ErrorKind, TenantGrant};
 use tokio::sync::oneshot;
 
@@ -27,7 +28,7 @@ pub use self::sandbox::ConfinedSandbox;
 use self::tenant::Tenant;
 pub use self::tenant::TenantLoad;
 use super::protocol::ToChild;
-use super::{Confinement, DirectoryAccess, lock, relay};
+use super::{Confinement, DirectoryAccess, relay};
 use crate::{Pipe, Runtime};
 
 /// The tenants whose counters are kept while nothing of theirs runs.
@@ -66,7 +67,7 @@ impl Tenants {
 
     /// The runtime of a tenant. Its quotas follow `grant` from now on.
     pub fn get(&self, grant: &TenantGrant) -> TenantRuntime {
-        let mut tenants = lock(&self.0.tenants);
+        let mut tenants = self.0.tenants.lock();
         if !tenants.contains_key(&grant.id) {
             let is_full = tenants.len() >= IDLE_TENANTS_MAX;
             let is_outdated = |old: &Tenant| is_full || old.grant().name == grant.name;
@@ -80,12 +81,12 @@ impl Tenants {
 
     /// What each tenant has used on this node, by tenant ID.
     pub fn loads(&self) -> BTreeMap<String, TenantLoad> {
-        lock(&self.0.tenants).iter().map(|(id, tenant)| (id.clone(), tenant.load())).collect()
+        self.0.tenants.lock().iter().map(|(id, tenant)| (id.clone(), tenant.load())).collect()
     }
 
     /// Ends all processes and waits for them.
     pub async fn shutdown(&self) {
-        let (governor, (done, ended)) = (lock(&self.0.governor).take(), oneshot::channel());
+        let (governor, (done, ended)) = (self.0.governor.lock().take(), oneshot::channel());
         if governor.is_some_and(|governor| governor.send(Order::Shutdown(done)).is_ok()) {
             let _ = ended.await;
         }
@@ -94,7 +95,7 @@ impl Tenants {
 
 impl fmt::Debug for Tenants {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} tenants", lock(&self.0.tenants).len())
+        write!(f, "{} tenants", self.0.tenants.lock().len())
     }
 }
 

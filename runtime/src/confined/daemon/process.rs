@@ -7,9 +7,10 @@ use std::ops::Deref;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::Error;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
@@ -21,7 +22,7 @@ use super::{TenantRuntime, cannot_start};
 use crate::Outcome;
 use crate::confined::channel::{Channel, Side, encode};
 use crate::confined::protocol::{Directory, RunId, Setup, ToChild};
-use crate::confined::{Confinement, DirectoryAccess, lock};
+use crate::confined::{Confinement, DirectoryAccess};
 
 /// How long a process outlives its last task or connection.
 const LINGER: Duration = Duration::from_secs(5);
@@ -47,13 +48,13 @@ impl TenantRuntime {
         let is_service = directories.iter().any(|it| it.access == DirectoryAccess::WriteFiles);
         let cpus = self.tenant.cpu_quota(self.node.runtime.config().threads);
         let key = (directories.to_vec(), if is_service { 0 } else { cpus.ceil() as usize });
-        let mut processes = lock(&self.tenant.processes);
+        let mut processes = self.tenant.processes.lock();
         let process = match processes.get(&key).filter(|process| process.outcome.get().is_none()) {
             Some(process) => process.clone(),
             None => self.launch(directories, key.1).map_err(cannot_start)?,
         };
         processes.insert(key, process.clone());
-        lock(&process.leases).0 += 1;
+        process.leases.lock().0 += 1;
         Ok(Lease(process))
     }
 
@@ -80,7 +81,7 @@ impl TenantRuntime {
         let quota = self.tenant.memory_quota();
         process.channel.open(&ToChild::Memory { quota, available: quota });
         let order = Order::Launch(self.tenant.clone(), process.clone(), far.into());
-        let sent = match &mut *lock(&self.node.governor) {
+        let sent = match &mut *self.node.governor.lock() {
             Some(governor) => governor.send(order),
             none => none.insert(governor::start(self.node.runtime.clone())?).send(order),
         };
@@ -115,12 +116,12 @@ impl Process {
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        matches!(*lock(&self.leases), (0, since) if since.elapsed() > LINGER)
+        matches!(*self.leases.lock(), (0, since) if since.elapsed() > LINGER)
     }
 
     /// The memory that is guaranteed to its tasks.
     pub(super) fn reserved_bytes(&self) -> u64 {
-        let runs = lock(&self.runs);
+        let runs = self.runs.lock();
         let reserved = runs.values().filter_map(Weak::upgrade).map(|run| run.host.reserved_bytes);
         reserved.fold(0, u64::saturating_add)
     }
@@ -136,7 +137,7 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let mut leases = lock(&self.0.leases);
+        let mut leases = self.0.leases.lock();
         *leases = (leases.0 - 1, Instant::now());
     }
 }

@@ -12,7 +12,6 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::sandbox::Task;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
-use crate::confined::lock;
 use crate::confined::protocol::Command;
 use crate::http::plain;
 use crate::{HttpBody, Pipe, REQUESTS_MAX, REQUESTS_QUEUED_MAX};
@@ -29,7 +28,7 @@ impl ConfinedRequestPermit {
         // Taken before the check, so that a stop either waits for this visit or refuses it.
         let unsent = Some(task.unsent.token());
         (!task.unsent.is_closed()).then(|| {
-            lock(&task.state).visits += 1;
+            task.state.lock().visits += 1;
             Self { task: task.clone(), unsent, is_health_check: false }
         })
     }
@@ -91,7 +90,7 @@ impl ConfinedRequestPermit {
             0 => REQUESTS_MAX,
             stated => stated as usize,
         };
-        let mut state = lock(&self.task.state);
+        let mut state = self.task.state.lock();
         let is_full = state.visits > running.saturating_add(REQUESTS_QUEUED_MAX);
         state.past.requests.refused += u64::from(is_full);
         !is_full
@@ -118,7 +117,7 @@ impl ConfinedRequestPermit {
 
 impl Drop for ConfinedRequestPermit {
     fn drop(&mut self) {
-        let mut state = lock(&self.task.state);
+        let mut state = self.task.state.lock();
         state.visits -= 1;
         state.last_used = Some(Instant::now());
     }

@@ -3,9 +3,10 @@
 //! An idle HTTP task without state is unloaded, so that its process can exit. It still counts as
 //! running, and its next request loads it again.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::{Bytes, Error, WorkloadKind};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -14,7 +15,6 @@ use super::calls::Run;
 use super::image::Launch;
 use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
 use crate::confined::channel::Stream;
-use crate::confined::lock;
 use crate::confined::protocol::{Blob, Command, Ending, Event, Status, ToChild, shorten};
 use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError};
 
@@ -61,7 +61,7 @@ impl TenantRuntime {
         let (launch, (state, unsent, outcome)) =
             (Launch::new(image, plan, extension)?, Default::default());
         let task = Arc::new(Task { runtime: self.clone(), launch, state, unsent, outcome });
-        task.load(&mut lock(&task.state))?;
+        task.load(&mut task.state.lock())?;
         Ok(ConfinedSandbox(task))
     }
 }
@@ -85,7 +85,7 @@ impl ConfinedSandbox {
             let _ = tokio::time::timeout(limit.min(grace), pending.wait()).await;
         }
         let (grace, is_loaded) =
-            (grace.saturating_sub(began.elapsed()), lock(&task.state).run.is_some());
+            (grace.saturating_sub(began.elapsed()), task.state.lock().run.is_some());
         match is_loaded.then(|| task.send(Command::Stop(grace))).flatten() {
             None => task.end(Outcome::Stopped),
             Some((run, _stream)) => {
@@ -124,7 +124,7 @@ impl ConfinedSandbox {
 
     /// Its counters, as its process last reported them.
     pub fn stats(&self) -> SandboxStats {
-        let mut stats = lock(&self.0.state).stats();
+        let mut stats = self.0.state.lock().stats();
         stats.memory_limit = stats.memory_limit.min(Bytes(self.0.runtime.tenant.memory_quota()));
         stats
     }
@@ -139,7 +139,7 @@ impl Drop for ConfinedSandbox {
 impl Task {
     /// Sends a command, after loading the task if necessary. `None` if it has ended.
     pub(super) fn send(self: &Arc<Self>, command: Command) -> Option<(Arc<Run>, Stream)> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let run = match state.run.clone() {
             Some(run) => Ok(run),
             None if self.outcome.borrow().is_some() => return None,
@@ -157,7 +157,7 @@ impl Task {
         let (process, (ended, sql)) =
             (self.runtime.process(&self.launch.directories)?, Default::default());
         let run = Arc::new(Run { id, process, host, ended, sql });
-        lock(&run.process.runs).insert(id, Arc::downgrade(&run));
+        run.process.runs.lock().insert(id, Arc::downgrade(&run));
         let control = run.process.channel.open(&ToChild::Start(id, self.launch.spec.clone()));
         (state.run, state.commands, state.last_used) = (Some(run.clone()), 0, Some(Instant::now()));
         let (task, followed) = (self.clone(), run.clone());
@@ -185,9 +185,9 @@ impl Task {
                 }
                 Ok(Some(Event::Status(status))) => {
                     let served = status.stats().requests.served;
-                    let before = std::mem::replace(&mut lock(&self.state).status, status);
+                    let before = std::mem::replace(&mut self.state.lock().status, status);
                     let new = served.saturating_sub(before.stats().requests.served);
-                    let mut load = lock(&tenant.load);
+                    let mut load = tenant.load.lock();
                     load.requests = load.requests.saturating_add(new);
                 }
                 Ok(Some(Event::Ended(ending))) => break self.end(ending.outcome()),
@@ -200,7 +200,7 @@ impl Task {
     }
 
     fn unload_if_idle(&self) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let is_idle = state.visits == 0
             && !self.unsent.is_closed()
             && state.status.idle_after == Some(state.commands)
@@ -213,7 +213,7 @@ impl Task {
 
     /// The first outcome counts.
     fn end(&self, outcome: Outcome) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         self.unsent.close();
         state.unload();
         self.outcome.send_modify(|first| *first = first.take().or(Some(outcome)));
@@ -232,7 +232,7 @@ impl State {
 
     fn unload(&mut self) {
         let Some(run) = self.run.take() else { return };
-        lock(&run.process.runs).remove(&run.id);
+        run.process.runs.lock().remove(&run.id);
         run.ended.cancel();
         (self.past, self.status) = (self.stats(), Status::default());
         self.past.requests.waiting = 0;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Bytes, TenantGrant};
 
 use super::process::Process;
 use super::quota::Bucket;
-use crate::confined::lock;
 use crate::confined::protocol::Directory;
 use crate::outcome::spaced;
 use crate::rate::LINE_COST;
@@ -67,12 +67,12 @@ impl Tenant {
     }
 
     pub(super) fn grant(&self) -> MutexGuard<'_, TenantGrant> {
-        lock(&self.grant)
+        self.grant.lock()
     }
 
     pub(super) fn load(&self) -> TenantLoad {
         let name = self.grant().name.clone();
-        TenantLoad { name, ..*lock(&self.load) }
+        TenantLoad { name, ..*self.load.lock() }
     }
 
     pub(super) fn memory_quota(&self) -> u64 {
@@ -95,7 +95,7 @@ impl Tenant {
     ) {
         let (text, now) = (&text[..text.len().min(LINE_MAX)], Instant::now());
         let rate = self.grant().log_bytes_per_second;
-        let mut bucket = lock(&self.logs);
+        let mut bucket = self.logs.lock();
         if rate > 0 && bucket.used(rate as f64, now) > rate as f64 * LOG_BURST_SECONDS {
             if noticed.is_none_or(|at| now - at > LOG_NOTICE_PERIOD) {
                 *noticed = Some(now);
@@ -108,7 +108,7 @@ impl Tenant {
         if rate > 0 {
             bucket.take((text.len() as u64 + LINE_COST) as f64);
         }
-        lock(&self.load).log_bytes += text.len() as u64;
+        self.load.lock().log_bytes += text.len() as u64;
         output.line(stream, text);
     }
 }

@@ -13,7 +13,7 @@ mod table;
 mod tests;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use skep_api::{
@@ -95,7 +95,7 @@ impl Routes {
         }
         // Under one lock, so that a route that moves to another service is never missing.
         let router = self.router.clone();
-        let mut table = router.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = router.table.write();
         for (_, mut service) in removed {
             service.set_routes(Vec::new(), &mut table, &self.entrance);
         }

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_api::RateLimit;
 
 /// How many clients a route tracks, in about 1 MB. Further clients share one allowance.
@@ -30,7 +30,7 @@ impl RateLimiter {
 
     /// Counts a request, or returns how long its client must wait.
     pub(super) fn admit(&self, client: IpAddr, now: Instant) -> Result<(), Duration> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let State { refilled_at: clients, pruned_at } = &mut *state;
         if pruned_at.is_none_or(|at| now >= at + PRUNE_PERIOD) {
             clients.retain(|_, at| *at > now);

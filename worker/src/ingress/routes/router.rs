@@ -11,14 +11,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Instant;
 
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Body;
 use hyper::header::{HOST, HeaderValue, LOCATION, RETRY_AFTER};
 use hyper::{Request, Response, StatusCode, Uri};
+use parking_lot::{RwLock, RwLockReadGuard};
 use skep_api::{Bytes, RoutePorts, RouteSpec, RouteTls, normalize_url_path};
 use skep_runtime::{HttpBody, HttpError};
 
@@ -110,7 +111,7 @@ impl Router {
     }
 
     fn table(&self) -> RwLockReadGuard<'_, Table> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
+        self.table.read()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Limits how many tasks are prepared at once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// Each may have a file of code in memory. Image downloads do not count.
@@ -26,7 +27,7 @@ impl Preparing {
     }
 
     fn of_image(&self, image: &str) -> Arc<Semaphore> {
-        let mut images = self.images.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut images = self.images.lock();
         images.get(image).and_then(Weak::upgrade).unwrap_or_else(|| {
             let turns = Arc::new(Semaphore::new(TASKS_PER_IMAGE_MAX));
             images.retain(|_, turns| turns.strong_count() > 0);

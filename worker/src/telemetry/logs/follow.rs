@@ -1,9 +1,10 @@
 //! Wakes the readers that wait for new lines.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use skep_api::{Id, Service, Task};
 use tokio::sync::Notify;
 
@@ -37,7 +38,7 @@ impl Followers {
     /// Registers a reader, which is notified of every later write until it is dropped.
     pub(super) fn add(self: &Arc<Self>, selection: LogSelection) -> Follower {
         let inbox = Arc::new(Inbox { selection, written: Mutex::default(), notify: Notify::new() });
-        lock(&self.inboxes).push(inbox.clone());
+        self.inboxes.lock().push(inbox.clone());
         self.count.fetch_add(1, Ordering::SeqCst);
         Follower { inbox, all: self.clone() }
     }
@@ -47,9 +48,9 @@ impl Followers {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        for inbox in lock(&self.inboxes).iter() {
+        for inbox in self.inboxes.lock().iter() {
             if inbox.selection.has(task, service) {
-                lock(&inbox.written).insert(task, service);
+                inbox.written.lock().insert(task, service);
                 inbox.notify.notify_one();
             }
         }
@@ -60,7 +61,7 @@ impl Follower {
     /// Waits until some task has written, and takes those that did.
     pub(super) async fn written(&self) -> BTreeMap<Id<Task>, Id<Service>> {
         loop {
-            let written = std::mem::take(&mut *lock(&self.inbox.written));
+            let written = std::mem::take(&mut *self.inbox.written.lock());
             if !written.is_empty() {
                 return written;
             }
@@ -72,12 +73,8 @@ impl Follower {
 impl Drop for Follower {
     fn drop(&mut self) {
         self.all.count.fetch_sub(1, Ordering::SeqCst);
-        lock(&self.all.inboxes).retain(|inbox| !Arc::ptr_eq(inbox, &self.inbox));
+        self.all.inboxes.lock().retain(|inbox| !Arc::ptr_eq(inbox, &self.inbox));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -109,7 +106,7 @@ mod tests {
             }
             stop.store(true, Ordering::SeqCst);
             writer.join().expect("the writer stops");
-            done.send(lock(&followers.inboxes).len()).expect("the test waits");
+            done.send(followers.inboxes.lock().len()).expect("the test waits");
         });
         assert_eq!(finished.recv_timeout(Duration::from_mins(5)), Ok(0));
     }

@@ -7,9 +7,10 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Assignment, Error, ErrorKind};
 use skep_runtime::{LINE_MAX, LOG_BURST_MAX, Output, OutputStream};
 use tokio::runtime::Handle;
@@ -124,7 +125,7 @@ impl Shared {
     }
 
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock()
     }
 }
 

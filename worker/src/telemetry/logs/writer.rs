@@ -4,8 +4,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use skep_api::{Bytes, DescriptorShares, Id, Service, Task, Time};
 use skep_runtime::{Output, OutputStream};
@@ -65,7 +66,7 @@ impl TaskLog {
 
     /// Writes a line. A line that can't be written is lost: the task must go on.
     pub(super) fn write(&self, stream: LogStream, text: &[u8]) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         // Within a task, time never runs backwards, whatever the wall clock does.
         let at = clock::now().max(state.last_at);
         let mut bytes = Vec::with_capacity(record::HEADER_LEN + text.len() + 1);
