@@ -31,7 +31,7 @@ pub(crate) fn client_config(connect: &Connect) -> CliResult<Option<Arc<ClientCon
     for certificate in certificates(ca)? {
         roots.add(certificate).map_err(|error| unusable(ca, &error))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(skep_tls::provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| unusable(ca, &error))?

@@ -284,7 +284,7 @@ async fn serve(stream: Connection, client: Client, routes: Routes, stop: Cancell
             sockets::close_if_draining(version, &mut response);
             Ok::<_, std::convert::Infallible>(response)
         });
-        drop(silent.lock().map(|mut token| token.take()));
+        drop(silent.lock().take());
         response
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());

@@ -134,7 +134,7 @@ impl ClientCertVerifier for Anybody {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(skep_tls::provider())
 }
 
 fn builder(

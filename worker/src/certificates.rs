@@ -138,7 +138,7 @@ impl Entry {
 
 fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, Box<dyn std::error::Error>> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = skep_tls::provider();
     Ok(Arc::new(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(pem)?, &provider)?))
 }
 

@@ -48,7 +48,7 @@ impl Settings {
         options: &RegistryOptions,
     ) -> Result<Self, ImageError> {
         // An error says that somebody did it before, with the same provider: there is only one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = skep_tls::provider().install_default();
         let mut authorities = Vec::new();
         for file in &config.ca_files {
             authorities.extend(read_certificates(file)?);

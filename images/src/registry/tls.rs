@@ -44,10 +44,12 @@ impl Trust {
         }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(self.system.into_iter().chain(self.supplied.clone()));
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = skep_tls::provider().signature_verification_algorithms;
         let verifier =
             Verifier { roots, supplied: self.supplied, unchecked: self.unchecked, algorithms };
-        let builder = ClientConfig::builder()
+        let builder = ClientConfig::builder_with_provider(Arc::new(skep_tls::provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports the default versions")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let Some(file) = identity else { return Ok(builder.with_no_client_auth()) };
@@ -176,7 +178,7 @@ mod tests {
             roots: RootCertStore::empty(),
             supplied: vec![valid.clone(), expired.clone()],
             unchecked: "insecure.example".try_into().ok(),
-            algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms,
+            algorithms: skep_tls::provider().signature_verification_algorithms,
         };
         for (leaf, host, trusted) in [
             (&valid, "a.example", true),

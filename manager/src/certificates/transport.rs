@@ -48,7 +48,7 @@ impl Transport {
         if roots.is_empty() {
             return Err("no usable root certificate; set `skep swarm update --acme-ca FILE`".into());
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(skep_tls::provider());
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -52,7 +52,7 @@ pub(super) fn read(
     if !names.any(|name| matches!(name, GeneralName::DNSName(name) if covers(name, host))) {
         return Err("the host is not a subject alternative name of the first certificate");
     }
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = skep_tls::provider();
     CertifiedKey::from_der(chain.clone(), key, &provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => "the key does not belong to the first certificate",
         rustls::Error::InvalidCertificate(_) => "the certificate is malformed",

@@ -61,7 +61,7 @@ impl Reports {
         }
     }
 
-    fn waiting(&self) -> std::sync::MutexGuard<'_, Vec<Waiting>> {
+    fn waiting(&self) -> parking_lot::MutexGuard<'_, Vec<Waiting>> {
         self.waiting.lock()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{Error, ErrorKind, Id, Node, NodeState, Result, Service, Task, TaskState};
 use skep_manager_core::{View, mesh_places};
 use skep_wire::pb;
@@ -314,8 +314,4 @@ fn ids<T>(what: &str, texts: &[String]) -> Result<BTreeSet<Id<T>>> {
     parsed
         .collect::<std::result::Result<_, _>>()
         .map_err(|e| Error::invalid(format!("{what}: {e}")))
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -29,7 +29,7 @@ type Certificate = CertificateDer<'static>;
 type Verified<T> = std::result::Result<T, rustls::Error>;
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(skep_tls::provider())
 }
 
 /// The roots, as both sides of a connection use them.
@@ -321,7 +321,7 @@ impl ServerCertVerifier for Anybody {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Verified<HandshakeSignatureValid> {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = skep_tls::provider().signature_verification_algorithms;
         verify_tls12_signature(message, cert, dss, &algorithms)
     }
 
@@ -331,11 +331,11 @@ impl ServerCertVerifier for Anybody {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Verified<HandshakeSignatureValid> {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = skep_tls::provider().signature_verification_algorithms;
         verify_tls13_signature(message, cert, dss, &algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider().signature_verification_algorithms.supported_schemes()
+        skep_tls::provider().signature_verification_algorithms.supported_schemes()
     }
 }

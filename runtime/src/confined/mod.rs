@@ -18,8 +18,6 @@ mod kernel;
 mod protocol;
 mod relay;
 
-use parking_lot::{Mutex, MutexGuard};
-
 pub use child::run_confined_if_asked;
 pub(crate) use child::{SpaceLease, is_child, memory_quota_exceeded, root_certificates};
 pub use daemon::{
@@ -29,7 +27,3 @@ pub use daemon::{
 #[cfg(feature = "compiler")]
 pub(crate) use kernel::close_inherited_descriptors;
 pub use kernel::{Confinement, DirectoryAccess};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}

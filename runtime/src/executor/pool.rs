@@ -179,7 +179,8 @@ impl Pool {
         if job.is_aborted() {
             state.dropping.push(job);
             drop(state);
-            return self.work.notify_one();
+            self.work.notify_one();
+            return;
         }
         let pushed = state.shares.push(job.account.group, job);
         let is_idle = state.idle > 0;

@@ -50,7 +50,7 @@ fn settings() -> Result<Arc<ClientConfig>, Error> {
         tracing::warn!(errors = ?found.errors, "this machine has no certificate authorities: tasks can't use https");
         return Err(Error::ConfigurationError);
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(skep_tls::provider());
     let versions =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let versions = versions.map_err(|_| Error::ConfigurationError)?;

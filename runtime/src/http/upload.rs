@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
 use wasmtime_wasi_http::{Error, WasiBody};
 
@@ -142,10 +142,6 @@ impl Body for Upload {
     }
 }
 
-fn lock(allowance: &Mutex<Allowance>) -> MutexGuard<'_, Allowance> {
-    allowance.lock()
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
@@ -203,7 +199,7 @@ mod tests {
         let (sender, lines) = mpsc::channel();
         let log: Arc<dyn Output> = Arc::new(Log(sender));
         let (mut body, watch) = UploadWatch::start(body, Some(&log));
-        lock(watch.0.as_ref().unwrap()).left = Duration::ZERO;
+        watch.0.as_ref().unwrap().lock().left = Duration::ZERO;
         assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "half");
         assert!(matches!(body.frame().await, Some(Err(Error::ConnectionReadTimeout))));
         assert!(watch.has_expired());

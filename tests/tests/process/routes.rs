@@ -39,11 +39,10 @@ fn wait_for_output(daemon: &Daemon, args: &[&str], text: &str) -> Result<()> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn get_http2(port: u16, host: &str, roots: RootCertStore) -> Result<String> {
-    let mut config =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+    let mut config = ClientConfig::builder_with_provider(skep_tls::provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));

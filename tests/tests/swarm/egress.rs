@@ -57,7 +57,7 @@ fn certified(file: &Path) -> Result<Arc<ServerConfig>> {
     let issuer = Issuer::new(params, key);
     let key = KeyPair::generate()?;
     let own = CertificateParams::new(vec![NAME.to_owned()])?.signed_by(&key, &issuer)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(skep_tls::provider());
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

@@ -63,10 +63,14 @@ fn over_tls(swarm: &Swarm) -> Result<f64> {
     let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
     let mut roots = RootCertStore::empty();
     roots.add(certified.cert.der().clone())?;
-    let server = ServerConfig::builder()
+    let server = ServerConfig::builder_with_provider(skep_tls::provider().into())
+        .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![certified.cert.into()], key)?;
-    let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let client = ClientConfig::builder_with_provider(skep_tls::provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let address = swarm["w1"].address();
     let listener = swarm.network().inside("w1", || Ok(TcpListener::bind((address, 0))?))?;
     let socket = swarm.network().connect("m1", listener.local_addr()?)?;

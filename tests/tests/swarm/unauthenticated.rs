@@ -149,7 +149,7 @@ fn is_answered(
     versions: &[&'static rustls::SupportedProtocolVersion],
     certificate: Option<(CertificateDer<'static>, KeyPair)>,
 ) -> Result<bool> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(skep_tls::provider());
     let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)?
         .dangerous()

@@ -75,7 +75,7 @@ impl Papers {
 
 impl Passport for Papers {
     fn server(&self) -> Arc<ServerConfig> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(skep_tls::provider());
         let clients = WebPkiClientVerifier::builder_with_provider(self.roots(), provider.clone());
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -88,7 +88,7 @@ impl Passport for Papers {
     }
 
     fn client(&self) -> Arc<ClientConfig> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(skep_tls::provider());
         let servers = WebPkiServerVerifier::builder_with_provider(self.roots(), provider.clone());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])

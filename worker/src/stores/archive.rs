@@ -57,8 +57,9 @@ pub(super) fn export(directory: &Path, file: &Path) -> StoreResult<()> {
 pub(super) fn import(directory: &Path, cancelled: &Arc<AtomicBool>) -> StoreResult<()> {
     let import = || {
         let path = directory.join(SQL_FILE);
-        let (len, archive) = (path.metadata().map_err(failed)?.len(), connect(&path)?);
-        confine(&archive, cancelled).map_err(sqlite)?;
+        let len = path.metadata().map_err(failed)?.len();
+        let mut archive = connect(&path)?;
+        confine(&mut archive, cancelled).map_err(sqlite)?;
         if len == 0 || len != used_bytes(&archive)? {
             return Err(failed("it is not a complete SQLite database"));
         }
@@ -82,7 +83,7 @@ pub(super) fn import(directory: &Path, cancelled: &Arc<AtomicBool>) -> StoreResu
             Some(_) => return Err(failed(format!("`{TABLE}` must be an ordinary table"))),
         }
         journal_mode(&keys, "WAL")?;
-        as_host(&archive, || journal_mode(&archive, "WAL"))
+        as_host(&mut archive, |archive| journal_mode(archive, "WAL"))
     };
     let imported = SqlMemory::new(MEMORY_BYTES_MAX as usize).charge(cancelled, import);
     imported.map_err(|error| failed(format!("cannot import the file: {error}")))

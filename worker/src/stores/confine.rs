@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::types::{ToSqlOutput, Value};
+use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, params_from_iter};
+use skep_runtime::StoreResult;
 
+use super::database::sqlite;
 use super::{VALUE_BYTES_MAX, key_value};
 
 /// The length of a statement or script. Large values belong in parameters.
@@ -56,7 +58,10 @@ impl Drop for CancelOnDrop {
 }
 
 /// Limits `connection`, and interrupts its statements while `cancelled` is set.
-pub(super) fn confine(connection: &Connection, cancelled: &Arc<AtomicBool>) -> Result<(), Error> {
+pub(super) fn confine(
+    connection: &mut Connection,
+    cancelled: &Arc<AtomicBool>,
+) -> Result<(), Error> {
     for (limit, value) in [
         // A row is a little longer than its largest value.
         (Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX + (64 << 10)),
@@ -71,16 +76,18 @@ pub(super) fn confine(connection: &Connection, cancelled: &Arc<AtomicBool>) -> R
         bound_function(connection, name, arguments, cancelled.clone())?;
     }
     let cancelled = cancelled.clone();
-    connection.progress_handler(CHECK_PERIOD, Some(move || cancelled.load(Ordering::Relaxed)));
-    connection.authorizer(Some(authorize));
-    Ok(())
+    connection.progress_handler(CHECK_PERIOD, Some(move || cancelled.load(Ordering::Relaxed)))?;
+    connection.authorizer(Some(authorize))
 }
 
 /// Runs the host's own statements on a confined connection.
-pub(super) fn as_host<T>(connection: &Connection, work: impl FnOnce() -> T) -> T {
-    connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>);
-    let outcome = work();
-    connection.authorizer(Some(authorize));
+pub(super) fn as_host<T>(
+    connection: &mut Connection,
+    work: impl FnOnce(&Connection) -> StoreResult<T>,
+) -> StoreResult<T> {
+    connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>).map_err(sqlite)?;
+    let outcome = work(connection);
+    connection.authorizer(Some(authorize)).map_err(sqlite)?;
     outcome
 }
 
@@ -117,7 +124,7 @@ fn bound_function(
 ) -> Result<(), Error> {
     let query = format!("SELECT {name}({})", vec!["?"; arguments].join(", "));
     let original = std::cell::OnceCell::new();
-    let function = move |call: &Context<'_>| {
+    let function = move |call: &mut Context<'_>| {
         let len = |index| call.get_raw(index).as_bytes().map_or(1, <[u8]>::len);
         if len(0).saturating_mul(len(1)) > COMPARISONS_MAX || cancelled.load(Ordering::Relaxed) {
             let message = format!("the arguments of {name}() are too long for the time limit");
@@ -128,13 +135,11 @@ fn bound_function(
             None => Connection::open_in_memory().map(|opened| original.get_or_init(|| opened))?,
         };
         original.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX as i32)?;
-        let values = (0..arguments).map(|index| ToSqlOutput::Borrowed(call.get_raw(index)));
+        let values = (0..arguments).map(|index| call.get_raw(index));
         original.prepare_cached(&query)?.query_row(params_from_iter(values), |row| {
             Ok(match row.get_ref(0)? {
-                rusqlite::types::ValueRef::Text(text) => {
-                    Value::Text(String::from_utf8_lossy(text).into_owned())
-                }
-                other => other.into(),
+                ValueRef::Text(text) => Value::Text(String::from_utf8_lossy(text).into_owned()),
+                other => Value::try_from(other)?,
             })
         })
     };

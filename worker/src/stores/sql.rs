@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prost::Message;
 use rusqlite::fallible_iterator::FallibleIterator;
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::{Batch, Statement, params_from_iter};
 use skep_runtime::{SqlMemory, StoreError, StoreResult};
 use skep_wire::pb;
@@ -178,11 +178,11 @@ impl Open {
     /// Runs a statement or a script. Returns `None`, having run nothing, if it needs the write lock.
     fn run(&mut self, request: &pb::SqlStatement) -> StoreResult<Option<Response>> {
         let connection = match &mut self.connection {
-            Some(connection) => &*connection,
+            Some(connection) => connection,
             none => {
-                let connection = self.sql.database.connect()?;
-                confine(&connection, &self.cancelled).map_err(sqlite)?;
-                as_host(&connection, || self.sql.database.limit_growth(&connection))?;
+                let mut connection = self.sql.database.connect()?;
+                confine(&mut connection, &self.cancelled).map_err(sqlite)?;
+                as_host(&mut connection, |connection| self.sql.database.limit_growth(connection))?;
                 none.insert(connection)
             }
         };
@@ -192,7 +192,7 @@ impl Open {
         // A later statement of a script cannot be prepared before the earlier ones have run.
         let may_be_script = request.text.trim_end().trim_end_matches(';').contains(';');
         if self.write_lock.is_some() {
-            as_host(connection, || self.sql.database.limit_growth(connection))?;
+            as_host(connection, |connection| self.sql.database.limit_growth(connection))?;
         } else if may_be_script {
             return Ok(None);
         }
@@ -221,14 +221,12 @@ pub(super) fn is_rollback(statement: &str) -> bool {
 }
 
 fn query(statement: &mut Statement<'_>, parameters: &[pb::SqlValue]) -> StoreResult<Response> {
-    let parameters = parameters.iter().map(|parameter| {
-        ToSqlOutput::Borrowed(match &parameter.value {
-            None => ValueRef::Null,
-            Some(Value::Integer(number)) => ValueRef::Integer(*number),
-            Some(Value::Real(number)) => ValueRef::Real(*number),
-            Some(Value::Text(text)) => ValueRef::Text(text.as_bytes()),
-            Some(Value::Blob(bytes)) => ValueRef::Blob(bytes),
-        })
+    let parameters = parameters.iter().map(|parameter| match &parameter.value {
+        None => ValueRef::Null,
+        Some(Value::Integer(number)) => ValueRef::Integer(*number),
+        Some(Value::Real(number)) => ValueRef::Real(*number),
+        Some(Value::Text(text)) => ValueRef::Text(text.as_bytes()),
+        Some(Value::Blob(bytes)) => ValueRef::Blob(bytes),
     });
     let mut rows = statement.query(params_from_iter(parameters)).map_err(sqlite)?;
     let (mut response, mut bytes) = (Response::default(), 0);

@@ -77,12 +77,11 @@ async fn nobody_speaks_an_older_tls_or_says_anything_else() {
     let roots: Vec<_> = swarm.roots().into_iter().map(CertificateDer::from).collect();
     let mut store = rustls::RootCertStore::empty();
     store.add(roots[0].clone()).expect("a root");
-    let old =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_protocol_versions(&[&rustls::version::TLS12])
-            .expect("known")
-            .with_root_certificates(store)
-            .with_no_client_auth();
+    let old = ClientConfig::builder_with_provider(Arc::new(skep_tls::provider()))
+        .with_protocol_versions(&[&rustls::version::TLS12])
+        .expect("known")
+        .with_root_certificates(store)
+        .with_no_client_auth();
     let (client, _) =
         shake_with(Arc::new(old), &manager, "swarm-manager").await.expect_err("refused");
     assert!(client.contains("ProtocolVersion"), "{client}");

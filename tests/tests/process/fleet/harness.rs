@@ -68,7 +68,7 @@ impl Fleet {
     pub(super) fn add(&mut self, count: usize, level: u32) -> Result<()> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.query("swarm ca")?.as_bytes())?)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(skep_tls::provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);

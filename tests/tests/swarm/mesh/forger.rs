@@ -62,7 +62,7 @@ impl Forger {
         for root in CertificateDer::pem_file_iter(certs.join("roots.pem"))? {
             roots.add(root?)?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(skep_tls::provider());
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots);

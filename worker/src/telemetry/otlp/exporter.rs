@@ -225,7 +225,7 @@ impl Collector {
                 .hint("use its OTLP/HTTP address, such as `http://127.0.0.1:4318`")
         })?;
         // An error says that somebody did it before, with the same provider: there is only one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = skep_tls::provider().install_default();
         let builder = Client::builder().timeout(ANSWER_MAX).redirect(Policy::none());
         let builder = match url.scheme() {
             // Nobody's certificates are needed: they would take some MB.
