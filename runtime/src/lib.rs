@@ -21,97 +21,59 @@
 //! [`INBOX_MAX`], [`LINE_MAX`], [`MEMORY_ENTRY_COST`], [`OPEN_FILES_MAX`], [`PATH_MAX`],
 //! [`CODE_CACHE_MAX`], and those of its grant.
 
-mod app;
-mod cache;
 mod code;
-mod command;
-mod compiler;
-mod component;
 mod confined;
-mod cpu;
-mod datagram;
-mod descriptors;
-mod engine;
-#[cfg(feature = "wasi-0-3")]
-mod entry;
-mod executor;
-mod files;
-mod heap;
 mod host;
-mod http;
-mod interfaces;
-mod lifecycle;
-mod listener;
-mod memory;
-mod network;
-mod outcome;
-#[cfg(feature = "wasi-0-3")]
-mod p3;
-mod panic;
-mod pipe;
-mod plan;
-#[cfg(feature = "compiler")]
-mod preview1;
-mod process;
-mod rate;
-mod resolver;
-mod runtime;
+mod limits;
+mod os;
 mod sandbox;
-mod secret;
-mod slots;
-mod sockets;
-mod sql_memory;
-mod state;
-mod stdio;
-mod store;
-mod target;
-mod task;
-mod ticker;
-mod trap;
-mod variables;
+mod trigger;
 
-pub use app::AppPart;
-pub use cache::CODE_CACHE_MAX;
-pub use code::let_go_of_code;
-pub use compiler::{CompileElsewhere, CompileLimit, Compiled};
+pub use code::cache::CODE_CACHE_MAX;
+pub use code::compiler::{CompileElsewhere, CompileLimit, Compiled};
 #[cfg(feature = "compiler")]
-pub use compiler::{CompileLimits, Compiler, compile_if_asked};
-pub use component::{Component, PrepareError};
+pub use code::compiler::{CompileLimits, Compiler, compile_if_asked};
+pub use code::released::let_go_of_code;
+pub use code::target::{compiler_architectures, engine_name};
 pub use confined::{
-    ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, Confinement,
-    DirectoryAccess, TenantLoad, TenantRuntime, Tenants, run_confined_if_asked,
+    ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
+    Tenants, run_confined_if_asked,
 };
-pub use datagram::{DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox};
-pub use descriptors::{FileShare, FileSlot};
-pub use files::{
+pub use host::files::{
     DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };
-pub use heap::{configure_heap, give_back_memory};
-pub use http::{
-    Forwarded, HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError,
-    UploadWatch, Visit, http_server,
-};
 #[cfg(feature = "wasi-0-3")]
-pub use interfaces::HOST_INTERFACES_0_3;
-pub use interfaces::{HOST_INTERFACES, PREVIEW1, host_links, host_offers, required_platform};
-pub use listener::{BACKLOG_MAX, Listener, ListenerHandle, listener};
-pub use memory::{INSTANCE_COST, MEMORY_DEFAULT};
-pub use network::{Answerer, Connection, Network, NetworkError, Server};
-pub use outcome::Outcome;
-pub use pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
-pub use plan::{
+pub use host::interfaces::HOST_INTERFACES_0_3;
+pub use host::interfaces::{HOST_INTERFACES, PREVIEW1, host_links, host_offers, required_platform};
+pub use host::network::datagram::{
+    DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox,
+};
+pub use host::network::listener::{BACKLOG_MAX, Listener, ListenerHandle, listener};
+pub use host::network::pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
+pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
+pub use host::plan::{
     Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
     PlanFile, Tracer,
 };
-pub use process::ProcessLimits;
-pub use rate::{LOG_BURST_MAX, LOG_RATE_MAX};
-pub use resolver::use_built_in_resolvers;
-pub use runtime::{Load, Runtime, RuntimeConfig};
-pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats, StartError};
-pub use secret::lock_secret;
-pub use sql_memory::SqlMemory;
-pub use stdio::LINE_MAX;
-pub use store::{
+pub use host::stdio::LINE_MAX;
+pub use host::stores::backend::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
 };
-pub use target::{compiler_architectures, engine_name};
+pub use limits::descriptors::{FileShare, FileSlot};
+pub use limits::memory::{INSTANCE_COST, MEMORY_DEFAULT};
+pub use limits::outcome::Outcome;
+pub use limits::process::ProcessLimits;
+pub use limits::rate::{LOG_BURST_MAX, LOG_RATE_MAX};
+pub use limits::sql_memory::SqlMemory;
+pub use os::heap::{configure_heap, give_back_memory};
+pub use os::kernel::{Confinement, DirectoryAccess};
+pub use os::resolver::use_built_in_resolvers;
+pub use os::secret::lock_secret;
+pub use sandbox::app::AppPart;
+pub use sandbox::runtime::{Load, Runtime, RuntimeConfig};
+pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats, StartError};
+pub use trigger::component::{Component, PrepareError};
+pub use trigger::http::{
+    Forwarded, HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError,
+    UploadWatch, Visit, http_server,
+};

@@ -10,8 +10,8 @@ use http_body::{Body, SizeHint};
 use http_body_util::{BodyExt, Empty};
 use serde::{Deserialize, Serialize};
 
-use super::channel::{Frame, Stream};
 use super::protocol::{Blob, bounded};
+use crate::os::channel::{Frame, Stream};
 use crate::{Forwarded, HttpBody, HttpError};
 
 #[derive(Default, Serialize, Deserialize)]

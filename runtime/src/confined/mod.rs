@@ -2,21 +2,18 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `kernel` | Landlock, seccomp and capabilities |
-//! | `channel`, `protocol`, `http`, `relay` | the messages on a process's only socket |
+//! | `protocol`, `http`, `relay` | the messages on a process's only socket |
 //! | `daemon` | starts processes, serves their calls and enforces quotas, without trusting them |
 //! | `child` | a runtime whose network, stores and logs are calls to the daemon |
 //!
 //! Landlock rules cannot be widened, so a tenant has one process for each set of host directories
 //! that its tasks use. Quotas apply to all of them together.
 
-mod channel;
 mod child;
 mod daemon;
 mod http;
-mod kernel;
-mod protocol;
-mod relay;
+pub(crate) mod protocol;
+pub(crate) mod relay;
 
 pub use child::run_confined_if_asked;
 pub(crate) use child::{SpaceLease, is_child, memory_quota_exceeded, root_certificates};
@@ -24,6 +21,3 @@ pub use daemon::{
     ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
     Tenants,
 };
-#[cfg(feature = "compiler")]
-pub(crate) use kernel::close_inherited_descriptors;
-pub use kernel::{Confinement, DirectoryAccess};

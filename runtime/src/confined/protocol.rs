@@ -11,8 +11,8 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use skep_api::{App, Bytes, Digest, Limits, NanoCpus};
 
-use super::DirectoryAccess;
 use super::http::RequestHead;
+use crate::os::kernel::DirectoryAccess;
 use crate::{Outcome, OutputStream, SandboxStats, SqlRows, SqlValue};
 
 /// The first argument of a confined process.
@@ -124,13 +124,13 @@ pub(super) enum MountSource {
 
 /// Opens a stream to the daemon.
 #[derive(Serialize, Deserialize)]
-pub(super) enum ToDaemon {
+pub(crate) enum ToDaemon {
     RootCertificates,
     Task(RunId, Call),
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Call {
+pub(crate) enum Call {
     Resolve(String),
     /// Has two responses: whether the outcome is known at once, then the outcome.
     Connect(SocketAddr),
@@ -155,7 +155,7 @@ pub(super) enum Call {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum KeyValueCall {
+pub(crate) enum KeyValueCall {
     Open,
     Exists(String),
     List(Option<u64>),
@@ -191,7 +191,7 @@ pub(super) struct Status {
 pub(super) struct Ending(#[serde(with = "OutcomeDef")] Outcome);
 
 /// Bytes that are encoded as a block.
-pub(super) struct Blob(pub(super) Vec<u8>);
+pub(crate) struct Blob(pub(super) Vec<u8>);
 
 impl Call {
     /// The length of its list.
@@ -271,7 +271,7 @@ impl<'de> Deserialize<'de> for Blob {
 }
 
 /// Decodes at most [`ITEMS_MAX`] items: an empty one takes a byte to send and dozens to hold.
-pub(super) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(crate) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     struct List<T>(PhantomData<T>);

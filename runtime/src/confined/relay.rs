@@ -6,7 +6,7 @@ use std::task::Poll;
 use bytes::Buf;
 use serde::{Deserialize, Serialize};
 
-use super::channel::{Frame, Stream};
+use crate::os::channel::{Frame, Stream};
 use crate::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 
 /// Ends one direction. A stream that closes without it resets the connection.
@@ -14,7 +14,7 @@ use crate::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 struct End;
 
 /// The local end of the connection on `stream`. `guard` lives as long as the connection.
-pub(super) fn pipe(stream: Stream, guard: impl Send + 'static) -> Pipe {
+pub(crate) fn pipe(stream: Stream, guard: impl Send + 'static) -> Pipe {
     let (near, far) = Pipe::pair();
     tokio::spawn(async move {
         join(far, &stream, std::future::pending()).await;

@@ -8,8 +8,8 @@ use wasmtime::component::{ComponentType, Lower};
 
 use super::define::{Blocking, Convention, call};
 use super::{Definitions, Interface};
-use crate::task::Task;
-use crate::variables::{Lookup, Variables};
+use crate::host::task::Task;
+use crate::host::variables::{Lookup, Variables};
 
 pub(super) const INTERFACES: &[Interface] = &[
     ("wasi:config/store@0.2.0-rc.1", wasi),

@@ -6,9 +6,9 @@ use wasmtime::component::{ComponentNamedList, Lift, Lower, Resource, ResourceTyp
 use wasmtime::{Result, StoreContextMut};
 
 use super::Definitions;
-use crate::memory::Charge;
-use crate::state::State;
-use crate::task::Task;
+use crate::host::state::State;
+use crate::host::task::Task;
+use crate::limits::memory::Charge;
 use crate::{StoreError, StoreResult};
 
 /// The part of a call that waits, without access to the instance. An `Err` traps.

@@ -5,8 +5,8 @@ use wasmtime::component::{ComponentType, Lift};
 use wasmtime_wasi::p2::Pollable;
 
 use super::{Definitions, Interface};
-use crate::stdio::LineWriter;
-use crate::task::Task;
+use crate::host::stdio::LineWriter;
+use crate::host::task::Task;
 use crate::{LINE_MAX, OutputStream};
 
 pub(super) const INTERFACES: &[Interface] =

@@ -10,8 +10,8 @@ use wasmtime::component::{Component, InstancePre, Linker, ResourceType};
 use wasmtime::{Engine, Result, format_err};
 
 use super::Definitions;
-use crate::interfaces::{host_offers, linked_name};
-use crate::state::State;
+use crate::host::interfaces::{host_offers, linked_name};
+use crate::host::state::State;
 
 /// The type of every missing resource. No function returns one.
 enum MissingResource {}

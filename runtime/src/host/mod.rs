@@ -9,26 +9,39 @@
 
 mod config;
 mod define;
+pub(crate) mod engine;
+pub(crate) mod files;
+pub(crate) mod http;
+pub(crate) mod interfaces;
+pub(crate) mod lifecycle;
 mod logging;
 mod missing;
-mod spin_key_value;
-mod sqlite;
+pub(crate) mod network;
+#[cfg(feature = "wasi-0-3")]
+pub(crate) mod p3;
+pub(crate) mod plan;
+pub(crate) mod scope;
+pub(crate) mod sockets;
+pub(crate) mod state;
+pub(crate) mod stdio;
+pub(crate) mod stores;
 #[cfg(feature = "wasi-0-3")]
 mod stream;
-mod wasi_key_value;
+pub(crate) mod task;
+pub(crate) mod variables;
 
 use wasmtime::component::{Linker, LinkerInstance};
 
 pub(crate) use missing::link_with_traps;
 
-use crate::state::State;
+use crate::host::state::State;
 
 const MODULES: &[&[Interface]] = &[
     config::INTERFACES,
     logging::INTERFACES,
-    spin_key_value::INTERFACES,
-    sqlite::INTERFACES,
-    wasi_key_value::INTERFACES,
+    stores::spin_key_value::INTERFACES,
+    stores::sqlite::INTERFACES,
+    stores::wasi_key_value::INTERFACES,
 ];
 
 /// The exact import name of an interface, and the function that defines it.

@@ -8,8 +8,8 @@ use wasmtime::component::{
 };
 use wasmtime::{Result, StoreContextMut};
 
-use crate::memory::Charge;
-use crate::state::State;
+use crate::host::state::State;
+use crate::limits::memory::Charge;
 
 /// A stream, and the future that tells how it ended.
 pub(super) type Streamed<T, E> = (StreamReader<T>, FutureReader<Result<(), E>>);

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
 use super::{CHILD, Child};
-use crate::confined::channel::{Frame, Stream};
 use crate::confined::protocol::{Blob, Call, RunId, ToDaemon};
+use crate::os::channel::{Frame, Stream};
 
 /// Disk space that is requested ahead of need, so that most writes need no call.
 const LEASE_BYTES: u64 = 256 << 10;

@@ -24,12 +24,14 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 pub(crate) use self::client::{SpaceLease, root_certificates};
-use super::channel::{Channel, Side, Stream};
 use super::protocol::{Command, Directory, RunId, Setup, ToChild, VERB};
-use super::{Confinement, DirectoryAccess, kernel, relay};
-use crate::component::Prepared;
-use crate::memory::Charge;
-use crate::outcome::spaced;
+use super::relay;
+use crate::limits::memory::Charge;
+use crate::limits::outcome::spaced;
+use crate::os::channel::{Channel, Side, Stream};
+use crate::os::kernel;
+use crate::os::kernel::{Confinement, DirectoryAccess};
+use crate::trigger::component::Prepared;
 use crate::{Connection, Outcome, Pipe, Runtime, RuntimeConfig};
 
 static CHILD: OnceLock<Child> = OnceLock::new();
@@ -96,7 +98,7 @@ fn run(service: fn(&Path, Pipe)) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     // These need files or system calls that are about to be denied.
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LazyLock::force(&crate::process::MEMORY_SLOTS);
+    LazyLock::force(&crate::limits::process::MEMORY_SLOTS);
     rustix::param::page_size();
     // With a static glibc, the first call opens `/dev/urandom` and keeps it open.
     getrandom::fill(&mut [0]).map_err(|error| io::Error::other(error.to_string()))?;

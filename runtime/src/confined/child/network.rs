@@ -9,10 +9,11 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use super::client::{Client, block_on};
-use crate::confined::channel::Stream;
 use crate::confined::protocol::{Blob, Call};
 use crate::confined::relay;
-use crate::{Connection, Datagram, Inbox, Listener, Network, NetworkError, inbox, listener};
+use crate::host::network::listener::listener;
+use crate::os::channel::Stream;
+use crate::{Connection, Datagram, Inbox, Listener, Network, NetworkError, inbox};
 
 /// The longest DNS name, with its final dot.
 const NAME_BYTES_MAX: usize = 254;

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::client::Client;
-use crate::confined::channel::{FRAME_BYTES_MAX, Stream};
 use crate::confined::protocol::{Blob, Call, Executed, ITEMS_MAX, KeyValueCall, ToDaemon};
+use crate::os::channel::{FRAME_BYTES_MAX, Stream};
 use crate::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
 };

@@ -12,14 +12,14 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::client::{Client, read_exact};
-use crate::component::{Received, load_received};
-use crate::confined::channel::Stream;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::{
     Blob, Command, Directory, Ending, Event, MountSource, MountSpec, PartSpec, Status, TaskSpec,
 };
 use crate::confined::relay;
-use crate::http::plain;
+use crate::os::channel::Stream;
+use crate::trigger::component::{Received, load_received};
+use crate::trigger::http::plain;
 use crate::{
     AppPart, Component, FileData, ImageFiles, LINE_MAX, Outcome, Output, OutputStream, Plan,
     PlanDir, PlanDirSource, PlanExtension, PlanFile, Runtime, Sandbox, Space, Visit, lock_secret,

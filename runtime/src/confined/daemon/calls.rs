@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::process::{Lease, Process};
-use crate::confined::channel::{Stream, encode};
 use crate::confined::protocol::{Blob, Call, Executed, KeyValueCall, RunId, ToChild, ToDaemon};
 use crate::confined::relay;
-use crate::http::ROOTS_AGE_MAX;
+use crate::host::http::ROOTS_AGE_MAX;
+use crate::os::channel::{Stream, encode};
 use crate::{
     Connection, DATAGRAM_MAX, Inbox, Listener, Network, NetworkError, Pipe, Space, SqlConnection,
     SqlValue, StoreError, StoreResult, Stores,

@@ -20,8 +20,8 @@ use super::quota::{CpuAccount, fair_share};
 use super::stderr::Stderr;
 use super::tenant::Tenant;
 use crate::confined::protocol::{ToChild, VERB};
-use crate::memory::Charge;
-use crate::outcome::spaced;
+use crate::limits::memory::Charge;
+use crate::limits::outcome::spaced;
 use crate::{Outcome, Runtime};
 
 /// How often processes are measured while a tenant is busy, and otherwise.

@@ -13,11 +13,11 @@ use tokio::sync::Semaphore;
 use super::calls::Host;
 use super::process::{describe, open_directory};
 use super::{TenantRuntime, cannot_start};
-use crate::confined::channel::Stream;
 use crate::confined::protocol::{Directory, FileSpec, MountSource, MountSpec, PartSpec, TaskSpec};
-use crate::confined::{Confinement, DirectoryAccess};
-use crate::files::Tree;
-use crate::runtime::Maker;
+use crate::host::files::Tree;
+use crate::os::channel::Stream;
+use crate::os::kernel::{Confinement, DirectoryAccess};
+use crate::sandbox::runtime::Maker;
 use crate::{
     CompileElsewhere, FileData, Output, Plan, PlanDir, PlanDirSource, PlanExtension, PrepareError,
     Space, Tracer,

@@ -28,7 +28,8 @@ pub use self::sandbox::ConfinedSandbox;
 use self::tenant::Tenant;
 pub use self::tenant::TenantLoad;
 use super::protocol::ToChild;
-use super::{Confinement, DirectoryAccess, relay};
+use super::relay;
+use crate::os::kernel::{Confinement, DirectoryAccess};
 use crate::{Pipe, Runtime};
 
 /// The tenants whose counters are kept while nothing of theirs runs.

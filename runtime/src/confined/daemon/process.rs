@@ -20,9 +20,9 @@ use super::calls::{self, Run};
 use super::governor::{self, Order};
 use super::{TenantRuntime, cannot_start};
 use crate::Outcome;
-use crate::confined::channel::{Channel, Side, encode};
 use crate::confined::protocol::{Directory, RunId, Setup, ToChild};
-use crate::confined::{Confinement, DirectoryAccess};
+use crate::os::channel::{Channel, Side, encode};
+use crate::os::kernel::{Confinement, DirectoryAccess};
 
 /// How long a process outlives its last task or connection.
 const LINGER: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::sandbox::Task;
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::Command;
-use crate::http::plain;
+use crate::trigger::http::plain;
 use crate::{HttpBody, Pipe, REQUESTS_MAX, REQUESTS_QUEUED_MAX};
 
 /// Like a [`Visit`](crate::Visit), for a [`ConfinedSandbox`](crate::ConfinedSandbox).

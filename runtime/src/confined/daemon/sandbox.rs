@@ -14,8 +14,8 @@ use tokio_util::task::TaskTracker;
 use super::calls::Run;
 use super::image::Launch;
 use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
-use crate::confined::channel::Stream;
 use crate::confined::protocol::{Blob, Command, Ending, Event, Status, ToChild, shorten};
+use crate::os::channel::Stream;
 use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError};
 
 /// How long an HTTP task stays loaded without a request.

@@ -11,8 +11,8 @@ use skep_api::{Bytes, TenantGrant};
 use super::process::Process;
 use super::quota::Bucket;
 use crate::confined::protocol::Directory;
-use crate::outcome::spaced;
-use crate::rate::LINE_COST;
+use crate::limits::outcome::spaced;
+use crate::limits::rate::LINE_COST;
 use crate::{LINE_MAX, Output, OutputStream};
 
 /// The seconds of its log quota that a tenant can write at once.

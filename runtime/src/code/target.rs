@@ -1,0 +1,245 @@
+//! Compilation targets: a wasmtime release, engine settings, an architecture and a CPU level.
+//!
+//! Managers compile for workers that have no compiler. Everything that compiled code depends on is
+//! therefore part of an *engine name*, under which the code is requested, cached and signed. In
+//! `wasmtime-48.0.8-2a-x86_64+v3`:
+//!
+//! | part | meaning |
+//! |---|---|
+//! | `1` or `2` | the [`Generation`] |
+//! | `a` | the component model's async support, which WASI 0.3 needs |
+//! | `c` | compact memories, for a process with an address-space limit |
+//! | `+v3` | the CPU level; absent for the baseline |
+
+use std::sync::LazyLock;
+
+use sha2::{Digest as _, Sha256};
+
+use crate::code::cpu::{self, CpuLevel};
+use crate::limits::process::has_address_limit;
+
+/// The address space of a compact memory. It moves when it outgrows this, and reserves as much again.
+const COMPACT_RESERVATION: u64 = 16 << 20;
+
+/// The target of this process.
+pub(crate) static OWN: LazyLock<Target> = LazyLock::new(|| Target {
+    machine: OWN_MACHINE,
+    generation: Generation::Second,
+    is_async: cfg!(feature = "wasi-0-3"),
+    is_compact: has_address_limit(),
+    cpu_level: cpu::detect(OWN_MACHINE.cpu_levels),
+});
+
+/// The name of this node's engine, such as `wasmtime-48.0.8-2a-x86_64+v3`.
+pub fn engine_name() -> String {
+    OWN.engine()
+}
+
+/// The architectures that this build compiles for; empty without a compiler.
+pub fn compiler_architectures() -> Vec<&'static str> {
+    machines().filter(|_| cfg!(feature = "compiler")).map(|machine| machine.name).collect()
+}
+
+/// Everything that compiled code depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Target {
+    machine: Machine,
+    pub(crate) generation: Generation,
+    pub(crate) is_async: bool,
+    pub(crate) is_compact: bool,
+    /// How many of the machine's CPU levels the code may use.
+    cpu_level: usize,
+}
+
+/// A version of the settings in [`crate::host::engine`]. A released generation never changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Generation {
+    /// Skep 0.1.0: no garbage collection, exceptions or atomics.
+    First = 1,
+    /// Every proposal that wasmtime enables by default.
+    Second = 2,
+}
+
+/// An architecture, real or interpreted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Machine {
+    name: &'static str,
+    /// `None` stands for the host.
+    triple: Option<&'static str>,
+    memory_reservation: u64,
+    memory_guard: u64,
+    cpu_levels: &'static [CpuLevel],
+}
+
+/// 128 TiB of address space has room for full 32-bit memories, which need no bounds checks.
+const X86_64: Machine = Machine {
+    name: "x86_64",
+    triple: Some("x86_64-unknown-linux-gnu"),
+    memory_reservation: 4 << 30,
+    memory_guard: 32 << 20,
+    cpu_levels: cpu::X86_64,
+};
+
+/// Systems with 512 GiB of address space are common, so bounds checks are the better choice.
+const AARCH64: Machine = Machine {
+    name: "aarch64",
+    triple: Some("aarch64-unknown-linux-gnu"),
+    memory_reservation: 128 << 20,
+    memory_guard: 64 << 10,
+    cpu_levels: cpu::AARCH64,
+};
+
+/// wasmtime's interpreter, for architectures without a native backend.
+const PULLEY64: Machine =
+    Machine { name: "pulley64", triple: Some("pulley64"), cpu_levels: &[], ..AARCH64 };
+const PULLEY32: Machine = Machine {
+    name: "pulley32",
+    triple: Some("pulley32"),
+    memory_reservation: 10 << 20,
+    ..PULLEY64
+};
+
+const OWN_MACHINE: Machine = if cfg!(all(feature = "pulley", target_pointer_width = "64")) {
+    PULLEY64
+} else if cfg!(any(feature = "pulley", target_pointer_width = "32")) {
+    PULLEY32
+} else if cfg!(all(target_arch = "x86_64", target_os = "linux", target_env = "musl")) {
+    // The code is the same as for glibc, but wasmtime requires the host's exact triple.
+    Machine { triple: Some("x86_64-unknown-linux-musl"), ..X86_64 }
+} else if cfg!(all(target_arch = "x86_64", target_os = "linux")) {
+    X86_64
+} else if cfg!(all(target_arch = "aarch64", target_os = "linux", target_env = "musl")) {
+    Machine { triple: Some("aarch64-unknown-linux-musl"), ..AARCH64 }
+} else if cfg!(all(target_arch = "aarch64", target_os = "linux")) {
+    AARCH64
+} else {
+    Machine { name: std::env::consts::ARCH, triple: None, ..PULLEY64 }
+};
+
+impl Target {
+    /// The name of the engine that runs its code.
+    pub(crate) fn engine(&self) -> String {
+        format!(
+            "wasmtime-{}-{}{}{}-{}{}",
+            wasmtime_environ::VERSION,
+            self.generation as u8,
+            if self.is_async { "a" } else { "" },
+            if self.is_compact { "c" } else { "" },
+            self.machine.name,
+            self.cpu_levels().last().map_or("", |level| level.suffix),
+        )
+    }
+
+    /// The target of an engine, if this build can compile for it.
+    #[cfg(feature = "compiler")]
+    pub(crate) fn of_engine(engine: &str) -> Option<Self> {
+        targets().find(|target| target.engine() == engine)
+    }
+
+    /// The first-generation target whose code also runs in this target's engine.
+    pub(crate) fn predecessor(&self) -> Option<Self> {
+        let first =
+            Self { generation: Generation::First, cpu_level: 0, is_compact: false, ..*self };
+        (first.memory_reservation() == self.memory_reservation()).then_some(first)
+    }
+
+    /// A number for [`Self::engine`].
+    pub(crate) fn fingerprint(&self) -> u64 {
+        let digest = Sha256::digest(self.engine());
+        digest.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
+    }
+
+    pub(crate) fn triple(&self) -> Option<&'static str> {
+        self.machine.triple
+    }
+
+    /// The address space that is reserved for each linear memory.
+    pub(crate) fn memory_reservation(&self) -> u64 {
+        match self.generation {
+            _ if self.is_compact => COMPACT_RESERVATION,
+            // A pooled memory cannot outgrow its reservation, so this lets most tasks use the pool.
+            Generation::Second if self.machine.name == AARCH64.name => 256 << 20,
+            _ => self.machine.memory_reservation,
+        }
+    }
+
+    /// Whether a 32-bit memory can outgrow its reservation.
+    pub(crate) fn memories_can_move(&self) -> bool {
+        self.memory_reservation() < 4 << 30
+    }
+
+    /// Whether a task with this memory limit can use all of it in pooled instances.
+    pub(crate) fn fits_pool(&self, memory_limit: u64) -> bool {
+        !self.memories_can_move() || memory_limit <= self.memory_reservation()
+    }
+
+    /// The size of the guard region on either side of a linear memory.
+    pub(crate) fn memory_guard(&self) -> u64 {
+        if self.is_compact { AARCH64.memory_guard } else { self.machine.memory_guard }
+    }
+
+    pub(crate) fn cpu_levels(&self) -> &'static [CpuLevel] {
+        &self.machine.cpu_levels[..self.cpu_level]
+    }
+}
+
+/// The fingerprints of all targets whose code this node caches.
+pub(crate) fn fingerprints() -> impl Iterator<Item = u64> {
+    targets().map(|target| target.fingerprint())
+}
+
+/// Every compiler includes the interpreter's backend.
+fn machines() -> impl Iterator<Item = Machine> {
+    let native = [X86_64, AARCH64].into_iter().filter(|_| cfg!(feature = "all-arch"));
+    let others = native.chain([PULLEY64, PULLEY32]).filter(|other| other.name != OWN_MACHINE.name);
+    std::iter::once(OWN_MACHINE).chain(others)
+}
+
+fn targets() -> impl Iterator<Item = Target> {
+    let synchronous = machines().flat_map(|machine| {
+        let generation = Generation::First;
+        let first =
+            Target { machine, generation, is_async: false, is_compact: false, cpu_level: 0 };
+        let second = (0..=machine.cpu_levels.len()).flat_map(move |cpu_level| {
+            let target = Target { generation: Generation::Second, cpu_level, ..first };
+            [target, Target { is_compact: true, ..target }]
+        });
+        std::iter::once(first).chain(second)
+    });
+    synchronous
+        .flat_map(|target| [target, Target { is_async: true, ..target }])
+        .filter(|target| cfg!(feature = "wasi-0-3") || !target.is_async)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn an_engine_is_found_by_its_name() {
+        assert_eq!(Target::of_engine(&OWN.engine()), Some(*OWN));
+        assert_eq!(Target::of_engine("wasmtime-47.0.0-1-x86_64"), None);
+        assert_eq!(fingerprints().collect::<BTreeSet<_>>().len(), targets().count());
+    }
+
+    #[test]
+    fn the_pool_never_lowers_a_memory_limit() {
+        let target = |machine| Target { machine, is_compact: false, cpu_level: 0, ..*OWN };
+        assert!(target(AARCH64).fits_pool(crate::MEMORY_DEFAULT.0));
+        assert!(!target(AARCH64).fits_pool(crate::MEMORY_DEFAULT.0 + 1));
+        assert!(target(X86_64).fits_pool(u64::MAX));
+    }
+
+    /// Fails when wasmtime is upgraded: the release notes must then ask for a worker upgrade.
+    #[test]
+    fn the_engines_of_released_workers_are_known() {
+        for machine in compiler_architectures() {
+            let find =
+                |settings| Target::of_engine(&format!("wasmtime-48.0.8-{settings}-{machine}"));
+            assert_eq!(find("1").map(|target| target.generation), Some(Generation::First));
+            assert_eq!(find("1a").is_some(), cfg!(feature = "wasi-0-3"));
+        }
+    }
+}

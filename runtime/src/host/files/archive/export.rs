@@ -1,0 +1,115 @@
+//! Writes a directory as a tar archive, in name order. Symbolic links are stored, not followed.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::mem::ManuallyDrop;
+use std::time::UNIX_EPOCH;
+
+use skep_api::Error;
+use tar::{Builder, EntryType, Header};
+
+use super::location::{Kind, Location, Stat};
+use super::{PathBudget, failed, split};
+use crate::host::files::tree::{Found, Tree};
+
+pub(super) fn run<'a>(
+    tree: &'a Tree,
+    root: &'a str,
+    archive: &'a mut dyn Write,
+    warn: &'a mut dyn FnMut(String),
+) -> Result<(), Error> {
+    let archive = ManuallyDrop::new(Builder::new(archive));
+    let pending = BTreeSet::from([root.to_owned()]);
+    let mut export = Export { tree, root, archive, warn, pending, budget: PathBudget::default() };
+    while let Some(path) = export.pending.pop_first() {
+        export.budget.refund(&path);
+        match export.visit(&path) {
+            // A running task removed it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            other => other.map_err(|error| failed("export", &path, &error))?,
+        }
+    }
+    export.archive.finish().map_err(|error| failed("export", root, &error))
+}
+
+struct Export<'a> {
+    tree: &'a Tree,
+    root: &'a str,
+    /// Dropping a builder writes the end marker, which would make a failed export look complete.
+    archive: ManuallyDrop<Builder<&'a mut dyn Write>>,
+    warn: &'a mut dyn FnMut(String),
+    pending: BTreeSet<String>,
+    budget: PathBudget,
+}
+
+impl Export<'_> {
+    fn visit(&mut self, path: &str) -> io::Result<()> {
+        let (tree, names) = (self.tree, split(path));
+        match tree.find(&names) {
+            Found::Missing | Found::NotFolder => {}
+            Found::File(_) => (self.warn)(format!("skipped {path:?}: it is a config or a secret")),
+            Found::Folder(_, below) => {
+                self.append(path, &Stat::directory(tree.started()), &mut io::empty())?;
+                for (name, _) in tree.names(&names) {
+                    self.enqueue(path, name.into())?;
+                }
+                if let Some(place) = below {
+                    Location::new(tree, place)?.list(|name| self.enqueue(path, name))?;
+                }
+            }
+            Found::Place(place) => {
+                let location = Location::new(tree, place)?;
+                let stat = location.stat()?;
+                match stat.kind {
+                    Kind::File => self.append(path, &stat, &mut location.open()?)?,
+                    _ => self.append(path, &stat, &mut io::empty())?,
+                }
+                if stat.kind == Kind::Directory {
+                    location.list(|name| self.enqueue(path, name))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn enqueue(&mut self, parent: &str, name: OsString) -> io::Result<()> {
+        let Some(name) = name.to_str() else {
+            (self.warn)(format!("skipped {name:?} in {parent:?}: the name is not valid UTF-8"));
+            return Ok(());
+        };
+        let path = format!("{parent}/{name}");
+        self.budget.charge(&path)?;
+        self.pending.insert(path);
+        Ok(())
+    }
+
+    fn append(&mut self, path: &str, stat: &Stat, data: &mut dyn Read) -> io::Result<()> {
+        // The root itself has no entry.
+        let Some(name) = path.get(self.root.len() + 1..) else { return Ok(()) };
+        let mut header = Header::new_gnu();
+        header.set_size(stat.size);
+        header.set_mode(stat.mode);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(stat.modified.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+        match &stat.kind {
+            Kind::Directory => header.set_entry_type(EntryType::Directory),
+            Kind::File => header.set_entry_type(EntryType::Regular),
+            Kind::Symlink(target) => {
+                header.set_entry_type(EntryType::Symlink);
+                return self.archive.append_link(&mut header, name, target);
+            }
+            Kind::Special => {
+                (self.warn)(format!("skipped {path:?}: it is a device, socket or named pipe"));
+                return Ok(());
+            }
+        }
+        let mut data = data.take(stat.size);
+        self.archive.append_data(&mut header, name, &mut data)?;
+        match data.limit() {
+            0 => Ok(()),
+            _ => Err(io::Error::other("the file shrank during the export; try again")),
+        }
+    }
+}

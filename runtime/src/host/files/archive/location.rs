@@ -1,0 +1,241 @@
+//! Blocking file operations on one path in a mount, on disk or in memory.
+
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use cap_std::fs::{Dir, DirBuilder, DirBuilderExt, MetadataExt, OpenOptions, OpenOptionsExt};
+use tokio::runtime::Handle;
+use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, OpenFlags};
+
+use crate::host::files::copy::{in_memory, write_memory};
+use crate::host::files::memory::Open;
+use crate::host::files::space::{BLOCK_COST, Space};
+use crate::host::files::tree::{MountSource, Place, Tree};
+
+const COPY_BUFFER_BYTES: usize = 64 << 10;
+/// Read, write and execute bits. Setuid, setgid and sticky bits are never transferred.
+const PERMISSION_BITS: u32 = 0o777;
+
+pub(super) enum Location {
+    /// cap-std resolves `path` beneath `root`, so no symbolic link leads outside the mount.
+    Host {
+        root: Dir,
+        path: PathBuf,
+        space: Arc<Space>,
+    },
+    Memory {
+        root: Arc<Open>,
+        path: Vec<String>,
+    },
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Directory,
+    File,
+    Symlink(PathBuf),
+    /// A device, socket or named pipe.
+    Special,
+}
+
+pub(super) struct Stat {
+    pub(super) kind: Kind,
+    pub(super) size: u64,
+    pub(super) mode: u32,
+    pub(super) modified: SystemTime,
+}
+
+impl Stat {
+    pub(super) fn directory(modified: SystemTime) -> Self {
+        Self { kind: Kind::Directory, size: 0, mode: 0o755, modified }
+    }
+
+    pub(super) fn file(size: u64, modified: SystemTime) -> Self {
+        Self { kind: Kind::File, size, mode: 0o644, modified }
+    }
+}
+
+impl Location {
+    pub(super) fn new(tree: &Tree, place: Place) -> io::Result<Self> {
+        Ok(match &tree.mounts()[place.mount].source {
+            MountSource::Host(_, space) => {
+                let path = Path::new(".").join(place.path.join("/"));
+                Self::Host { root: space.folder()?, path, space: space.clone() }
+            }
+            MountSource::Memory(fs) => Self::Memory { root: fs.root(), path: place.path },
+        })
+    }
+
+    pub(super) fn stat(&self) -> io::Result<Stat> {
+        match self {
+            Self::Host { root, path, .. } => {
+                let found = root.symlink_metadata(path)?;
+                let (kind, size) = match found.file_type() {
+                    kind if kind.is_dir() => (Kind::Directory, 0),
+                    kind if kind.is_file() => (Kind::File, found.len()),
+                    kind if kind.is_symlink() => (Kind::Symlink(root.read_link_contents(path)?), 0),
+                    _ => (Kind::Special, 0),
+                };
+                let modified = found.modified()?.into_std();
+                Ok(Stat { kind, size, mode: found.mode() & PERMISSION_BITS, modified })
+            }
+            Self::Memory { root, path } => {
+                let found = root.stat(path).map_err(in_memory)?;
+                Ok(match found.kind {
+                    DescriptorType::Directory => Stat::directory(found.modified),
+                    DescriptorType::SymbolicLink => {
+                        let target = root.read_link(path).map_err(in_memory)?;
+                        Stat { kind: Kind::Symlink(target.into()), ..Stat::file(0, found.modified) }
+                    }
+                    _ => Stat::file(found.size, found.modified),
+                })
+            }
+        }
+    }
+
+    pub(super) fn list(&self, mut each: impl FnMut(OsString) -> io::Result<()>) -> io::Result<()> {
+        match self {
+            Self::Host { root, path, .. } => {
+                root.read_dir(path)?.try_for_each(|entry| each(entry?.file_name()))
+            }
+            Self::Memory { root, path } => {
+                // The mount's size bounds the listing.
+                let names = root.list(path, None, usize::MAX).map_err(in_memory)?;
+                names.into_iter().try_for_each(|(name, _)| each(name.into()))
+            }
+        }
+    }
+
+    pub(super) fn open(&self) -> io::Result<Box<dyn Read>> {
+        Ok(match self {
+            Self::Host { root, path, .. } => Box::new(root.open(path)?),
+            Self::Memory { root, path } => {
+                let file = root.open(path, OpenFlags::empty()).map_err(in_memory)?;
+                Box::new(MemoryReader { file, offset: 0 })
+            }
+        })
+    }
+
+    /// Charges a new entry to the mount. Memory mounts charge as they are written.
+    pub(super) fn reserve(&self, tokio: &Handle) -> io::Result<()> {
+        if let Self::Host { space, .. } = self {
+            tokio.block_on(space.take(BLOCK_COST))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn create_directory(&self, mode: u32) -> io::Result<()> {
+        match self {
+            Self::Host { root, path, .. } => {
+                root.create_dir_with(path, DirBuilder::new().mode(mode & PERMISSION_BITS | 0o700))
+            }
+            Self::Memory { root, path } => root.make_folder(path).map_err(in_memory),
+        }
+    }
+
+    pub(super) fn create_file(
+        &self,
+        stat: &Stat,
+        data: &mut dyn Read,
+        tokio: &Handle,
+    ) -> io::Result<()> {
+        match self {
+            Self::Host { root, path, space } => {
+                let mut options = OpenOptions::new();
+                options.write(true).create_new(true).mode(0o600);
+                let mut file = root.open_with(path, &options)?.into_std();
+                copy(data, |_, bytes| {
+                    tokio.block_on(space.take(bytes.len() as u64))?;
+                    file.write_all(bytes)
+                })?;
+                let mode = stat.mode & PERMISSION_BITS | 0o400;
+                file.set_permissions(std::fs::Permissions::from_mode(mode))?;
+                file.set_modified(stat.modified)
+            }
+            Self::Memory { root, path } => {
+                let file = root.open(path, OpenFlags::CREATE | OpenFlags::EXCLUSIVE);
+                let file = file.map_err(in_memory)?;
+                copy(data, |offset, bytes| write_memory(&file, offset, bytes))?;
+                file.set_times(&[], None, Some(stat.modified)).map_err(in_memory)
+            }
+        }
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        match self {
+            Self::Host { root, path, .. } => root.open(path)?.sync_all(),
+            Self::Memory { .. } => Ok(()),
+        }
+    }
+
+    pub(super) fn create_symlink(&self, target: &Path) -> io::Result<()> {
+        match self {
+            Self::Host { root, path, .. } => root.symlink(target, path),
+            Self::Memory { root, path } => {
+                root.symlink(path, target.to_string_lossy().into_owned()).map_err(in_memory)
+            }
+        }
+    }
+
+    /// Renames the entry within its directory.
+    pub(super) fn rename(&self, name: &str) -> io::Result<()> {
+        match self {
+            Self::Host { root, path, space } => {
+                root.rename(path, root, path.with_file_name(name)).inspect(|()| space.removed())
+            }
+            Self::Memory { root, path } => {
+                let mut renamed = path.clone();
+                renamed.pop();
+                renamed.push(name.to_owned());
+                root.rename(path, root, &renamed).map_err(in_memory)
+            }
+        }
+    }
+
+    /// Removes a file, a link or an empty directory.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        match self {
+            Self::Host { root, path, space } => root
+                .remove_file(path)
+                .or_else(|_| root.remove_dir(path))
+                .inspect(|()| space.removed()),
+            Self::Memory { root, path } => {
+                root.remove_file(path).or_else(|_| root.remove_folder(path)).map_err(in_memory)
+            }
+        }
+    }
+}
+
+/// Passes `data` to `write` in chunks, each with its offset.
+fn copy(
+    data: &mut dyn Read,
+    mut write: impl FnMut(u64, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let (mut buffer, mut offset) = (vec![0; COPY_BUFFER_BYTES], 0);
+    loop {
+        let read = data.read(&mut buffer)?;
+        if read == 0 {
+            return Ok(());
+        }
+        write(offset, &buffer[..read])?;
+        offset += read as u64;
+    }
+}
+
+struct MemoryReader {
+    file: Arc<Open>,
+    offset: u64,
+}
+
+impl Read for MemoryReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.file.read(self.offset, buffer.len()).map_err(in_memory)?;
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        self.offset += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+}

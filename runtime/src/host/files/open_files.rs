@@ -1,0 +1,211 @@
+//! The host's files and folders that a task has open: how many, and what may be written there.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use rustix::io::Errno;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wasmtime_wasi::p2::{
+    DynInputStream, DynOutputStream, InputStream, OutputStream, Pollable, StreamError, StreamResult,
+};
+
+use super::space::{BLOCK_COST, Space};
+use super::threads::{ThreadLease, ThreadShare};
+use crate::limits::memory::{Charge, MemoryBudget};
+use crate::limits::process::FILE_SLOTS;
+use crate::limits::slots::{Slot, SlotShare};
+
+/// How many files and folders of the host one task has open at once, with their streams: each is a
+/// descriptor of the node's process. Linux gives a process as many by default.
+pub const OPEN_FILES_MAX: u32 = 1024;
+
+/// How many streams and directory listings one task has open on the host's files: two for each file.
+/// Each can hold a buffer and one place in a queue for threads.
+const OPEN_STREAMS_MAX: usize = 2 * OPEN_FILES_MAX as usize;
+
+/// Counts what a task has open.
+pub(crate) struct FileQuota {
+    files: Arc<Semaphore>,
+    streams: Arc<Semaphore>,
+    descriptors: Arc<SlotShare>,
+    memory: OnceLock<Arc<MemoryBudget>>,
+    pub(super) threads: ThreadShare,
+}
+
+/// The right to one open file.
+type FilePermit = (OwnedSemaphorePermit, Slot);
+/// The right to one listing, which is a stream with a descriptor of its own.
+pub(super) type ListingPermit = (StreamPermit, Slot);
+
+/// The right to one stream and its buffer.
+pub(super) struct StreamPermit {
+    pub(super) threads: ThreadShare,
+    _stream: OwnedSemaphorePermit,
+    _buffer: Option<Charge>,
+}
+
+impl Default for FileQuota {
+    fn default() -> Self {
+        Self {
+            files: Arc::new(Semaphore::new(OPEN_FILES_MAX as usize)),
+            streams: Arc::new(Semaphore::new(OPEN_STREAMS_MAX)),
+            descriptors: FILE_SLOTS.share(),
+            memory: OnceLock::new(),
+            threads: ThreadShare::default(),
+        }
+    }
+}
+
+impl FileQuota {
+    pub(super) fn charge_to(&self, memory: &Arc<MemoryBudget>) {
+        self.memory.get_or_init(|| memory.clone());
+    }
+
+    pub(super) fn stream(&self) -> Option<StreamPermit> {
+        let permit = self.streams.clone().try_acquire_owned().ok()?;
+        let buffer = self.memory.get().map(|memory| memory.charge_node(WRITE_MAX as u64));
+        let buffer = buffer.transpose().ok()?;
+        Some(StreamPermit { threads: self.threads.clone(), _stream: permit, _buffer: buffer })
+    }
+
+    pub(super) fn listing(&self) -> Option<ListingPermit> {
+        Some((self.stream()?, self.descriptors.try_acquire()?))
+    }
+}
+
+/// What belongs to an open file or folder of the host, and lives as long as its last stream.
+#[derive(Debug)]
+pub(super) struct Opened {
+    /// Where it lies.
+    pub(super) space: Arc<Space>,
+    /// None for the root of a mount: those are few, and the task's from the start.
+    _permit: Option<FilePermit>,
+}
+
+impl Opened {
+    pub(super) fn root(space: Arc<Space>) -> Arc<Self> {
+        Arc::new(Self { space, _permit: None })
+    }
+
+    /// One more; none if the task has as many as it may.
+    pub(super) fn new(space: Arc<Space>, quota: &Arc<FileQuota>) -> Option<Arc<Self>> {
+        let permit =
+            (quota.files.clone().try_acquire_owned().ok()?, quota.descriptors.try_acquire()?);
+        Some(Arc::new(Self { space, _permit: Some(permit) }))
+    }
+}
+
+/// Reads a file of the host.
+pub(super) struct HostReadStream {
+    inner: DynInputStream,
+    _opened: Arc<Opened>,
+    permit: StreamPermit,
+    /// Set while a read may be in progress.
+    lease: Option<ThreadLease>,
+}
+
+impl HostReadStream {
+    pub(super) fn new(inner: DynInputStream, opened: Arc<Opened>, permit: StreamPermit) -> Self {
+        Self { inner, _opened: opened, permit, lease: None }
+    }
+}
+
+#[async_trait::async_trait]
+impl Pollable for HostReadStream {
+    async fn ready(&mut self) {
+        let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
+        lease.run(self.inner.ready()).await;
+        self.lease = None;
+    }
+}
+
+#[async_trait::async_trait]
+impl InputStream for HostReadStream {
+    fn read(&mut self, size: usize) -> StreamResult<Bytes> {
+        let lease = self.lease.take().unwrap_or_else(|| self.permit.threads.lease());
+        let read = lease.enter(|| self.inner.read(size));
+        self.lease = read.as_ref().is_ok_and(Bytes::is_empty).then_some(lease);
+        read
+    }
+
+    async fn blocking_read(&mut self, size: usize) -> StreamResult<Bytes> {
+        let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
+        let read = lease.run(self.inner.blocking_read(size)).await;
+        self.lease = None;
+        read
+    }
+
+    async fn cancel(&mut self) {
+        self.inner.cancel().await;
+    }
+}
+
+/// Writes a file of the host, as far as there is room.
+pub(super) struct HostWriteStream {
+    inner: DynOutputStream,
+    opened: Arc<Opened>,
+    /// Whether it was written to before: what follows fills blocks that were paid for.
+    begun: bool,
+    permit: StreamPermit,
+    /// Set while a write may be in progress.
+    lease: Option<ThreadLease>,
+}
+
+impl HostWriteStream {
+    pub(super) fn new(inner: DynOutputStream, opened: Arc<Opened>, permit: StreamPermit) -> Self {
+        Self { inner, opened, begun: false, permit, lease: None }
+    }
+
+    fn cost(&self, bytes: usize) -> u64 {
+        bytes as u64 + if self.begun { 0 } else { BLOCK_COST }
+    }
+}
+
+/// The most one write takes, as wasmtime-wasi's own streams do.
+const WRITE_MAX: usize = 64 * 1024;
+/// What a write takes at most where it is not known whether there is room for more: near its limit a
+/// volume is not measured for each line that is written to it.
+const SMALLER_MAX: [usize; 2] = [4096, 256];
+
+#[async_trait::async_trait]
+impl Pollable for HostWriteStream {
+    async fn ready(&mut self) {
+        self.opened.space.known(self.cost(SMALLER_MAX[1])).await;
+        self.inner.ready().await;
+        self.lease = None;
+    }
+}
+
+#[async_trait::async_trait]
+impl OutputStream for HostWriteStream {
+    fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
+        if bytes.len() > WRITE_MAX {
+            return Err(StreamError::trap("more was written than check-write had allowed"));
+        }
+        self.opened.space.take_now(self.cost(bytes.len())).map_err(no_space)?;
+        self.begun = true;
+        let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
+        lease.enter(|| self.inner.write(bytes))
+    }
+
+    fn flush(&mut self) -> StreamResult<()> {
+        self.inner.flush()
+    }
+
+    fn check_write(&mut self) -> StreamResult<usize> {
+        let room = self.inner.check_write()?.min(WRITE_MAX);
+        let sizes = [WRITE_MAX, SMALLER_MAX[0], SMALLER_MAX[1]].map(|size| room.min(size));
+        let known = sizes.into_iter().find(|size| self.opened.space.is_known(self.cost(*size)));
+        // Whether it fits at all is found out by `ready`, which may wait.
+        Ok(known.unwrap_or(0))
+    }
+
+    async fn cancel(&mut self) {
+        self.inner.cancel().await;
+    }
+}
+
+/// Guests ask what a stream's error means by way of the system's error numbers.
+fn no_space(errno: Errno) -> StreamError {
+    StreamError::LastOperationFailed(std::io::Error::from(errno).into())
+}

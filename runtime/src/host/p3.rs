@@ -1,0 +1,363 @@
+//! WASI 0.3, on the host's side of 0.2.
+//!
+//! Files and sockets have one host side: streams that say what can be read or written now, and wait for
+//! more. Here they become streams of the component model, each with a future that tells how it ended.
+
+use std::future::Future;
+use std::io;
+use std::iter;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use tokio::io::AsyncWrite;
+use tokio::sync::oneshot;
+use tokio::time::Sleep;
+use wasmtime::component::{
+    Destination, FutureReader, Lift, Linker, Lower, Source, StreamConsumer, StreamProducer,
+    StreamReader, StreamResult,
+};
+use wasmtime::{AsContextMut, StoreContextMut, ensure};
+use wasmtime_wasi::cli::{WasiCli, WasiCliView};
+use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView};
+use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, Pollable, StreamError};
+use wasmtime_wasi::p3::bindings::{cli, clocks, filesystem, random, sockets};
+use wasmtime_wasi::random::{WasiRandom, WasiRandomView};
+use wasmtime_wasi_http::p3::bindings::http;
+use wasmtime_wasi_http::{WasiHttp, WasiHttpView};
+
+use crate::host::files::HasFiles;
+use crate::host::interfaces::{WASI_0_3, WASI_0_3_RC};
+use crate::host::sockets::HasSockets;
+use crate::host::state::State;
+use crate::host::stdio::LineWriter;
+
+/// The most that is read or written at once.
+const PIECE_MAX: usize = 64 * 1024;
+
+/// The versions under which WASI 0.3 is linked.
+pub(crate) const VERSIONS: [&str; 2] = [WASI_0_3, WASI_0_3_RC];
+
+/// Everything that a guest of WASI 0.3 can import besides what 0.2 has.
+pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    macro_rules! link {
+        ($package:ident: $($interface:ident),+ => $host:ty, $view:expr) => {$(
+            let name = concat!(stringify!($package), "/", stringify!($interface)).replace('_', "-");
+            for version in VERSIONS {
+                let mut instance = linker.instance(&format!("wasi:{name}@{version}"))?;
+                $package::$interface::add_to_linker_instance::<State, $host>(&mut instance, $view)?;
+            }
+        )+};
+    }
+    link!(cli: environment, exit, stdin, stdout, stderr => WasiCli, State::cli);
+    link!(cli: terminal_input, terminal_output => WasiCli, State::cli);
+    link!(cli: terminal_stdin, terminal_stdout, terminal_stderr => WasiCli, State::cli);
+    link!(clocks: types, monotonic_clock, system_clock => WasiClocks, State::clocks);
+    link!(random: random, insecure, insecure_seed => WasiRandom, State::random);
+    link!(http: client, types => WasiHttp, State::http);
+    link!(filesystem: types, preopens => HasFiles, State::files);
+    link!(sockets: types, ip_name_lookup => HasSockets, State::sockets);
+    Ok(())
+}
+
+/// Refuses a guest that holds more than `most` streams, futures and calls: wasmtime keeps them outside of the
+/// guest's memory, and has no limit for them that can be set.
+pub(crate) fn check_handles(
+    mut store: StoreContextMut<'_, State>,
+    most: u32,
+) -> wasmtime::Result<()> {
+    let held = store.concurrent_state_table_size();
+    ensure!(
+        held <= most as usize,
+        "it holds {held} streams, futures and calls; {most} are allowed"
+    );
+    Ok(())
+}
+
+/// A guest's output, which has to wait if it writes too fast.
+pub(crate) struct PacedWriter {
+    writer: LineWriter,
+    /// The wait before the next write.
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl PacedWriter {
+    pub(crate) const fn new(writer: LineWriter) -> Self {
+        Self { writer, pause: None }
+    }
+}
+
+impl AsyncWrite for PacedWriter {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            if let Some(pause) = &mut self.pause {
+                ready!(pause.as_mut().poll(cx));
+            }
+            match self.writer.wait() {
+                Some(pause) => self.pause = Some(Box::pin(tokio::time::sleep(pause))),
+                None => break,
+            }
+        }
+        self.pause = None;
+        let written = bytes.len().min(PIECE_MAX);
+        self.writer.feed(&bytes[..written]);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Tells a guest how a stream ended.
+pub(crate) type Ended<E> = FutureReader<Result<(), E>>;
+
+/// What is done once a stream's reader or writer is gone.
+pub(crate) type Closing = Box<dyn FnOnce() + Send>;
+
+/// A guest's stream of what can be read there, and how that ended.
+pub(crate) fn reader<E: Code>(
+    mut store: impl AsContextMut,
+    from: Result<DynInputStream, E>,
+    closing: Closing,
+) -> wasmtime::Result<(StreamReader<u8>, Ended<E>)> {
+    let (ended, end) = oneshot::channel();
+    let stream = match from {
+        Ok(from) => {
+            let (from, ended, closing) = (Turn::Here(from), Some(ended), Some(closing));
+            StreamReader::new(&mut store, Reader { from, ended, closing })?
+        }
+        Err(code) => {
+            let _ = ended.send(Err(code));
+            StreamReader::new(&mut store, iter::empty())?
+        }
+    };
+    let end = async move { wasmtime::error::Ok(end.await.unwrap_or(Ok(()))) };
+    Ok((stream, FutureReader::new(store, end)?))
+}
+
+/// Writes there what a guest's stream brings, and tells how that ended once all is written.
+pub(crate) fn writer<E: Code>(
+    mut store: impl AsContextMut,
+    mut data: StreamReader<u8>,
+    to: Result<DynOutputStream, E>,
+    closing: Closing,
+) -> wasmtime::Result<Ended<E>> {
+    let (ended, end) = oneshot::channel();
+    match to {
+        Ok(to) => {
+            let (ended, closing) = (Some(ended), Some(closing));
+            data.pipe(&mut store, Writer { to: Turn::Here(to), ended, closing })?;
+        }
+        Err(code) => {
+            data.close(&mut store)?;
+            let _ = ended.send(Err(code));
+        }
+    }
+    let end = async move {
+        match end.await {
+            Ok(Ok(to)) => finished(to).await,
+            Ok(Err(code)) => Ok(Err(code)),
+            Err(_) => Ok(Ok(())),
+        }
+    };
+    FutureReader::new(store, end)
+}
+
+/// An error code that a guest is told.
+pub(crate) trait Code: Lower + Lift + Send + Sync + 'static {
+    /// The one for that error.
+    fn of(error: io::Error) -> Self;
+}
+
+/// A stream, or who waits until it is ready.
+enum Turn<S> {
+    Here(S),
+    Waiting(Pin<Box<dyn Future<Output = S> + Send>>),
+    Gone,
+}
+
+impl<S: Pollable> Turn<S> {
+    /// Has it wait until it is ready.
+    fn wait(&mut self) {
+        *self = match std::mem::replace(self, Self::Gone) {
+            Self::Here(mut stream) => Self::Waiting(Box::pin(async move {
+                stream.ready().await;
+                stream
+            })),
+            other => other,
+        };
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<&mut S>> {
+        if let Self::Waiting(waiting) = self {
+            *self = Self::Here(ready!(waiting.as_mut().poll(cx)));
+        }
+        match self {
+            Self::Here(stream) => Poll::Ready(Some(stream)),
+            Self::Waiting(_) | Self::Gone => Poll::Ready(None),
+        }
+    }
+
+    async fn here(self) -> Option<S> {
+        match self {
+            Self::Here(stream) => Some(stream),
+            Self::Waiting(waiting) => Some(waiting.await),
+            Self::Gone => None,
+        }
+    }
+}
+
+struct Reader<E> {
+    from: Turn<DynInputStream>,
+    /// Nothing is said of an end that is none of an error.
+    ended: Option<oneshot::Sender<Result<(), E>>>,
+    closing: Option<Closing>,
+}
+
+impl<D, E: Code> StreamProducer<D> for Reader<E> {
+    type Item = u8;
+    type Buffer = Bytes;
+
+    fn poll_produce<'a>(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        store: StoreContextMut<'a, D>,
+        mut to: Destination<'a, u8, Bytes>,
+        finish: bool,
+    ) -> Poll<wasmtime::Result<StreamResult>> {
+        let Self { from, ended, .. } = self.get_mut();
+        let most = to.remaining(store).unwrap_or(PIECE_MAX).min(PIECE_MAX);
+        // Who reads nothing asks whether there is something.
+        if most == 0 {
+            from.wait();
+        }
+        loop {
+            let stream = match from.poll(cx) {
+                Poll::Ready(Some(stream)) => stream,
+                Poll::Ready(None) => return Poll::Ready(Ok(StreamResult::Dropped)),
+                Poll::Pending if finish => return Poll::Ready(Ok(StreamResult::Cancelled)),
+                Poll::Pending => return Poll::Pending,
+            };
+            if most == 0 {
+                return Poll::Ready(Ok(StreamResult::Completed));
+            }
+            match stream.read(most) {
+                Ok(bytes) if bytes.is_empty() => from.wait(),
+                Ok(bytes) => {
+                    to.set_buffer(bytes);
+                    return Poll::Ready(Ok(StreamResult::Completed));
+                }
+                Err(StreamError::Closed) => return Poll::Ready(Ok(StreamResult::Dropped)),
+                Err(error) => {
+                    let code = code(error)?;
+                    let _ = ended.take().map(|ended| ended.send(Err(code)));
+                    return Poll::Ready(Ok(StreamResult::Dropped));
+                }
+            }
+        }
+    }
+}
+
+impl<E> Drop for Reader<E> {
+    fn drop(&mut self) {
+        if let Some(closing) = self.closing.take() {
+            closing();
+        }
+    }
+}
+
+struct Writer<E> {
+    to: Turn<DynOutputStream>,
+    /// Gets the stream once all was written to it, which may still be on its way.
+    ended: Option<oneshot::Sender<Result<Turn<DynOutputStream>, E>>>,
+    closing: Option<Closing>,
+}
+
+impl<D, E: Code> StreamConsumer<D> for Writer<E> {
+    type Item = u8;
+
+    fn poll_consume(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        store: StoreContextMut<'_, D>,
+        from: Source<'_, u8>,
+        finish: bool,
+    ) -> Poll<wasmtime::Result<StreamResult>> {
+        let Self { to, ended, .. } = self.get_mut();
+        let mut from = from.as_direct(store);
+        let length = from.remaining().len();
+        let error = loop {
+            let stream = match to.poll(cx) {
+                Poll::Ready(Some(stream)) => stream,
+                Poll::Ready(None) => return Poll::Ready(Ok(StreamResult::Dropped)),
+                Poll::Pending if finish => return Poll::Ready(Ok(StreamResult::Cancelled)),
+                Poll::Pending => return Poll::Pending,
+            };
+            let room = match stream.check_write() {
+                Ok(0) => {
+                    to.wait();
+                    continue;
+                }
+                // Who writes nothing asks whether there is room.
+                Ok(_) if length == 0 => return Poll::Ready(Ok(StreamResult::Completed)),
+                Ok(room) => room.min(length).min(PIECE_MAX),
+                Err(error) => break error,
+            };
+            match stream.write(Bytes::copy_from_slice(&from.remaining()[..room])) {
+                Ok(()) => {
+                    from.mark_read(room);
+                    return Poll::Ready(Ok(StreamResult::Completed));
+                }
+                Err(error) => break error,
+            }
+        };
+        let code = code(error)?;
+        let _ = ended.take().map(|ended| ended.send(Err(code)));
+        Poll::Ready(Ok(StreamResult::Dropped))
+    }
+}
+
+impl<E> Drop for Writer<E> {
+    fn drop(&mut self) {
+        if let Some(closing) = self.closing.take() {
+            closing();
+        }
+        if let Some(ended) = self.ended.take() {
+            let _ = ended.send(Ok(std::mem::replace(&mut self.to, Turn::Gone)));
+        }
+    }
+}
+
+/// Waits until what was written has arrived.
+async fn finished<E: Code>(to: Turn<DynOutputStream>) -> wasmtime::Result<Result<(), E>> {
+    let Some(mut to) = to.here().await else { return Ok(Ok(())) };
+    if let Err(error @ StreamError::LastOperationFailed(_)) = to.flush() {
+        return code(error).map(Err);
+    }
+    to.ready().await;
+    match to.check_write() {
+        Err(error @ StreamError::LastOperationFailed(_)) => code(error).map(Err),
+        Ok(_) | Err(_) => Ok(Ok(())),
+    }
+}
+
+/// What a guest is told of a stream that failed.
+fn code<E: Code>(error: StreamError) -> wasmtime::Result<E> {
+    let error = match error {
+        StreamError::Closed => io::ErrorKind::BrokenPipe.into(),
+        StreamError::LastOperationFailed(error) => {
+            error.downcast::<io::Error>().unwrap_or_else(|_| io::ErrorKind::Other.into())
+        }
+        StreamError::Trap(error) => return Err(error),
+    };
+    Ok(E::of(error))
+}

@@ -1,0 +1,145 @@
+//! Resolves a component's section of the manifest with the service's variables.
+
+mod allowed_hosts;
+mod egress;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use skep_api::{App, AppComponent, Bytes, Error, Result};
+use zeroize::Zeroizing;
+
+use self::allowed_hosts::AllowedHost;
+pub(crate) use self::allowed_hosts::Internal;
+use self::egress::Egress;
+use crate::Plan;
+use crate::host::variables::{Variables, spin_env_name};
+
+/// The size of all of an app's expanded templates. A short template can repeat a large secret.
+const EXPANDED_MAX: Bytes = Bytes::mib(8);
+
+/// The settings and permissions of one component of an app.
+pub(crate) struct Scope {
+    pub(crate) id: String,
+    pub(crate) environment: BTreeMap<String, String>,
+    pub(crate) variables: BTreeMap<String, Zeroizing<String>>,
+    pub(crate) key_value_stores: Vec<String>,
+    pub(crate) databases: Vec<String>,
+    pub(crate) egress: Arc<Egress>,
+}
+
+impl Scope {
+    /// The scopes of the app's components. Errors never contain the value of a variable.
+    pub(crate) fn resolve_all(app: &App, plan: &Plan) -> Result<Vec<Arc<Self>>> {
+        let service = Variables { env: &plan.grant.env, files: &plan.files };
+        let mut templates = Templates { app, service, bytes: 0 };
+        let resolve = |component| Self::resolve(component, &mut templates, plan).map(Arc::new);
+        app.components.iter().map(resolve).collect()
+    }
+
+    fn resolve(
+        component: &AppComponent,
+        templates: &mut Templates<'_>,
+        plan: &Plan,
+    ) -> Result<Self> {
+        let id = &component.id;
+        let mut variables = BTreeMap::new();
+        for (name, template) in &component.variables {
+            variables.insert(name.clone(), templates.expand(template)?);
+        }
+        let mut hosts = Vec::new();
+        for template in &component.allowed_hosts {
+            let text = templates.expand(template)?;
+            // Apps make a destination optional with a variable that is empty by default.
+            if !matches!(text.trim(), "" | "http://" | "https://") {
+                hosts.push(AllowedHost::parse(text.trim()).ok_or_else(|| {
+                    Error::invalid(format!(
+                        "allowed host `{template}` of component `{id}` is not \
+                         `SCHEME://HOST[:PORT]`, such as `https://*.example.com:443`"
+                    ))
+                })?);
+            }
+        }
+        Ok(Self {
+            id: id.clone(),
+            environment: component.environment.clone(),
+            variables,
+            key_value_stores: component.key_value_stores.clone(),
+            databases: component.databases.clone(),
+            egress: Arc::new(Egress::new(id, hosts, plan)),
+        })
+    }
+}
+
+struct Templates<'a> {
+    app: &'a App,
+    service: Variables<'a>,
+    /// The size of the values inserted so far.
+    bytes: u64,
+}
+
+impl<'a> Templates<'a> {
+    /// Replaces each `{{ name }}`. Inserted values are not expanded again.
+    fn expand(&mut self, template: &str) -> Result<Zeroizing<String>> {
+        let (mut parts, mut rest) = (Vec::new(), template);
+        while let Some((literal, tail)) = rest.split_once("{{") {
+            let unclosed =
+                || Error::invalid(format!("template `{template}` has no closing `}}}}`"));
+            let (name, tail) = tail.split_once("}}").ok_or_else(unclosed)?;
+            let value = self.value(name.trim())?;
+            self.bytes += value.len() as u64;
+            if self.bytes > EXPANDED_MAX.0 {
+                return Err(Error::invalid(format!(
+                    "the app's variables expand to more than {EXPANDED_MAX}; use files for large values"
+                )));
+            }
+            parts.extend([literal, value]);
+            rest = tail;
+        }
+        parts.push(rest);
+        Ok(Zeroizing::new(parts.concat()))
+    }
+
+    fn value(&self, name: &str) -> Result<&'a str> {
+        let declared = self.app.variables.get(name).ok_or_else(|| {
+            Error::invalid(format!("the app uses variable `{name}` but does not declare it"))
+        })?;
+        let set = self.service.get_spin(name).map_err(Error::invalid)?;
+        set.or(declared.default.as_deref()).ok_or_else(|| {
+            Error::invalid(format!(
+                "the app requires variable `{name}`: set `{}` in the service's environment, or \
+                 add a secret or config with the target `{name}`",
+                spin_env_name(name)
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::AppVariable;
+
+    use super::*;
+
+    #[test]
+    fn templates_take_the_services_value_or_the_default() {
+        let mut app = App::default();
+        for (name, default) in [("a", Some("1")), ("b", Some("2")), ("c", None), ("big", None)] {
+            let default = default.map(str::to_owned);
+            app.variables.insert(name.into(), AppVariable { default, secret: false });
+        }
+        let env = [("B".into(), "{{ a }}".into()), ("BIG".into(), "x".repeat(1 << 20))];
+        let service = Variables { env: &env, files: &[] };
+        let mut templates = Templates { app: &app, service, bytes: 0 };
+        assert_eq!(*templates.expand("é{{a}}-{{ b }}}").expect("valid"), "é1-{{ a }}}");
+        for (template, message) in [
+            ("{{ c }}", "set `SPIN_VARIABLE_C`"),
+            ("{{ d }}", "does not declare"),
+            ("{{ a }", "no closing `}}`"),
+            (&"{{big}}".repeat(9), "expand to more than"),
+        ] {
+            let error = templates.expand(template).expect_err(template);
+            assert!(error.message.contains(message), "{error}");
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! The states of a UDP socket.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use wasmtime_wasi::p2::Pollable;
+use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
+
+use super::tcp::Family;
+use super::{SocketPermit, error_code};
+use crate::host::task::Task;
+use crate::{DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, NetworkError};
+
+/// How many datagrams one call moves, as wasmtime-wasi's own sockets do.
+pub(super) const DATAGRAMS_MAX: usize = 16;
+/// How many bytes one call receives before it stops taking more.
+pub(super) const RECEIVE_MAX: usize = 64 * 1024;
+
+/// A guest's socket.
+pub(super) struct UdpSocket {
+    pub(super) state: State,
+    pub(super) family: Family,
+    pub(super) hop_limit: u8,
+    pub(super) receive_buffer: u64,
+    pub(super) send_buffer: u64,
+    /// How many streams the guest holds of it: it gets new ones once these are gone.
+    streams: Arc<()>,
+    _permit: SocketPermit,
+}
+
+pub(super) enum State {
+    New,
+    /// The address is there; the guest has not finished the call.
+    Binding(Shared),
+    Bound(Shared, Option<SocketAddr>),
+}
+
+/// The inbox, shared by the socket and its streams. The address is free when the last is gone.
+#[derive(Clone)]
+pub(super) struct Shared {
+    inbox: Arc<Mutex<Inbox>>,
+    addr: SocketAddr,
+}
+
+/// What a guest receives from: all datagrams, or those of one peer.
+pub(super) struct Incoming {
+    shared: Shared,
+    peer: Option<SocketAddr>,
+    /// Taken out of the inbox while a wait was about whether there is one for this stream.
+    next: Option<Datagram>,
+    _alive: Arc<()>,
+}
+
+/// What a guest sends with: to anybody, or to one peer.
+pub(super) struct Outgoing {
+    shared: Shared,
+    family: Family,
+    peer: Option<SocketAddr>,
+    /// How many datagrams the next `send` may have.
+    pub(super) permitted: usize,
+    _alive: Arc<()>,
+}
+
+impl UdpSocket {
+    pub(super) fn new(family: Family, permit: SocketPermit) -> Self {
+        Self {
+            state: State::New,
+            family,
+            hop_limit: 64,
+            receive_buffer: INBOX_MAX as u64,
+            send_buffer: INBOX_MAX as u64,
+            streams: Arc::default(),
+            _permit: permit,
+        }
+    }
+
+    pub(super) fn start_bind(&mut self, task: &Task, addr: SocketAddr) -> Result<(), ErrorCode> {
+        match self.state {
+            State::New if Family::of(&addr) != self.family => Err(ErrorCode::InvalidArgument),
+            State::New if addr.ip().is_multicast() => Err(ErrorCode::InvalidArgument),
+            State::New => {
+                let inbox = task.network.receive_at(addr).map_err(error_code)?;
+                let addr = inbox.addr();
+                let shared = Shared { inbox: Arc::new(Mutex::new(inbox)), addr };
+                self.state = State::Binding(shared);
+                Ok(())
+            }
+            State::Binding(_) => Err(ErrorCode::ConcurrencyConflict),
+            State::Bound(..) => Err(ErrorCode::InvalidState),
+        }
+    }
+
+    pub(super) fn finish_bind(&mut self) -> Result<(), ErrorCode> {
+        match std::mem::replace(&mut self.state, State::New) {
+            State::Binding(shared) => {
+                self.state = State::Bound(shared, None);
+                Ok(())
+            }
+            state => {
+                self.state = state;
+                Err(ErrorCode::NotInProgress)
+            }
+        }
+    }
+
+    /// New streams, with one peer or with anybody. `None` while the guest holds the ones before,
+    /// which is its own fault.
+    pub(super) fn stream(
+        &mut self,
+        peer: Option<SocketAddr>,
+    ) -> Result<Option<(Incoming, Outgoing)>, ErrorCode> {
+        let State::Bound(shared, connected) = &mut self.state else {
+            return Err(ErrorCode::InvalidState);
+        };
+        if Arc::strong_count(&self.streams) > 1 {
+            return Ok(None);
+        }
+        if let Some(peer) = peer {
+            check_peer(self.family, peer)?;
+        }
+        *connected = peer;
+        let (shared, family) = (shared.clone(), self.family);
+        let alive = || self.streams.clone();
+        let incoming = Incoming { shared: shared.clone(), peer, next: None, _alive: alive() };
+        Ok(Some((incoming, Outgoing { shared, family, peer, permitted: 0, _alive: alive() })))
+    }
+
+    pub(super) fn local(&self) -> Option<SocketAddr> {
+        match &self.state {
+            State::Bound(shared, _) => Some(shared.addr),
+            _ => None,
+        }
+    }
+
+    pub(super) fn peer(&self) -> Option<SocketAddr> {
+        match &self.state {
+            State::Bound(_, peer) => *peer,
+            _ => None,
+        }
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, Inbox> {
+        // Nothing under the lock can panic half-way through a change.
+        self.inbox.lock()
+    }
+}
+
+impl Incoming {
+    /// What is there now, `max` datagrams at most; an error once nothing can come any more.
+    pub(super) fn receive(&mut self, max: usize) -> Result<Vec<Datagram>, ErrorCode> {
+        let mut got = VecDeque::new();
+        let mut bytes = 0;
+        while got.len() < max.min(DATAGRAMS_MAX) && bytes < RECEIVE_MAX {
+            match self.poll_next(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(true) => {}
+                Poll::Ready(false) if got.is_empty() => return Err(ErrorCode::ConnectionAborted),
+                Poll::Ready(false) | Poll::Pending => break,
+            }
+            if let Some(datagram) = self.next.take() {
+                bytes += datagram.data.len() + 1;
+                got.push_back(datagram);
+            }
+        }
+        Ok(got.into())
+    }
+
+    /// The next datagram; an error once none can come any more.
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Datagram, ErrorCode>> {
+        self.poll_next(cx).map(|_| self.next.take().ok_or(ErrorCode::ConnectionAborted))
+    }
+
+    /// Waits until there is one for this stream (true), or never will be.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        let mut inbox = self.shared.lock();
+        while self.next.is_none() {
+            match inbox.poll_receive(cx) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(None) => return Poll::Ready(false),
+                // Others may send to a connected socket; it does not hear them.
+                Poll::Ready(Some(other)) if self.peer.is_some_and(|peer| peer != other.peer) => {}
+                Poll::Ready(Some(datagram)) => self.next = Some(datagram),
+            }
+        }
+        Poll::Ready(true)
+    }
+}
+
+#[async_trait::async_trait]
+impl Pollable for Incoming {
+    async fn ready(&mut self) {
+        poll_fn(|cx| self.poll_next(cx).map(drop)).await;
+    }
+}
+
+impl Outgoing {
+    /// Sends one datagram. To nobody in particular only a connected socket can.
+    pub(super) fn send(
+        &self,
+        task: &Task,
+        data: Vec<u8>,
+        to: Option<SocketAddr>,
+    ) -> Result<(), ErrorCode> {
+        let to = match (self.peer, to) {
+            (Some(peer), Some(to)) if peer != to => return Err(ErrorCode::InvalidArgument),
+            (Some(peer), _) => peer,
+            (None, Some(to)) => to,
+            (None, None) => return Err(ErrorCode::InvalidArgument),
+        };
+        check_peer(self.family, to)?;
+        if data.len() > DATAGRAM_MAX {
+            return Err(ErrorCode::DatagramTooLarge);
+        }
+        match task.network.send(self.shared.addr, to, Bytes::from(data)) {
+            // Nobody told the sender of a datagram that nobody listens.
+            Err(NetworkError::ConnectionRefused) => Ok(()),
+            result => result.map_err(error_code),
+        }
+    }
+}
+
+/// Where datagrams can be sent to at all.
+fn check_peer(family: Family, peer: SocketAddr) -> Result<(), ErrorCode> {
+    let ip = peer.ip();
+    let is_mapped = matches!(ip, std::net::IpAddr::V6(ip) if ip.to_ipv4_mapped().is_some());
+    if Family::of(&peer) != family || ip.is_unspecified() || is_mapped || peer.port() == 0 {
+        return Err(ErrorCode::InvalidArgument);
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! One instance's side of the host: what its store holds, and how its imports find it.
+
+use std::sync::Arc;
+
+use wasmtime::component::{Linker, ResourceTable};
+use wasmtime::{Engine, Store, UpdateDeadline};
+use wasmtime_wasi::filesystem::WasiFilesystemCtxView;
+use wasmtime_wasi::p2::bindings::{filesystem, sockets};
+use wasmtime_wasi::{WasiCtx, WasiCtxView, WasiView};
+use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+
+use crate::OutputStream;
+use crate::host::files::{Files, FilesView, HasFiles};
+use crate::host::http::{Client, EarlyBody};
+use crate::host::lifecycle::{self, OpenStdin, Stops};
+use crate::host::sockets::{HasSockets, SocketsView};
+use crate::host::stdio::LineWriter;
+use crate::host::task::Task;
+use crate::limits::memory::{MemoryMeter, handle_bytes};
+
+/// The largest piece of randomness at once; the host holds it twice meanwhile.
+const RANDOM_MAX: u64 = 1 << 20;
+
+/// What one instance's imports work on.
+pub(crate) struct State {
+    wasi: WasiCtx,
+    http: WasiHttpCtx,
+    pub(crate) client: Client,
+    pub(crate) early_body: EarlyBody,
+    table: ResourceTable,
+    task: Arc<Task>,
+    files: Files,
+    pub(crate) memory: MemoryMeter,
+}
+
+impl State {
+    fn new(task: &Arc<Task>) -> Self {
+        let stdout = LineWriter::new(OutputStream::Stdout, task.output.clone(), task.pace.clone());
+        let stderr = LineWriter::new(OutputStream::Stderr, task.output.clone(), task.pace.clone());
+        let mut wasi = WasiCtx::builder();
+        if task.open_stdin {
+            wasi.stdin(OpenStdin(task.stops.asked.clone()));
+        }
+        let wasi = wasi
+            .args(&task.args)
+            .envs(&task.env)
+            .initial_cwd(&task.cwd)
+            .stdout(stdout)
+            .stderr(stderr)
+            .max_random_size(RANDOM_MAX)
+            .build();
+        let mut table = ResourceTable::new();
+        table.set_max_capacity(task.limits.handles as usize);
+        Self {
+            wasi,
+            http: WasiHttpCtx::new(),
+            client: Client::new(task.clone()),
+            early_body: EarlyBody::default(),
+            table,
+            task: task.clone(),
+            files: Files::new(task.tree.clone()),
+            memory: MemoryMeter::new(task.memory.clone()),
+        }
+    }
+
+    pub(crate) fn task(&self) -> &Arc<Task> {
+        &self.task
+    }
+
+    pub(crate) fn stops(&self) -> &Stops {
+        &self.task.stops
+    }
+
+    pub(crate) fn table(&mut self) -> &mut ResourceTable {
+        &mut self.table
+    }
+
+    pub(crate) fn sockets(&mut self) -> SocketsView<'_> {
+        SocketsView { table: &mut self.table, task: &self.task }
+    }
+
+    pub(crate) fn files(&mut self) -> FilesView<'_> {
+        let wasi = WasiFilesystemCtxView { ctx: self.wasi.filesystem(), table: &mut self.table };
+        FilesView { wasi, files: &mut self.files }
+    }
+}
+
+/// A store for one instance of a task.
+pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<State> {
+    let mut store = Store::new(engine, State::new(task));
+    store.limiter(|state| &mut state.memory);
+    store.set_epoch_deadline(1);
+    // Lists can overlap in the guest's memory, so their copies can be far larger than it.
+    let limit = usize::try_from(task.memory.limit().0).unwrap_or(usize::MAX);
+    store.set_hostcall_fuel(store.hostcall_fuel().min(limit));
+    store.epoch_deadline_callback(|mut store| {
+        let state = store.data_mut();
+        state.memory.set_handle_bytes(handle_bytes(&mut state.table))?;
+        #[cfg(feature = "wasi-0-3")]
+        {
+            let most = state.task.limits.handles;
+            crate::host::p3::check_handles(store, most)?;
+        }
+        // Back to the executor, which knows whose turn it is.
+        Ok(UpdateDeadline::Yield(1))
+    });
+    store
+}
+
+/// Everything a guest can import.
+pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
+    let mut linker = Linker::new(engine);
+    wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
+    wasmtime_wasi_http::p2::add_only_http_to_linker_async(&mut linker)?;
+    lifecycle::add_to_linker(&mut linker)?;
+    crate::host::add_to_linker(&mut linker)?;
+    linker.allow_shadowing(true);
+    EarlyBody::add_to_linker(&mut linker)?;
+    // What reaches outside is ours.
+    filesystem::types::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;
+    filesystem::preopens::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;
+    sockets::tcp::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;
+    sockets::tcp_create_socket::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;
+    sockets::udp::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;
+    sockets::udp_create_socket::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;
+    sockets::ip_name_lookup::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;
+    #[cfg(feature = "wasi-0-3")]
+    crate::host::p3::add_to_linker(&mut linker)?;
+    Ok(linker)
+}
+
+impl WasiView for State {
+    fn ctx(&mut self) -> WasiCtxView<'_> {
+        WasiCtxView { ctx: &mut self.wasi, table: &mut self.table }
+    }
+}
+
+impl WasiHttpView for State {
+    fn http(&mut self) -> WasiHttpCtxView<'_> {
+        WasiHttpCtxView { ctx: &mut self.http, table: &mut self.table, hooks: &mut self.client }
+    }
+}

@@ -1,0 +1,263 @@
+//! A guest's standard output and error: bytes in, lines out.
+//!
+//! A line ends at its line feed (a carriage return before it goes too), at [`LINE_MAX`] bytes, or
+//! when the instance is gone. Nothing but the begun line is kept, and a guest that writes faster than
+//! [`LOG_RATE_MAX`](crate::LOG_RATE_MAX) is made to wait: it loses nothing.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::io::AsyncWrite;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
+use wasmtime_wasi::p2::{OutputStream as WasiStream, Pollable, StreamResult};
+
+use crate::limits::rate::{LINE_COST, Rate};
+use crate::{Output, OutputStream};
+
+/// The longest line: enough for a JSON document or a stack trace. A longer one is split between
+/// characters.
+pub const LINE_MAX: usize = 256 * 1024;
+/// The part of an unfinished line that [`INSTANCE_COST`](crate::INSTANCE_COST) pays for.
+const SHORT_LINE_MAX: usize = 16 * 1024;
+/// How many longer lines the instances of one task may leave unfinished at once, 4 MiB in all.
+/// Further ones are split early.
+const LONG_LINES_MAX: usize = 16;
+/// How much a guest may write at once.
+const WRITE_MAX: usize = 64 * 1024;
+
+/// How fast a task may write to its outputs, by the clock. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Pace {
+    rate: Arc<(Instant, Mutex<Rate>)>,
+    long_lines: Arc<Semaphore>,
+}
+
+impl Pace {
+    pub(crate) fn new() -> Self {
+        Self {
+            rate: Arc::new((Instant::now(), Mutex::new(Rate::new()))),
+            long_lines: Arc::new(Semaphore::new(LONG_LINES_MAX)),
+        }
+    }
+
+    /// How long to wait before the next write; none if it may come now.
+    pub(crate) fn wait(&self) -> Option<Duration> {
+        let (began, rate) = &*self.rate;
+        rate.lock().wait(began.elapsed())
+    }
+
+    fn take(&self, bytes: &[u8]) {
+        let lines = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let (_, rate) = &*self.rate;
+        let cost = bytes.len() as u64 + lines * LINE_COST;
+        rate.lock().take(cost);
+    }
+}
+
+/// One of a guest's two outputs. Clones write to the same line.
+#[derive(Clone)]
+pub(crate) struct LineWriter {
+    lines: Arc<Mutex<Lines>>,
+    pace: Pace,
+}
+
+impl LineWriter {
+    pub(crate) fn new(stream: OutputStream, output: Arc<dyn Output>, pace: Pace) -> Self {
+        let long_lines = pace.long_lines.clone();
+        let lines = Lines { stream, output, begun: Vec::new(), long_lines, long: None };
+        Self { lines: Arc::new(Mutex::new(lines)), pace }
+    }
+
+    /// How long to wait before the next write; none if it may come now.
+    pub(crate) fn wait(&self) -> Option<Duration> {
+        self.pace.wait()
+    }
+
+    pub(crate) fn feed(&self, bytes: &[u8]) {
+        // A panic in the output leaves the begun line as it was.
+        self.pace.take(bytes);
+        self.lines.lock().feed(bytes);
+    }
+}
+
+struct Lines {
+    stream: OutputStream,
+    output: Arc<dyn Output>,
+    begun: Vec<u8>,
+    long_lines: Arc<Semaphore>,
+    /// Held while `begun` may exceed [`SHORT_LINE_MAX`].
+    long: Option<OwnedSemaphorePermit>,
+}
+
+impl Lines {
+    fn feed(&mut self, mut bytes: &[u8]) {
+        while let Some(end) = bytes.iter().position(|byte| *byte == b'\n') {
+            self.extend(&bytes[..end]);
+            self.finish();
+            bytes = &bytes[end + 1..];
+        }
+        self.extend(bytes);
+    }
+
+    fn extend(&mut self, mut bytes: &[u8]) {
+        if self.long.is_none() && self.begun.len() + bytes.len() > SHORT_LINE_MAX {
+            self.long = self.long_lines.clone().try_acquire_owned().ok();
+        }
+        let limit = if self.long.is_some() { LINE_MAX } else { SHORT_LINE_MAX };
+        while self.begun.len() + bytes.len() > limit {
+            let (piece, rest) = bytes.split_at(limit - self.begun.len());
+            self.begun.extend_from_slice(piece);
+            // An incomplete character at the end moves to the next piece.
+            let tail = self.begun[limit - 3..].utf8_chunks().last();
+            let end = match rest.first() {
+                Some(0x80..=0xbf) => limit - tail.map_or(0, |chunk| chunk.invalid().len()),
+                _ => limit,
+            };
+            self.output.line(self.stream, &self.begun[..end]);
+            self.begun.drain(..end);
+            bytes = rest;
+        }
+        self.begun.extend_from_slice(bytes);
+    }
+
+    fn finish(&mut self) {
+        let line = self.begun.strip_suffix(b"\r").unwrap_or(&self.begun);
+        self.output.line(self.stream, line);
+        self.begun.clear();
+        if self.long.take().is_some() {
+            self.begun = Vec::new();
+        }
+    }
+}
+
+impl Drop for Lines {
+    fn drop(&mut self) {
+        if !self.begun.is_empty() {
+            self.finish();
+        }
+    }
+}
+
+impl IsTerminal for LineWriter {
+    fn is_terminal(&self) -> bool {
+        false
+    }
+}
+
+impl StdoutStream for LineWriter {
+    fn p2_stream(&self) -> Box<dyn WasiStream> {
+        Box::new(self.clone())
+    }
+
+    #[cfg(feature = "wasi-0-3")]
+    fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
+        Box::new(crate::host::p3::PacedWriter::new(self.clone()))
+    }
+
+    /// Only WASI 0.3 writes so.
+    #[cfg(not(feature = "wasi-0-3"))]
+    fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
+        Box::new(tokio::io::sink())
+    }
+}
+
+#[async_trait::async_trait]
+impl Pollable for LineWriter {
+    async fn ready(&mut self) {
+        while let Some(pause) = self.wait() {
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl WasiStream for LineWriter {
+    fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
+        self.feed(&bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> StreamResult<()> {
+        Ok(())
+    }
+
+    fn check_write(&mut self) -> StreamResult<usize> {
+        Ok(if self.wait().is_some() { 0 } else { WRITE_MAX })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default)]
+    struct Seen(Mutex<Vec<Vec<u8>>>);
+
+    impl Output for Seen {
+        fn line(&self, _: OutputStream, text: &[u8]) {
+            self.0.lock().push(text.to_vec());
+        }
+    }
+
+    fn lines(writes: &[&[u8]]) -> Vec<Vec<u8>> {
+        let seen = Arc::new(Seen::default());
+        let writer = LineWriter::new(OutputStream::Stdout, seen.clone(), Pace::new());
+        for write in writes {
+            writer.feed(write);
+        }
+        drop(writer);
+        std::mem::take(&mut seen.0.lock())
+    }
+
+    #[test]
+    fn lines_end_where_they_should() {
+        assert_eq!(lines(&[b"a", b"b\nc\r\n\nd"]), [&b"ab"[..], b"c", b"", b"d"]);
+        assert!(lines(&[b""]).is_empty());
+    }
+
+    #[test]
+    fn who_writes_too_fast_is_made_to_wait() {
+        let mut writer =
+            LineWriter::new(OutputStream::Stdout, Arc::new(Seen::default()), Pace::new());
+        let most = crate::LOG_BURST_MAX as usize / WRITE_MAX + 1;
+        let block = Bytes::from(vec![b'x'; WRITE_MAX]);
+        let mut blocks = 0;
+        while blocks < 2 * most && writer.check_write().unwrap() > 0 {
+            writer.write(block.clone()).unwrap();
+            blocks += 1;
+        }
+        assert!(blocks < 2 * most, "there is an end to it");
+    }
+
+    #[test]
+    fn a_line_over_the_limit_is_split_between_characters() {
+        for offset in 0..4 {
+            let text = "x".repeat(offset) + &"🐝".repeat(LINE_MAX / 2 + 1);
+            let pieces = lines(&text.as_bytes().chunks(4097).collect::<Vec<_>>());
+            let pieces: Vec<_> =
+                pieces.iter().map(|piece| str::from_utf8(piece).unwrap()).collect();
+            assert!(pieces.len() == 3 && pieces.concat() == text, "{offset}");
+        }
+    }
+
+    #[test]
+    fn unfinished_long_lines_are_bounded_per_task() {
+        let (seen, pace) = (Arc::new(Seen::default()), Pace::new());
+        let writer = |_| LineWriter::new(OutputStream::Stdout, seen.clone(), pace.clone());
+        let writers: Vec<_> = (0..=LONG_LINES_MAX).map(writer).collect();
+        writers.iter().for_each(|writer| writer.feed(&[b'x'; SHORT_LINE_MAX + 1]));
+        assert_eq!(seen.0.lock().len(), 1, "only the last one is split");
+    }
+
+    #[test]
+    fn a_long_line_comes_in_pieces_and_loses_nothing() {
+        let long = vec![b'x'; 2 * LINE_MAX + 5];
+        let sizes: Vec<_> = lines(&[&long, b"\n"]).iter().map(Vec::len).collect();
+        assert_eq!(sizes, [LINE_MAX, LINE_MAX, 5]);
+        let exact = vec![b'x'; LINE_MAX];
+        assert_eq!(lines(&[&exact, b"\n"]).len(), 1);
+    }
+}

@@ -1,0 +1,125 @@
+//! What the instances of one task share.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use skep_api::Limits;
+
+use crate::StartError;
+use crate::host::files::Tree;
+use crate::host::lifecycle::Stops;
+use crate::host::network::listener::ListenerCloser;
+use crate::host::scope::Scope;
+use crate::host::sockets::SocketQuota;
+use crate::host::stdio::Pace;
+use crate::limits::executor::Account;
+use crate::limits::memory::MemoryBudget;
+use crate::sandbox::app::with_components;
+use crate::{Network, Output, Plan, PlanExtension, PlanFile, Tracer};
+
+/// A started plan.
+#[derive(Clone)]
+pub(crate) struct Task {
+    pub(crate) args: Vec<String>,
+    pub(crate) env: Vec<(String, String)>,
+    pub(crate) cwd: String,
+    pub(crate) limits: Limits,
+    pub(crate) account: Arc<Account>,
+    pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) tree: Arc<Tree>,
+    pub(crate) sockets: Arc<SocketQuota>,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) output: Arc<dyn Output>,
+    pub(crate) tracer: Option<Arc<dyn Tracer>>,
+    pub(crate) pace: Pace,
+    pub(crate) stops: Stops,
+    pub(crate) open_stdin: bool,
+    pub(crate) instance_reuse: Option<bool>,
+    pub(crate) extension: PlanExtension,
+    /// The secrets and configs, which are also variables.
+    pub(crate) files: Arc<[PlanFile]>,
+    /// In an HTTP app, each component's view of this task.
+    pub(crate) components: Vec<Arc<Self>>,
+    /// In a component's view, the component's settings and permissions.
+    pub(crate) scope: Option<Arc<Scope>>,
+    listeners: Arc<Mutex<Listeners>>,
+}
+
+#[derive(Default)]
+struct Listeners {
+    open: Vec<ListenerCloser>,
+    is_stopping: bool,
+}
+
+impl Task {
+    pub(crate) fn new(
+        plan: Plan,
+        extension: PlanExtension,
+        account: Arc<Account>,
+        memory: Arc<MemoryBudget>,
+        stops: Stops,
+    ) -> Result<Self, StartError> {
+        let grant = plan.grant;
+        let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
+        let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
+        if let Some(files) = &extension.image_files {
+            tree = tree.with_image_files(files);
+        }
+        tree.charge_to(&memory);
+        let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
+        Ok(with_components(Self {
+            args: grant.args,
+            env: grant.env,
+            tree: Arc::new(tree),
+            cwd,
+            memory,
+            sockets,
+            limits: grant.limits,
+            account,
+            network: plan.network,
+            output: plan.output,
+            tracer: plan.tracer,
+            pace: Pace::new(),
+            stops,
+            open_stdin: grant.open_stdin,
+            instance_reuse: grant.instance_reuse,
+            extension,
+            files: plan.files.into(),
+            components: Vec::new(),
+            scope: None,
+            listeners: Arc::default(),
+        }))
+    }
+
+    /// The same task with other arguments behind the program's name, and another output.
+    pub(crate) fn again(&self, args: Vec<String>, output: Arc<dyn Output>) -> Self {
+        Self {
+            args: self.args.iter().take(1).cloned().chain(args).collect(),
+            output,
+            // What is run again has nothing to wait for.
+            open_stdin: false,
+            ..self.clone()
+        }
+    }
+
+    /// Remembers a listener, so that a stop can end it.
+    pub(crate) fn add_listener(&self, closer: ListenerCloser) {
+        let mut listeners = self.listeners.lock();
+        if listeners.is_stopping {
+            closer.close();
+            return;
+        }
+        listeners.open.retain(|open| !open.is_closed());
+        listeners.open.push(closer);
+    }
+
+    /// Ends all listeners, and those to come: for a server that is the notice to stop.
+    pub(crate) fn close_listeners(&self) {
+        let open = {
+            let mut listeners = self.listeners.lock();
+            listeners.is_stopping = true;
+            std::mem::take(&mut listeners.open)
+        };
+        open.iter().for_each(ListenerCloser::close);
+    }
+}

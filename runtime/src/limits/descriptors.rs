@@ -1,0 +1,29 @@
+//! File descriptors that the node opens on behalf of guests, outside their sandboxes.
+
+use std::sync::Arc;
+
+use crate::limits::process::FILE_SLOTS;
+use crate::limits::slots::{Slot, SlotShare};
+
+/// A fair share of the descriptors for guests' files, as large as that of a task.
+#[derive(Debug)]
+pub struct FileShare(Arc<SlotShare>);
+
+/// The right to one file descriptor, released on drop.
+#[derive(Debug)]
+pub struct FileSlot {
+    _slot: Slot,
+}
+
+impl Default for FileShare {
+    fn default() -> Self {
+        Self(FILE_SLOTS.share())
+    }
+}
+
+impl FileShare {
+    /// One more descriptor, unless the share is used up.
+    pub fn try_acquire(&self) -> Option<FileSlot> {
+        self.0.try_acquire().map(|slot| FileSlot { _slot: slot })
+    }
+}

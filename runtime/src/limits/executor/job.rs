@@ -1,0 +1,229 @@
+//! One future that runs on the executor, and its states.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::pool::{Account, Pool};
+use crate::os::panic::contain;
+
+/// It waits for something.
+const IDLE: u8 = 0;
+/// It waits for a thread.
+const QUEUED: u8 = 1;
+/// A thread polls it.
+const RUNNING: u8 = 2;
+/// A thread polls it, and it is to be polled again.
+const WOKEN: u8 = 3;
+/// Its future is gone.
+const DONE: u8 = 4;
+
+/// A future that runs on the executor, accounted to a task.
+pub(super) struct Job {
+    pub(super) account: Arc<Account>,
+    pool: Arc<Pool>,
+    state: AtomicU8,
+    is_aborted: AtomicBool,
+    work: Mutex<Option<Box<dyn Work>>>,
+}
+
+/// What is to follow a poll.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Polled {
+    /// Nothing: it waits, or is over.
+    Rests,
+    /// It wants to run again.
+    Again,
+}
+
+/// A future and the place its result goes to.
+trait Work: Send {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+}
+
+struct Delivery<F: Future> {
+    /// Goes before the sender: whoever waits for the result finds the future gone.
+    future: Option<Pin<Box<F>>>,
+    sender: Option<oneshot::Sender<F::Output>>,
+}
+
+impl<F> Work for Delivery<F>
+where
+    F: Future + Send,
+    F::Output: Send,
+{
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(future) = &mut self.future else { return Poll::Ready(()) };
+        let output = ready!(future.as_mut().poll(cx));
+        self.future = None;
+        if let Some(sender) = self.sender.take() {
+            // Nobody need be interested.
+            let _ = sender.send(output);
+        }
+        Poll::Ready(())
+    }
+}
+
+/// Waits for a job's result: none if it was aborted. Dropping it leaves the job alone.
+pub(crate) struct JobHandle<T> {
+    job: Arc<Job>,
+    result: oneshot::Receiver<T>,
+}
+
+/// Waits for a job's result, and ends the job if nobody does any more.
+pub(crate) struct OwnedJob<T>(JobHandle<T>);
+
+/// Ends a job from elsewhere.
+#[derive(Clone)]
+pub(crate) struct Abort(Arc<Job>);
+
+impl Abort {
+    /// Drops the job's future as soon as it is not being polled; a guest that computes is
+    /// interrupted for that, and no quota or queue is waited for.
+    pub(crate) fn abort(&self) {
+        self.0.abort();
+    }
+}
+
+impl<T> JobHandle<T> {
+    /// What ends the job.
+    pub(crate) fn aborter(&self) -> Abort {
+        Abort(self.job.clone())
+    }
+
+    /// Makes the job end when this goes.
+    pub(crate) fn abort_on_drop(self) -> OwnedJob<T> {
+        OwnedJob(self)
+    }
+}
+
+impl<T> Future for OwnedJob<T> {
+    type Output = Option<T>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        Pin::new(&mut self.0).poll(cx)
+    }
+}
+
+impl<T> Drop for OwnedJob<T> {
+    fn drop(&mut self) {
+        // Of a job that is over nothing is left to end.
+        self.0.job.abort();
+    }
+}
+
+impl<T> Future for JobHandle<T> {
+    type Output = Option<T>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        Pin::new(&mut self.result).poll(cx).map(Result::ok)
+    }
+}
+
+/// A new job, which has not been queued yet.
+pub(super) fn new<F>(pool: Arc<Pool>, account: Arc<Account>, future: F) -> JobHandle<F::Output>
+where
+    F: Future + Send + 'static,
+    F::Output: Send + 'static,
+{
+    let (sender, result) = oneshot::channel();
+    let work = Delivery { future: Some(Box::pin(future)), sender: Some(sender) };
+    let job = Job {
+        account,
+        pool,
+        state: AtomicU8::new(QUEUED),
+        is_aborted: AtomicBool::new(false),
+        work: Mutex::new(Some(Box::new(work))),
+    };
+    let job = Arc::new(job);
+    job.pool.clone().push(job.clone());
+    JobHandle { job, result }
+}
+
+impl Job {
+    /// Whether its future is to be dropped instead of polled.
+    pub(super) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(Ordering::SeqCst) || self.account.is_cut()
+    }
+
+    fn abort(self: &Arc<Self>) {
+        self.is_aborted.store(true, Ordering::SeqCst);
+        loop {
+            let (from, to) = match self.state.load(Ordering::SeqCst) {
+                // It is in the queue, maybe for long: it is dropped ahead of that.
+                QUEUED => return self.pool.drop_soon(self.clone()),
+                IDLE => (IDLE, QUEUED),
+                RUNNING => (RUNNING, WOKEN),
+                WOKEN => return self.pool.interrupt(),
+                _ => return,
+            };
+            if self.change(from, to) {
+                return match from {
+                    IDLE => self.pool.drop_soon(self.clone()),
+                    _ => self.pool.interrupt(),
+                };
+            }
+        }
+    }
+
+    /// Polls it once, or drops its future if it was aborted.
+    pub(super) fn run(self: &Arc<Self>) -> Polled {
+        // Somebody else may have dropped it, from the head of the queue.
+        if !self.change(QUEUED, RUNNING) {
+            return Polled::Rests;
+        }
+        let is_over = self.is_aborted() || self.poll() || self.is_aborted();
+        if is_over {
+            self.finish();
+            return Polled::Rests;
+        }
+        if self.change(RUNNING, IDLE) {
+            return Polled::Rests;
+        }
+        self.state.store(QUEUED, Ordering::SeqCst);
+        Polled::Again
+    }
+
+    /// Whether it is over.
+    fn poll(self: &Arc<Self>) -> bool {
+        let waker = Waker::from(self.clone());
+        // The job's state admits one thread at a time.
+        let Some(mut work) = self.work.try_lock() else { return false };
+        let Some(work) = work.as_mut() else { return true };
+        let mut cx = Context::from_waker(&waker);
+        contain(|| work.poll(&mut cx)).is_none_or(|poll| poll.is_ready())
+    }
+
+    /// Lets go of the future.
+    fn finish(&self) {
+        let work = self.work.lock().take();
+        // Dropping an instance runs host code too, and this thread serves all tasks.
+        contain(|| drop(work));
+        self.state.store(DONE, Ordering::SeqCst);
+    }
+
+    fn change(&self, from: u8, to: u8) -> bool {
+        self.state.compare_exchange(from, to, Ordering::SeqCst, Ordering::SeqCst).is_ok()
+    }
+}
+
+impl Wake for Job {
+    fn wake(self: Arc<Self>) {
+        loop {
+            match self.state.load(Ordering::SeqCst) {
+                IDLE if self.change(IDLE, QUEUED) => {
+                    let pool = self.pool.clone();
+                    return pool.push(self);
+                }
+                RUNNING if self.change(RUNNING, WOKEN) => return,
+                IDLE | RUNNING => {}
+                _ => return,
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Charges one instance's memory to its task.
+//!
+//! Nothing is refunded before the instance ends. wasmtime also reports failed growths for which it
+//! never asked permission, so such a report cannot be matched with a charge. Growth past a declared
+//! maximum, the only failure that a guest can expect, is refused here before it is charged.
+
+use std::sync::Arc;
+
+use wasmtime::ResourceLimiter;
+
+use super::{Charge, INSTANCE_COST, MemoryBudget, Refusal, Scope};
+use crate::host::engine::{GUEST_STACK_MAX, NESTED_STACKS_MAX};
+use crate::limits::slots::Slot;
+
+/// What one element of a table takes on the host, including its vector's spare capacity.
+const TABLE_ELEMENT_SIZE: u64 = 16;
+/// The core instances, linear memories and tables of one component instance, each. A Python
+/// component with native extensions has some dozens.
+const CORE_ITEMS_MAX: usize = 1000;
+
+/// The charges of one instance.
+pub(crate) struct MemoryMeter {
+    /// Linear memories, the GC heap, tables and [`INSTANCE_COST`].
+    guest: Charge,
+    /// What the host keeps behind the instance's handles.
+    handles: Charge,
+    /// The stack and metadata, which cannot be measured.
+    overhead: Charge,
+    /// A stack for each memory after the first: a nested component can block on a stack of its own.
+    nested_stacks: Charge,
+    memories: Vec<Slot>,
+    refusal: Option<Refusal>,
+}
+
+impl MemoryMeter {
+    pub(crate) fn new(budget: Arc<MemoryBudget>) -> Self {
+        let mut guest = budget.empty_charge(Scope::Task);
+        let refusal = guest.grow(INSTANCE_COST.0).err();
+        let (handles, overhead) =
+            (budget.empty_charge(Scope::Task), budget.empty_charge(Scope::Node));
+        let nested_stacks = budget.empty_charge(Scope::Node);
+        Self { guest, handles, overhead, nested_stacks, memories: Vec::new(), refusal }
+    }
+
+    /// Charges the node for the instance's stack and metadata, which concurrent requests multiply.
+    pub(crate) fn charge_overhead(&mut self, size: u64) -> Result<(), Refusal> {
+        self.overhead.resize(size)
+    }
+
+    /// The limit that this instance ran into.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.refusal
+    }
+
+    /// Charges what the host already holds behind handles. The error must end the instance.
+    pub(crate) fn set_handle_bytes(&mut self, size: u64) -> wasmtime::Result<()> {
+        let charged = self.handles.resize(size.saturating_sub(INSTANCE_COST.0));
+        wasmtime::ensure!(self.note(charged), "its handles hold {size} bytes");
+        Ok(())
+    }
+
+    fn grow(&mut self, size: u64, desired: usize, maximum: Option<usize>) -> bool {
+        // A growth that also exceeds the task's limit goes on to be refused, and reported, as that.
+        if maximum.is_some_and(|maximum| desired > maximum) && size <= self.guest.budget.limit.0 {
+            return false;
+        }
+        let charged = self.guest.grow(size);
+        self.note(charged)
+    }
+
+    fn note(&mut self, charged: Result<(), Refusal>) -> bool {
+        self.refusal = charged.err().or(self.refusal);
+        charged.is_ok()
+    }
+}
+
+impl ResourceLimiter for MemoryMeter {
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        // Creating a memory looks like growing an empty one, so one that starts empty takes two slots.
+        let slot = match (current == 0).then(|| self.guest.budget.memories.try_acquire()) {
+            Some(None) => return Ok(self.note(Err(Refusal::Memories))),
+            slot => slot.flatten(),
+        };
+        if slot.is_some() {
+            let stacks = self.memories.len().min(NESTED_STACKS_MAX - 1) as u64;
+            let charged = self.nested_stacks.resize(stacks * GUEST_STACK_MAX);
+            if !self.note(charged) {
+                return Ok(false);
+            }
+        }
+        let is_granted = self.grow(desired.saturating_sub(current) as u64, desired, maximum);
+        self.memories.extend(slot.filter(|_| is_granted));
+        Ok(is_granted)
+    }
+
+    fn table_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        let size = (desired.saturating_sub(current) as u64).saturating_mul(TABLE_ELEMENT_SIZE);
+        Ok(self.grow(size, desired, maximum))
+    }
+
+    fn instances(&self) -> usize {
+        // Instantiation must fail if there was no room for `INSTANCE_COST`.
+        if self.guest.size == 0 { 0 } else { CORE_ITEMS_MAX }
+    }
+
+    fn tables(&self) -> usize {
+        CORE_ITEMS_MAX
+    }
+
+    fn memories(&self) -> usize {
+        CORE_ITEMS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::Bytes;
+
+    use super::*;
+
+    const COST: u64 = INSTANCE_COST.0;
+
+    #[test]
+    fn stacks_count_against_the_node_but_not_against_the_task() {
+        let node = crate::limits::memory::NodeMemory::new(Bytes::mib(2));
+        let budget = node.budget(Bytes(2 * COST), Bytes(0), || ());
+        let [mut first, mut second] = [(); 2].map(|()| MemoryMeter::new(budget.clone()));
+        assert_eq!(first.charge_overhead(1 << 20), Ok(()));
+        assert_eq!(second.charge_overhead(1 << 20), Err(Refusal::All(Bytes::mib(2))));
+        drop(first);
+        assert_eq!(second.charge_overhead(1 << 20), Ok(()));
+    }
+
+    #[test]
+    fn instances_share_the_limit_and_release_what_they_held() {
+        let limit = Bytes((1 << 20) + 2 * COST);
+        let budget = MemoryBudget::standalone(limit);
+        let mut first = MemoryMeter::new(budget.clone());
+        let mut second = MemoryMeter::new(budget.clone());
+        assert!(first.memory_growing(0, 700 << 10, None).unwrap());
+        assert!(!second.memory_growing(0, 400 << 10, None).unwrap());
+        assert_eq!((first.refusal(), second.refusal()), (None, Some(Refusal::Task(limit))));
+        drop(first);
+        assert!(second.memory_growing(0, 1 << 20, None).unwrap());
+        assert!(!second.table_growing(0, 100_000, None).unwrap());
+        drop(second);
+        assert_eq!(budget.used(), Bytes(0));
+    }
+
+    #[test]
+    fn an_instance_without_room_for_itself_is_not_created() {
+        let meter = MemoryMeter::new(MemoryBudget::standalone(Bytes(COST - 1)));
+        assert_eq!((meter.instances(), meter.refusal()), (0, Some(Refusal::Task(Bytes(COST - 1)))));
+    }
+
+    #[test]
+    fn a_failed_growth_neither_costs_nor_refunds() {
+        let budget = MemoryBudget::standalone(Bytes::mib(8));
+        let mut meter = MemoryMeter::new(budget.clone());
+        assert!(meter.memory_growing(0, 1 << 20, None).unwrap());
+        meter.table_grow_failed(wasmtime::format_err!("overflow")).unwrap();
+        meter.memory_grow_failed(wasmtime::format_err!("overflow")).unwrap();
+        assert!(!meter.memory_growing(1 << 20, 2 << 20, Some(1 << 20)).unwrap());
+        assert!(!meter.table_growing(1, 3, Some(2)).unwrap());
+        assert_eq!(meter.refusal(), None);
+        assert!(!meter.table_growing(0, usize::MAX / 16 + 1, None).unwrap(), "its size wraps to 0");
+        assert_eq!(budget.used(), Bytes(COST + (1 << 20)));
+    }
+
+    #[test]
+    fn each_further_memory_costs_the_node_a_stack() {
+        let node = crate::limits::memory::NodeMemory::new(Bytes(COST + 2 * GUEST_STACK_MAX + 3));
+        let mut meter = MemoryMeter::new(node.budget(Bytes::mib(1), Bytes(0), || ()));
+        let created = (0..9).take_while(|_| meter.memory_growing(0, 1, None).unwrap());
+        assert_eq!(created.count(), 3);
+    }
+}

@@ -1,0 +1,186 @@
+//! Memory accounting, for each task and for the node.
+//!
+//! A task's limit covers the linear memories, GC heaps and tables of its instances, and what the host
+//! keeps for them. Growth past the limit is refused, as `malloc` may be, so a guest can recover.
+//!
+//! When the node's memory runs out, the task furthest above its reservation loses: its growth is
+//! refused, or it is evicted if another task is the one growing.
+
+mod handles;
+mod ledger;
+mod meter;
+
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use skep_api::Bytes;
+
+pub(crate) use self::handles::handle_bytes;
+use self::ledger::{AccountId, Ledger, Scope};
+pub(crate) use self::meter::MemoryMeter;
+use crate::Outcome;
+use crate::limits::process::MEMORY_SLOTS;
+use crate::limits::slots::SlotShare;
+
+/// The limit of a task that states none. Without one a single guest could take the machine.
+pub const MEMORY_DEFAULT: Bytes = Bytes::mib(256);
+/// What the host keeps for an instance besides its memory: its stack, its handles, the two lines it
+/// has begun, and what it is sending as an answer.
+pub const INSTANCE_COST: Bytes = Bytes::kib(128);
+
+/// Stops a task at once.
+type Evict = Box<dyn FnOnce() + Send>;
+
+/// The memory of all tasks together.
+pub(crate) struct NodeMemory {
+    limit: Bytes,
+    ledger: Mutex<Ledger<Evict>>,
+}
+
+/// The memory of one task.
+pub(crate) struct MemoryBudget {
+    node: Arc<NodeMemory>,
+    account: AccountId,
+    limit: Bytes,
+    memories: Arc<SlotShare>,
+}
+
+/// Memory that is charged to a task until this is dropped.
+pub(crate) struct Charge {
+    budget: Arc<MemoryBudget>,
+    scope: Scope,
+    size: u64,
+}
+
+/// The limit that an allocation would exceed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The task's own.
+    Task(Bytes),
+    /// That of all tasks together.
+    All(Bytes),
+    /// The task's share of the node's address space and mappings.
+    Memories,
+}
+
+impl From<Refusal> for Outcome {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Task(limit) => Self::OutOfMemory { limit },
+            Refusal::All(limit) => crate::confined::memory_quota_exceeded(limit)
+                .unwrap_or(Self::OutOfGuestMemory { limit }),
+            Refusal::Memories => Self::Failed(format!(
+                "out of address space: it needs more than its share of the {} linear memories \
+                 that this node can map",
+                MEMORY_SLOTS.usage().1
+            )),
+        }
+    }
+}
+
+impl NodeMemory {
+    pub(crate) fn new(limit: Bytes) -> Arc<Self> {
+        Arc::new(Self { limit, ledger: Mutex::new(Ledger::new(limit.0)) })
+    }
+
+    /// The budget of a new task. `evict` must stop the task without waiting.
+    pub(crate) fn budget(
+        self: &Arc<Self>,
+        limit: Bytes,
+        reserved: Bytes,
+        evict: impl FnOnce() + Send + 'static,
+    ) -> Arc<MemoryBudget> {
+        let account = self.lock().open(limit.0, reserved.0, Box::new(evict));
+        Arc::new(MemoryBudget {
+            node: self.clone(),
+            account,
+            limit,
+            memories: MEMORY_SLOTS.share(),
+        })
+    }
+
+    /// The memory that tasks hold, and may hold.
+    pub(crate) fn usage(&self) -> (Bytes, Bytes) {
+        (Bytes(self.lock().used()), self.limit)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Ledger<Evict>> {
+        self.ledger.lock()
+    }
+}
+
+impl MemoryBudget {
+    /// Charges memory against the task's limit and the node's.
+    pub(crate) fn charge(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
+        let mut charge = self.empty_charge(Scope::Task);
+        charge.resize(size).map(|()| charge)
+    }
+
+    /// Charges memory that has a per-task bound of its own, such as a tmpfs. It counts against
+    /// the node's limit and the task's reservation, but not against the task's limit.
+    pub(crate) fn charge_node(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
+        let mut charge = self.empty_charge(Scope::Node);
+        charge.resize(size).map(|()| charge)
+    }
+
+    fn empty_charge(self: &Arc<Self>, scope: Scope) -> Charge {
+        Charge { budget: self.clone(), scope, size: 0 }
+    }
+
+    /// How much the task may hold, if the others leave as much.
+    pub(crate) fn limit(&self) -> Bytes {
+        self.limit.min(self.node.limit)
+    }
+
+    /// How much of its limit the task uses.
+    pub(crate) fn used(&self) -> Bytes {
+        Bytes(self.node.lock().used_by(self.account))
+    }
+
+    /// The outcome of the task, if it was evicted.
+    pub(crate) fn eviction(&self) -> Option<Outcome> {
+        let is_evicted = self.node.lock().is_evicted(self.account);
+        is_evicted.then(|| Refusal::All(self.node.limit).into())
+    }
+}
+
+impl Drop for MemoryBudget {
+    fn drop(&mut self) {
+        let evict = self.node.lock().close(self.account);
+        // Outside the lock: the callback owns parts of the task.
+        drop(evict);
+    }
+}
+
+impl Charge {
+    pub(crate) fn grow(&mut self, size: u64) -> Result<(), Refusal> {
+        self.resize(self.size.saturating_add(size))
+    }
+
+    /// Changes the size. Shrinking always succeeds.
+    pub(crate) fn resize(&mut self, size: u64) -> Result<(), Refusal> {
+        let MemoryBudget { node, account, .. } = &*self.budget;
+        if size > self.size {
+            let victims = node.lock().take(*account, self.scope, size - self.size)?;
+            victims.into_iter().for_each(|evict| evict());
+        } else if size < self.size {
+            node.lock().release(*account, self.scope, self.size - size);
+        }
+        self.size = size;
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        let _never_refused = self.resize(0);
+    }
+}
+
+#[cfg(test)]
+impl MemoryBudget {
+    /// The budget of a task that has a node to itself.
+    pub(crate) fn standalone(limit: Bytes) -> Arc<Self> {
+        NodeMemory::new(Bytes(u64::MAX)).budget(limit, Bytes(0), || ())
+    }
+}

@@ -1,0 +1,11 @@
+//! Limits and accounting: the CPU time, memory, file descriptors and log lines that a task may use.
+
+pub(crate) mod descriptors;
+pub(crate) mod executor;
+pub(crate) mod memory;
+pub(crate) mod outcome;
+pub(crate) mod process;
+pub(crate) mod rate;
+pub(crate) mod slots;
+pub(crate) mod sql_memory;
+pub(crate) mod ticker;

@@ -1,0 +1,9 @@
+//! The process as the operating system sees it: its heap, its confinement and its channel to the
+//! daemon. Nothing here knows about WebAssembly.
+
+pub(crate) mod channel;
+pub(crate) mod heap;
+pub(crate) mod kernel;
+pub(crate) mod panic;
+pub(crate) mod resolver;
+pub(crate) mod secret;

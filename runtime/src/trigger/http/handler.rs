@@ -1,0 +1,472 @@
+//! Http tasks: an instance for each request, or for several one after the other if the service says so.
+//!
+//! At most [`REQUESTS_MAX`] requests of a task run at once and [`REQUESTS_QUEUED_MAX`] wait; the
+//! rest is turned away with 503. A request that fails is answered with 500, told on the task's
+//! standard error and counted; the task goes on.
+
+use std::net::SocketAddr;
+use std::ops::AddAssign;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full};
+use skep_api::{DurationCounts, Durations};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+use wasmtime_wasi_http::WasiBody;
+
+use super::body::{FailureFlag, GuestBody};
+use super::delivery::{Delivery, Phase};
+use super::headers::{Forwarded, set_forwarded};
+use super::instances::Instances;
+use super::routes::Routes;
+use super::upload::UploadWatch;
+use crate::host::engine::Engines;
+use crate::host::lifecycle::Stops;
+use crate::host::task::Task;
+use crate::limits::executor::{Abort, Executor, JobHandle};
+use crate::limits::slots::{Slot, SlotShare};
+use crate::os::panic::{PANICKED, contain_async};
+use crate::{Component, Outcome, OutputStream};
+
+/// How many requests of a task run at once if its service states nothing: each holds an instance,
+/// with a memory of its own.
+pub const REQUESTS_MAX: usize = 128;
+/// How many more wait for their turn.
+pub const REQUESTS_QUEUED_MAX: usize = 1024;
+/// How many health checks of a task run at once. They are sent one at a time, but a handler may go on
+/// after its response.
+const HEALTH_CHECKS_MAX: usize = 4;
+
+/// Which slots a request waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    Traffic,
+    HealthCheck,
+    /// From another component of the same app. Its caller holds a slot, so queueing could deadlock.
+    /// It counts as one of the task's sockets instead.
+    Internal,
+}
+
+pub(super) type Answer = Response<WasiBody>;
+/// A guest's answer, or the error that it gave instead.
+pub(super) type Answered = Result<Answer, String>;
+
+/// Why a connection was not served to its end.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The task is a command: it has no handler.
+    #[error("the component does not handle http requests")]
+    NotHttp,
+    /// The task is stopping, or was cut off meanwhile.
+    #[error("the task is being stopped")]
+    Stopping,
+    /// The connection broke, or the client did not speak HTTP.
+    #[error("the connection failed: {0}")]
+    Connection(String),
+}
+
+/// What became of a task's requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RequestCounts {
+    /// Those that were given to an instance.
+    pub served: u64,
+    /// Those of them that failed: trapped, ran out of memory, or gave no answer.
+    pub failed: u64,
+    /// Those that were turned away because too many waited, or the task was stopping.
+    pub refused: u64,
+    /// Those that wait for their turn now.
+    pub waiting: u64,
+    /// How long it took until the answer of those that were served began.
+    pub took: DurationCounts,
+}
+
+impl AddAssign for RequestCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.served += other.served;
+        self.failed += other.failed;
+        self.refused += other.refused;
+        self.waiting += other.waiting;
+        self.took += other.took;
+    }
+}
+
+/// Answers the requests of one task.
+pub(crate) struct Handler {
+    engines: Arc<Engines>,
+    routes: Routes,
+    task: Arc<Task>,
+    pub(super) stops: Stops,
+    /// Visits and guests that are not finished.
+    open: TaskTracker,
+    /// Answers that were not taken to their end.
+    answers: TaskTracker,
+    /// None until the task was tried.
+    slots: Arc<Semaphore>,
+    check_slots: Arc<Semaphore>,
+    node_slots: Arc<SlotShare>,
+    queued: AtomicUsize,
+    instances: Instances,
+    served: AtomicU64,
+    failed: AtomicU64,
+    refused: AtomicU64,
+    took: Durations,
+}
+
+impl Handler {
+    pub(crate) fn new(
+        engines: Arc<Engines>,
+        component: &Component,
+        task: Arc<Task>,
+        stops: Stops,
+    ) -> Self {
+        Self {
+            instances: Instances::new(engines.warm_slots()),
+            node_slots: engines.request_slots.share(),
+            engines,
+            routes: Routes::new(component, &task),
+            task,
+            stops,
+            open: TaskTracker::new(),
+            answers: TaskTracker::new(),
+            slots: Arc::new(Semaphore::new(0)),
+            queued: AtomicUsize::new(0),
+            check_slots: Arc::new(Semaphore::new(0)),
+            served: AtomicU64::new(0),
+            failed: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+            took: Durations::default(),
+        }
+    }
+
+    /// The task's life: one instance to see whether it can be made at all, then until the stop, then
+    /// until what is under way is done.
+    pub(crate) async fn run(self: &Arc<Self>, executor: &Executor) -> Option<Outcome> {
+        self.routes.attach(self);
+        // Requests wait for its end: they would be in each other's way.
+        let tried = self.spawn_trial(executor).await;
+        let Some(None) = tried else {
+            self.slots.close();
+            self.check_slots.close();
+            return tried.flatten();
+        };
+        self.check_slots.add_permits(HEALTH_CHECKS_MAX);
+        self.slots.add_permits(match self.task.limits.requests {
+            0 => REQUESTS_MAX,
+            stated => stated as usize,
+        });
+        tokio::select! {
+            () = self.stops.asked.cancelled() => {}
+            never = self.instances.warm.tend() => match never {},
+        }
+        self.finished().await;
+        self.answers.close();
+        self.answers.wait().await;
+        Some(Outcome::Stopped)
+    }
+
+    /// Waits until no visit and no guest is left. Only ends once the task is stopping.
+    pub(crate) async fn finished(&self) {
+        self.open.close();
+        self.open.wait().await;
+        self.instances.warm.clear();
+    }
+
+    fn spawn_trial(self: &Arc<Self>, executor: &Executor) -> JobHandle<Option<Outcome>> {
+        let handler = self.clone();
+        let trial = async move {
+            tokio::select! {
+                biased;
+                () = handler.stops.cut.cancelled() => None,
+                tried = Box::pin(handler.trial()) => tried.err(),
+            }
+        };
+        executor.spawn(&self.task.account, trial)
+    }
+
+    async fn trial(&self) -> Result<(), Outcome> {
+        let _slot = self.priority_slot().await;
+        let began = Instant::now();
+        let tried = self.instances.try_all(self.routes.targets()).await;
+        self.engines.instantiations.add(began.elapsed());
+        tried
+    }
+
+    /// Whether it has started, and no request or guest is under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.slots.available_permits() > 0 && self.open.is_empty() && self.answers.is_empty()
+    }
+
+    pub(crate) fn counts(&self) -> RequestCounts {
+        RequestCounts {
+            served: self.served.load(Ordering::Relaxed),
+            failed: self.failed.load(Ordering::Relaxed),
+            refused: self.refused.load(Ordering::Relaxed),
+            waiting: self.queued.load(Ordering::Relaxed) as u64,
+            took: self.took.read(),
+        }
+    }
+
+    /// Lets somebody in, unless the task is stopping: its end waits for them from now on.
+    pub(super) fn enter(&self) -> Option<TaskTrackerToken> {
+        // In this order: who comes in before the stop is seen by it.
+        let token = self.open.token();
+        (!self.stops.asked.is_cancelled()).then_some(token)
+    }
+
+    /// Answers a request, or gives it back untouched if too many wait already.
+    pub(super) async fn answer_in(
+        self: Arc<Self>,
+        lane: Lane,
+        request: Request<WasiBody>,
+        peer: SocketAddr,
+    ) -> Result<Answer, Request<WasiBody>> {
+        let began = Instant::now();
+        let Some(admission) = self.admit(lane).await else {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            return Err(request);
+        };
+        let has_host = request.uri().authority().is_some()
+            || request.headers().get(http::header::HOST).is_some_and(|host| host.to_str().is_ok());
+        if !has_host {
+            return Ok(plain(StatusCode::BAD_REQUEST, "the request has no host\n"));
+        }
+        self.served.fetch_add(1, Ordering::Relaxed);
+        let answer = contain_async(pin!(self.dispatch(request, peer, admission))).await;
+        self.took.add(began.elapsed());
+        Ok(answer.unwrap_or_else(|| {
+            self.fail(PANICKED);
+            failure()
+        }))
+    }
+
+    /// Waits for a slot of the task and one of the node; `None` if too many requests wait, or the task
+    /// cannot run or is killed.
+    async fn admit(&self, lane: Lane) -> Option<Admission> {
+        let slots = async {
+            let (_of_task, _of_node) = match lane {
+                Lane::Traffic => {
+                    let _queued = Queued::enter(&self.queued)?;
+                    let of_task = self.slots.clone().acquire_owned().await.ok()?;
+                    (Some(of_task), self.node_slots.acquire().await)
+                }
+                Lane::HealthCheck => {
+                    let of_task = self.check_slots.clone().acquire_owned().await.ok()?;
+                    (Some(of_task), self.priority_slot().await)
+                }
+                Lane::Internal => (None, self.node_slots.try_acquire()?),
+            };
+            Some(Admission { lane, _of_task, _of_node })
+        };
+        tokio::select! {
+            biased;
+            admission = slots => admission,
+            // The end of a killed task waits for all its requests.
+            () = self.stops.cut.cancelled() => None,
+        }
+    }
+
+    /// Any free slot of the node, however many the task's traffic holds.
+    async fn priority_slot(&self) -> Slot {
+        let (reserved, common) =
+            (self.engines.check_slots.share(), self.engines.request_slots.share());
+        tokio::select! {
+            biased;
+            slot = reserved.acquire() => slot,
+            slot = common.acquire() => slot,
+        }
+    }
+
+    async fn dispatch(
+        self: &Arc<Self>,
+        request: Request<WasiBody>,
+        peer: SocketAddr,
+        admission: Admission,
+    ) -> Answer {
+        let (mut parts, body) = request.into_parts();
+        if parts.extensions.get::<Forwarded>().is_none() {
+            set_forwarded(&mut parts.headers, peer, "http");
+        }
+        let (method, path) = (&parts.method, parts.uri.path());
+        let tracer = self.task.tracer.as_ref();
+        let answered = tracer.and_then(|tracer| tracer.begun(method, path, &mut parts.headers));
+        let answer = match self.routes.route(&mut parts, peer) {
+            Ok(target) => {
+                let (body, upload) = UploadWatch::start(body, Some(&self.task.output));
+                let request = Request::from_parts(parts, body);
+                upload
+                    .responded(self.call(target, request, admission).await.unwrap_or_else(failure))
+            }
+            Err(answer) => *answer,
+        };
+        if let Some(answered) = answered {
+            answered(answer.status());
+        }
+        answer
+    }
+
+    /// Gives the request to an instance, in a job of its own: it may go on after it answered.
+    async fn call(
+        self: &Arc<Self>,
+        target: usize,
+        request: Request<WasiBody>,
+        admission: Admission,
+    ) -> Option<Answer> {
+        let (sender, head) = oneshot::channel();
+        let (flag, failed) = FailureFlag::new();
+        let (delivery, lane) = (Arc::<Delivery>::default(), admission.lane);
+        let (handler, watched, open) = (self.clone(), delivery.clone(), self.open.token());
+        let guest = async move {
+            let _held = (open, admission);
+            // Allocated and freed on the guest's thread, and never copied between threads.
+            let run = pin!(Box::pin(handler.run_guest(lane, target, request, sender, flag)));
+            tokio::select! {
+                // In this order, a request that never waits sets no timer.
+                biased;
+                ended = contain_async(run) => ended.unwrap_or_else(|| handler.fail(PANICKED)),
+                () = handler.stops.cut.cancelled() => {}
+                reason = watched.overdue() => handler.fail(&reason),
+            }
+        };
+        let job = self.engines.executor().ok()?.spawn(&self.task.account, guest);
+        let check = (lane == Lane::HealthCheck).then(|| job.aborter());
+        let mut waiting = WaitingClient { delivery: Some(delivery), check };
+        let answer = match head.await {
+            Ok(Ok(answer)) => answer,
+            // A guest that failed has said why.
+            Err(_) if failed.load(Ordering::Acquire) => return None,
+            other => {
+                job.aborter().abort();
+                self.fail(&match other {
+                    Ok(Err(error)) => format!("the handler returned an error: {error}"),
+                    _ => "the handler returned without a response".to_owned(),
+                });
+                return None;
+            }
+        };
+        let (parts, body) = answer.into_parts();
+        let tied = (waiting.delivery.take()?, self.answers.token());
+        let body = GuestBody::new(body, &parts.headers, tied, failed);
+        Some(Response::from_parts(parts, body.boxed_unsync()))
+    }
+
+    async fn run_guest(
+        &self,
+        lane: Lane,
+        index: usize,
+        request: Request<WasiBody>,
+        sender: oneshot::Sender<Answered>,
+        flag: FailureFlag,
+    ) {
+        let target = &self.routes.targets()[index];
+        let (_holder, instance) = match lane {
+            Lane::Traffic => self.instances.for_traffic(index, target).await,
+            Lane::HealthCheck => self.instances.for_health_check(index, target).await,
+            Lane::Internal => self.instances.for_internal(index, target).await,
+        };
+        let mut instance = match instance {
+            Ok(instance) => instance,
+            Err(outcome) => return self.fail(&outcome.to_string()),
+        };
+        // Moved behind the instance, so that it goes before it.
+        let flag = flag;
+        let early_body = instance.early_body();
+        let served = tokio::select! {
+            biased;
+            served = instance.serve(request, sender) => served,
+            refusal = early_body.buffer(&self.task.memory) => {
+                let outcome = Outcome::from(refusal);
+                return self.fail(&format!("{outcome}: set the response before writing its body"));
+            }
+        };
+        match served {
+            Ok(()) => {
+                flag.disarm();
+                self.instances.recycle(index, target, instance);
+            }
+            Err(Outcome::Exited(0)) => flag.disarm(),
+            Err(outcome) => self.fail(&outcome.to_string()),
+        }
+    }
+
+    fn fail(&self, reason: &str) {
+        self.failed.fetch_add(1, Ordering::Relaxed);
+        self.task
+            .output
+            .line(OutputStream::Stderr, format!("a request failed: {reason}").as_bytes());
+    }
+}
+
+fn failure() -> Answer {
+    plain(StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n")
+}
+
+pub(crate) fn plain(status: StatusCode, text: &'static str) -> Answer {
+    let body = Full::new(Bytes::from_static(text.as_bytes()));
+    let mut answer = Response::new(body.map_err(|never| match never {}).boxed_unsync());
+    *answer.status_mut() = status;
+    answer
+}
+
+/// The right to run one request.
+struct Admission {
+    lane: Lane,
+    _of_task: Option<OwnedSemaphorePermit>,
+    _of_node: Slot,
+}
+
+/// A place in the queue.
+struct Queued<'a>(&'a AtomicUsize);
+
+impl<'a> Queued<'a> {
+    fn enter(queued: &'a AtomicUsize) -> Option<Self> {
+        let queued_before = queued.fetch_add(1, Ordering::Relaxed);
+        let place = Self(queued);
+        (queued_before < REQUESTS_QUEUED_MAX).then_some(place)
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Notices a client that leaves before the response's head.
+struct WaitingClient {
+    /// Taken when the head arrives.
+    delivery: Option<Arc<Delivery>>,
+    /// A health check gets no grace period: it would hold up the next one.
+    check: Option<Abort>,
+}
+
+impl Drop for WaitingClient {
+    fn drop(&mut self) {
+        if let Some(delivery) = &self.delivery {
+            delivery.enter(Phase::Abandoned);
+            self.check.iter().for_each(Abort::abort);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_more_requests_wait_than_there_are_places() {
+        let queued = AtomicUsize::new(0);
+        let mut places: Vec<_> =
+            std::iter::from_fn(|| Queued::enter(&queued)).take(2 * REQUESTS_QUEUED_MAX).collect();
+        assert_eq!(places.len(), REQUESTS_QUEUED_MAX);
+        places.pop();
+        assert!(Queued::enter(&queued).is_some());
+        drop(places);
+        assert_eq!(queued.load(Ordering::Relaxed), 0);
+    }
+}

@@ -1,0 +1,165 @@
+//! One instance of an http component.
+
+use http::Request;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use wasmtime::component::ResourceTable;
+use wasmtime::{Engine, Store};
+use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use wasmtime_wasi_http::p2::bindings::{Proxy, ProxyPre};
+use wasmtime_wasi_http::p2::body::{HostFutureTrailers, HostIncomingBody, HostOutgoingBody};
+use wasmtime_wasi_http::p2::types::{
+    HostIncomingRequest, HostOutgoingResponse, HostResponseOutparam,
+};
+use wasmtime_wasi_http::{WasiBody, WasiHttpView};
+
+use super::handler::Answered;
+#[cfg(feature = "wasi-0-3")]
+use super::p3;
+use crate::Outcome;
+use crate::host::http::EarlyBody;
+use crate::host::state::State;
+use crate::limits::executor::defer;
+use crate::trigger::trap;
+
+/// How many requests one instance serves: what a guest forgets to give back adds up.
+const SERVED_MAX: u32 = 1000;
+
+/// An http component that is linked with the host.
+#[derive(Clone)]
+pub(crate) enum Linked {
+    V2(ProxyPre<State>),
+    /// Of WASI 0.3.
+    #[cfg(feature = "wasi-0-3")]
+    V3(crate::trigger::entry::EntryPoint),
+}
+
+enum Guest {
+    V2(Proxy),
+    #[cfg(feature = "wasi-0-3")]
+    V3(p3::Handle),
+}
+
+impl Linked {
+    pub(super) fn engine(&self) -> &Engine {
+        match self {
+            Self::V2(proxy) => proxy.engine(),
+            #[cfg(feature = "wasi-0-3")]
+            Self::V3(service) => service.engine(),
+        }
+    }
+
+    /// Whether its instances serve several requests if nobody says otherwise: those of WASI 0.3 are made
+    /// for it.
+    pub(super) fn expects_reuse(&self) -> bool {
+        !matches!(self, Self::V2(_))
+    }
+}
+
+/// An instance, and all that it holds.
+pub(super) struct Instance {
+    store: Store<State>,
+    guest: Guest,
+    served: u32,
+    /// Waits for an answer, until the instance is gone: then it is known that the guest failed.
+    #[cfg(feature = "wasi-0-3")]
+    unanswered: Option<oneshot::Sender<Answered>>,
+    /// Its slot in the resident pool, which is free only after the store is dropped.
+    _slot: Option<OwnedSemaphorePermit>,
+}
+
+impl Instance {
+    pub(super) async fn new(linked: &Linked, mut store: Store<State>) -> Result<Self, Outcome> {
+        let guest = match linked {
+            Linked::V2(proxy) => proxy.instantiate_async(&mut store).await.map(Guest::V2),
+            #[cfg(feature = "wasi-0-3")]
+            Linked::V3(service) => service.instantiate_async(&mut store).await.map(Guest::V3),
+        };
+        match guest {
+            Ok(guest) => Ok(Self {
+                store,
+                guest,
+                served: 0,
+                #[cfg(feature = "wasi-0-3")]
+                unanswered: None,
+                _slot: None,
+            }),
+            Err(error) => Err(trap::outcome(store.data(), &error)),
+        }
+    }
+
+    pub(super) fn holding(self, slot: Option<OwnedSemaphorePermit>) -> Self {
+        Self { _slot: slot, ..self }
+    }
+
+    pub(super) fn early_body(&self) -> EarlyBody {
+        self.store.data().early_body.clone()
+    }
+
+    /// Has the guest answer a request; it may go on after that.
+    pub(super) async fn serve(
+        &mut self,
+        request: Request<WasiBody>,
+        answer: oneshot::Sender<Answered>,
+    ) -> Result<(), Outcome> {
+        self.served += 1;
+        // It is behind by as long as it waited, and would yield at once.
+        self.store.set_epoch_deadline(1);
+        let result = self.handle(request, answer).await;
+        result.map_err(|error| trap::outcome(self.store.data(), &error))
+    }
+
+    async fn handle(
+        &mut self,
+        request: Request<WasiBody>,
+        answer: oneshot::Sender<Answered>,
+    ) -> wasmtime::Result<()> {
+        let state = self.store.data_mut();
+        state.client.answers(request.headers());
+        match &self.guest {
+            Guest::V2(proxy) => {
+                let early_body = state.early_body.clone();
+                let view = &mut state.http();
+                let is_https = super::headers::is_https(request.headers());
+                let scheme = if is_https { Scheme::Https } else { Scheme::Http };
+                let request = view.new_incoming_request(scheme, request)?;
+                let out = view.new_response_outparam_from_callback(move |answered| {
+                    early_body.stop_buffering();
+                    let answered = answered.map_err(|code| format!("{code:?}"));
+                    // Nobody waits for it if the client went away.
+                    defer(Box::new(move || drop(answer.send(answered))));
+                })?;
+                let handler = proxy.wasi_http_incoming_handler();
+                handler.call_handle(&mut self.store, request, out).await
+            }
+            #[cfg(feature = "wasi-0-3")]
+            Guest::V3(service) => {
+                self.unanswered = Some(answer);
+                p3::handle(&mut self.store, *service, request, &mut self.unanswered).await
+            }
+        }
+    }
+
+    /// Whether it is as good as new after a request that went well. One that ran into its memory's limit
+    /// holds as much as it may; one that kept a part of the request has somebody wait for that.
+    pub(super) fn is_reusable(&mut self) -> bool {
+        let state = self.store.data_mut();
+        self.served < SERVED_MAX
+            && state.memory.refusal().is_none()
+            && !holds_request(state.table())
+    }
+}
+
+fn holds_request(table: &mut ResourceTable) -> bool {
+    table.iter_mut().any(|entry| {
+        #[cfg(feature = "wasi-0-3")]
+        if p3::is_of_request(entry) {
+            return true;
+        }
+        entry.is::<HostIncomingRequest>()
+            || entry.is::<HostIncomingBody>()
+            || entry.is::<HostFutureTrailers>()
+            || entry.is::<HostResponseOutparam>()
+            || entry.is::<HostOutgoingResponse>()
+            || entry.is::<HostOutgoingBody>()
+    })
+}
