@@ -42,6 +42,7 @@ pub use confined::{
 pub use host::files::{
     DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };
+pub use host::interface_names;
 #[cfg(feature = "wasi-0-3")]
 pub use host::interfaces::HOST_INTERFACES_0_3;
 pub use host::interfaces::{HOST_INTERFACES, PREVIEW1, host_links, host_offers, required_platform};
@@ -77,3 +78,4 @@ pub use trigger::http::{
     Forwarded, HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError,
     UploadWatch, Visit, http_server,
 };
+pub use trigger::trigger_names;

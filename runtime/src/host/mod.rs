@@ -50,7 +50,11 @@ type Interface = (&'static str, fn(&mut Definitions<'_>) -> wasmtime::Result<()>
 /// The functions and resources of one interface.
 type Definitions<'a> = LinkerInstance<'a, State>;
 
-/// The import names of all these interfaces.
+/// The import names of the interfaces beyond core WASI that this runtime has.
+pub fn interface_names() -> Vec<&'static str> {
+    names().collect()
+}
+
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     MODULES.iter().copied().flatten().map(|(name, _)| *name)
 }

@@ -6,3 +6,8 @@ pub(crate) mod component;
 pub(crate) mod entry;
 pub(crate) mod http;
 pub(crate) mod trap;
+
+/// The names of the triggers that this runtime has, sorted.
+pub fn trigger_names() -> Vec<&'static str> {
+    vec!["command", "http"]
+}
