@@ -3,6 +3,7 @@
 
 mod apps;
 mod bench;
+mod bodies;
 mod cache;
 mod commands;
 mod components;

@@ -3,6 +3,7 @@
 mod access;
 mod archives;
 mod automation;
+mod bodies;
 mod build;
 mod certificates;
 mod churn;

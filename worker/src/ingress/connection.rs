@@ -5,6 +5,7 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http_body_util::BodyExt;
@@ -58,6 +59,8 @@ struct Connection {
     local: SocketAddr,
     /// Takes over when HTTP ends.
     tunnel: Mutex<Option<Tunnel>>,
+    /// Whether the last request was HTTP/1.0, whose response can end by closing the connection.
+    is_http_1_0: AtomicBool,
 }
 
 impl Server {
@@ -68,14 +71,27 @@ impl Server {
         (peer, local): (SocketAddr, SocketAddr),
     ) {
         let (socket, client) = (ClientSocket::new(stream), self.clients.add());
-        let connection =
-            Arc::new(Connection { server: self, client, peer, local, tunnel: Mutex::default() });
+        let connection = Arc::new(Connection {
+            server: self,
+            client,
+            peer,
+            local,
+            tunnel: Mutex::default(),
+            is_http_1_0: AtomicBool::new(false),
+        });
         let _tracked = sockets::track_http();
         let served = async {
             // In a box: the state of a handshake is large, and idle connections are many.
             let opening = Box::pin(connection.server.open(socket.clone()));
             let Some(Some(stream)) = connection.unless_dismissed(opening).await else { return };
-            connection.serve_http(stream).await;
+            if let Err(error) = connection.serve_http(stream).await {
+                tracing::debug!(%peer, %error, "connection ended");
+                let is_broken_body = error.downcast_ref().is_some_and(hyper::Error::is_user);
+                if is_broken_body && connection.is_http_1_0.load(Ordering::Relaxed) {
+                    // An orderly close would make the response look complete.
+                    return socket.reset_on_close();
+                }
+            }
             let tunnel = connection.tunnel.lock().take();
             let rest = async {
                 if let Some(tunnel) = tunnel {
@@ -122,12 +138,16 @@ impl Connection {
         tokio::select! { biased; value = future => Some(value), () = self.client.dismissed() => None }
     }
 
-    async fn serve_http(self: &Arc<Self>, stream: Box<dyn Stream>) {
+    async fn serve_http(
+        self: &Arc<Self>,
+        stream: Box<dyn Stream>,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let service = service_fn(|request: Request<Incoming>| {
             let (this, asking) = (self.clone(), self.client.ask());
             // In a box: hyper reserves space for this future even while the connection is idle.
             Box::pin(async move {
                 let version = request.version();
+                this.is_http_1_0.store(version == Version::HTTP_10, Ordering::Relaxed);
                 let mut response = this.respond(request).await;
                 sockets::close_if_draining(version, &mut response);
                 Ok::<_, Infallible>(response.map(|body| Held::new(body, asking)))
@@ -137,18 +157,18 @@ impl Connection {
         builder.http1().half_close(true);
         builder.http2().max_header_list_size(HEAD_BYTES_MAX as u32);
         let mut http = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
-        let log = |error: Box<dyn Error + Send + Sync>| tracing::debug!(peer = %self.peer, %error, "connection ended");
         let must_end = tokio::select! {
             biased;
-            ended = http.as_mut() => return ended.unwrap_or_else(log),
+            ended = http.as_mut() => return ended,
             // A request may have arrived since the client was chosen.
             () = self.client.dismissed() => !self.client.asks(),
             () = self.server.closing() => false,
         };
-        if !must_end {
-            http.as_mut().graceful_shutdown();
-            http.await.unwrap_or_else(log);
+        if must_end {
+            return Ok(());
         }
+        http.as_mut().graceful_shutdown();
+        http.await
     }
 
     async fn respond(&self, mut request: Request<Incoming>) -> Response<AnswerBody> {

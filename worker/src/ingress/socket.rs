@@ -63,6 +63,12 @@ impl ClientSocket {
         let _ = tokio::time::timeout(LINGER_MAX, drain).await;
     }
 
+    /// Makes the client see a reset when the socket is dropped.
+    pub(super) fn reset_on_close(&self) {
+        // This fails only if the connection is already broken.
+        let _ = sockopt::set_socket_linger(&self.lock().stream, Some(Duration::ZERO));
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock()
     }

@@ -56,15 +56,7 @@ pub(super) async fn ask(
     head::put_request(&request, &mut out);
     if purpose(&request) == Purpose::Request {
         // It is sent while the answer comes, or for as long as anybody wants that.
-        let sending = tokio::spawn(async move {
-            let sent = send(&mut to, out, request.into_body()).await;
-            if sent.is_err() {
-                // A truncated length tells the task that the body broke off.
-                to.write_u8(0).await?;
-                to.shutdown().await?;
-            }
-            sent
-        });
+        let sending = tokio::spawn(send(to, out, request.into_body()));
         heard.keep(AbortOnDropHandle::new(sending));
         return hear(heard).await.map_err(|error| lost(&error, None));
     }

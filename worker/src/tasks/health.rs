@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Collected, Full, Limited};
+use http_body_util::{BodyExt, Collected, Full, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
@@ -107,10 +107,15 @@ impl Patient {
             .map_err(|error| format!("{method} {path}: {error}"))?;
         let answer = sender.send_request(request).await.map_err(failed)?;
         let (head, body) = answer.into_parts();
-        // Longer bodies, and those that break off, are left where they are.
         let body = Limited::new(body, BODY_MAX).collect().await;
+        // A redirect passes and is not followed, so the check's credentials stay with the task.
         if head.status < StatusCode::BAD_REQUEST {
-            return Ok(());
+            return match body {
+                Err(error) if !error.is::<LengthLimitError>() => {
+                    Err(format!("{method} {path}: the response broke off: {error}"))
+                }
+                _ => Ok(()),
+            };
         }
         let body = body.map(Collected::to_bytes).unwrap_or_default();
         let status = head.status.as_u16();

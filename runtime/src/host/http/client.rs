@@ -3,6 +3,9 @@
 //!
 //! What a guest asks while it answers a request is part of that one's trace, unless it says another: it
 //! need not know of traces.
+//!
+//! Redirects are returned to the guest and never followed, so a request's credentials reach only the
+//! origin that the guest named.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +29,7 @@ use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::bindings::http::types as p3;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
-use super::tls;
+use super::{Message, OutgoingBodies, tls};
 use crate::host::scope::Internal;
 use crate::host::sockets::SocketPermit;
 use crate::host::task::Task;
@@ -63,11 +66,13 @@ pub(crate) struct Client {
     task: Arc<Task>,
     /// The trace that it takes part in.
     trace: HeaderMap,
+    /// The bodies of its requests and responses.
+    pub(crate) bodies: OutgoingBodies,
 }
 
 impl Client {
     pub(crate) fn new(task: Arc<Task>) -> Self {
-        Self { task, trace: HeaderMap::new() }
+        Self { task, trace: HeaderMap::new(), bodies: OutgoingBodies::default() }
     }
 
     /// What is sent from now on is sent because of a request with these headers.
@@ -121,6 +126,7 @@ impl WasiHttpHooks for Client {
         if !self.trace.is_empty() && !request.headers().contains_key(TRACEPARENT) {
             request.headers_mut().extend(self.trace.clone());
         }
+        let request = request.map(|body| self.bodies.track(Message::Request, body));
         let task = self.task.clone();
         Box::new(async move { send(&task, request, options.unwrap_or_default()).await })
     }

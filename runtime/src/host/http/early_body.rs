@@ -19,6 +19,7 @@ use wasmtime_wasi_http::p2::bindings::http::types;
 use wasmtime_wasi_http::p2::types::HostOutgoingResponse;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView};
 
+use super::Message;
 use crate::host::state::State;
 use crate::limits::memory::{Charge, MemoryBudget, Refusal};
 
@@ -50,8 +51,10 @@ impl EarlyBody {
                 let opened = types::HostOutgoingResponse::body(&mut state.http(), borrowed)?;
                 if opened.is_ok() {
                     let early = state.early_body.clone();
+                    let bodies = state.client.bodies.clone();
                     let body = &mut state.http().table.get_mut(&response)?.body;
-                    *body = body.take().map(|body| early.track(body));
+                    *body =
+                        body.take().map(|body| early.track(bodies.track(Message::Response, body)));
                 }
                 Ok((opened,))
             },

@@ -31,6 +31,8 @@ enum Guest {
 pub(crate) async fn run(command: &Linked, task: &Arc<Task>, instantiations: &Durations) -> Outcome {
     let began = Instant::now();
     let mut store = store(command.engine(), task);
+    // Declared after the store, so that it is dropped first.
+    let _bodies = store.data().client.bodies.settle_on_drop();
     let guest = match command {
         Linked::V2(command) => command.instantiate_async(&mut store).await.map(Guest::V2),
         #[cfg(feature = "wasi-0-3")]

@@ -13,12 +13,10 @@ use wasmtime_wasi_http::{Error, WasiBody};
 
 use super::delivery::{Delivery, Phase};
 
-/// A response's body. It reports the client's progress to the guest's [`Delivery`]. A guest that fails
-/// breaks the response off: cut short, it must not look complete.
+/// A response's body. It reports the client's progress to the guest's [`Delivery`].
 pub(super) struct GuestBody {
     body: WasiBody,
     delivery: Arc<Delivery>,
-    failed: Arc<AtomicBool>,
     progress: Progress,
     sent: u64,
     length: Option<u64>,
@@ -34,8 +32,8 @@ enum Progress {
     Ended,
 }
 
-/// Tells the body that its guest failed, unless told otherwise. Must be dropped before the guest's
-/// store, whose end also ends the body.
+/// Records that a guest failed, unless it is disarmed. Must be dropped before the guest's store, whose
+/// end wakes the request that waits for a response.
 pub(super) struct FailureFlag(Option<Arc<AtomicBool>>);
 
 impl FailureFlag {
@@ -63,12 +61,11 @@ impl GuestBody {
         body: WasiBody,
         headers: &HeaderMap,
         (delivery, open): (Arc<Delivery>, TaskTrackerToken),
-        failed: Arc<AtomicBool>,
     ) -> Self {
         let length = headers.get(http::header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
         delivery.enter(Phase::AwaitingClient);
-        Self { body, delivery, failed, progress: Progress::Unasked, sent: 0, length, _open: open }
+        Self { body, delivery, progress: Progress::Unasked, sent: 0, length, _open: open }
     }
 }
 
@@ -85,7 +82,10 @@ impl Body for GuestBody {
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         match &frame {
-            Poll::Ready(None) if self.failed.load(Ordering::Acquire) => {
+            // A response to `HEAD`, or with status 304, states a length and has no data.
+            Poll::Ready(None)
+                if self.sent > 0 && self.length.is_some_and(|all| self.sent < all) =>
+            {
                 return Poll::Ready(Some(Err(Error::HttpResponseIncomplete)));
             }
             Poll::Ready(None) => self.progress = Progress::Ended,

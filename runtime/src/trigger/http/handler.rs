@@ -351,7 +351,7 @@ impl Handler {
         };
         let (parts, body) = answer.into_parts();
         let tied = (waiting.delivery.take()?, self.answers.token());
-        let body = GuestBody::new(body, &parts.headers, tied, failed);
+        let body = GuestBody::new(body, &parts.headers, tied);
         Some(Response::from_parts(parts, body.boxed_unsync()))
     }
 

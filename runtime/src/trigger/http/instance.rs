@@ -16,7 +16,7 @@ use super::handler::Answered;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
 use crate::Outcome;
-use crate::host::http::EarlyBody;
+use crate::host::http::{EarlyBody, SettleOnDrop};
 use crate::host::state::State;
 use crate::limits::executor::defer;
 use crate::trigger::trap;
@@ -57,6 +57,8 @@ impl Linked {
 
 /// An instance, and all that it holds.
 pub(super) struct Instance {
+    /// Declared before the store, so that it is dropped first.
+    _bodies: SettleOnDrop,
     store: Store<State>,
     guest: Guest,
     served: u32,
@@ -69,6 +71,7 @@ pub(super) struct Instance {
 
 impl Instance {
     pub(super) async fn new(linked: &Linked, mut store: Store<State>) -> Result<Self, Outcome> {
+        let bodies = store.data().client.bodies.settle_on_drop();
         let guest = match linked {
             Linked::V2(proxy) => proxy.instantiate_async(&mut store).await.map(Guest::V2),
             #[cfg(feature = "wasi-0-3")]
@@ -76,6 +79,7 @@ impl Instance {
         };
         match guest {
             Ok(guest) => Ok(Self {
+                _bodies: bodies,
                 store,
                 guest,
                 served: 0,
@@ -105,7 +109,9 @@ impl Instance {
         // It is behind by as long as it waited, and would yield at once.
         self.store.set_epoch_deadline(1);
         let result = self.handle(request, answer).await;
-        result.map_err(|error| trap::outcome(self.store.data(), &error))
+        result.map_err(|error| trap::outcome(self.store.data(), &error))?;
+        self.store.data().client.bodies.release_responses();
+        Ok(())
     }
 
     async fn handle(

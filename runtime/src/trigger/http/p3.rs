@@ -16,6 +16,7 @@ use wasmtime_wasi_http::p3::{self, Response};
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView};
 
 use super::handler::Answered;
+use crate::host::http::Message;
 use crate::host::state::State;
 
 /// The guest's `handle` function.
@@ -33,6 +34,7 @@ pub(super) async fn handle(
     request: Request<WasiBody>,
     unanswered: &mut Option<oneshot::Sender<Answered>>,
 ) -> wasmtime::Result<()> {
+    let bodies = store.data().client.bodies.clone();
     let done = store.run_concurrent(async |store| {
         let (request, received) = store.with(|mut store| {
             let hooks = store.data_mut().http().hooks;
@@ -50,6 +52,7 @@ pub(super) async fn handle(
                 let response = store.with(|mut store| store.data_mut().table().delete(response))?;
                 let response =
                     store.with(|store| Response::into_http(response, store, received))?;
+                let response = response.map(|body| bodies.track(Message::Response, body));
                 let (taking, taken) = oneshot::channel::<()>();
                 // Goes with the body.
                 let tied = move |error| {

@@ -3,11 +3,14 @@
 //! - `/headers`: the headers that tell who asks; `/echo`: the body, piece by piece as it comes;
 //! - `/served`: how many requests this instance has had;
 //! - `/get/AUTHORITY/PATH`: what another server answers;
+//! - `/receive`, `/upload/ENDING/AUTHORITY` and `/respond/ENDING`: as in `rt-http`, without `drop` and `leak`.
+//!   The trailers are provided first, so only the stream shows that a body is unfinished;
 //! - `/error` (answers with an error), `/trap`, `/cut` (traps in the middle of its answer), `/late` (answers,
 //!   then writes `/tmp/late`), `/spin` (never returns), `/streams` (makes streams without end).
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use wasip3::clocks::monotonic_clock::wait_for;
 use wasip3::http::client;
 use wasip3::http::types::{ErrorCode, Fields, Method, Request, Response, Scheme};
 use wasip3::wit_bindgen::rt::async_support::{StreamReader, StreamWriter, spawn_local};
@@ -48,6 +51,12 @@ impl wasip3::exports::http::handler::Guest for Acts {
                     held.push(wit_stream::new::<u8>());
                 }
             }
+            _ if path.starts_with("/receive") => receive(path.clone(), request),
+            path if path.starts_with("/upload/") => {
+                upload(&path["/upload/".len()..]).await;
+                answer(Vec::new())
+            }
+            path if path.starts_with("/respond/") => respond(path["/respond/".len()..].to_owned()),
             path => match path.strip_prefix("/get/") {
                 Some(rest) => answer(get(rest).await),
                 None => answer(b"no such act".to_vec()),
@@ -84,6 +93,57 @@ fn echo(request: Request) -> Response {
             piece.clear();
         }
     })
+}
+
+fn receive(path: String, request: Request) -> Response {
+    let (_, done) = wit_future::new(|| Ok(()));
+    let (input, end) = Request::consume_body(request, done);
+    begin(async move |_body| {
+        input.collect().await;
+        println!("{path}: {}", if end.await.is_ok() { "complete" } else { "broken" });
+    })
+}
+
+async fn upload(rest: &str) {
+    let (ending, authority) = rest.split_once('/').expect("an ending and an authority");
+    let (mut writer, body) = wit_stream::new();
+    let (_, trailers) = wit_future::new(|| Ok(None));
+    let (request, _sent) = Request::new(Fields::new(), Some(body), trailers, None);
+    request.set_method(&Method::Post).expect("a method");
+    request.set_authority(Some(authority)).expect("an authority");
+    request.set_path_with_query(Some(&format!("/receive/{ending}"))).expect("a path");
+    let response = client::send(request).await.expect("a response");
+    writer.write_all(b"half".to_vec()).await;
+    end_with(ending, writer).await;
+    let (_, done) = wit_future::new(|| Ok(()));
+    Response::consume_body(response, done).0.collect().await;
+}
+
+fn respond(ending: String) -> Response {
+    let (mut writer, body) = wit_stream::new();
+    let (_, trailers) = wit_future::new(|| Ok(Some(Fields::new())));
+    spawn_local(async move {
+        writer.write_all(b"half".to_vec()).await;
+        // Lets the server send the head, after which only the body can report a failure.
+        wait_for(100_000_000).await;
+        end_with(&ending, writer).await;
+    });
+    Response::new(Fields::new(), Some(body), trailers).0
+}
+
+async fn end_with(ending: &str, writer: StreamWriter<u8>) {
+    match ending {
+        "finish" => drop(writer),
+        "exit" => std::process::exit(0),
+        "oom" => loop {
+            std::mem::forget(std::hint::black_box(vec![1_u8; 8 << 20]));
+        },
+        "hang" => {
+            println!("hanging");
+            wait_for(3_600_000_000_000).await;
+        }
+        _ => panic!("trapped in the middle"),
+    }
 }
 
 fn body(request: Request) -> StreamReader<u8> {

@@ -5,6 +5,10 @@
 //! - `/served`: how many requests this instance has had; `/greedy`: the same, after it took all the memory
 //!   that it got; `/keep`: the same, and it never gives its answer's body back;
 //! - `/get/AUTHORITY/PATH`: what another server answers; `/gets/…`: the same over https;
+//! - `/read/PATH`: the content of a file, or 404;
+//! - `/receive`: begins its response, reads the request's body, and prints how that ended;
+//! - `/upload/ENDING/AUTHORITY`: begins an upload to `/receive/ENDING`; `/respond/ENDING`: begins a response.
+//!   Then it ends the body with `finish`, `drop`, `leak`, `exit`, `oom`, `hang` or `trap`;
 //! - any other path that ends in `?describe`: the environment, `/file` and the `spin-*` headers;
 //! - `/trap`, `/oom`, `/silent` (returns without an answer), `/cut` (traps in the middle of its
 //!   answer), `/spin` (never returns), `/late` (answers, then writes `/tmp/late`).
@@ -12,13 +16,14 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use wasip2::http::outgoing_handler;
 use wasip2::http::types::{
     Fields, IncomingBody, IncomingRequest, Method, OutgoingBody, OutgoingRequest, OutgoingResponse,
     ResponseOutparam, Scheme,
 };
-use wasip2::io::streams::{InputStream, OutputStream};
+use wasip2::io::streams::{InputStream, OutputStream, StreamError};
 
 /// The requests that this instance has had.
 static SERVED: AtomicU32 = AtomicU32::new(0);
@@ -70,6 +75,22 @@ impl wasip2::exports::http::incoming_handler::Guest for Acts {
                 answer(out, 200, b"early");
                 std::fs::write("/tmp/late", "done").expect("/tmp can be written to");
             }
+            path if path.starts_with("/read/") => match std::fs::read(&path["/read".len()..]) {
+                Ok(bytes) => answer(out, 200, &bytes),
+                Err(_) => answer(out, 404, b""),
+            },
+            path if path.starts_with("/receive") => receive(path, &request, out),
+            path if path.starts_with("/upload/") => {
+                upload(&path["/upload/".len()..]);
+                answer(out, 200, b"");
+            }
+            path if path.starts_with("/respond/") => {
+                let (body, stream) = begin(out, 200);
+                write(&stream, b"half");
+                // Lets the server send the head, after which only the body can report a failure.
+                std::thread::sleep(Duration::from_millis(100));
+                end_with(&path["/respond/".len()..], body, stream);
+            }
             path => match (path.strip_prefix("/get/"), path.strip_prefix("/gets/")) {
                 (Some(rest), _) => answer(out, 200, &get(Scheme::Http, rest)),
                 (_, Some(rest)) => answer(out, 200, &get(Scheme::Https, rest)),
@@ -120,6 +141,57 @@ fn echo(request: &IncomingRequest, out: ResponseOutparam) {
         write(&stream, &bytes);
     }
     end(body, stream);
+}
+
+fn receive(path: &str, request: &IncomingRequest, out: ResponseOutparam) {
+    let incoming = request.consume().expect("the body is taken once");
+    let input = incoming.stream().expect("its stream is taken once");
+    let (body, stream) = begin(out, 200);
+    let outcome = loop {
+        match input.blocking_read(4096) {
+            Ok(_) => {}
+            Err(StreamError::Closed) => break "complete",
+            Err(StreamError::LastOperationFailed(_)) => break "broken",
+        }
+    };
+    println!("{path}: {outcome}");
+    end(body, stream);
+}
+
+fn upload(rest: &str) {
+    let (ending, authority) = rest.split_once('/').expect("an ending and an authority");
+    let request = OutgoingRequest::new(Fields::new());
+    request.set_method(&Method::Post).expect("a method");
+    request.set_authority(Some(authority)).expect("an authority");
+    request.set_path_with_query(Some(&format!("/receive/{ending}"))).expect("a path");
+    let body = request.body().expect("the body is taken once");
+    let future = outgoing_handler::handle(request, None).expect("a valid request");
+    let stream = body.write().expect("its stream is taken once");
+    write(&stream, b"half");
+    future.subscribe().block();
+    let response = future.get().expect("it is ready").expect("it is taken once");
+    let response = response.expect("a response");
+    end_with(ending, body, stream);
+    if ending == "finish" {
+        read(&response.consume().expect("the body is taken once"));
+    }
+}
+
+fn end_with(ending: &str, body: OutgoingBody, stream: OutputStream) {
+    match ending {
+        "finish" => end(body, stream),
+        "drop" => drop((stream, body)),
+        "leak" => std::mem::forget((stream, body)),
+        "exit" => std::process::exit(0),
+        "oom" => loop {
+            std::mem::forget(std::hint::black_box(vec![1_u8; 8 << 20]));
+        },
+        "hang" => {
+            println!("hanging");
+            std::thread::sleep(Duration::from_secs(3600));
+        }
+        _ => panic!("trapped in the middle"),
+    }
 }
 
 fn get(scheme: Scheme, rest: &str) -> Vec<u8> {

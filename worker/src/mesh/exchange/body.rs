@@ -44,7 +44,18 @@ pub(super) async fn send(
             }
         };
         let Some(frame) = frame else { break };
-        match frame.map_err(io::Error::other)?.into_data() {
+        let frame = match frame {
+            Ok(frame) => frame,
+            Err(error) => {
+                // A truncated length marks the body as broken. A reset would have to wait until
+                // the stream's reading half is dropped too.
+                out.put_u8(0);
+                to.write_all_buf(&mut out).await?;
+                to.shutdown().await?;
+                return Err(io::Error::other(error));
+            }
+        };
+        match frame.into_data() {
             Ok(data) if data.is_empty() => {}
             Ok(data) => {
                 out.put_u32(u32::try_from(data.len()).map_err(io::Error::other)?);
@@ -196,7 +207,9 @@ impl Body for Heard {
                 At::Piece(_) => {}
             }
             if !ready!(self.poll_more(cx))? {
-                let is_whole = self.at == At::Piece(0) && self.buffer.is_empty();
+                let is_whole = self.at == At::Piece(0)
+                    && self.buffer.is_empty()
+                    && self.length.is_none_or(|missing| missing == 0);
                 self.at = At::End;
                 let broken = Some(Err(HttpError::ConnectionTerminated));
                 return Poll::Ready(if is_whole { None } else { broken });
@@ -247,10 +260,16 @@ mod tests {
 
     #[tokio::test]
     async fn what_breaks_off_is_no_end() {
-        let (near, _far) = tokio::io::duplex(64);
+        let (mut near, far) = tokio::io::duplex(64);
         let said = vec![data("one"), Err(HttpError::ConnectionTerminated)];
-        // Its end is not said: the stream is reset.
-        assert!(send(near, BytesMut::new(), body(said)).await.is_err());
+        // The stream stays open, as it does while a handler holds the request's body.
+        assert!(send(&mut near, BytesMut::new(), body(said)).await.is_err());
+        let mut received = Heard::new(far).into_body();
+        let first = received.frame().await.expect("a frame").expect("data");
+        assert_eq!(first.into_data().expect("data"), "one");
+        assert!(matches!(received.collect().await, Err(HttpError::ConnectionTerminated)));
+        let short = Heard { length: Some(8), ..Heard::new(&b"\0\0\0\x04half"[..]) };
+        assert!(matches!(short.into_body().collect().await, Err(HttpError::ConnectionTerminated)));
         let (mut near, far) = tokio::io::duplex(64);
         near.write_all(b"\0\0\0\x04half\0\0\0\x04ha").await.expect("written");
         drop(near);

@@ -1,8 +1,10 @@
 //! Http requests to tasks of another node.
 
-use http_body_util::{BodyExt, Full};
+use futures_util::stream;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
 use hyper::{Request, Response, StatusCode};
-use skep_runtime::Outcome;
+use skep_runtime::{HttpError, Outcome};
 use skep_worker_core::Usage;
 use tokio::sync::Notify;
 
@@ -26,10 +28,19 @@ async fn ask(
     published: u16,
     (method, body): (&str, &'static [u8]),
 ) -> Result<Response<HttpBody>, Silence> {
+    let body = Full::from(body).map_err(|never| match never {}).boxed_unsync();
+    send(world, published, method, body).await
+}
+
+async fn send(
+    world: &World,
+    published: u16,
+    method: &str,
+    body: HttpBody,
+) -> Result<Response<HttpBody>, Silence> {
     let addr = SocketAddr::from(([203, 0, 113, 7], 999));
     let origin = Origin::Client { addr, protocol: Protocol::Tcp, published };
     let call = Call { task: Id::from_u128(21), port: PORT, origin };
-    let body = Full::from(body).map_err(|never| match never {}).boxed_unsync();
     let request = Request::builder().method(method).uri("/a?b").header("host", "api").body(body);
     let links = &world.sides[&ONE].links;
     in_time("an answer", links.ask(Id::from_u128(TWO), call, request.expect("one"))).await
@@ -133,4 +144,57 @@ async fn a_task_is_told_when_its_caller_gives_up_and_a_caller_when_its_task_is_l
     };
     let (lost, ()) = tokio::join!(ask(&world, 80, ("GET", b"")), gone);
     assert!(matches!(lost, Err(Silence::Lost(Some(_)))), "it may be asked again");
+}
+
+/// A task that responds with the request's body.
+struct Echo;
+
+#[async_trait]
+impl Running for Echo {
+    async fn wait(&self) -> Outcome {
+        std::future::pending().await
+    }
+
+    async fn stop(&self, _: std::time::Duration) -> Outcome {
+        Outcome::Stopped
+    }
+
+    async fn check(&self, _: Vec<String>) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn enter(&self) -> Option<Box<dyn Visit>> {
+        Some(Box::new(Self))
+    }
+
+    fn usage(&self) -> Usage {
+        Usage::default()
+    }
+}
+
+#[async_trait]
+impl Visit for Echo {
+    async fn serve(self: Box<Self>, _: Box<dyn Stream>, _: SocketAddr) {}
+
+    async fn answer(
+        self: Box<Self>,
+        request: Request<HttpBody>,
+        _: SocketAddr,
+    ) -> Result<Response<HttpBody>, Request<HttpBody>> {
+        Ok(Response::new(request.into_body()))
+    }
+}
+
+#[tokio::test]
+async fn a_broken_body_stays_broken_in_both_directions() {
+    let world = World::new();
+    serve(&world, Arc::new(Echo));
+    // The larger body is fast enough to move to TCP.
+    for length in [4, 8 << 20] {
+        let data = Frame::data(bytes::Bytes::from(vec![b'x'; length]));
+        let frames = stream::iter([Ok(data), Err(HttpError::ConnectionTerminated)]);
+        let sent = send(&world, 80, "POST", StreamBody::new(frames).boxed_unsync()).await;
+        let Ok(response) = sent else { panic!("no response to {length} bytes") };
+        assert!(in_time("the echo", response.into_body().collect()).await.is_err(), "{length}");
+    }
 }

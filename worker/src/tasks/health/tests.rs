@@ -112,6 +112,17 @@ async fn a_handler_is_asked_for_a_page() {
 }
 
 #[tokio::test]
+async fn a_response_that_breaks_off_fails_the_check_and_a_long_one_passes() {
+    let check = async |says| patient(WorkloadKind::Http, says, &[]).ask(&Probe::Default).await;
+    let broken = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\nbroken\r\n";
+    let error = check(broken).await.expect_err("unhealthy");
+    assert!(error.starts_with("GET /: the response broke off"), "{error}");
+    let body = "x".repeat(2 * BODY_MAX);
+    let long = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    assert_eq!(check(&*long.leak()).await, Ok(()));
+}
+
+#[tokio::test]
 async fn a_server_is_asked_for_a_connection_where_it_listens() {
     let silent = patient(WorkloadKind::Command, "", &[]);
     let listens_nowhere = Err("it is not listening on any port".to_owned());
