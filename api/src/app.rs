@@ -3,7 +3,7 @@
 //! The image store parses and validates it; the runtime routes requests and resolves variables.
 //! A *template* is text in which `{{ name }}` stands for one of the app's variables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,29 @@ pub struct App {
     pub base_path: String,
     /// The variables that templates may use, by name.
     pub variables: BTreeMap<String, AppVariable>,
+}
+
+impl App {
+    /// For each name that sets one of the app's variables, the indices of the components that can
+    /// read that variable. A variable that only appears in allowed hosts has no readers.
+    pub fn variable_readers(&self) -> BTreeMap<String, BTreeSet<usize>> {
+        let mut by_variable: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
+        for (index, component) in self.components.iter().enumerate() {
+            let templates = component.variables.values();
+            let openings = templates.flat_map(|template| template.split("{{").skip(1));
+            for (name, _) in openings.filter_map(|rest| rest.split_once("}}")) {
+                by_variable.entry(name.trim()).or_default().insert(index);
+            }
+        }
+        let mut by_source: BTreeMap<String, BTreeSet<usize>> = BTreeMap::new();
+        for variable in self.variables.keys() {
+            let readers = by_variable.remove(variable.as_str()).unwrap_or_default();
+            for source in AppVariable::source_names(variable) {
+                by_source.entry(source).or_default().extend(&readers);
+            }
+        }
+        by_source
+    }
 }
 
 /// One component of an app.
@@ -94,4 +117,13 @@ pub struct AppVariable {
     pub default: Option<String>,
     /// Whether the value must stay out of logs and errors.
     pub secret: bool,
+}
+
+impl AppVariable {
+    /// The names of the secrets, configs and environment variables that set the variable `name`,
+    /// in order of precedence: `SPIN_VARIABLE_NAME`, `name` and `NAME`.
+    pub fn source_names(name: &str) -> [String; 3] {
+        let upper = name.to_ascii_uppercase();
+        [format!("SPIN_VARIABLE_{upper}"), name.to_owned(), upper]
+    }
 }

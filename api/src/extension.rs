@@ -41,6 +41,9 @@ pub struct GrantExtension {
     /// If the service autoscales on CPU, its target per task in billionths of a CPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscale_nano_cpus: Option<u64>,
+    /// The secrets and configs that the service exposes to components of its Spin app.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exposed_files: Vec<crate::FileExposure>,
 }
 
 impl GrantExtension {

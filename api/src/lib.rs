@@ -23,6 +23,7 @@ mod duration;
 mod durations;
 mod egress;
 mod error;
+mod exposure;
 mod extension;
 mod filter;
 mod grant;
@@ -74,6 +75,7 @@ pub use duration::{ParseDurationError, format_duration, human_duration, parse_du
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
 pub use error::{Error, ErrorKind, Result};
+pub use exposure::FileExposure;
 pub use extension::{FileTemplates, GrantExtension, NodeExtension, PortAddress};
 pub use filter::has_labels;
 pub use grant::{

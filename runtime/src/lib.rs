@@ -54,7 +54,7 @@ pub use host::network::pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
 pub use host::plan::{
     Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
-    PlanFile, Tracer,
+    PlanFile, TemplateInputs, Tracer,
 };
 pub use host::stdio::LINE_MAX;
 pub use host::stores::backend::{

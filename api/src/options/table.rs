@@ -43,6 +43,16 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "expose_files",
+        kind: Kind::List(|value| crate::FileExposure::parse_list(value).map(drop)),
+        example: r#"["admin", "site:/config.json"]"#,
+        help: "The components of a Spin app that read secrets and configs as files although they \
+               have `files` of their own, as `COMPONENT`, or as `COMPONENT:PATH` for one file. See \
+               [What a component sees](coming-from-spin.md#what-a-component-sees).",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "extra_hosts",
         kind: Kind::List(|value| crate::parse_extra_hosts(value).map(drop)),
         example: r#"["db=192.0.2.7"]"#,

@@ -4,11 +4,12 @@
 //! restart. So they need no syncing, and damage to them does not outlast the process.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cap_std::fs::{Dir, DirEntry};
 use parking_lot::Mutex;
 use skep_api::{App, Digest};
 
@@ -43,6 +44,37 @@ pub struct RunnablePart {
     pub path: PathBuf,
     /// The directory that it sees at `/`, if it has files.
     pub files: Option<PathBuf>,
+}
+
+impl RunnablePart {
+    /// The innermost directory of its files that contains the absolute `path` next to other
+    /// content. In `/`, only files besides WebAssembly count, since every image has a root. Blocks.
+    pub fn directory_enclosing(&self, path: &str) -> Option<String> {
+        let root =
+            Dir::open_ambient_dir(self.files.as_ref()?, cap_std::ambient_authority()).ok()?;
+        let mut names = path.split('/').filter(|name| !name.is_empty());
+        let mut name = names.next()?;
+        let is_other = |entry: DirEntry| entry.file_name() != name && is_asset(&entry);
+        let mut found = root.entries().ok()?.flatten().any(is_other).then(|| "/".to_owned());
+        let mut directory = String::new();
+        for inner in names {
+            directory = format!("{directory}/{name}");
+            let Ok(entries) = root.read_dir(&directory[1..]) else { break };
+            if entries.flatten().any(|entry| entry.file_name() != inner) {
+                found = Some(directory.clone());
+            }
+            name = inner;
+        }
+        found
+    }
+}
+
+/// Whether an entry is a regular file other than a WebAssembly binary.
+fn is_asset(entry: &DirEntry) -> bool {
+    let mut magic = [0; 4];
+    entry.file_type().is_ok_and(|kind| kind.is_file())
+        && !(entry.open().and_then(|mut file| file.read_exact(&mut magic)).is_ok()
+            && magic == *b"\0asm")
 }
 
 impl RunnableImage {
@@ -157,5 +189,35 @@ impl Inner {
     pub(super) fn blobs_of(&self, image: Digest) -> Vec<Digest> {
         let index = self.index();
         index.images.get(&Key(image)).map(|found| found.blobs(image).collect()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_enclosed_by_the_innermost_directory_with_other_content() {
+        let root = tempfile::tempdir().expect("a directory");
+        for directory in ["srv/www", "var/lib/app"] {
+            std::fs::create_dir_all(root.path().join(directory)).expect("created");
+        }
+        std::fs::write(root.path().join("srv/www/page"), "text").expect("written");
+        std::fs::write(root.path().join("program"), b"\0asm\x01").expect("written");
+        let files = Some(root.path().to_owned());
+        let part = RunnablePart { digest: Digest([0; 32]), path: PathBuf::new(), files };
+        for (path, expected) in [
+            ("/srv/www/key", Some("/srv/www")),
+            ("/srv/www/new/key", Some("/srv/www")),
+            ("/srv/data", Some("/srv")),
+            ("/srv/www", None),
+            ("/var/lib/app", None),
+            ("/run/secrets/key", None),
+            ("/", None),
+        ] {
+            assert_eq!(part.directory_enclosing(path).as_deref(), expected, "{path}");
+        }
+        std::fs::write(root.path().join("index.html"), "").expect("written");
+        assert_eq!(part.directory_enclosing("/run/secrets/key").as_deref(), Some("/"));
     }
 }

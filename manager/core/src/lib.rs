@@ -59,6 +59,7 @@ pub use admit::{
     admit_workload, closed_ports, missing_imports_warning, note_deed, note_scoped_deed,
     refuse_predefined, unapplied_network_changes,
 };
+pub use admit::{check_exposure, may_expose_files};
 pub use assign::{
     Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
     mesh_places,

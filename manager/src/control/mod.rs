@@ -8,6 +8,7 @@ mod authorized;
 mod backup;
 mod certificates;
 mod events;
+mod exposure;
 mod image;
 mod image_policy;
 mod list;

@@ -160,6 +160,7 @@ impl Inner {
                 .warnings
                 .extend(missing_imports_warning(spec, &self.images.missing_imports(image)));
         }
+        found.warnings.extend(Box::pin(self.check_exposure(spec, before)).await?);
         if let Some(before) = before {
             found.compare(before, spec);
         }

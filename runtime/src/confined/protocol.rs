@@ -1,6 +1,7 @@
 //! The messages between the daemon and a confined process. Both run the same binary, so the format
 //! needs no version.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::marker::PhantomData;
@@ -13,7 +14,7 @@ use skep_api::{App, Bytes, Digest, Limits, NanoCpus};
 
 use super::http::RequestHead;
 use crate::os::kernel::DirectoryAccess;
-use crate::{Outcome, OutputStream, SandboxStats, SqlRows, SqlValue};
+use crate::{Outcome, OutputStream, SandboxStats, SqlRows, SqlValue, TemplateInputs};
 
 /// The first argument of a confined process.
 pub(super) const VERB: &str = "run-tenant";
@@ -90,6 +91,7 @@ pub(super) struct TaskSpec {
     pub(super) app: Option<App>,
     pub(super) parts: Vec<PartSpec>,
     pub(super) files: Vec<FileSpec>,
+    pub(super) template_inputs: BTreeMap<usize, TemplateInputs>,
     pub(super) mounts: Vec<MountSpec>,
 }
 

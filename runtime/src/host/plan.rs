@@ -1,5 +1,6 @@
 //! What a sandbox is made of: the grant, and the things it names.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::{HeaderMap, Method, StatusCode};
@@ -34,8 +35,20 @@ pub struct PlanExtension {
     pub image_files: Option<crate::ImageFiles>,
     /// The stores that the task may open. With `None`, no store exists.
     pub stores: Option<Arc<dyn Stores>>,
+    /// The inputs of each file that was rendered from a template, by its index in [`Plan::files`].
+    pub template_inputs: BTreeMap<usize, TemplateInputs>,
     /// Set by [`Runtime::start_app`](crate::Runtime::start_app).
     pub(crate) app: Option<Arc<crate::sandbox::app::ResolvedApp>>,
+}
+
+/// The values that a template read, and that its output may therefore reveal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub struct TemplateInputs {
+    /// Indices in [`Plan::files`].
+    pub files: BTreeSet<usize>,
+    /// Indices in the grant's environment.
+    pub env: BTreeSet<usize>,
 }
 
 /// A read-only file.

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::{FileData, PlanFile};
+use skep_api::AppVariable;
 
-/// The prefix of environment variables that set a Spin variable.
-const SPIN_PREFIX: &str = "SPIN_VARIABLE_";
+use crate::{FileData, PlanFile};
 
 /// The sources of a service's variables.
 #[derive(Clone, Copy)]
@@ -31,9 +30,8 @@ impl<'a> Variables<'a> {
 
     /// The Spin variable `name`: `SPIN_VARIABLE_NAME`, else `name`, else `NAME`.
     pub(crate) fn get_spin(self, name: &str) -> Lookup<'a> {
-        let prefixed = spin_env_name(name);
-        let spellings = [&prefixed, name, &prefixed[SPIN_PREFIX.len()..]];
-        spellings.into_iter().find_map(|name| self.get(name).transpose()).transpose()
+        let sources = AppVariable::source_names(name);
+        sources.iter().find_map(|name| self.get(name).transpose()).transpose()
     }
 
     /// All variables whose values are text, sorted by name.
@@ -48,12 +46,8 @@ impl<'a> Variables<'a> {
     }
 }
 
-/// The environment variable that sets the Spin variable `name`.
-pub(crate) fn spin_env_name(name: &str) -> String {
-    format!("{SPIN_PREFIX}{}", name.to_ascii_uppercase())
-}
-
-fn file_name(file: &PlanFile) -> &str {
+/// The name of the variable that a secret or config sets.
+pub(crate) fn file_name(file: &PlanFile) -> &str {
     file.path.rsplit('/').next().unwrap_or_default()
 }
 

@@ -1,7 +1,8 @@
 //! Spin apps: several components in one sandbox.
 //!
 //! The components share the task's limits, mounts and log. Each has a [`Scope`] from the app's
-//! manifest, which can only narrow the task's grant.
+//! manifest, which can only narrow the task's grant, and its own view of the task's secrets, configs
+//! and environment.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -60,7 +61,7 @@ impl Runtime {
                 )));
             }
         }
-        let parts = parts.into_iter().zip(Scope::resolve_all(app, &plan)?).collect();
+        let parts = parts.into_iter().zip(Scope::resolve_all(app, &plan, &extension)?).collect();
         let router = Router::new(app)?;
         extension.app = Some(Arc::new(ResolvedApp { router, parts, handler: OnceLock::new() }));
         Ok(self.start_extended(&first, plan, extension)?)
@@ -73,10 +74,14 @@ pub(crate) fn with_components(mut task: Task) -> Task {
     let mut components = Vec::new();
     for (part, scope) in &app.parts {
         let mut view = task.clone();
+        view.env.retain(|(name, _)| !scope.hidden.env.contains(name));
         let is_unset = |(name, _): &(String, _)| !task.env.iter().any(|(set, _)| set == name);
         view.env.extend(scope.environment.clone().into_iter().filter(is_unset));
+        if !scope.hidden.files.is_empty() {
+            view.tree = Arc::new(view.tree.without_files(&scope.hidden.files));
+        }
         if let Some(files) = &part.files {
-            view.tree = Arc::new(task.tree.with_image_files(files));
+            view.tree = Arc::new(view.tree.with_image_files(files));
         }
         view.network = scope.egress.clone();
         view.scope = Some(scope.clone());

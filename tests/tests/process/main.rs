@@ -16,6 +16,7 @@ mod deploying;
 mod disk;
 mod docker;
 mod errors;
+mod exposure;
 mod fleet;
 mod foreground;
 mod greedy;

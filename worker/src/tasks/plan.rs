@@ -3,27 +3,44 @@
 //! A task gets what its own grant names and nothing else, whatever else this node was sent for
 //! other tasks.
 
+use std::collections::BTreeMap;
+
 use skep_api::{Assignment, DirGrant, DirSource, Error, FileGrant, FileSource};
-use skep_runtime::{FileData, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space};
+use skep_runtime::{
+    FileData, PlanDir, PlanDirSource, PlanExtension, PlanFile, Space, TemplateInputs,
+};
 use skep_worker_core::WantedSet;
 
 use crate::storage::binds::Binds;
 use crate::storage::volumes::Volumes;
 
+/// A task's secrets and configs, with its templates rendered.
+#[derive(Debug)]
+pub(crate) struct Files {
+    pub(crate) files: Vec<PlanFile>,
+    /// The inputs of each rendered file, by its index.
+    pub(crate) template_inputs: BTreeMap<usize, TemplateInputs>,
+}
+
 /// The extension of a task's plan.
-pub(crate) fn extension(task: &Assignment, set: &WantedSet) -> Result<PlanExtension, Error> {
+pub(crate) fn extension(
+    task: &Assignment,
+    set: &WantedSet,
+    template_inputs: BTreeMap<usize, TemplateInputs>,
+) -> Result<PlanExtension, Error> {
     let mut extension = PlanExtension::default();
+    extension.template_inputs = template_inputs;
     extension.grant = set.extension(task.task)?;
     Ok(extension)
 }
 
 /// The files of a task, with the content of the secrets and configs that came with it.
-pub(crate) fn files(task: &Assignment, set: &WantedSet) -> Result<Vec<PlanFile>, Error> {
+pub(crate) fn files(task: &Assignment, set: &WantedSet) -> Result<Files, Error> {
     let files = task.grant.files.iter().map(|file| plan_file(file, set));
     let files = files.collect::<Result<Vec<_>, _>>()?;
     match set.extension(task.task)?.templates {
         Some(templates) => super::templates::render(&files, &task.grant.env, &templates),
-        None => Ok(files),
+        None => Ok(Files { files, template_inputs: BTreeMap::new() }),
     }
 }
 
@@ -132,7 +149,7 @@ mod tests {
             file("/run/secrets/pw", FileSource::Secret(Id::from_u128(5))),
             file("/app.conf", FileSource::Config(Id::from_u128(7))),
         ];
-        let files = files(&task(granted, Vec::new()), &set).expect("all there");
+        let files = files(&task(granted, Vec::new()), &set).expect("all there").files;
         let seen: Vec<(&str, &[u8])> = files
             .iter()
             .map(|file| match &file.data {

@@ -20,7 +20,7 @@ use skep_api::{
     Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, GrantExtension,
     HealthGrant, Id, Node, Task, TaskReport, TaskStatus, Time, WorkloadKind,
 };
-use skep_runtime::{Outcome, PlanDir, PlanFile, lock_secret};
+use skep_runtime::{Outcome, PlanDir, lock_secret};
 use skep_worker_core::{
     Affected, Cause, Contact, Ending, HealthState, Observed, Pressure, Run, Step, WantedSet, step,
 };
@@ -112,7 +112,7 @@ struct Entry {
 /// All that a task needs to start.
 struct Prepared {
     ready: Box<dyn Ready>,
-    files: Vec<PlanFile>,
+    files: plan::Files,
     dirs: Vec<PlanDir>,
 }
 
@@ -459,7 +459,7 @@ async fn prepare<E: Engine>(
     (volumes, binds): (Volumes, Binds),
     preparing: Arc<Preparing>,
     task: Assignment,
-    files: Vec<PlanFile>,
+    files: plan::Files,
     GrantExtension { volume_labels, tenant, storage, .. }: GrantExtension,
 ) -> Result<Prepared, Error> {
     engine.fetch(&task, &storage).await?;

@@ -4,34 +4,55 @@
 //! `config "TARGET"`. A config that includes a secret is held like a secret.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_api::{Error, FileTemplates, SecretBytes};
-use skep_runtime::{FileData, PlanFile, lock_secret};
+use skep_runtime::{FileData, PlanFile, TemplateInputs, lock_secret};
 use skep_template::Template;
+
+use super::plan::Files;
 
 /// The size of all rendered files of one task. Unlike plain files, they are not shared by replicas.
 const RENDERED_BYTES_MAX: usize = 4 << 20;
+/// How many distinct values a task's templates read, summed over the templates. Each is recorded.
+const INPUTS_MAX: usize = 100_000;
 
 /// Returns `files` with the content of each template replaced by its output.
 pub(super) fn render(
     files: &[PlanFile],
     env: &[(String, String)],
     templates: &FileTemplates,
-) -> Result<Vec<PlanFile>, Error> {
-    let (mut rendered, mut total) = (files.to_vec(), 0);
-    for file in rendered.iter_mut().filter(|file| templates.paths.contains(&file.path)) {
+) -> Result<Files, Error> {
+    let mut rendered = files.to_vec();
+    let mut template_inputs = BTreeMap::new();
+    let mut total = 0;
+    let mut inputs_total = 0;
+    let all = rendered.iter_mut().enumerate();
+    for (index, file) in all.filter(|(_, file)| templates.paths.contains(&file.path)) {
         let failed = |reason| Error::invalid(format!("cannot render `{}`: {reason}", file.path));
         let is_secret = Cell::new(matches!(file.data, FileData::Secret(_)));
-        let scope = Scope { files, env, is_secret, failure: RefCell::default() };
+        let scope = Scope {
+            files,
+            env,
+            is_secret,
+            inputs: RefCell::default(),
+            failure: RefCell::default(),
+        };
         file.data = scope.render(&file.data, &templates.context).map_err(failed)?;
         total += bytes(&file.data).len();
         if total > RENDERED_BYTES_MAX {
             let why = format!("a task's rendered templates exceed {RENDERED_BYTES_MAX} bytes");
             return Err(failed(why));
         }
+        let inputs = scope.inputs.into_inner();
+        inputs_total += inputs.files.len() + inputs.env.len();
+        if inputs_total > INPUTS_MAX {
+            return Err(failed(format!("a task's templates read more than {INPUTS_MAX} values")));
+        }
+        template_inputs.insert(index, inputs);
     }
-    Ok(rendered)
+    Ok(Files { files: rendered, template_inputs })
 }
 
 /// The state of one template's functions.
@@ -39,6 +60,7 @@ struct Scope<'a> {
     files: &'a [PlanFile],
     env: &'a [(String, String)],
     is_secret: Cell<bool>,
+    inputs: RefCell<TemplateInputs>,
     /// The function that failed, in words that quote nothing.
     failure: RefCell<Option<String>>,
 }
@@ -64,15 +86,17 @@ impl Scope<'_> {
 
     fn call(&self, function: &str, name: &str) -> Result<String, String> {
         if function == "env" {
-            let variable = self.env.iter().find(|(key, _)| key == name);
-            return Ok(variable.map(|(_, value)| value.clone()).unwrap_or_default());
+            let index = self.env.iter().position(|(key, _)| key == name);
+            self.inputs.borrow_mut().env.extend(index);
+            return Ok(index.map(|index| self.env[index].1.clone()).unwrap_or_default());
         }
         let wants_secret = function == "secret";
         let path = std::path::Path::new(if wants_secret { "/run/secrets" } else { "/" }).join(name);
-        let file = self.files.iter().find(|file| {
+        let index = self.files.iter().position(|file| {
             path == file.path && matches!(file.data, FileData::Secret(_)) == wants_secret
         });
-        let problem = match file.map(|file| str::from_utf8(bytes(&file.data))) {
+        self.inputs.borrow_mut().files.extend(index);
+        let problem = match index.map(|index| str::from_utf8(bytes(&self.files[index].data))) {
             Some(Ok(text)) => {
                 self.is_secret.update(|was| was || wants_secret);
                 return Ok(text.to_owned());
@@ -97,6 +121,10 @@ mod tests {
     use super::*;
 
     fn rendered(template: &str) -> Result<FileData, Error> {
+        Ok(render_first(template)?.files.remove(0).data)
+    }
+
+    fn render_first(template: &str) -> Result<Files, Error> {
         let file = |path: &str, data| PlanFile { path: path.to_owned(), mode: 0o444, data };
         let files = [
             file("/app.conf", FileData::Public(Arc::new(template.into()))),
@@ -105,7 +133,33 @@ mod tests {
         ];
         let context = serde_json::json!({"Task": {"Slot": "2"}});
         let templates = FileTemplates { paths: vec!["/app.conf".to_owned()], context };
-        Ok(render(&files, &[("A".to_owned(), "b".to_owned())], &templates)?.remove(0).data)
+        render(&files, &[("A".to_owned(), "b".to_owned())], &templates)
+    }
+
+    #[test]
+    fn the_values_that_a_template_reads_are_recorded() {
+        let template =
+            r#"{{secret "key"}}{{env "A"}}{{env "B"}}{{if false}}{{config "port"}}{{end}}"#;
+        let mut expected = TemplateInputs::default();
+        expected.files.insert(2);
+        expected.env.insert(0);
+        assert_eq!(
+            render_first(template).unwrap().template_inputs,
+            BTreeMap::from([(0, expected)])
+        );
+    }
+
+    #[test]
+    fn the_recorded_inputs_are_bounded() {
+        let env: Vec<_> = (0..400).map(|n| (n.to_string(), String::new())).collect();
+        let text: String = env.iter().map(|(name, _)| format!("{{{{env {name:?}}}}}")).collect();
+        let data = FileData::Public(Arc::new(text.into_bytes()));
+        let paths: Vec<_> = (0..=INPUTS_MAX / env.len()).map(|n| format!("/{n}")).collect();
+        let file = |path: &String| PlanFile { path: path.clone(), mode: 0o444, data: data.clone() };
+        let files: Vec<_> = paths.iter().map(file).collect();
+        let templates = FileTemplates { paths, context: serde_json::Value::Null };
+        let error = render(&files, &env, &templates).unwrap_err();
+        assert!(error.message.contains("read more than 100000 values"), "{error}");
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod authority;
 mod automation;
 mod config;
 mod diff;
+mod exposure;
 mod image;
 mod imports;
 mod limits;
@@ -46,6 +47,7 @@ pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
+pub use self::exposure::{check_exposure, may_expose_files};
 pub use self::image::{admit_put_image, admit_remove_image};
 pub(crate) use self::imports::denies_wasi_0_3;
 pub use self::imports::{admit_imports, missing_imports_warning};

@@ -1,6 +1,6 @@
 //! The extension of a task's grant.
 
-use skep_api::{EXTRA_HOSTS_LABEL, GrantExtension, Task, parse_extra_hosts};
+use skep_api::{EXTRA_HOSTS_LABEL, FileExposure, GrantExtension, Task, parse_extra_hosts};
 
 use crate::admit::denies_wasi_0_3;
 use crate::store::View;
@@ -14,6 +14,8 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
     extension.stores = skep_api::StoreSpec::declared(&spec.labels);
     let hosts = spec.labels.get(EXTRA_HOSTS_LABEL).and_then(|text| parse_extra_hosts(text).ok());
     extension.hosts = hosts.unwrap_or_default();
+    let exposed = spec.labels.get(FileExposure::LABEL).map(|text| FileExposure::parse_list(text));
+    extension.exposed_files = exposed.and_then(Result::ok).unwrap_or_default();
     if let Some(check) = &spec.task.component.healthcheck {
         *extension.health_request = check.request();
     }

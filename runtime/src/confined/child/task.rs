@@ -81,6 +81,7 @@ async fn start(
     let mut extension = PlanExtension {
         grant: GrantExtension::decode(spec.extension.as_bytes())?,
         stores: Some(Arc::new(client)),
+        template_inputs: spec.template_inputs,
         ..PlanExtension::default()
     };
     if let Some(app) = &spec.app {

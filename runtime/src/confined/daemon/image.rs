@@ -180,6 +180,7 @@ impl Launch {
             app: image.app.clone(),
             parts: image.parts.iter().map(|part| part.spec.clone()).collect(),
             files: file_specs.collect(),
+            template_inputs: extension.template_inputs,
             mounts: mounts.map_err(cannot_start)?,
         });
         let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);

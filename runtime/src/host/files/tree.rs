@@ -1,7 +1,7 @@
 //! What lies where: read-only files, the folders that lead to them, and the mounts.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -53,6 +53,7 @@ pub(crate) enum MountSource {
 pub(crate) struct Folder {
     pub(crate) entries: BTreeMap<String, Node>,
     mount: Option<usize>,
+    is_working_directory: bool,
 }
 
 #[derive(Clone)]
@@ -94,7 +95,7 @@ impl Tree {
             open_files: Arc::default(),
             _image: None,
         };
-        tree.folder(&components(cwd)?, cwd)?;
+        tree.folder(&components(cwd)?, cwd)?.is_working_directory = true;
         for dir in dirs {
             let path = dir.path.clone();
             let number = tree.mounts.len();
@@ -130,6 +131,14 @@ impl Tree {
             tree.root.mount = Some(tree.mounts.len());
             tree.mounts.push(files.mount.clone());
         }
+        tree
+    }
+
+    /// The same tree without the files at these indices of the plan, and without the directories
+    /// that only led to them.
+    pub(crate) fn without_files(&self, hidden: &BTreeSet<usize>) -> Self {
+        let mut tree = self.clone();
+        tree.root.remove_files(hidden);
         tree
     }
 
@@ -229,6 +238,18 @@ impl Tree {
     }
 }
 
+impl Folder {
+    fn remove_files(&mut self, hidden: &BTreeSet<usize>) {
+        self.entries.retain(|_, node| match node {
+            Node::File(file) => !hidden.contains(&(file.number as usize)),
+            Node::Folder(inner) => {
+                inner.remove_files(hidden);
+                !inner.entries.is_empty() || inner.mount.is_some() || inner.is_working_directory
+            }
+        });
+    }
+}
+
 impl Mount {
     pub(super) fn new(dir: PlanDir) -> Self {
         let source = match dir.source {
@@ -316,6 +337,22 @@ mod tests {
             ("/tmp", "2:"),
             ("/run/secrets/key", "file 1"),
             ("/run/other", "missing"),
+        ] {
+            assert_eq!(show(&tree, path), found, "{path}");
+        }
+    }
+
+    #[test]
+    fn hidden_files_leave_no_directory_behind() {
+        let files = ["/run/secrets/key", "/app/key", "/data/key", "/etc/key", "/etc/kept"];
+        let tree = Tree::new(files.map(file).into(), vec![memory("/data")], "/app").unwrap();
+        let tree = tree.without_files(&[0, 1, 2, 3].into());
+        for (path, found) in [
+            ("/", "[app data etc] "),
+            ("/run/secrets/key", "missing"),
+            ("/app", "[] "),
+            ("/data/key", "0:key"),
+            ("/etc", "[kept] "),
         ] {
             assert_eq!(show(&tree, path), found, "{path}");
         }

@@ -2,18 +2,20 @@
 
 mod allowed_hosts;
 mod egress;
+mod visibility;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_api::{App, AppComponent, Bytes, Error, Result};
+use skep_api::{App, AppComponent, AppVariable, Bytes, Error, Result};
 use zeroize::Zeroizing;
 
 use self::allowed_hosts::AllowedHost;
 pub(crate) use self::allowed_hosts::Internal;
 use self::egress::Egress;
-use crate::Plan;
-use crate::host::variables::{Variables, spin_env_name};
+use self::visibility::{Hidden, Visibility};
+use crate::host::variables::Variables;
+use crate::{Plan, PlanExtension};
 
 /// The size of all of an app's expanded templates. A short template can repeat a large secret.
 const EXPANDED_MAX: Bytes = Bytes::mib(8);
@@ -26,19 +28,29 @@ pub(crate) struct Scope {
     pub(crate) key_value_stores: Vec<String>,
     pub(crate) databases: Vec<String>,
     pub(crate) egress: Arc<Egress>,
+    pub(crate) hidden: Hidden,
 }
 
 impl Scope {
     /// The scopes of the app's components. Errors never contain the value of a variable.
-    pub(crate) fn resolve_all(app: &App, plan: &Plan) -> Result<Vec<Arc<Self>>> {
+    pub(crate) fn resolve_all(
+        app: &App,
+        plan: &Plan,
+        extension: &PlanExtension,
+    ) -> Result<Vec<Arc<Self>>> {
+        let visibility = Visibility::new(app, &plan.files, &plan.grant.env, extension)?;
         let service = Variables { env: &plan.grant.env, files: &plan.files };
         let mut templates = Templates { app, service, bytes: 0 };
-        let resolve = |component| Self::resolve(component, &mut templates, plan).map(Arc::new);
-        app.components.iter().map(resolve).collect()
+        let scopes = app.components.iter().enumerate().map(|(index, component)| {
+            let hidden = visibility.hidden_from(index);
+            Self::resolve(component, hidden, &mut templates, plan).map(Arc::new)
+        });
+        scopes.collect()
     }
 
     fn resolve(
         component: &AppComponent,
+        hidden: Hidden,
         templates: &mut Templates<'_>,
         plan: &Plan,
     ) -> Result<Self> {
@@ -67,6 +79,7 @@ impl Scope {
             key_value_stores: component.key_value_stores.clone(),
             databases: component.databases.clone(),
             egress: Arc::new(Egress::new(id, hosts, plan)),
+            hidden,
         })
     }
 }
@@ -109,7 +122,7 @@ impl<'a> Templates<'a> {
             Error::invalid(format!(
                 "the app requires variable `{name}`: set `{}` in the service's environment, or \
                  add a secret or config with the target `{name}`",
-                spin_env_name(name)
+                AppVariable::source_names(name)[0]
             ))
         })
     }
@@ -117,8 +130,6 @@ impl<'a> Templates<'a> {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::AppVariable;
-
     use super::*;
 
     #[test]

@@ -71,8 +71,9 @@ impl<E: Engine> Supervisor<E> {
         let member = network.member().clone();
         let grant = task.grant.clone();
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
+        let plan::Files { files, template_inputs } = files;
         let plan = Plan { grant, files, dirs, network, output, tracer };
-        let extension = plan::extension(task, &self.wanted);
+        let extension = plan::extension(task, &self.wanted, template_inputs);
         let extension = extension.map(|extension| self.parts.stores.grant(task, &plan, extension));
         match extension.and_then(|extension| ready.start(plan, extension)) {
             Ok(running) => {

@@ -1,0 +1,62 @@
+//! Opens a service's image to compare its files with the service's mounts, secrets and configs.
+
+use skep_api::{Error, Result, Service, ServiceSpec};
+use skep_images::Silent;
+use skep_manager_core::{check_exposure, may_expose_files};
+
+use super::Inner;
+use crate::images::credentials;
+
+impl Inner {
+    /// Returns the warnings for a spec whose image is pinned, and refuses an invalid `expose_files`.
+    /// An image that cannot be opened is not checked; workers check the option again.
+    pub(super) async fn check_exposure(
+        &self,
+        spec: &ServiceSpec,
+        before: Option<&Service>,
+    ) -> Result<Vec<String>> {
+        if !may_expose_files(spec) {
+            return Ok(Vec::new());
+        }
+        self.pull_if_it_has_files(spec, before).await?;
+        let name = &spec.task.component.image;
+        let image = match self.store.runnable(name).await {
+            Ok(image) => image,
+            Err(error) => {
+                tracing::debug!(image = %name, %error, "cannot inspect the image's files");
+                return Ok(Vec::new());
+            }
+        };
+        let spec = spec.clone();
+        let checked = tokio::task::spawn_blocking(move || {
+            let enclosing =
+                |part: usize, path: &str| image.parts.get(part)?.directory_enclosing(path);
+            check_exposure(&spec, image.app.as_ref(), &enclosing)
+        });
+        checked.await.map_err(|error| Error::internal(error.to_string()))?
+    }
+
+    /// Resolving an image can leave its layers at the registry. Workers are about to request them
+    /// from a manager in any case.
+    async fn pull_if_it_has_files(
+        &self,
+        spec: &ServiceSpec,
+        before: Option<&Service>,
+    ) -> Result<()> {
+        let component = &spec.task.component;
+        let name = &component.image;
+        // A tenant's image was pulled whole when it was pinned, under the tenant's own rules.
+        let view = self.group.board().view();
+        let is_tenant = self.stack.as_ref().is_some_and(|own| view.tenant_of_stack(own).is_some());
+        let may_have_files = self.store.requirements(name).is_some_and(|it| it.needs_new_node);
+        if is_tenant || !may_have_files || self.store.workload(name).is_some() {
+            return Ok(());
+        }
+        let inherited = before.and_then(|before| before.spec.task.component.registry_auth.as_ref());
+        let auth = credentials(component.registry_auth.as_ref().or(inherited))?;
+        if let Err(error) = self.store.pull(name, &auth, &Silent).await {
+            tracing::info!(image = %name, %error, "cannot pull the image to inspect its files");
+        }
+        Ok(())
+    }
+}
