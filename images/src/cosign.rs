@@ -13,6 +13,34 @@ const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
 const STATEMENT: &str = "application/vnd.in-toto+json";
 /// Tells a signature from an attestation, such as a scan report, made with the same key.
 const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
+/// The annotation in which cosign repeats a bundle's predicate type.
+const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
+/// The artifact type of the bundles that cosign 3 writes.
+pub(crate) const BUNDLE_ARTIFACT: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
+/// The artifact type of a signature that cosign 2 writes as a referrer.
+const SIGNATURE_ARTIFACT: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
+/// What a referrer is listed as when the list has the type of its config, or no type.
+const GENERIC_ARTIFACTS: [&str; 3] =
+    ["", "application/vnd.oci.empty.v1+json", "application/vnd.oci.image.config.v1+json"];
+
+/// What a referrer is, judged by its entry in a list. It only orders the search.
+pub(crate) enum Likelihood {
+    Signature,
+    Unknown,
+    Other,
+}
+
+pub(crate) fn likelihood(referrer: &Value) -> Likelihood {
+    let artifact = referrer["artifactType"].as_str().unwrap_or_default();
+    match referrer["annotations"][PREDICATE_ANNOTATION].as_str() {
+        Some(SIGN_PREDICATE) => Likelihood::Signature,
+        Some(_) => Likelihood::Other,
+        None if artifact.starts_with(BUNDLE) => Likelihood::Signature,
+        None if [SIGNATURE_ARTIFACT, SIMPLE_SIGNING].contains(&artifact) => Likelihood::Signature,
+        None if GENERIC_ARTIFACTS.contains(&artifact) => Likelihood::Unknown,
+        None => Likelihood::Other,
+    }
+}
 
 /// Whether a layer's descriptor is of a signature.
 pub(crate) fn is_signature(layer: &Value) -> bool {

@@ -273,8 +273,12 @@ impl ImageError {
             {
                 format!("put `client.cert` and `client.key` in `/etc/skep/certs.d/{registry}`")
             }
-            Self::Unreachable { reason, .. } if reason.contains("certificate") => {
-                "specify the registry's certificate authority with `--registry-ca FILE`".to_owned()
+            Self::Unreachable { registry, reason } if reason.contains("certificate") => format!(
+                "specify the registry's certificate authority with `--registry-ca FILE`, or put it in `/etc/skep/certs.d/{registry}/ca.crt`"
+            ),
+            Self::Unreachable { reason, .. } if reason.contains("through the proxy") => {
+                "check the daemon's `HTTPS_PROXY` and `HTTP_PROXY`, or list the host in `NO_PROXY`"
+                    .to_owned()
             }
             Self::Unreachable { registry, .. } => format!(
                 "a registry without encryption must be on this machine or be named with `--insecure-registry {registry}`"

@@ -12,6 +12,7 @@
 //! - Nothing enters the store that the host could not run: it is a component, of a kind we know,
 //!   and imports only what the host offers.
 //! - Whatever a registry sends is read up to a named limit.
+//! - Credentials go only to their own origin, on every hop of a redirect.
 //! - A name without a host never means a registry that the operator did not name.
 //!
 //! It knows no service, task or node. That an image is in use is the caller's to know.
@@ -29,6 +30,7 @@ mod name;
 #[cfg(test)]
 mod parser_tests;
 mod progress;
+mod proxy;
 mod registry;
 mod store;
 
@@ -37,8 +39,9 @@ pub use error::{ImageError, NotRunnable};
 pub use files::{FilesSource, pack_files};
 pub use layout::ProcessDefaults;
 pub use progress::{Progress, ProgressStep, Silent, Transfer};
+pub use proxy::Proxies;
 pub use registry::RegistryOptions;
 pub use store::{
     BlobSource, Downloader, Force, ImageStore, ImagesConfig, LocalComponent, Outbox, Pieces, Prune,
-    Pruned, Removed, Requirements, Resolved, RunnableImage, RunnablePart, Saved, Tidy,
+    Pruned, Removed, Requirements, Resolution, Resolved, RunnableImage, RunnablePart, Saved, Tidy,
 };

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use oci_distribution::token_cache::RegistryToken;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
-use reqwest::{RequestBuilder, Url};
+use reqwest::{Method, Request, Url};
 use skep_api::SecretBytes;
 
 use super::client::REPLY_MAX;
@@ -33,11 +33,7 @@ impl Session<'_> {
         })
     }
 
-    fn token_request(
-        &self,
-        realm: &str,
-        service: Option<&str>,
-    ) -> Result<RequestBuilder, ImageError> {
+    fn token_request(&self, realm: &str, service: Option<&str>) -> Result<Request, ImageError> {
         let endpoint = Url::parse(realm)
             .ok()
             .filter(|url| self.settings.may_follow(&self.registry, url))
@@ -52,19 +48,25 @@ impl Session<'_> {
             url.query_pairs_mut().append_pair("scope", &scope);
         }
         let Some(token) = self.auth.identity_token() else {
-            let headers = authorization(&self.auth).map(|value| (AUTHORIZATION, value));
-            return Ok(self.client.get(url).headers(headers.into_iter().collect()));
+            let mut request = Request::new(Method::GET, url);
+            request
+                .headers_mut()
+                .extend(authorization(&self.auth).map(|value| (AUTHORIZATION, value)));
+            return Ok(request);
         };
         // An identity token is an OAuth 2 refresh token. The parameters go in the body.
         url.query_pairs_mut()
             .append_pair("grant_type", "refresh_token")
             .append_pair("client_id", "skep")
             .append_pair("refresh_token", &String::from_utf8_lossy(token.expose()));
-        let request = self.client.post(endpoint).body(url.query().unwrap_or_default().to_owned());
-        Ok(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded"))
+        let mut request = Request::new(Method::POST, endpoint);
+        let form = HeaderValue::from_static("application/x-www-form-urlencoded");
+        request.headers_mut().insert(CONTENT_TYPE, form);
+        *request.body_mut() = Some(url.query().unwrap_or_default().to_owned().into());
+        Ok(request)
     }
 
-    async fn fetch_token(&self, request: RequestBuilder) -> Result<Auth, ImageError> {
+    async fn fetch_token(&self, request: Request) -> Result<Auth, ImageError> {
         let response = self.send_with_backoff(request).await?;
         if !response.status().is_success() {
             return Err(self.refusal(ACT, response).await);

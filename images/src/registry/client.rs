@@ -1,13 +1,14 @@
-//! The HTTP client of one session: proxies, certificates, redirects, and who may be spoken to
-//! without encryption.
+//! The settings of all sessions, and the HTTP client for one origin: its proxy, its certificates,
+//! and whether it may be reached without encryption.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::redirect::{Attempt, Policy};
+use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, ServerName};
 use skep_api::Bytes;
 
 use super::mirror::Mirror;
@@ -17,22 +18,21 @@ use super::tls::{Trust, read_certificates};
 use skep_api::is_loopback_host;
 
 use crate::name::ImageName;
-use crate::{ImageError, ImagesConfig, RegistryOptions};
+use crate::{ImageError, ImagesConfig, Proxies, RegistryOptions};
 
 /// How long a connection, with its encryption, may take.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// How many redirects are followed: a registry's storage is one or two away.
-const REDIRECTS_MAX: usize = 5;
-/// The largest answer that is neither a manifest nor a blob: tokens and errors are some KiB.
+/// The largest response that is neither a manifest nor a blob: tokens and errors are some KiB.
 pub(crate) const REPLY_MAX: Bytes = Bytes::kib(64);
 
 /// What is the same for all sessions.
 #[derive(Clone)]
 pub(crate) struct Settings {
-    insecure: Arc<Vec<String>>,
+    insecure: Vec<String>,
     authorities: Vec<CertificateDer<'static>>,
     certificate_dirs: Vec<PathBuf>,
     mirrors: Vec<Mirror>,
+    pub(super) proxies: Proxies,
     pub(super) holds: Arc<Holds>,
     /// The registries that the daemon's configuration names.
     configured: Vec<String>,
@@ -62,10 +62,11 @@ impl Settings {
         let mut insecure = config.insecure_registries.clone();
         insecure.extend(mirrors.iter().filter_map(|mirror| mirror.plain_host.clone()));
         Ok(Self {
-            insecure: Arc::new(insecure),
+            insecure,
             authorities,
             certificate_dirs: options.certificate_dirs.clone(),
             mirrors,
+            proxies: Proxies::from_env(),
             holds: Arc::default(),
             configured,
             policy: None,
@@ -100,51 +101,41 @@ impl Settings {
         may_follow(&self.insecure, registry, url)
     }
 
-    /// A client for one session with that registry. Not kept: the system's certificates are some
-    /// MB, and few machines pull all day.
-    pub(crate) async fn client(&self, registry: &str) -> Result<Client, ImageError> {
-        let tls = self.tls(registry).await?;
-        let (insecure, name) = (self.insecure.clone(), registry.to_owned());
-        let policy = self.policy.clone();
-        let redirects = Policy::custom(move |attempt: Attempt<'_>| {
-            if attempt.previous().len() > REDIRECTS_MAX {
-                return attempt.error("too many redirects");
-            }
-            if !may_follow(&insecure, &name, attempt.url()) {
-                return attempt.error("it redirects to an address without encryption");
-            }
-            match policy.as_ref().map(|policy| policy.check_url(&name, attempt.url())) {
-                Some(Err(reason)) => attempt.error(reason),
-                _ => attempt.follow(),
-            }
-        });
+    /// A client for the origin of `url`, whose host the user knows as `name`. It follows no
+    /// redirect. Clients last for one session, because the system's certificates take some MB.
+    pub(super) async fn client(&self, url: &Url, name: String) -> Result<Client, ImageError> {
+        let is_encrypted = |url: &Url| url.scheme() == "https";
+        let tls = if is_encrypted(url) || self.proxies.for_url(url)?.is_some_and(is_encrypted) {
+            self.tls(url, name).await?
+        } else {
+            Trust::default().configure(&[])?
+        };
         let builder = Client::builder()
             .user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_MAX)
             .tls_backend_preconfigured(tls)
-            .redirect(redirects);
-        // This machine is reached directly, whatever proxy the environment names.
-        let builder = if is_loopback_host(registry) { builder.no_proxy() } else { builder };
-        builder.build().map_err(|error| {
+            .redirect(Policy::none());
+        self.proxies.configure(builder, url)?.build().map_err(|error| {
             ImageError::Setting(format!("cannot set up TLS for registries: {}", innermost(&error)))
         })
     }
 
-    async fn tls(&self, registry: &str) -> Result<rustls::ClientConfig, ImageError> {
-        let insecure = self.insecure.iter().find(|named| *named == registry);
-        let url = insecure.and_then(|host| Url::parse(&format!("https://{host}")).ok());
-        let unchecked =
-            url.and_then(|url| url.host_str()?.trim_matches(['[', ']']).to_owned().try_into().ok());
-        let mut trust = Trust { system: Vec::new(), supplied: self.authorities.clone(), unchecked };
-        let directories: Vec<_> =
-            self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
-        // No public authority vouches for this machine.
-        let is_public = !is_loopback_host(registry);
+    /// `--insecure-registry` and `certs.d` apply only to the host and port that they name.
+    async fn tls(&self, url: &Url, name: String) -> Result<rustls::ClientConfig, ImageError> {
+        let host = url.host_str().unwrap_or_default();
+        let port = url.port_or_known_default().unwrap_or_default();
+        let names = BTreeSet::from([name, host_of(url), format!("{host}:{port}")]);
+        let is_insecure = self.insecure.iter().any(|named| names.contains(named));
+        let server = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).ok();
+        let unchecked = server.filter(|_| is_insecure);
+        let supplied = self.authorities.clone();
+        let mut directories = Vec::new();
+        for directory in &self.certificate_dirs {
+            directories.extend(names.iter().map(|name| directory.join(name)));
+        }
         crate::blobs::blocking(move || {
-            if is_public {
-                trust.system = rustls_native_certs::load_native_certs().certs;
-            }
-            trust.configure(&directories)
+            let system = rustls_native_certs::load_native_certs().certs;
+            Trust { system, supplied, unchecked }.configure(&directories)
         })
         .await
     }

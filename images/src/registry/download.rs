@@ -1,7 +1,7 @@
 //! Downloading manifests and blobs, each up to a limit.
 
 use reqwest::header::{ACCEPT, CONTENT_RANGE, RANGE};
-use reqwest::{Response, StatusCode};
+use reqwest::{Method, Request, Response, StatusCode};
 use skep_api::{Bytes, Digest};
 
 use super::retry::Attempts;
@@ -17,8 +17,7 @@ impl Session<'_> {
         name: &str,
         reference: &str,
     ) -> Result<Vec<u8>, ImageError> {
-        let url = self.url(&format!("manifests/{reference}"))?;
-        let response = self.ask(self.client.get(url).header(ACCEPT, ACCEPTED.join(", "))).await?;
+        let response = self.ask(self.manifest_request(Method::GET, reference)?).await?;
         match response.status() {
             StatusCode::OK => {}
             StatusCode::NOT_FOUND => {
@@ -27,8 +26,7 @@ impl Session<'_> {
             }
             _ => return Err(self.refusal("serve the manifest", response).await),
         }
-        let announced = response.headers().get("docker-content-digest");
-        let announced = announced.and_then(|value| value.to_str().ok()?.parse().ok());
+        let announced = announced_digest(&response);
         let body = read_bounded(response, MANIFEST_MAX).await;
         let bytes = body.map_err(|error| self.read_error(name, "manifest", error))?;
         if let Some(expected) = reference.parse().ok().or(announced) {
@@ -37,20 +35,25 @@ impl Session<'_> {
         Ok(bytes)
     }
 
-    /// The index of the manifests that refer to `subject`; empty without the referrers API.
-    pub(crate) async fn referrers(&self, subject: Digest) -> Result<Vec<u8>, ImageError> {
-        let response =
-            self.ask(self.client.get(self.url(&format!("referrers/{subject}"))?)).await?;
-        if response.status() != StatusCode::OK {
-            return Ok(Vec::new());
+    /// The digest of the manifest of a tag or digest, from a HEAD request, which registries do not
+    /// count as a pull. `None` means that only a GET can tell: older registries omit the digest or
+    /// refuse HEAD, and an error has its explanation in the body.
+    pub(crate) async fn manifest_digest(
+        &self,
+        reference: &str,
+    ) -> Result<Option<Digest>, ImageError> {
+        let response = self.ask(self.manifest_request(Method::HEAD, reference)?).await?;
+        match response.status().as_u16() {
+            200 => Ok(reference.parse().ok().or_else(|| announced_digest(&response))),
+            // The request was already repeated.
+            429 | 502..=504 => Err(self.refusal("serve the manifest", response).await),
+            _ => Ok(None),
         }
-        let body = read_bounded(response, MANIFEST_MAX).await;
-        body.map_err(|error| self.read_error(&self.repository, "referrers", error))
     }
 
     /// Fails unless the repository serves this blob to this session.
     pub(crate) async fn check_access(&self, blob: Digest) -> Result<(), ImageError> {
-        let response = self.ask(self.client.head(self.url(&format!("blobs/{blob}"))?)).await?;
+        let response = self.ask(self.request(Method::HEAD, &format!("blobs/{blob}"))?).await?;
         match response.status().is_success() {
             true => Ok(()),
             false => Err(self.refusal("serve a blob", response).await),
@@ -138,19 +141,34 @@ impl Session<'_> {
     }
 
     async fn get_blob(&self, digest: Digest, offset: u64) -> Result<Response, ImageError> {
-        let mut request = self.client.get(self.url(&format!("blobs/{digest}"))?);
+        let mut request = self.request(Method::GET, &format!("blobs/{digest}"))?;
         if offset > 0 {
-            request = request.header(RANGE, format!("bytes={offset}-"));
+            self.set_header(&mut request, RANGE, &format!("bytes={offset}-"))?;
         }
         self.ask(request).await
     }
 
-    fn read_error(&self, name: &str, what: &'static str, error: ReadError) -> ImageError {
+    fn manifest_request(&self, method: Method, reference: &str) -> Result<Request, ImageError> {
+        let mut request = self.request(method, &format!("manifests/{reference}"))?;
+        self.set_header(&mut request, ACCEPT, &ACCEPTED.join(", "))?;
+        Ok(request)
+    }
+
+    pub(super) fn read_error(
+        &self,
+        name: &str,
+        what: &'static str,
+        error: ReadError,
+    ) -> ImageError {
         match error {
             ReadError::TooLarge(max) => ImageError::TooLarge { name: name.to_owned(), what, max },
             ReadError::Broken(_) => self.failed(&format!("serve the {what}"), error.to_string()),
         }
     }
+}
+
+fn announced_digest(response: &Response) -> Option<Digest> {
+    response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
 }
 
 fn range_start(response: &Response) -> Option<u64> {

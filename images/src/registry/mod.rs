@@ -1,8 +1,9 @@
 //! The OCI distribution protocol over HTTP.
 //!
-//! `oci-client` supplies the protocol's types, and its client checks for blobs before a push. Every
-//! other call of that client, blob streams and uploads included, reads an error response without a
-//! limit, and a user can name any registry. Those requests are made here, with bounded reads.
+//! `oci-client` supplies the protocol's types, and its client checks for blobs before a push to an
+//! open registry. Every other call of that client, blob streams and uploads included, reads an error
+//! response without a limit, and a user can name any registry. It also follows redirects with the
+//! credentials attached. Those requests are made here, with bounded reads and one hop at a time.
 
 mod challenge;
 pub(crate) mod client;
@@ -10,9 +11,11 @@ mod download;
 mod mirror;
 mod policy;
 mod presence;
+mod referrers;
 mod retry;
 pub(crate) mod session;
 mod tls;
+mod transport;
 mod upload;
 
 use std::path::PathBuf;

@@ -1,17 +1,16 @@
 //! Checking whether a registry already has a blob.
 //!
-//! The response has no body, so `oci-client` can make this request safely. It cannot renew a token,
-//! back off or use our certificates; when it fails, the session makes the request itself.
+//! The response has no body, so `oci-client` can make this request safely. It follows redirects by
+//! itself, so it is never given credentials. It also cannot back off or use our certificates; when
+//! it fails, the session makes the request.
 
 use std::time::Duration;
 
 use oci_distribution::client::{ClientConfig, ClientProtocol};
-use oci_distribution::secrets::RegistryAuth;
 use oci_distribution::{Client, Reference};
-use reqwest::StatusCode;
+use reqwest::{Method, StatusCode};
 use skep_api::Digest;
 
-use super::challenge::authorization;
 use super::client::host_of;
 use super::session::Session;
 use crate::{Auth, ImageError};
@@ -34,7 +33,7 @@ impl Session<'_> {
                 return Ok(exists);
             }
         }
-        let response = self.ask(self.client.head(self.url(&format!("blobs/{digest}"))?)).await?;
+        let response = self.ask(self.request(Method::HEAD, &format!("blobs/{digest}"))?).await?;
         match response.status() {
             StatusCode::OK => Ok(true),
             StatusCode::NOT_FOUND => Ok(false),
@@ -44,21 +43,8 @@ impl Session<'_> {
 
     /// The client, where it can keep to this session's rules.
     async fn oci_client(&self) -> Option<Client> {
-        let granted = self.granted();
-        let token = match &granted {
-            Auth::FromConfig => None,
-            Auth::Token(token) if authorization(&granted).is_some() => {
-                Some(String::from_utf8_lossy(token.expose()).into_owned())
-            }
-            // Given a password, it would fetch a token itself, without a limit.
-            _ => return None,
-        };
-        // The proxy below would replace that of the environment.
-        let mut proxies = ["http_proxy", "https_proxy", "all_proxy"].into_iter();
-        let is_set = |name: &str| std::env::var_os(name).is_some();
-        if !skep_api::is_loopback_host(&self.registry)
-            && proxies.any(|name| is_set(name) || is_set(&name.to_uppercase()))
-        {
+        let is_anonymous = matches!(self.granted(), Auth::FromConfig);
+        if !is_anonymous || self.settings.policy.is_some() || self.settings.proxies.is_set() {
             return None;
         }
         let is_plain = self.root.scheme() == "http";
@@ -69,10 +55,6 @@ impl Session<'_> {
             no_proxy: self.root.host_str().filter(|_| is_plain).map(str::to_owned),
             ..ClientConfig::default()
         };
-        let client = crate::blobs::blocking(move || Client::try_from(config).ok()).await?;
-        if let Some(token) = token {
-            client.store_auth_if_needed(&host_of(&self.root), &RegistryAuth::Bearer(token)).await;
-        }
-        Some(client)
+        crate::blobs::blocking(move || Client::try_from(config).ok()).await
     }
 }

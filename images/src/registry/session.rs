@@ -1,31 +1,30 @@
-//! A session with one repository of a registry: how to speak to it, and who we are to it.
+//! A session with one repository of a registry: its scheme and its credentials.
 //!
-//! The first request asks `/v2/` without credentials. Its answer says whether the registry speaks
-//! plain HTTP or TLS and how it wants to know us; credentials are sent only to who asked for them,
-//! never in clear to a host that must be encrypted. Any later request may be challenged too: tokens
-//! expire, and some registries protect only certain repositories.
+//! The first request is for `/v2/`, without credentials. The response shows whether the registry
+//! uses plain HTTP or TLS, and how to authenticate. Credentials go only to the registry's origin and
+//! to the token service that it names. Any later request may be challenged too: tokens expire, and
+//! some registries protect only certain repositories.
 
 use std::time::Duration;
 
 use oci_distribution::errors::OciEnvelope;
 use parking_lot::Mutex;
-use reqwest::header::AUTHORIZATION;
-use reqwest::{Client, Request, RequestBuilder, Response, StatusCode, Url};
+use reqwest::header::{AUTHORIZATION, HeaderName, HeaderValue};
+use reqwest::{Method, Request, Response, StatusCode, Url};
 use skep_api::Bytes;
 use tokio::sync::OnceCell;
 
 use super::challenge::authorization;
 use super::client::{REPLY_MAX, Settings, innermost};
 use super::retry::{Attempts, retry_after};
+use super::transport::Clients;
 use crate::name::{ImageName, excerpt};
 use crate::{Auth, ImageError, blobs};
 
-/// How long the head of an answer may take: a registry may look into slow storage first.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// How long a body may stall before the connection counts as broken.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// What is to be done.
+/// The access that a session needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Pull,
@@ -35,7 +34,7 @@ pub(crate) enum Access {
 /// A session with one repository.
 pub(crate) struct Session<'a> {
     pub(super) settings: &'a Settings,
-    pub(crate) client: Client,
+    pub(super) clients: Clients,
     /// `http://localhost:5000/v2/`.
     pub(super) root: Url,
     /// As names of images have it, `localhost:5000`.
@@ -63,7 +62,7 @@ impl<'a> Session<'a> {
         Ok(Self::begin(settings, registry, &name.repository, auth, access).await?.0)
     }
 
-    /// Asks a registry whether it knows somebody.
+    /// Checks that a registry accepts the credentials.
     pub(crate) async fn check_login(
         settings: &'a Settings,
         registry: String,
@@ -74,7 +73,7 @@ impl<'a> Session<'a> {
         if status != StatusCode::UNAUTHORIZED {
             return Ok(());
         }
-        let answer = session.ask(session.client.get(session.root.clone())).await?;
+        let answer = session.ask(Request::new(Method::GET, session.root.clone())).await?;
         match answer.status().is_success() {
             true => Ok(()),
             false => Err(session.refusal("accept the login", answer).await),
@@ -100,7 +99,7 @@ impl<'a> Session<'a> {
         let (auth, helper_failure) = identify(settings, &registry, auth).await?;
         let mut session = Self {
             settings,
-            client: settings.client(&registry).await?,
+            clients: Clients::default(),
             root,
             registry,
             repository: repository.to_owned(),
@@ -110,13 +109,7 @@ impl<'a> Session<'a> {
             granted: Mutex::default(),
             oci: OnceCell::new(),
         };
-        if let Some(left) = settings.holds.remaining(&session.hold_key()) {
-            let reason = format!(
-                "it asked not to be contacted for another {} s (`Retry-After`)",
-                left.as_secs()
-            );
-            return Err(session.failed("serve the request", reason));
-        }
+        session.check_hold()?;
         let response = session.find_root(plain).await?;
         match response.status() {
             StatusCode::TOO_MANY_REQUESTS => {
@@ -135,7 +128,7 @@ impl<'a> Session<'a> {
     async fn find_root(&mut self, plain: Url) -> Result<Response, ImageError> {
         let mut plain_error = None;
         if self.settings.plain_allowed(&self.registry) {
-            match self.send_with_backoff(self.client.get(plain.clone())).await {
+            match self.send_with_backoff(Request::new(Method::GET, plain.clone())).await {
                 Ok(response) if response.status() == StatusCode::BAD_REQUEST => {}
                 // It redirects to TLS.
                 Ok(response) if *response.url() == self.root => return Ok(response),
@@ -146,7 +139,7 @@ impl<'a> Session<'a> {
                 Err(error) => plain_error = Some(error),
             }
         }
-        match self.send_with_backoff(self.client.get(self.root.clone())).await {
+        match self.send_with_backoff(Request::new(Method::GET, self.root.clone())).await {
             Err(error) if !error.to_string().contains("certificate") => {
                 Err(plain_error.unwrap_or(error))
             }
@@ -161,24 +154,31 @@ impl<'a> Session<'a> {
             .map_err(|error| self.failed("be addressed", error.to_string()))
     }
 
-    /// An address that the registry gave us to go on with, against the one it was given at.
-    pub(crate) fn resolve(&self, at: &Url, location: &str) -> Result<Url, ImageError> {
-        let url =
-            at.join(location).ok().filter(|url| self.settings.may_follow(&self.registry, url));
-        url.ok_or_else(|| {
-            self.failed("accept the blob", format!("it redirects to `{}`", excerpt(location)))
-        })
+    /// A request for an address below the repository.
+    pub(super) fn request(&self, method: Method, path: &str) -> Result<Request, ImageError> {
+        Ok(Request::new(method, self.url(path)?))
     }
 
-    /// Builds a request, with credentials if it goes to the registry itself.
-    pub(super) fn authorized(&self, request: RequestBuilder) -> Result<Request, ImageError> {
-        let mut request = request.build().map_err(|error| self.unreachable(&error))?;
+    pub(super) fn set_header(
+        &self,
+        request: &mut Request,
+        name: HeaderName,
+        value: &str,
+    ) -> Result<(), ImageError> {
+        let value = HeaderValue::from_str(value).map_err(|_| {
+            self.failed("be addressed", format!("`{}` is not a valid `{name}`", excerpt(value)))
+        })?;
+        request.headers_mut().insert(name, value);
+        Ok(())
+    }
+
+    /// Sets the current credentials on a request, if it goes to the registry itself.
+    pub(super) fn add_credentials(&self, request: &mut Request) {
         if request.url().origin() == self.root.origin()
             && let Some(value) = authorization(&self.granted())
         {
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        Ok(request)
     }
 
     pub(super) fn granted(&self) -> Auth {
@@ -186,10 +186,12 @@ impl<'a> Session<'a> {
     }
 
     /// Sends a request whose body is in memory, and repeats it after a challenge or a pause.
-    pub(super) async fn ask(&self, request: RequestBuilder) -> Result<Response, ImageError> {
+    pub(super) async fn ask(&self, mut request: Request) -> Result<Response, ImageError> {
+        self.check_hold()?;
         let mut attempts = Attempts::default();
         loop {
-            let response = self.send(self.authorized(self.duplicate(&request)?)?).await?;
+            self.add_credentials(&mut request);
+            let response = self.send(&request).await?;
             if !self.prepare_retry(&response, &mut attempts).await? {
                 return Ok(response);
             }
@@ -197,15 +199,10 @@ impl<'a> Session<'a> {
     }
 
     /// Like [`Self::ask`], but adds no credentials and answers no challenge.
-    pub(super) async fn send_with_backoff(
-        &self,
-        request: RequestBuilder,
-    ) -> Result<Response, ImageError> {
+    pub(super) async fn send_with_backoff(&self, request: Request) -> Result<Response, ImageError> {
         let mut attempts = Attempts::default();
         loop {
-            let built =
-                self.duplicate(&request)?.build().map_err(|error| self.unreachable(&error))?;
-            let response = self.send(built).await?;
+            let response = self.send(&request).await?;
             if !self.back_off(&response, &mut attempts).await {
                 return Ok(response);
             }
@@ -259,19 +256,14 @@ impl<'a> Session<'a> {
         format!("{}/{} {account:?}", self.registry, self.repository)
     }
 
-    fn duplicate(&self, request: &RequestBuilder) -> Result<RequestBuilder, ImageError> {
-        request
-            .try_clone()
-            .ok_or_else(|| self.failed("be addressed", "the request is invalid".to_owned()))
-    }
-
-    async fn send(&self, request: Request) -> Result<Response, ImageError> {
-        if let Some(policy) = &self.settings.policy {
-            let allowed = policy.check_url(&self.registry, request.url());
-            allowed.map_err(|reason| self.failed("serve the request", reason))?;
-        }
-        let response = tokio::time::timeout(ANSWER_MAX, self.client.execute(request)).await;
-        response.map_err(|_| self.timed_out(ANSWER_MAX))?.map_err(|error| self.unreachable(&error))
+    /// Fails while the registry's `Retry-After` lasts.
+    fn check_hold(&self) -> Result<(), ImageError> {
+        let Some(left) = self.settings.holds.remaining(&self.hold_key()) else { return Ok(()) };
+        let reason = format!(
+            "it asked not to be contacted for another {} s (`Retry-After`)",
+            left.as_secs()
+        );
+        Err(self.failed("serve the request", reason))
     }
 
     pub(super) fn timed_out(&self, limit: Duration) -> ImageError {
@@ -279,7 +271,7 @@ impl<'a> Session<'a> {
         ImageError::Unreachable { registry: self.registry.clone(), reason }
     }
 
-    /// The error for an answer that is not what was asked for.
+    /// The error for an unexpected response.
     pub(crate) async fn refusal(&self, act: &str, response: Response) -> ImageError {
         let status = response.status();
         let wait =
@@ -299,10 +291,6 @@ impl<'a> Session<'a> {
 
     pub(crate) fn failed(&self, act: &str, reason: String) -> ImageError {
         ImageError::Registry { registry: self.registry.clone(), act: act.to_owned(), reason }
-    }
-
-    pub(crate) fn unreachable(&self, error: &reqwest::Error) -> ImageError {
-        unreachable(&self.registry, error)
     }
 
     fn unauthorised(&self, said: Option<String>) -> ImageError {
@@ -328,7 +316,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Why an answer could not be read whole.
+/// Why a response could not be read completely.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error("its response is larger than {} bytes", .0.0)]
@@ -337,7 +325,7 @@ pub(crate) enum ReadError {
     Broken(String),
 }
 
-/// Reads an answer of at most `max` bytes.
+/// Reads a response of at most `max` bytes.
 pub(crate) async fn read_bounded(mut response: Response, max: Bytes) -> Result<Vec<u8>, ReadError> {
     if response.content_length().is_some_and(|length| length > max.0) {
         return Err(ReadError::TooLarge(max));
@@ -373,17 +361,11 @@ async fn identify(
     Ok((stored.auth, stored.helper_failure))
 }
 
-/// What a registry said in an answer that is an error.
+/// The messages in a registry's error response.
 async fn said_in(response: Response) -> Option<String> {
     let body = read_bounded(response, REPLY_MAX).await.ok()?;
     let envelope: OciEnvelope = serde_json::from_slice(&body).ok()?;
     let said: Vec<String> = envelope.errors.iter().map(|error| excerpt(&error.message)).collect();
     let said = said.into_iter().filter(|text| !text.is_empty()).take(3).collect::<Vec<_>>();
     (!said.is_empty()).then(|| said.join("; "))
-}
-
-fn unreachable(registry: &str, error: &reqwest::Error) -> ImageError {
-    let reason =
-        if error.is_timeout() { "the request timed out".to_owned() } else { innermost(error) };
-    ImageError::Unreachable { registry: registry.to_owned(), reason }
 }

@@ -20,7 +20,8 @@ use crate::ImageError;
 /// The largest PEM file. All of a system's authorities take 250 KiB.
 const PEM_FILE_MAX: Bytes = Bytes::mib(4);
 
-/// The certificates for one registry.
+/// The certificates for one host.
+#[derive(Default)]
 pub(super) struct Trust {
     /// The system's authorities.
     pub(super) system: Vec<CertificateDer<'static>>,
@@ -31,7 +32,7 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Adds the registry's `certs.d` directories: `*.crt` files are trusted, and a `*.cert` file
+    /// Adds the host's `certs.d` directories: `*.crt` files are trusted, and a `*.cert` file
     /// with its `*.key` identifies this node. Blocks.
     pub(super) fn configure(mut self, directories: &[PathBuf]) -> Result<ClientConfig, ImageError> {
         let mut identity = None;

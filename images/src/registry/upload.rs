@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
-use reqwest::{Body, Response, StatusCode, Url};
+use reqwest::{Body, Method, Request, Response, StatusCode, Url};
 use tokio::sync::watch;
 use tokio_util::io::ReaderStream;
 
 use super::retry::Attempts;
 use super::session::Session;
+use super::transport::REDIRECTS_MAX;
 use crate::ImageError;
 use crate::blobs::READ_SIZE;
 use crate::layout::Blob;
@@ -54,8 +55,9 @@ impl Session<'_> {
         media_type: &str,
         bytes: Vec<u8>,
     ) -> Result<(), ImageError> {
-        let url = self.url(&format!("manifests/{reference}"))?;
-        let request = self.client.put(url).header(CONTENT_TYPE, media_type).body(bytes);
+        let mut request = self.request(Method::PUT, &format!("manifests/{reference}"))?;
+        self.set_header(&mut request, CONTENT_TYPE, media_type)?;
+        *request.body_mut() = Some(bytes.into());
         let response = self.ask(request).await?;
         if response.status().is_success() {
             return Ok(());
@@ -64,8 +66,9 @@ impl Session<'_> {
     }
 
     async fn begin_upload(&self, blob: Blob) -> Result<Url, ImageError> {
-        let start = self.url("blobs/uploads/")?;
-        let response = self.ask(self.client.post(start).header(CONTENT_LENGTH, 0)).await?;
+        let mut request = self.request(Method::POST, "blobs/uploads/")?;
+        self.set_header(&mut request, CONTENT_LENGTH, "0")?;
+        let response = self.ask(request).await?;
         if response.status() != StatusCode::ACCEPTED {
             return Err(self.refusal("begin an upload", response).await);
         }
@@ -78,7 +81,25 @@ impl Session<'_> {
         Ok(url)
     }
 
+    /// Follows redirects, reading the file again for each.
     async fn put_blob(
+        &self,
+        mut url: Url,
+        blob: Blob,
+        path: &Path,
+        seen: &(dyn Fn(u64) + Sync),
+    ) -> Result<Response, ImageError> {
+        for _ in 0..=REDIRECTS_MAX {
+            let response = self.put_file(url, blob, path, seen).await?;
+            match self.redirect_target(&Method::PUT, &response)? {
+                Some(next) => url = next,
+                None => return Ok(response),
+            }
+        }
+        Err(self.too_many_redirects())
+    }
+
+    async fn put_file(
         &self,
         url: Url,
         blob: Blob,
@@ -91,16 +112,15 @@ impl Session<'_> {
             let length = part.as_ref().map_or(0, |part| part.len() as u64);
             sent.send_modify(|total| *total += length);
         });
-        let request = self
-            .client
-            .put(url)
-            .header(CONTENT_TYPE, "application/octet-stream")
-            .header(CONTENT_LENGTH, blob.size)
-            .body(Body::wrap_stream(stream));
-        let mut response = std::pin::pin!(self.client.execute(self.authorized(request)?));
+        let mut request = Request::new(Method::PUT, url);
+        self.set_header(&mut request, CONTENT_TYPE, "application/octet-stream")?;
+        self.set_header(&mut request, CONTENT_LENGTH, &blob.size.to_string())?;
+        self.add_credentials(&mut request);
+        *request.body_mut() = Some(Body::wrap_stream(stream));
+        let mut response = Box::pin(self.execute(request));
         loop {
             tokio::select! {
-                response = &mut response => return response.map_err(|error| self.unreachable(&error)),
+                response = &mut response => return response,
                 Ok(()) = watched.changed() => seen(*watched.borrow_and_update()),
                 () = tokio::time::sleep(STALL_MAX) => return Err(self.timed_out(STALL_MAX)),
             }

@@ -112,6 +112,12 @@ impl Inner {
         written.map_err(ImageError::io("write", path))
     }
 
+    /// Whether the caller has had the content of a stored image: it is the daemon, or has a claim.
+    pub(super) fn may_reuse(&self, image: Digest) -> bool {
+        let claim = |tenant: &TenantStorage| self.claims_directory(&tenant.id).join(image.hex());
+        self.tenant.as_ref().is_none_or(|tenant| claim(tenant).exists())
+    }
+
     /// A tenant adds one image at a time, so that its quota holds.
     pub(super) async fn tenant_turn(&self) -> Option<OwnedMutexGuard<Option<Digest>>> {
         Some(self.flight(Job::Tenant(self.tenant.as_ref()?.id.clone())).lock_owned().await)

@@ -14,22 +14,59 @@ use crate::name::{ImageName, excerpt};
 use crate::registry::session::{Access, Session};
 use crate::{Auth, ImageError, Progress, ProgressStep, Silent, Transfer};
 
-/// How much of an image is fetched.
+/// The result of resolving a name.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Resolution {
+    /// The image.
+    pub image: Resolved,
+    /// Why the registry could not say what the tag means now. If this is set, `image` is the one
+    /// that was last pulled under that tag, and the user must be told.
+    pub stale: Option<ImageError>,
+}
+
+/// Why an image is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extent {
-    /// Enough to tell what it is.
-    Description,
-    Whole,
+enum Purpose {
+    /// To tell what it is, which needs its layers only for some layouts.
+    Describe,
+    ProveAccess,
+    Pull,
+}
+
+/// One request for an image, the same at each mirror and at the registry.
+#[derive(Clone, Copy)]
+struct Download<'a> {
+    name: &'a ImageName,
+    purpose: Purpose,
+    /// A pinned name that the caller already uses. Nothing is fetched if it is still current.
+    deployed: Option<&'a str>,
+    progress: &'a dyn Progress,
 }
 
 impl ImageStore {
+    /// Like [`Self::resolve_tag`], for a caller that accepts the last pulled image while the
+    /// registry is unavailable.
+    pub async fn resolve(&self, name: &str, auth: &Auth) -> Result<Resolved, ImageError> {
+        let Resolution { image, stale } = self.resolve_tag(name, auth, None).await?;
+        if let Some(error) = stale {
+            tracing::warn!(%error, image = image.pinned, "using the previously pulled image");
+        }
+        Ok(image)
+    }
+
     /// Finds what a name stands for, here or at its registry. Layers are fetched only for layouts
     /// whose config does not say what kind of workload the image is.
     ///
-    /// A name that was loaded here stands for what was loaded. For a name that came from a
-    /// registry the registry is asked again, as Docker does at each deploy, and the last answer
-    /// counts while it cannot be reached.
-    pub async fn resolve(&self, name: &str, auth: &Auth) -> Result<Resolved, ImageError> {
+    /// A name that was loaded here stands for what was loaded. For any other tag the registry is
+    /// asked, as Docker does at each deploy. If the result is the pinned name `deployed`, nothing is
+    /// downloaded, and the workload is known only if the image is here.
+    pub async fn resolve_tag(
+        &self,
+        name: &str,
+        auth: &Auth,
+        deployed: Option<&str>,
+    ) -> Result<Resolution, ImageError> {
         let name = ImageName::parse(name)?;
         let inner = &self.inner;
         let index = inner.index();
@@ -39,28 +76,45 @@ impl ImageStore {
             && known.is_some_and(|known| {
                 index.names.get(&known).is_some_and(|target| target.origin == Origin::Pulled)
             });
-        let remote = inner.remote_name(&name);
-        match (local, remote) {
-            (Some(digest), Some(remote)) if pulled => match inner.look(&remote, auth).await {
-                Ok(found) => Ok(found),
-                Err(error @ (ImageError::Unreachable { .. } | ImageError::Registry { .. })) => {
-                    tracing::warn!(%error, image = %remote, "using the previously pulled image");
-                    Ok(resolved(&remote, digest, index.workload(digest)))
-                }
-                Err(error) => Err(error),
-            },
-            (Some(digest), _) => Ok(resolved(&name, digest, index.workload(digest))),
-            (None, Some(remote)) => inner.look(&remote, auth).await,
-            (None, None) => Err(no_such_image(&name.to_string())),
+        let Some(remote) = inner.remote_name(&name).filter(|_| pulled || local.is_none()) else {
+            let digest = local.ok_or_else(|| no_such_image(&name.to_string()))?;
+            let image = resolved(&name, digest, index.workload(digest));
+            return Ok(Resolution { image, stale: None });
+        };
+        let download =
+            Download { name: &remote, purpose: Purpose::Describe, deployed, progress: &Silent };
+        match (inner.download(download, auth).await, local) {
+            (Ok(image), _) => Ok(Resolution { image, stale: None }),
+            (
+                Err(error @ (ImageError::Unreachable { .. } | ImageError::Registry { .. })),
+                Some(digest),
+            ) => {
+                let image = resolved(&remote, digest, index.workload(digest));
+                Ok(Resolution { image, stale: Some(error) })
+            }
+            (Err(error), _) => Err(error),
         }
     }
 
     /// Pulls an image even if it is cached, which proves that `auth` has access to it. Returns its
     /// name with the digest. Cached layers are not transferred again.
     pub async fn prove_access(&self, name: &str, auth: &Auth) -> Result<String, ImageError> {
+        self.renew_access(name, auth, None).await
+    }
+
+    /// Like [`Self::prove_access`], for a caller that may already run the pinned name `deployed`.
+    /// If the registry confirms that name to `auth`, nothing is downloaded.
+    pub async fn renew_access(
+        &self,
+        name: &str,
+        auth: &Auth,
+        deployed: Option<&str>,
+    ) -> Result<String, ImageError> {
         let parsed = ImageName::parse(name)?;
         let remote = self.inner.remote_name(&parsed).ok_or_else(|| no_such_image(name))?;
-        Ok(remote.pinned(self.inner.download(&remote, auth, Extent::Whole, &Silent).await?.digest))
+        let download =
+            Download { name: &remote, purpose: Purpose::ProveAccess, deployed, progress: &Silent };
+        Ok(self.inner.download(download, auth).await?.pinned)
     }
 
     /// Whether this node should try an image's registry before the managers: it has a mirror for
@@ -70,7 +124,7 @@ impl ImageStore {
         self.inner.outbox.lock().strong_count() > 0 || ImageName::parse(name).is_ok_and(has_mirror)
     }
 
-    /// Asks a registry whether it knows somebody. It is named as Docker's clients name one: by its
+    /// Checks that a registry accepts the credentials. It is named as Docker's clients name one: by its
     /// host, or by an address that begins with it.
     pub async fn check_login(&self, registry: &str, auth: &Auth) -> Result<(), ImageError> {
         let bare = registry.trim_start_matches("https://").trim_start_matches("http://");
@@ -109,7 +163,11 @@ impl ImageStore {
         }
         let digest = match name.digest.and_then(|digest| self.inner.index().by_digest(digest)) {
             Some(digest) if self.inner.is_intact(digest).await => digest,
-            _ => self.inner.download(&remote, auth, Extent::Whole, progress).await?.digest,
+            _ => {
+                let download =
+                    Download { name: &remote, purpose: Purpose::Pull, deployed: None, progress };
+                self.inner.download(download, auth).await?.digest
+            }
         };
         let info = self.inner.name_pulled(&remote, digest).await?;
         *pulled = Some(digest);
@@ -134,51 +192,77 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Looks an image up at its registry.
-    async fn look(self: &Arc<Self>, name: &ImageName, auth: &Auth) -> Result<Resolved, ImageError> {
-        let offer = self.download(name, auth, Extent::Description, &Silent).await?;
-        self.remember_claims(&offer);
-        let workload = self.index().workload(offer.digest).or_else(|| offer.claims.workload());
-        Ok(resolved(name, offer.digest, workload))
-    }
-
     /// Tries the registry's mirrors, then the registry. A mirror never gets its credentials.
     async fn download(
         self: &Arc<Self>,
-        name: &ImageName,
+        download: Download<'_>,
         auth: &Auth,
-        extent: Extent,
-        progress: &dyn Progress,
-    ) -> Result<Arc<Offer>, ImageError> {
-        self.settings.check(name)?;
-        for mirror in self.settings.mirrors_of(name) {
-            let work = self.download_from(&mirror, name, &Auth::FromConfig, extent, progress);
-            match Box::pin(work).await {
-                Ok(offer) => return Ok(offer),
+    ) -> Result<Resolved, ImageError> {
+        self.settings.check(download.name)?;
+        for mirror in self.settings.mirrors_of(download.name) {
+            match Box::pin(self.download_from(&mirror, download, &Auth::FromConfig)).await {
+                Ok(image) => return Ok(image),
                 Err(error) => tracing::info!(%error, %mirror, "a mirror did not supply the image"),
             }
         }
-        Box::pin(self.download_from(name, name, auth, extent, progress)).await
+        Box::pin(self.download_from(download.name, download, auth)).await
     }
 
     async fn download_from(
         self: &Arc<Self>,
         location: &ImageName,
-        name: &ImageName,
+        download: Download<'_>,
         auth: &Auth,
-        extent: Extent,
-        progress: &dyn Progress,
-    ) -> Result<Arc<Offer>, ImageError> {
+    ) -> Result<Resolved, ImageError> {
+        let Download { name, purpose, deployed, progress } = download;
         let session = Session::open(&self.settings, location, auth, Access::Pull).await?;
-        let source = Remote { session, name: name.to_string(), progress };
-        let manifest = source.session.manifest(&source.name, &reference(name)).await?;
+        let source = Remote { store: self, session, name: name.to_string(), progress };
+        let mut cached = None;
+        if self.may_be_known(download).await
+            && let Some(digest) = source.session.manifest_digest(&reference(name)).await?
+        {
+            let image = self.image_behind(digest).await;
+            if deployed == Some(name.pinned(image).as_str()) {
+                return Ok(resolved(name, image, self.index().workload(image)));
+            }
+            cached = match self.cached_manifest(digest).await {
+                None if image != digest => self.cached_manifest(image).await,
+                found => found,
+            };
+        }
+        let manifest = match cached {
+            Some(manifest) => manifest,
+            None => source.download_manifest(&reference(name)).await?,
+        };
         let offer = self.describe_manifest(&source, manifest).await?;
         let is_described = offer.layout.is_basic
             || offer.claims.workload().is_some()
             || self.index().by_digest(offer.digest).is_some();
-        if extent == Extent::Description && is_described {
-            return Ok(offer);
+        if purpose != Purpose::Describe || !is_described {
+            Box::pin(self.store_offer(&source, &offer, name)).await?;
         }
+        if purpose == Purpose::Describe {
+            self.remember_claims(&offer);
+        }
+        let workload = self.index().workload(offer.digest).or_else(|| offer.claims.workload());
+        Ok(resolved(name, offer.digest, workload))
+    }
+
+    /// Whether a HEAD request could save the download of the manifest.
+    async fn may_be_known(&self, download: Download<'_>) -> bool {
+        match (download.purpose, download.name.digest) {
+            (Purpose::Describe | Purpose::ProveAccess, _) => true,
+            (Purpose::Pull, Some(digest)) => self.cached_manifest(digest).await.is_some(),
+            (Purpose::Pull, None) => self.known_name(&self.index(), download.name).is_some(),
+        }
+    }
+
+    async fn store_offer(
+        self: &Arc<Self>,
+        source: &Remote<'_>,
+        offer: &Arc<Offer>,
+        name: &ImageName,
+    ) -> Result<(), ImageError> {
         if self.tenant.is_some() {
             // A manifest can name a layer that is cached here from another repository.
             for (blob, _) in &offer.layout.layers {
@@ -188,11 +272,11 @@ impl Inner {
         let _turn = self.tenant_turn().await;
         let _permit = self.pulls.acquire().await;
         let mut pins = Pins::new(self);
-        let entered = match self.fetch(&source, &offer, &mut pins).await {
+        let entered = match self.fetch(source, offer, &mut pins).await {
             Ok(image) => self.enter(offer.digest, image, self.name_to_set(name)).await,
             Err(error) => Err(error),
         };
-        self.settle(pins, entered).await.map(|_| offer)
+        self.settle(pins, entered).await.map(drop)
     }
 
     async fn push(
@@ -262,9 +346,18 @@ impl Inner {
 
 /// A registry as the source of one image.
 struct Remote<'a> {
+    store: &'a Inner,
     session: Session<'a>,
     name: String,
     progress: &'a dyn Progress,
+}
+
+impl Remote<'_> {
+    async fn download_manifest(&self, reference: &str) -> Result<Vec<u8>, ImageError> {
+        let manifest = self.session.manifest(&self.name, reference).await?;
+        self.store.cache_manifest(&manifest).await;
+        Ok(manifest)
+    }
 }
 
 #[async_trait]
@@ -283,7 +376,10 @@ impl Source for Remote<'_> {
     }
 
     async fn manifest(&self, digest: Digest) -> Result<Vec<u8>, ImageError> {
-        self.session.manifest(&self.name, &digest.to_string()).await
+        match self.store.cached_manifest(digest).await {
+            Some(manifest) => Ok(manifest),
+            None => self.download_manifest(&digest.to_string()).await,
+        }
     }
 
     async fn copy(

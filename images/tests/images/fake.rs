@@ -1,8 +1,12 @@
 //! A registry that says what a test wants: raw answers on a real socket.
 
+use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,6 +22,8 @@ pub(crate) struct Request {
     /// With the query.
     pub(crate) path: String,
     pub(crate) authorization: Option<String>,
+    pub(crate) proxy_authorization: Option<String>,
+    pub(crate) has_client_certificate: bool,
     pub(crate) range: Option<String>,
     pub(crate) body: Vec<u8>,
 }
@@ -65,10 +71,66 @@ impl Fake {
         Self { host, seen }
     }
 
+    /// Like [`Self::start`], over TLS. It asks for the certificate `client`, but does not need it.
+    pub(crate) fn start_tls(
+        server: &Certificate,
+        client: &Certificate,
+        answer: impl Fn(&Request) -> Vec<u8> + Send + 'static,
+    ) -> Self {
+        let mut roots = RootCertStore::empty();
+        roots.add(client.cert.der().clone()).expect("a certificate");
+        let provider = Arc::new(skep_tls::provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+        let verifier = verifier.allow_unauthenticated().build().expect("valid");
+        let key = PrivateKeyDer::try_from(server.signing_key.serialize_der()).expect("a key");
+        let config =
+            ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = config.expect("supported").with_client_cert_verifier(verifier);
+        let config = config.with_single_cert(vec![server.cert.der().clone()], key);
+        let config = Arc::new(config.expect("a matching key"));
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let host = listener.local_addr().expect("an address").to_string();
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let log = seen.clone();
+        let serve = move |socket: std::net::TcpStream| -> io::Result<()> {
+            let connection = ServerConnection::new(config.clone()).map_err(io::Error::other)?;
+            let mut stream = StreamOwned::new(connection, socket);
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                let mut byte = [0];
+                stream.read_exact(&mut byte)?;
+                head.extend(byte);
+            }
+            let mut request = parse(&String::from_utf8_lossy(&head));
+            stream.read_exact(&mut request.body)?;
+            request.has_client_certificate = stream.conn.peer_certificates().is_some();
+            let bytes = answer(&request);
+            log.lock().expect("no panic").push(request);
+            stream.write_all(&bytes)?;
+            stream.flush()
+        };
+        // Connections fail when a client tries plain HTTP or rejects the certificate.
+        std::thread::spawn(move || {
+            listener.incoming().flatten().for_each(|socket| drop(serve(socket)))
+        });
+        Self { host, seen }
+    }
+
     /// Everything that was asked so far.
     pub(crate) fn seen(&self) -> Vec<Request> {
         self.seen.lock().expect("no panic").clone()
     }
+}
+
+pub(crate) type Certificate = rcgen::CertifiedKey<rcgen::KeyPair>;
+
+/// A self-signed certificate for 127.0.0.1.
+pub(crate) fn certificate() -> Certificate {
+    rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate")
+}
+
+pub(crate) fn redirect(location: &str) -> Vec<u8> {
+    with_header("307 Temporary Redirect", &format!("location: {location}"), "")
 }
 
 /// An artifact that a fake registry serves; tests bend it before.
@@ -181,5 +243,13 @@ fn parse(head: &str) -> Request {
         headers.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.to_owned())
     };
     let body = vec![0; header("content-length").map_or(0, |text| text.parse().expect("a number"))];
-    Request { method, path, authorization: header("authorization"), range: header("range"), body }
+    Request {
+        method,
+        path,
+        authorization: header("authorization"),
+        proxy_authorization: header("proxy-authorization"),
+        has_client_certificate: false,
+        range: header("range"),
+        body,
+    }
 }

@@ -1,6 +1,7 @@
 //! The store against real registries, hostile ones and crashes.
 
 mod crash;
+mod environment;
 mod fake;
 mod hostile;
 mod layouts;
@@ -9,9 +10,11 @@ mod local;
 mod peers;
 mod protocol;
 mod published;
+mod redirects;
 mod registry;
 mod repair;
 mod signatures;
+mod tags;
 mod tenants;
 mod tokens;
 mod wasm;
