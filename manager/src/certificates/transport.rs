@@ -1,4 +1,6 @@
 //! HTTPS for the ACME client, with bounded responses and the server's `Retry-After`.
+//!
+//! The body of a POST is signed with the account's key, so it is never redirected to another origin.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -8,9 +10,11 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use reqwest::redirect::{Action, Attempt, Policy};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use skep_api::AcmeSettings;
+use skep_images::Proxies;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -18,6 +22,8 @@ pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// A stalled request would hold up the other orders.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
+/// A directory that has moved is one or two redirects away.
+const REDIRECTS_MAX: usize = 10;
 /// The delay after a rate limit that states none.
 pub(super) const RETRY_AFTER_DEFAULT_SECS: u64 = 3600;
 
@@ -35,7 +41,11 @@ pub(super) struct RateLimited {
 pub(super) struct BadStatus(pub(super) StatusCode);
 
 #[derive(Clone)]
-pub(super) struct Transport(reqwest::Client);
+pub(super) struct Transport {
+    /// For the directory and for nonces, which are requested without credentials.
+    anonymous: reqwest::Client,
+    signed: reqwest::Client,
+}
 
 impl Transport {
     /// Blocks while it reads the system's root certificates.
@@ -53,18 +63,28 @@ impl Transport {
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let client = reqwest::Client::builder().tls_backend_preconfigured(tls).https_only(true);
         // instant-acme panics on a directory URL that does not parse.
-        let url: http::Uri = settings.directory.parse()?;
-        let is_loopback = url.host().is_some_and(skep_api::is_loopback_host);
-        let client = if is_loopback { client.no_proxy() } else { client };
-        Ok(Self(client.timeout(REQUEST_MAX).build()?))
+        settings.directory.parse::<http::Uri>()?;
+        let directory: reqwest::Url = settings.directory.parse()?;
+        let proxies = Proxies::from_env();
+        let client = |redirects: Policy| -> Result<_, BoxError> {
+            let builder = reqwest::Client::builder()
+                .tls_backend_preconfigured(tls.clone())
+                .https_only(true)
+                .referer(false)
+                .redirect(redirects)
+                .timeout(REQUEST_MAX);
+            Ok(proxies.configure(builder, &directory)?.build()?)
+        };
+        let anonymous = client(Policy::limited(REDIRECTS_MAX))?;
+        Ok(Self { anonymous, signed: client(Policy::custom(within_origin))? })
     }
 
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, BoxError> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, body.collect().await?.to_bytes());
-        let response = self.0.execute(request.try_into()?).await?;
+        let client = if request.method().is_safe() { self.anonymous } else { self.signed };
+        let response = client.execute(request.try_into()?).await?;
         let (parts, body) = Response::<reqwest::Body>::from(response).into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
         let problem = serde_json::from_slice::<instant_acme::Problem>(&body).ok();
@@ -90,6 +110,18 @@ impl HttpClient for Transport {
     }
 }
 
+fn within_origin(attempt: Attempt<'_>) -> Action {
+    let origin = attempt.url().origin();
+    if attempt.previous().len() > REDIRECTS_MAX {
+        attempt.error("too many redirects")
+    } else if attempt.previous().iter().all(|url| url.origin() == origin) {
+        attempt.follow()
+    } else {
+        let origin = origin.ascii_serialization();
+        attempt.error(format!("the server redirects a signed request to another origin, {origin}"))
+    }
+}
+
 /// The seconds that an error response asks the client to wait.
 fn retry_after(status: StatusCode, headers: &HeaderMap, now: SystemTime) -> Option<u64> {
     let value = headers.get(http::header::RETRY_AFTER).and_then(|value| value.to_str().ok());
@@ -102,7 +134,65 @@ fn retry_after(status: StatusCode, headers: &HeaderMap, now: SystemTime) -> Opti
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+    use std::sync::mpsc;
+
+    use rustls::pki_types::PrivateKeyDer;
+    use rustls::{ServerConfig, ServerConnection, StreamOwned};
+
     use super::*;
+
+    /// Serves `count` requests over TLS with one response. Returns the URL and the requests' heads.
+    fn serve(
+        tls: &Arc<ServerConfig>,
+        count: usize,
+        head: String,
+    ) -> (String, mpsc::Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("https://{}/", listener.local_addr().unwrap());
+        let (sender, requests) = mpsc::channel();
+        let tls = tls.clone();
+        std::thread::spawn(move || {
+            for socket in listener.incoming().take(count) {
+                let connection = ServerConnection::new(tls.clone()).unwrap();
+                let mut stream = StreamOwned::new(connection, socket.unwrap());
+                let mut request = Vec::new();
+                while !request.ends_with(b"\r\n\r\n") {
+                    let mut byte = [0];
+                    stream.read_exact(&mut byte).unwrap();
+                    request.extend(byte);
+                }
+                sender.send(String::from_utf8(request).unwrap()).unwrap();
+                let response =
+                    format!("HTTP/1.1 {head}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+                stream.write_all(response.as_bytes()).unwrap();
+                stream.flush().unwrap();
+            }
+        });
+        (url, requests)
+    }
+
+    #[tokio::test]
+    async fn only_an_unsigned_request_follows_a_redirect_to_another_origin() {
+        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+        let tls = ServerConfig::builder_with_provider(Arc::new(skep_tls::provider()));
+        let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        let tls = Arc::new(tls.with_single_cert(vec![made.cert.der().clone()], key).unwrap());
+        let (other, received) = serve(&tls, 1, "200 OK".to_owned());
+        let (directory, _requests) = serve(&tls, 2, format!("307 Moved\r\nlocation: {other}"));
+        let mut settings = AcmeSettings::default();
+        settings.directory.clone_from(&directory);
+        settings.ca = made.cert.pem();
+        let transport = Transport::new(&settings).unwrap();
+        for (method, is_followed) in [("POST", false), ("GET", true)] {
+            let request = Request::builder().method(method).uri(&directory);
+            let response = transport.clone().send(request.body(BodyWrapper::default()).unwrap());
+            assert_eq!(response.await.is_ok(), is_followed, "{method}");
+        }
+        assert!(received.recv().unwrap().starts_with("GET "));
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_date() {

@@ -13,6 +13,7 @@ use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use skep_api::Error;
+use skep_images::Proxies;
 use skep_wire::pb::otlp::{
     ExportLogsServiceRequest, ExportTraceServiceRequest, InstrumentationScope, LogRecord, Resource,
     ResourceLogs, ResourceSpans, ScopeLogs, ScopeSpans, Span,
@@ -226,11 +227,12 @@ impl Collector {
         })?;
         // An error says that somebody did it before, with the same provider: there is only one.
         let _ = skep_tls::provider().install_default();
+        // A redirect could take the address's password and the tasks' logs to another origin.
         let builder = Client::builder().timeout(ANSWER_MAX).redirect(Policy::none());
         let builder = match url.scheme() {
             // Nobody's certificates are needed: they would take some MB.
             "http" => builder.no_proxy().tls_certs_only([]),
-            _ => builder,
+            _ => Proxies::from_env().configure(builder, &url)?,
         };
         let client = builder.build().map_err(|error| {
             Error::internal(format!("cannot create the OpenTelemetry client: {error}"))
@@ -290,4 +292,36 @@ fn by_resource<T>(
 fn scope() -> Option<InstrumentationScope> {
     let version = env!("CARGO_PKG_VERSION").to_owned();
     Some(InstrumentationScope { name: "skep".to_owned(), version })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_redirect_is_not_followed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        other.set_nonblocking(true).unwrap();
+        let address = format!("http://ann:secret@{}", listener.local_addr().unwrap());
+        let collector = Collector::new(&address).unwrap();
+        let redirect = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap());
+            }
+            let location = format!("location: http://{}/", other.local_addr().unwrap());
+            let response = format!("HTTP/1.1 307 Moved\r\n{location}\r\ncontent-length: 0\r\n\r\n");
+            stream.write_all(response.as_bytes()).await.unwrap();
+            String::from_utf8(head).unwrap()
+        };
+        let (result, head) = tokio::join!(collector.take("logs", Bytes::new()), redirect);
+        assert!(head.contains("authorization: Basic "), "{head}");
+        assert!(result.is_err_and(|refusal| refusal.why.contains("307") && !refusal.is_passing));
+        assert!(other.accept().is_err());
+    }
 }
