@@ -324,7 +324,9 @@ impl NodeControl for Service {
         let auth = images::auth(registry_auth).map_err(status)?;
         let found = match tenant {
             Some(tenant) => tenant.resolve(&image, &auth).await.map_err(status)?,
-            None => self.swarm.images().resolve(&image, &auth).await.map_err(status)?,
+            None => {
+                images::resolve_current(self.swarm.images(), &image, &auth).await.map_err(status)?
+            }
         };
         let size = self.swarm.images().inspect(&found.digest.to_string());
         Ok(Response::new(pb::ResolveImageResponse {

@@ -11,7 +11,9 @@ use std::pin::Pin;
 use futures_util::Stream;
 use parking_lot::Mutex;
 use skep_api::{Digest, Error, ImageInfo, Result, SecretBytes, Workload};
-use skep_images::{Auth, ImageError, ImageStore, Progress, ProgressStep, Transfer};
+use skep_images::{
+    Auth, ImageError, ImageStore, Progress, ProgressStep, Resolution, Resolved, Transfer,
+};
 use skep_manager::{ResolveImage, ResolvedImage};
 use skep_wire::{pb, to_status};
 use tokio::sync::mpsc;
@@ -36,6 +38,17 @@ pub(crate) fn auth(header: Option<Vec<u8>>) -> Result<Auth> {
         Error::invalid("the registry credentials cannot be read: they are not base64")
     })?;
     Auth::from_header(&text).map_err(Error::from)
+}
+
+/// What a name stands for now. Docker's client pins a service to this result and would show no
+/// warning, so an unavailable registry is an error even if the tag was pulled before.
+pub(crate) async fn resolve_current(
+    store: &ImageStore,
+    name: &str,
+    auth: &Auth,
+) -> Result<Resolved> {
+    let Resolution { image, stale, .. } = store.resolve_tag(name, auth, None).await?;
+    stale.map_or(Ok(image), |error| Err(error.into()))
 }
 
 /// Whether one of an image's names is, or begins with, one of the references; `*` stands for anything
@@ -124,10 +137,21 @@ impl Resolver {
 #[tonic::async_trait]
 impl ResolveImage for Resolver {
     async fn resolve(&self, image: &str, auth: Option<&SecretBytes>) -> Result<ResolvedImage> {
+        let (resolved, stale) = self.resolve_tag(image, auth, None).await?;
+        stale.map_or(Ok(resolved), Err)
+    }
+
+    async fn resolve_tag(
+        &self,
+        image: &str,
+        auth: Option<&SecretBytes>,
+        deployed: Option<&str>,
+    ) -> Result<(ResolvedImage, Option<Error>)> {
         let auth = self::auth(auth.map(|auth| auth.expose().to_vec()))?;
-        let resolved = self.images.resolve(image, &auth).await?;
-        let workload = resolved.workload.map(|found| self.with_platform(&resolved.pinned, found));
-        Ok(ResolvedImage { pinned: resolved.pinned, workload })
+        let Resolution { image, stale, .. } =
+            self.images.resolve_tag(image, &auth, deployed).await?;
+        let workload = image.workload.map(|found| self.with_platform(&image.pinned, found));
+        Ok((ResolvedImage { pinned: image.pinned, workload }, stale.map(Error::from)))
     }
 
     fn known(&self, image: &str) -> Option<Workload> {

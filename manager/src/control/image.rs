@@ -23,6 +23,18 @@ pub trait ResolveImage: Send + Sync + 'static {
     /// run here; NOT_FOUND and UNAVAILABLE that it was not found or its registry not reached.
     async fn resolve(&self, image: &str, auth: Option<&SecretBytes>) -> Result<ResolvedImage>;
 
+    /// Like [`Self::resolve`], but while the registry is unavailable it may return the image that
+    /// was last pulled under the tag, with the registry's error. If the result is the pinned name
+    /// `deployed`, nothing needs to be downloaded and the workload may be left out.
+    async fn resolve_tag(
+        &self,
+        image: &str,
+        auth: Option<&SecretBytes>,
+        _deployed: Option<&str>,
+    ) -> Result<(ResolvedImage, Option<Error>)> {
+        Ok((self.resolve(image, auth).await?, None))
+    }
+
     /// What an image is, if that is known without asking anybody.
     fn known(&self, image: &str) -> Option<Workload>;
 
@@ -87,11 +99,40 @@ pub(crate) struct Found {
     workloads: BTreeMap<String, Workload>,
     /// Images that no registry has: the swarm's managers are to hold them.
     loaded: BTreeMap<String, ImageInfo>,
+    /// Services that share a tag get one digest, and wait for a failing registry once.
+    lookups: Vec<(Query, Outcome)>,
     /// What the user is to know.
     pub(crate) warnings: Vec<String>,
 }
 
+/// The arguments of [`ResolveImage::resolve_tag`].
+#[derive(Debug, Clone, PartialEq)]
+struct Query {
+    image: String,
+    auth: Option<SecretBytes>,
+    deployed: Option<String>,
+}
+
+/// The result of [`ResolveImage::resolve_tag`].
+type Outcome = Result<(ResolvedImage, Option<Error>)>;
+
 impl Found {
+    async fn look_up(&mut self, images: &dyn ResolveImage, query: Query) -> Outcome {
+        if let Some((_, result)) = self.lookups.iter().find(|(earlier, _)| *earlier == query) {
+            return result.clone();
+        }
+        let Query { image, auth, deployed } = &query;
+        let result = images.resolve_tag(image, auth.as_ref(), deployed.as_deref()).await;
+        self.lookups.push((query, result.clone()));
+        result
+    }
+
+    fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
     /// Notes what a pinned image is that this manager holds.
     pub(crate) fn describe(&mut self, images: &dyn ResolveImage, pinned: &str) {
         self.workloads.extend(images.known(pinned).map(|workload| (pinned.to_owned(), workload)));
@@ -213,46 +254,90 @@ impl Lookup {
     }
 }
 
-/// Puts the digest behind the image of `spec`, which is to follow `before`. Adds a warning if that
-/// was not possible (semantics part 12.7).
+/// Pins the image of `spec`, which is to follow `before`, to a digest.
+///
+/// | the registry | image | warning |
+/// |---|---|---|
+/// | names a digest | that digest | none |
+/// | is unavailable, and the service has a digest for this tag | that digest | may be outdated |
+/// | is unavailable, and this manager pulled the tag before | that digest | may be outdated |
+/// | otherwise names none | the tag | Docker's: each node resolves it |
 pub(crate) async fn pin(
     images: &dyn ResolveImage,
     lookup: Lookup,
     spec: &mut ServiceSpec,
-    before: Option<&ServiceSpec>,
+    before: Option<&Service>,
     found: &mut Found,
 ) -> Result<()> {
     let image = spec.task.component.image.clone();
-    if let Some(kept) = before.and_then(|before| kept(lookup, spec, before)) {
+    let had = before.map(|service| &*service.spec);
+    if let Some(kept) = had.and_then(|had| kept(lookup, spec, had)) {
         spec.task.component.image = kept;
         return Ok(());
     }
-    // An image that names nothing is admission's to refuse.
+    // Admission refuses an empty name.
     if lookup == Lookup::Never || image.is_empty() {
         return Ok(());
     }
-    let inherited = before.and_then(|before| before.task.component.registry_auth.as_ref());
-    let auth = spec.task.component.registry_auth.as_ref().or(inherited);
-    match images.resolve(&image, auth).await {
-        Ok(resolved) => {
-            let ResolvedImage { pinned, workload } = resolved;
-            found.workloads.extend(workload.map(|workload| (pinned.clone(), workload)));
-            found.loaded.extend(images.loaded(&image));
-            spec.task.component.image = pinned;
-        }
+    let inherited = || had?.task.component.registry_auth.clone();
+    let auth = spec.task.component.registry_auth.clone().or_else(inherited);
+    let query = Query { image: image.clone(), auth, deployed: deployed(before).map(str::to_owned) };
+    let (resolved, failure) = match found.look_up(images, query).await {
+        Ok((resolved, stale)) => (Some(resolved), stale),
         Err(error) => match error.kind {
             ErrorKind::InvalidArgument | ErrorKind::FailedPrecondition => return Err(error),
-            _ => {
-                tracing::info!(%image, %error, "cannot resolve the image");
-                found.warnings.push(format!(
-                    "image {image} could not be accessed on a registry to record its digest. Each \
-                     node will access {image} independently, possibly leading to different nodes \
-                     running different versions of the image."
-                ));
-            }
+            _ => (None, Some(error)),
         },
+    };
+    // This manager's last pull can be older than what the service runs.
+    let is_outage = failure.as_ref().is_some_and(|error| error.kind == ErrorKind::Unavailable);
+    let running =
+        had.filter(|_| is_outage).and_then(|had| pinned_under(&image, had, resolved.as_ref()));
+    let Some(ResolvedImage { pinned, workload }) = running.or(resolved) else {
+        found.warn(format!(
+            "image {image} could not be accessed on a registry to record its digest. Each node \
+             will access {image} independently, possibly leading to different nodes running \
+             different versions of the image."
+        ));
+        if let Some(error) = failure.filter(|error| error.kind != ErrorKind::NotFound) {
+            found.warn(format!("image {image}: {}", error.message));
+        }
+        return Ok(());
+    };
+    if let Some(error) = failure {
+        found.warn(format!(
+            "image {image} may be outdated: {}. Using {pinned}; deploy again when the registry is \
+             available.",
+            error.message
+        ));
     }
+    found.workloads.extend(workload.map(|workload| (pinned.clone(), workload)));
+    found.loaded.extend(images.loaded(&image));
+    spec.task.component.image = pinned;
     Ok(())
+}
+
+/// The image of a service, if its description is stored and so need not be downloaded again.
+pub(super) fn deployed(service: Option<&Service>) -> Option<&str> {
+    let described = service.filter(|service| service.workload.is_some())?;
+    Some(&described.spec.task.component.image)
+}
+
+/// The pinned image of `before`, if it was resolved from the tag `image`. A pinned name has the
+/// default tag and the default registry filled in, as does the name of `cached`.
+fn pinned_under(
+    image: &str,
+    before: &ServiceSpec,
+    cached: Option<&ResolvedImage>,
+) -> Option<ResolvedImage> {
+    let pinned = &before.task.component.image;
+    let (name, _) = pinned.split_once('@')?;
+    let was_written = before.labels.get(STACK_IMAGE_LABEL).is_some_and(|label| label == image);
+    let is_same = [image.to_owned(), format!("{image}:latest")]
+        .iter()
+        .any(|tag| name == tag || (was_written && name.ends_with(&format!("/{tag}"))))
+        || cached.is_some_and(|cached| cached.pinned.split('@').next() == Some(name));
+    is_same.then(|| ResolvedImage { pinned: pinned.clone(), workload: None })
 }
 
 /// The image of the version before, if it stands for the same.
@@ -297,7 +382,23 @@ mod tests {
                     workload: Some(workload(WorkloadKind::Http)),
                 }),
                 "redis" => Err(Error::invalid("`redis` is a Linux container, not a component")),
+                "down" | "down:1" | "cached:1" => Err(Error::new(ErrorKind::Unavailable, "429")),
                 _ => Err(Error::not_found("No such image")),
+            }
+        }
+
+        async fn resolve_tag(
+            &self,
+            image: &str,
+            auth: Option<&SecretBytes>,
+            _: Option<&str>,
+        ) -> Outcome {
+            match self.resolve(image, auth).await {
+                Err(error) if image == "cached:1" => {
+                    let pinned = "r.example/cached:1@sha256:pulled".to_owned();
+                    Ok((ResolvedImage { pinned, workload: None }, Some(error)))
+                }
+                result => result.map(|resolved| (resolved, None)),
             }
         }
 
@@ -319,7 +420,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_tag_is_pinned_when_the_lookup_says_so() {
-        let old = spec("web:1@sha256:old", Some("web:1"));
+        let old = Service::new(Id::from_u128(1), spec("web:1@sha256:old", Some("web:1")));
         for (lookup, image, label, before, expected, looked) in [
             (Lookup::Always, "web:1", None, None, "web:1@sha256:new", 1),
             (Lookup::Always, "web:1", None, Some(&old), "web:1@sha256:new", 1),
@@ -358,6 +459,49 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_unavailable_registry_is_asked_once_and_always_causes_a_warning() {
+        for (image, had, label, expected) in [
+            ("cached:1", None, None, "r.example/cached:1@sha256:pulled"),
+            (
+                "cached:1",
+                Some("r.example/cached:1@sha256:run"),
+                None,
+                "r.example/cached:1@sha256:run",
+            ),
+            (
+                "cached:1",
+                Some("r.example/cached:0@sha256:run"),
+                None,
+                "r.example/cached:1@sha256:pulled",
+            ),
+            ("down:1", Some("down:1@sha256:run"), None, "down:1@sha256:run"),
+            (
+                "down",
+                Some("r.example/down:latest@sha256:run"),
+                Some("down"),
+                "r.example/down:latest@sha256:run",
+            ),
+            ("down:1", Some("r.example/down:1@sha256:run"), None, "down:1"),
+            ("down:1", Some("down:0@sha256:run"), Some("down:1"), "down:1"),
+            ("down:1", None, None, "down:1"),
+        ] {
+            let registry = Registry::default();
+            let before = had.map(|had| Service::new(Id::from_u128(1), spec(had, label)));
+            let mut found = Found::default();
+            for mut spec in [spec(image, label), spec(image, label)] {
+                let pinned = pin(&registry, Lookup::Always, &mut spec, before.as_ref(), &mut found);
+                pinned.await.expect("admitted");
+                assert_eq!(spec.task.component.image, expected);
+            }
+            let warnings = found.warnings.concat();
+            assert_eq!(warnings.matches("429").count(), 1, "{warnings}");
+            let names_the_image = warnings.contains(&format!("outdated: 429. Using {expected};"));
+            assert_eq!(names_the_image, expected != image, "{warnings}");
+            assert_eq!(registry.0.lock().expect("not poisoned").len(), 1);
+        }
+    }
+
+    #[tokio::test]
     async fn a_service_says_what_its_image_is_as_long_as_that_is_known() {
         let registry = Registry::default();
         let mut stored = Service::new(Id::from_u128(1), spec("web:1@sha256:old", None));
@@ -373,7 +517,7 @@ mod tests {
             ("here:1", Some(WorkloadKind::Command)),
         ] {
             let (mut found, mut spec) = (Found::default(), spec(image, None));
-            let before = Some(&*stored.spec);
+            let before = Some(&stored);
             pin(&registry, Lookup::Always, &mut spec, before, &mut found).await.expect("pinned");
             let next = Service { spec: Arc::new(spec), ..stored.clone() };
             let mut changes = vec![Change::Update(Object::Service(next))];

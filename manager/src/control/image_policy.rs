@@ -14,7 +14,7 @@ use skep_wire::pb::transfers_client::TransfersClient;
 use skep_wire::{from_status, pb};
 
 use super::Inner;
-use super::image::{Found, Lookup, kept, pin};
+use super::image::{Found, Lookup, deployed, kept, pin};
 use crate::images::{credentials, fetch_listed, hold_by_most, loaded, tenant_store};
 
 impl Inner {
@@ -38,11 +38,13 @@ impl Inner {
         let is_given = self.stack.is_none() && self.images.loaded(&requested).is_some();
         match view.tenant_of_stack(&stack).filter(|_| !is_kept && !is_given) {
             Some(tenant) => {
-                let pinned = self.pin_for_tenant(tenant, &requested, login.as_ref()).await?;
+                let pinned = self
+                    .pin_for_tenant(tenant, &requested, login.as_ref(), deployed(before))
+                    .await?;
                 found.describe(&*self.images, &pinned);
                 spec.task.component.image = pinned;
             }
-            None => pin(&*self.images, lookup, spec, had, found).await?,
+            None => pin(&*self.images, lookup, spec, before, found).await?,
         }
         let pinned = &spec.task.component.image;
         if had.is_some_and(|had| had.task.component.image == *pinned) {
@@ -106,6 +108,7 @@ impl Inner {
         tenant: &Tenant,
         image: &str,
         login: Option<&SecretBytes>,
+        deployed: Option<&str>,
     ) -> Result<String> {
         let view = self.group.board().view();
         if let Some(own) = view.image_of(tenant, image) {
@@ -115,7 +118,7 @@ impl Inner {
             return Ok(image.to_owned());
         }
         let store = tenant_store(&view, &self.store, tenant).await?;
-        Ok(store.prove_access(image, &credentials(login)?).await?)
+        Ok(store.renew_access(image, &credentials(login)?, deployed).await?)
     }
 
     async fn check_signatures(

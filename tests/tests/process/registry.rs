@@ -108,6 +108,38 @@ fn a_registry_with_a_password_serves_those_who_have_it() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_deploy_warns_and_keeps_its_digest_while_the_registry_is_down() -> Result<()> {
+    let registry = Registry::start(Access::Open)?;
+    let image = push_hello(&Daemon::start()?, &registry)?;
+    let daemon = Daemon::start_swarm()?;
+    let compose = format!("services:\n  web: {{image: '{image}', deploy: {{replicas: 0}}}}\n");
+    fs::write(daemon.folder().join("stack.yml"), compose)?;
+    let run =
+        |line: &str| daemon.run(daemon.client().current_dir(daemon.folder()).args(line.split(' ')));
+    let pinned =
+        || run("service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} app_web")?.ok();
+    run("stack deploy -d -c stack.yml app")?.ok()?;
+    run(&format!("image pull {image}"))?.ok()?;
+    let before = pinned()?;
+    drop(registry);
+
+    let warning = format!("image {image} may be outdated: registry `127.0.0.1:");
+    let warns = |line: &str| {
+        let finished = run(line)?;
+        ensure!(finished.stderr.contains(&warning), "{line}: {}", finished.stderr);
+        finished.ok().map(drop)
+    };
+    warns(&format!("service create -d --replicas 0 --name other {image}"))?;
+    let distribution = http::get_unix(&daemon.socket(), &format!("/distribution/{image}/json"))?;
+    assert_eq!(distribution.status, 503, "{distribution:?}");
+    warns("stack deploy --dry-run -c stack.yml app")?;
+    warns("stack deploy -d -c stack.yml app")?;
+    warns(&format!("service update -d --image {image} app_web"))?;
+    assert_eq!(pinned()?, before);
+    Ok(())
+}
+
 fn sign_in(daemon: &Daemon, registry: &Registry) -> Result<()> {
     let host = format!("127.0.0.1:{}", registry.port());
     let login = ["login", "-u", USER, "--password-stdin", &host];
