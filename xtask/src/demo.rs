@@ -24,7 +24,7 @@ pub(crate) enum Then {
 /// Runs the demo.
 pub(crate) fn run(then: Then) -> Result<()> {
     guests::build()?;
-    let binary = release::build()?;
+    let binary = release::build_for_demo()?;
     println!("starting a node with a fresh data directory");
     let setup = Setup { binary: Some(binary.clone()), ..Setup::default() };
     let mut daemon = Daemon::start_with(setup)?;

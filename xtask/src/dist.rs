@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::command::{self, cargo, found, target_folder};
-use crate::install;
+use crate::{audit, install};
 
 /// A supported architecture, under the names that each tool has for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +54,10 @@ pub(crate) enum Edition {
 /// Builds the packages that the arguments select.
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let selected = select(args, host()?)?;
+    // Only a warning: an old tag, or a machine without a network, must still be able to build.
+    if let Err(error) = audit::run() {
+        eprintln!("WARNING: {error:#}");
+    }
     // The man pages come from a binary that runs here.
     let native = build(selected[0].0, host()?)?;
     for (edition, arch) in selected {

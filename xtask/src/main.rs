@@ -4,6 +4,7 @@
 //! folder alone (`fix` writes the sources), and ends with exit code 0 or says why not.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a task talks to its terminal")]
 
+mod audit;
 mod bench;
 mod command;
 mod demo;
@@ -11,6 +12,7 @@ mod dist;
 mod guests;
 mod install;
 mod release;
+mod released;
 mod scripts;
 mod skips;
 mod soak;
@@ -25,8 +27,10 @@ cargo xtask TASK
 
   guests           build the components of samples/ and tests/guests/ into target/guests/
   test             check formatting and lints, build the guests and run all tests
+  test FILTER...   run the tests whose names contain a filter, from the same build
   demo             start a node that runs the to-do sample
   demo --check     start the demo, check its responses and stop it
+  audit            report newer releases of wasmtime, SQLite, rustls and hyper
   dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full or worker
   bench            one node's memory, times and size, then `bench peer`, `fleet` and `mesh`
   bench --quick    only the first of these, without idling for a minute
@@ -47,7 +51,9 @@ cargo xtask TASK
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
   soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
-  soak upgrade     a rolling upgrade of three nodes from the first release, under load
+  soak upgrade     a rolling upgrade of three nodes from each release, under load
+  soak api         the Rust API against the latest release, with cargo-semver-checks
+  soak worker      the multi-node tests of a worker without a compiler
   soak sim         many more seeds of the simulator than `test` runs, until one fails
   soak fuzz        the property tests with new seeds, and every parser with 200,000 inputs
   soak sandbox     a component of 69 MB (yosys), from its registry
@@ -65,7 +71,11 @@ fn main() -> ExitCode {
         ["guests"] => guests::build().map(|_| ()),
         ["dist", selection @ ..] => dist::run(selection),
         ["bench", "peer", parts @ ..] => bench::peer::run(parts),
+        ["audit"] => audit::run(),
         ["test"] => test::run(),
+        ["test", filters @ ..] if !filters.iter().any(|filter| filter.starts_with('-')) => {
+            test::run_matching(filters)
+        }
         ["demo"] => demo::run(demo::Then::Stay),
         ["demo", "--check"] => demo::run(demo::Then::Check),
         ["bench"] => bench::headlines(),
@@ -91,6 +101,8 @@ fn main() -> ExitCode {
         ["bench", "limits"] => bench::limits(),
         ["soak", "node"] => soak::node::run(),
         ["soak", "upgrade"] => soak::upgrade::run(),
+        ["soak", "api"] => soak::api::run(),
+        ["soak", "worker"] => soak::worker::run(),
         ["soak", "sim"] => soak::simulator(),
         ["soak", "sandbox"] => soak::sandbox(),
         ["soak", "ports"] => soak::ports(),

@@ -6,15 +6,25 @@ use anyhow::{Context, Result};
 
 use crate::command::{cargo, run, target_folder};
 
-/// Builds it and answers where it is; `SKEP_BIN` names one that is there already.
+/// Builds the release binary and returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
+    build_profile("release", "the release binary (about 20 minutes on two cores the first time)")
+}
+
+/// Builds a binary that is quick to compile and fast enough to try, and returns its path.
+pub(crate) fn build_for_demo() -> Result<PathBuf> {
+    build_profile("demo", "a lightly optimised binary (several minutes the first time)")
+}
+
+/// `SKEP_BIN` names an existing binary to use instead.
+fn build_profile(profile: &str, description: &str) -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("SKEP_BIN").map(PathBuf::from) {
-        // Daemons are started in folders of their own.
+        // Daemons are started in directories of their own.
         return binary.canonicalize().with_context(|| binary.display().to_string());
     }
-    println!("building the release binary (about 20 minutes on two cores the first time)");
-    run(cargo().args(["build", "--quiet", "--release", "-p", "skep-cli"]))?;
-    Ok(target_folder()?.join("release/skep"))
+    println!("building {description}");
+    run(cargo().args(["build", "--quiet", "--profile", profile, "-p", "skep-cli"]))?;
+    Ok(target_folder()?.join(profile).join("skep"))
 }
 
 /// The command that runs a test target's matching `#[ignore]`d tests against the release binary.

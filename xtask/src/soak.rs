@@ -1,10 +1,12 @@
-//! `cargo xtask soak`: what takes longer than anybody waits for.
+//! `cargo xtask soak`: checks that take too long for `cargo xtask test`.
 
+pub(crate) mod api;
 pub(crate) mod apps;
 pub(crate) mod edge;
 pub(crate) mod node;
 pub(crate) mod signatures;
 pub(crate) mod upgrade;
+pub(crate) mod worker;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,10 +1,10 @@
-//! `cargo xtask test`: everything that has to hold before a change is taken, and `fix`.
+//! `cargo xtask test`: every check that a change must pass, and `fix`.
 
 use std::io::{BufRead, BufReader, IsTerminal, Write};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::command::{self, cargo, repository};
 use crate::skips::Skips;
@@ -22,6 +22,10 @@ const SEEDS: &str = "500";
 /// Names a directory with other projects' compose test files, for the optional corpus tests.
 const CORPUS: &str = "SKEP_COMPOSE_CORPUS";
 
+/// Selects the daemon without a compiler. With `--workspace`, it shares most dependencies with the tests.
+pub(crate) const WORKER_BUILD: [&str; 6] =
+    ["--workspace", "--bin", "skep", "--no-default-features", "--features", "skep-cli/worker"];
+
 /// How many tests did what, added up over all test programs.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Counts {
@@ -34,6 +38,56 @@ struct Counts {
 pub(crate) fn run() -> Result<()> {
     let mut counts = Counts::default();
     part("formatting", format_check)?;
+    let skips = prepare()?;
+    part("lints", lints)?;
+    part("JavaScript and Python", scripts::check)?;
+    let samples = part("tests of the samples", || {
+        let mut samples = guest_cargo("samples");
+        test(samples.arg("test"), &mut counts)
+    });
+    part("build", build)?;
+    let all = part("tests", || test(&mut workspace_tests(&[], &skips), &mut counts));
+    let swarm = part("swarms of several nodes", || test(&mut swarm_tests(&skips), &mut counts));
+    let corpus = part("compose corpus", || corpus(&mut counts));
+    let simulated = part("simulator", || simulator(&mut counts));
+    print!("{skips}");
+    println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
+    samples.and(all).and(swarm).and(corpus).and(simulated)
+}
+
+/// Runs the workspace's tests whose names contain one of the filters.
+///
+/// It selects the same packages and features as [`run`], so neither rebuilds what the other built.
+pub(crate) fn run_matching(filters: &[&str]) -> Result<()> {
+    let mut counts = Counts::default();
+    let skips = prepare()?;
+    part("build", build)?;
+    let all = part("tests", || {
+        test(workspace_tests(&["--quiet", "--tests"], &skips).args(filters), &mut counts)
+    });
+    let swarm =
+        part("swarms of several nodes", || test(swarm_tests(&skips).args(filters), &mut counts));
+    print!("{skips}");
+    println!("\n{} passed, {} failed", counts.passed, counts.failed);
+    all.and(swarm)?;
+    ensure!(
+        counts.passed > 0,
+        "no test that can run here has `{}` in its name",
+        filters.join("` or `")
+    );
+    Ok(())
+}
+
+/// Builds the daemon and all test binaries.
+pub(crate) fn build() -> Result<()> {
+    // Process tests run the binary beside them. Built with the tests, it shares their
+    // dependencies; built alone, it would need them with other features.
+    command::run(tool().args(["build", "--quiet", "--workspace", "--bins", "--tests"]))?;
+    command::run(tool().args(["build", "--quiet", "--workspace", "--test", "swarm"]))
+}
+
+/// Installs the tests' tools and builds their guests.
+fn prepare() -> Result<Skips> {
     part("programs the tests need", || {
         if let Err(error) = install::test_programs() {
             println!("some programs could not be installed: {error:#}");
@@ -46,34 +100,22 @@ pub(crate) fn run() -> Result<()> {
         guests::build()?;
         third_party::small()
     })?;
-    part("lints", lints)?;
-    part("JavaScript and Python", scripts::check)?;
-    let samples = part("tests of the samples", || {
-        let mut samples = guest_cargo("samples");
-        test(samples.arg("test"), &mut counts)
-    });
-    part("build", || {
-        worker_without_compiler()?;
-        // Process tests run the binary beside them. Built with the tests, it shares their
-        // dependencies; built alone, it would need them with other features.
-        command::run(tool().args(["build", "--quiet", "--workspace", "--bins", "--tests"]))?;
-        command::run(tool().args(["build", "--quiet", "--workspace", "--test", "swarm"]))
-    })?;
-    let mut workspace = |targets: &[&str], filters: &[&str]| {
-        let mut tests = tool();
-        tests.args(["test", "--workspace", "--no-fail-fast"]).args(targets).arg("--").args(filters);
-        tests.args(skips.arguments()).env("RUST_TEST_THREADS", test_threads());
-        test(tests.env("SKEP_FUZZ_SECS", FUZZ_SECS), &mut counts)
-    };
-    let all = part("tests", || workspace(&[], &[]));
-    let swarm = part("swarms of several nodes", || {
-        workspace(&["--test", "swarm"], skips.swarm_arguments())
-    });
-    let corpus = part("compose corpus", || corpus(&mut counts));
-    let simulated = part("simulator", || simulator(&mut counts));
-    print!("{skips}");
-    println!("\n{} passed, {} failed, {} skipped", counts.passed, counts.failed, counts.skipped);
-    samples.and(all).and(swarm).and(corpus).and(simulated)
+    Ok(skips)
+}
+
+/// `cargo test` with these flags. Further arguments go to the test binaries.
+fn workspace_tests(flags: &[&str], skips: &Skips) -> Command {
+    let mut tests = tool();
+    tests.args(["test", "--workspace", "--no-fail-fast"]).args(flags);
+    tests.arg("--").args(skips.arguments());
+    tests.env("RUST_TEST_THREADS", test_threads()).env("SKEP_FUZZ_SECS", FUZZ_SECS);
+    tests
+}
+
+fn swarm_tests(skips: &Skips) -> Command {
+    let mut tests = workspace_tests(&["--test", "swarm"], skips);
+    tests.args(skips.swarm_arguments());
+    tests
 }
 
 /// Two tests per core unless the user chose otherwise: a test with real processes waits for them
@@ -81,16 +123,6 @@ pub(crate) fn run() -> Result<()> {
 fn test_threads() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::env::var("RUST_TEST_THREADS").unwrap_or_else(|_| (2 * cores).to_string())
-}
-
-/// Builds a worker's binary, which can't compile, and puts it beside the one that the tests are built with.
-fn worker_without_compiler() -> Result<()> {
-    let worker = ["--no-default-features", "--features", "skep-cli/worker"];
-    command::run(tool().args(["build", "--quiet", "--workspace", "--bin", "skep"]).args(worker))?;
-    let built = command::target_folder()?.join("debug/skep");
-    let beside = built.with_file_name("skep-worker");
-    // Copied, not linked: cargo writes the next one in its place.
-    std::fs::copy(&built, &beside).with_context(|| built.display().to_string()).map(drop)
 }
 
 /// Runs the corpus tests, which the main run counted as ignored.
@@ -129,7 +161,7 @@ fn simulator(counts: &mut Counts) -> Result<()> {
     command::run(Command::new(binary).args(["--seeds", SEEDS]))
 }
 
-/// Writes what can be put right without thinking.
+/// Applies every automatic correction.
 pub(crate) fn fix() -> Result<()> {
     run_all(&["fmt", "--all"], &[])?;
     let clippy = ["clippy", "--fix", "--allow-dirty", "--allow-staged", "--all-targets"];
@@ -150,7 +182,9 @@ fn lints() -> Result<()> {
     let deny = ["--", "-D", "warnings"];
     run_all(&["clippy", "--quiet", "--workspace", "--all-targets"], &deny)?;
     // `--all-targets` are those that `cargo test` runs unasked.
-    run_in(&mut tool(), &["clippy", "--quiet", "--workspace", "--test", "swarm"], &deny)
+    run_in(&mut tool(), &["clippy", "--quiet", "--workspace", "--test", "swarm"], &deny)?;
+    // `soak worker` runs this build.
+    run_in(tool().args(["clippy", "--quiet"]), &WORKER_BUILD, &deny)
 }
 
 /// Runs cargo with those arguments in every workspace.

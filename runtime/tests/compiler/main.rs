@@ -1,6 +1,6 @@
 //! Compilers and tenants in confined processes. Those are processes of this program, so that its tests
 //! are called by its own `main`, one after the other.
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test may panic, and reports")]
 
 mod confinement;
 
@@ -25,17 +25,41 @@ fn main() -> ExitCode {
         return done;
     }
     let tokio = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    tokio.block_on(async {
-        what_is_compiled_aside_is_loaded_and_kept().await;
-        what_can_not_be_compiled_is_refused_as_it_is_inside().await;
-        a_small_component_that_needs_much_memory_is_refused().await;
-        a_small_component_that_needs_much_time_is_refused_at_once_the_next_time().await;
-        who_does_not_wait_for_a_component_ends_its_compiler().await;
-        confinement::native_code_reaches_only_its_own_directory().await;
-        confinement::quotas_hold_without_the_cooperation_of_the_process().await;
-        confinement::compiling_stops_at_the_quota_and_cached_code_is_free().await;
-    });
+    let mut passed = 0;
+    macro_rules! run {
+        ($($test:expr),*) => {$(
+            if is_selected(stringify!($test)) {
+                tokio.block_on($test());
+                passed += 1;
+            }
+        )*};
+    }
+    run!(
+        what_is_compiled_aside_is_loaded_and_kept,
+        what_can_not_be_compiled_is_refused_as_it_is_inside,
+        a_small_component_that_needs_much_memory_is_refused,
+        a_small_component_that_needs_much_time_is_refused_at_once_the_next_time,
+        who_does_not_wait_for_a_component_ends_its_compiler,
+        confinement::native_code_reaches_only_its_own_directory,
+        confinement::quotas_hold_without_the_cooperation_of_the_process,
+        confinement::compiling_stops_at_the_quota_and_cached_code_is_free
+    );
+    println!("test result: ok. {passed} passed; 0 failed");
     ExitCode::SUCCESS
+}
+
+/// Applies the name filters on the command line, as libtest does.
+fn is_selected(name: &str) -> bool {
+    let mut args = std::env::args().skip(1);
+    let mut filters = Vec::new();
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "--skip" | "--test-threads" => drop(args.next()),
+            flag if flag.starts_with('-') => {}
+            _ => filters.push(arg),
+        }
+    }
+    filters.is_empty() || filters.iter().any(|filter| name.contains(filter))
 }
 
 struct Node {

@@ -10,11 +10,12 @@ use skep_tests::{Setup, binary, wait_for};
 /// `skep` as `--no-default-features --features worker` builds it.
 pub(crate) fn without_compiler() -> Result<PathBuf> {
     let built = binary()?.with_file_name("skep-worker");
-    let how = "`skep-worker` is not built: `cargo xtask test` does that";
+    let how = "`skep-worker` is not built: run `cargo xtask soak worker`";
     built.is_file().then_some(built).context(how)
 }
 
 #[test]
+#[ignore = "needs a worker without a compiler: cargo xtask soak worker"]
 fn managers_compile_for_a_worker_that_can_not() -> Result<()> {
     let mut swarm = Swarm::form(2, 0)?;
     let setup = Setup { binary: Some(without_compiler()?), ..Setup::default() };

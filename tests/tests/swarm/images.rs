@@ -44,6 +44,7 @@ fn spin_archive(directory: &Path) -> Result<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs a worker without a compiler: cargo xtask soak worker"]
 fn managers_compile_each_component_of_an_app() -> Result<()> {
     let mut swarm = Swarm::form(1, 0)?;
     swarm.add_with("w1", Setup { binary: Some(without_compiler()?), ..Setup::default() })?;

@@ -1,0 +1,51 @@
+//! The released commits, whose interfaces and data every later release must support.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::command::{self, cargo, repository, target_folder};
+
+/// The latest release, 0.2.0.
+pub(crate) const LATEST: &str = "a78b6a10";
+/// All releases, oldest first.
+pub(crate) const ALL: [&str; 2] = ["9f6a239", LATEST];
+
+/// Extracts a fresh copy of a commit's files, and returns its directory.
+pub(crate) fn source(commit: &str) -> Result<PathBuf> {
+    let source = directory()?.join(commit);
+    fs::create_dir_all(&source)?;
+    let archive = source.with_extension("tar");
+    let mut git = Command::new("git");
+    git.current_dir(repository()).args(["archive", "-o"]).arg(&archive).arg(commit);
+    command::run(&mut git).context("the released commits are needed: fetch the full history")?;
+    // Releases share a target directory, in which cargo tells them apart by modification time.
+    command::run(Command::new("tar").arg("-xmf").arg(&archive).current_dir(&source))?;
+    Ok(source)
+}
+
+/// Builds a commit's `skep` without optimisation, unless that was done before.
+pub(crate) fn binary(commit: &str) -> Result<PathBuf> {
+    let binary = directory()?.join(format!("skep-{commit}"));
+    if binary.is_file() {
+        return Ok(binary);
+    }
+    println!("building {commit} (several minutes)");
+    let target = directory()?.join("target");
+    let mut build = cargo();
+    build.current_dir(source(commit)?).env("CARGO_TARGET_DIR", &target);
+    build.env("CARGO_INCREMENTAL", "0").args(["build", "--quiet", "--locked", "-p", "skep-cli"]);
+    for setting in ["opt-level=0", "debug=0", "debug-assertions=false"] {
+        build.args(["--config", &format!("profile.dev.{setting}")]);
+        build.args(["--config", &format!("profile.dev.package.\"*\".{setting}")]);
+    }
+    command::run(&mut build)?;
+    fs::rename(target.join("debug/skep"), &binary)?;
+    Ok(binary)
+}
+
+fn directory() -> Result<PathBuf> {
+    Ok(target_folder()?.join("released"))
+}

@@ -1,0 +1,129 @@
+//! `cargo xtask soak api`: checks with `cargo-semver-checks` that the released Rust API still works.
+//!
+//! The tool compares rustdoc's JSON of each library crate. Left to generate that by itself, it
+//! would check all dependencies again for each crate and version.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use cargo_metadata::{MetadataCommand, Package};
+
+use crate::command::{self, cargo, repository, target_folder};
+use crate::released;
+
+const TOOL: &str = "cargo-semver-checks";
+const TOOL_VERSION: &str = "0.51.0";
+
+/// The crate in which a function's removal is simulated, and its library's path.
+const PLANTED_IN: (&str, &str) = ("skep-template", "template/src/lib.rs");
+const PLANTED_FUNCTION: &str = "planted_function";
+
+/// The flags with which the tool itself runs rustdoc.
+const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format json --document-private-items \
+                             --document-hidden-items --cap-lints allow";
+
+pub(crate) fn run() -> Result<()> {
+    let tool = install()?;
+    let source = released::source(released::LATEST)?;
+    // With today's versions wherever they fit, most dependencies are checked only once.
+    fs::copy(repository().join("Cargo.lock"), source.join("Cargo.lock"))?;
+    let crates = libraries(&source)?;
+    check_features(&crates, &libraries(&repository())?)?;
+    let names: Vec<&str> = crates.iter().map(|package| package.name.as_str()).collect();
+    let baseline = document(&source, &names, "baseline")?;
+    let current = document(&repository(), &names, "current")?;
+    let mut broken = Vec::new();
+    for name in names.iter().copied() {
+        println!("== {name}");
+        if !compare(&tool, name, &baseline, &current).status()?.success() {
+            broken.push(name);
+        }
+    }
+    check_detection(&tool, &source, &current)?;
+    ensure!(broken.is_empty(), "the released API is broken in {}", broken.join(", "));
+    println!("{} crates are compatible with {}", names.len(), released::LATEST);
+    Ok(())
+}
+
+fn install() -> Result<PathBuf> {
+    let root = target_folder()?.join(format!("tools/{TOOL}-{TOOL_VERSION}"));
+    let tool = root.join("bin").join(TOOL);
+    if !tool.is_file() {
+        println!("installing: {TOOL} {TOOL_VERSION} into {} (cargo install)", root.display());
+        let mut install = cargo();
+        install.args(["install", "--quiet", "--locked", "--debug", TOOL]);
+        install.args(["--version", TOOL_VERSION, "--root"]).arg(&root);
+        command::run(install.env("CARGO_PROFILE_DEV_DEBUG", "0"))?;
+    }
+    Ok(tool)
+}
+
+/// The workspace's library crates, except the test harnesses.
+fn libraries(source: &Path) -> Result<Vec<Package>> {
+    let metadata =
+        MetadataCommand::new().manifest_path(source.join("Cargo.toml")).no_deps().exec()?;
+    let tests = metadata.workspace_root.join("tests");
+    let is_library = |package: &Package| {
+        !package.manifest_path.starts_with(&tests) && package.targets.iter().any(|it| it.is_lib())
+    };
+    Ok(metadata.packages.into_iter().filter(is_library).collect())
+}
+
+/// Rustdoc's JSON does not list cargo features.
+fn check_features(released: &[Package], current: &[Package]) -> Result<()> {
+    for Package { name, features, .. } in released {
+        let now = current.iter().find(|package| package.name == *name);
+        let now = now.with_context(|| format!("the released crate {name} is gone"))?;
+        for feature in features.keys() {
+            ensure!(now.features.contains_key(feature), "{name} has lost its feature `{feature}`");
+        }
+    }
+    Ok(())
+}
+
+/// Writes the crates' JSON into a directory called `label`, and returns that.
+fn document(source: &Path, names: &[&str], label: &str) -> Result<PathBuf> {
+    println!("documenting the {label} API");
+    let target = target_folder()?.join("api");
+    let mut doc = cargo();
+    doc.current_dir(source).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0");
+    // JSON output is unstable.
+    doc.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
+    doc.args(["doc", "--quiet", "--lib", "--no-deps"]);
+    command::run(doc.args(names.iter().flat_map(|name| ["-p", name])))?;
+    let directory = target.join(label);
+    fs::create_dir_all(&directory)?;
+    for name in names {
+        fs::rename(json(&target.join("doc"), name), json(&directory, name))?;
+    }
+    Ok(directory)
+}
+
+fn json(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("{}.json", name.replace('-', "_")))
+}
+
+fn compare(tool: &Path, name: &str, baseline: &Path, current: &Path) -> Command {
+    let mut command = Command::new(tool);
+    // From 0.1 to 0.3 is a major release to cargo, which the tool would let break anything.
+    command.args(["semver-checks", "--release-type", "minor"]);
+    command.arg("--baseline-rustdoc").arg(json(baseline, name));
+    command.arg("--current-rustdoc").arg(json(current, name));
+    command
+}
+
+/// Adds a function to the released source, and requires the tool to report it as removed.
+fn check_detection(tool: &Path, source: &Path, current: &Path) -> Result<()> {
+    let (name, library) = PLANTED_IN;
+    let library = source.join(library);
+    let text = fs::read_to_string(&library)?;
+    fs::write(&library, format!("{text}\npub fn {PLANTED_FUNCTION}() {{}}\n"))?;
+    let planted = document(source, &[name], "planted")?;
+    let output = compare(tool, name, &planted, current).output()?;
+    let is_reported = String::from_utf8_lossy(&output.stdout).contains(PLANTED_FUNCTION);
+    ensure!(!output.status.success() && is_reported, "a removed function went unnoticed");
+    println!("a function that was removed on purpose is reported");
+    Ok(())
+}
