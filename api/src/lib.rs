@@ -50,6 +50,7 @@ mod task;
 mod tenant;
 mod text;
 mod time;
+mod token_bucket;
 mod trusted_proxies;
 mod units;
 
@@ -118,6 +119,7 @@ pub use task::{ExitInfo, Origin, Slot, Task, TaskAddress, TaskState, TaskStatus}
 pub use tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolicy};
 pub use text::{decode_text, edit_distance, excerpt};
 pub use time::{Skew, Time};
+pub use token_bucket::{RefillRate, TokenBucket};
 pub use trusted_proxies::TrustedProxies;
 pub use units::{Bytes, NanoCpus, ParseUnitError};
 

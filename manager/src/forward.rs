@@ -72,7 +72,7 @@ pub(crate) async fn admit(
         return refuse(&error);
     }
     let is_direct = passed_on_by(request.extensions()).is_none();
-    let admit = |tenant: &_| state.throttle.admit(tenant, std::time::Instant::now());
+    let admit = |tenant: &_| state.throttle.admit(tenant, tokio::time::Instant::now());
     let permit = match tenant_of(&board.view(), caller).filter(|_| is_direct).map(admit).transpose()
     {
         Ok(permit) => permit,

@@ -5,11 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Error, ErrorKind, Quota, Result, Tenant};
+use skep_api::{Error, ErrorKind, Quota, RefillRate, Result, Tenant, TokenBucket};
+use tokio::time::Instant;
 
+/// A token is a nanosecond, and a request costs the interval of its tenant's rate. The backlog is
+/// thus a time, which does not grow when the quota is lowered.
+const REFILL: RefillRate = RefillRate::per_second(NANOS_PER_SECOND);
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 /// An idle tenant may send this much of its rate at once.
 const BURST: Duration = Duration::from_secs(4);
 /// The longest delay: twice the interval of the lowest rate.
@@ -19,9 +24,9 @@ const DELAY_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, Default)]
 pub(crate) struct Throttle(Arc<Mutex<BTreeMap<String, Account>>>);
 
+#[derive(Default)]
 struct Account {
-    /// When the requests so far would have ended at exactly the rate.
-    busy_until: Instant,
+    bucket: TokenBucket<Instant>,
     /// Each open request holds a copy.
     open: Arc<()>,
 }
@@ -37,10 +42,10 @@ impl Throttle {
     pub(super) fn admit(&self, tenant: &Tenant, now: Instant) -> Result<Permit> {
         let mut accounts = self.0.lock();
         if !accounts.contains_key(&tenant.id) {
-            accounts.retain(|_, of| of.busy_until > now || Arc::strong_count(&of.open) > 1);
+            accounts
+                .retain(|_, of| of.bucket.used(REFILL, now) > 0 || Arc::strong_count(&of.open) > 1);
         }
-        let fresh = || Account { busy_until: now, open: Arc::default() };
-        let account = accounts.entry(tenant.id.clone()).or_insert_with(fresh);
+        let account = accounts.entry(tenant.id.clone()).or_default();
         let refused = |quota: Quota, used: u64, limit| Error {
             kind: ErrorKind::Unavailable,
             ..quota.exceeded(&tenant.name, used, used.saturating_add(1), limit)
@@ -51,13 +56,13 @@ impl Throttle {
         }
         let mut delay = Duration::ZERO;
         if let Some(rate) = tenant.quotas.limit(Quota::ApiRate) {
-            let interval = Duration::from_nanos(1_000_000_000 / rate.max(1));
-            let until = account.busy_until.max(now) + interval;
-            delay = (until - now).saturating_sub(BURST);
+            let mut bucket = account.bucket;
+            bucket.take(NANOS_PER_SECOND / rate.max(1), REFILL, now);
+            delay = bucket.time_until_at_most(BURST.as_secs() * NANOS_PER_SECOND, REFILL, now);
             if delay > DELAY_MAX {
                 return Err(refused(Quota::ApiRate, rate, rate));
             }
-            account.busy_until = until;
+            account.bucket = bucket;
         }
         Ok(Permit { delay, _open: account.open.clone() })
     }
@@ -80,6 +85,17 @@ mod tests {
         assert_eq!(delays, [0, 0, 0, 0, 1, 2]);
         assert!(throttle.admit(&tenant("bob", "api-rate"), now).unwrap().delay.is_zero());
         assert!(throttle.admit(&ann, now).unwrap_err().message.contains("`api-rate`"));
+        assert!(throttle.admit(&ann, now + BURST).unwrap().delay.is_zero());
+    }
+
+    #[test]
+    fn lowering_the_rate_does_not_lengthen_the_backlog() {
+        let throttle = Throttle::default();
+        let now = Instant::now();
+        let mut ann = tenant("ann", "api-rate");
+        ann.set("api-rate", "1000").unwrap();
+        assert_eq!((0..7000).filter(|_| throttle.admit(&ann, now).is_ok()).count(), 6000);
+        ann.set("api-rate", "1").unwrap();
         assert!(throttle.admit(&ann, now + BURST).unwrap().delay.is_zero());
     }
 

@@ -5,12 +5,13 @@
 //! [`LOG_RATE_MAX`](crate::LOG_RATE_MAX) is made to wait: it loses nothing.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream as WasiStream, Pollable, StreamResult};
 
@@ -31,29 +32,27 @@ const WRITE_MAX: usize = 64 * 1024;
 /// How fast a task may write to its outputs, by the clock. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Pace {
-    rate: Arc<(Instant, Mutex<Rate>)>,
+    rate: Arc<Mutex<Rate>>,
     long_lines: Arc<Semaphore>,
 }
 
 impl Pace {
     pub(crate) fn new() -> Self {
         Self {
-            rate: Arc::new((Instant::now(), Mutex::new(Rate::new()))),
+            rate: Arc::default(),
             long_lines: Arc::new(Semaphore::new(LONG_LINES_MAX)),
         }
     }
 
     /// How long to wait before the next write; none if it may come now.
     pub(crate) fn wait(&self) -> Option<Duration> {
-        let (began, rate) = &*self.rate;
-        rate.lock().wait(began.elapsed())
+        self.rate.lock().wait(Instant::now())
     }
 
     fn take(&self, bytes: &[u8]) {
         let lines = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
-        let (_, rate) = &*self.rate;
         let cost = bytes.len() as u64 + lines * LINE_COST;
-        rate.lock().take(cost);
+        self.rate.lock().take(cost, Instant::now());
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bytes::Bytes;
-use skep_api::{App, Digest, Error, ErrorKind, Grant, WorkloadKind};
+use skep_api::{App, Digest, Error, ErrorKind, Grant, RefillRate, WorkloadKind};
 use tokio::sync::Semaphore;
 
 use super::calls::Host;
@@ -23,7 +23,6 @@ use crate::{
     Space, Tracer,
 };
 
-const HOUR_SECONDS: f64 = 3600.0;
 /// Sockets beyond a task's limit that the daemon tolerates, because it learns of closes later.
 const CLOSING_SOCKETS_MAX: usize = 256;
 
@@ -104,8 +103,11 @@ impl TenantRuntime {
             0 => u64::MAX,
             seconds => seconds,
         };
-        let used = bucket.used(quota as f64 / HOUR_SECONDS, Instant::now()).round();
-        if used >= quota as f64 {
+        // A token is a millisecond.
+        let refill = RefillRate::new(quota.saturating_mul(1000), Duration::from_secs(3600));
+        let started = Instant::now();
+        let used = (bucket.used(refill, started) + 500) / 1000;
+        if used >= quota {
             let message = format!(
                 "the tenant has used {used} s of its compile time quota of {quota} s per hour"
             );
@@ -113,7 +115,7 @@ impl TenantRuntime {
                 .hint("try again later, or ask the administrator to raise the quota"));
         }
         let charge = |time: Duration| {
-            bucket.take(time.as_secs_f64());
+            bucket.take(u64::try_from(time.as_millis()).unwrap_or(u64::MAX), refill, started);
             self.tenant.load.lock().compile_time += time;
         };
         Ok(self.node.runtime.compile_file(digest, by, Duration::from_secs(quota), charge).await?)

@@ -1,18 +1,9 @@
-//! The arithmetic of tenants' quotas. Nothing here measures or waits.
-
-use std::time::Instant;
+//! The arithmetic of tenants' CPU quotas. Nothing here measures or waits.
 
 /// The seconds of its CPU quota that a tenant can save up for a burst.
 const CPU_BURST_SECONDS: f64 = 0.2;
 /// The seconds over which recent CPU use is averaged.
 const CPU_AVERAGE_SECONDS: f64 = 0.2;
-
-/// A token bucket that starts full and can be overdrawn.
-#[derive(Default)]
-pub(super) struct Bucket {
-    used: f64,
-    refilled: Option<Instant>,
-}
 
 /// A tenant's CPU account, in seconds and CPUs.
 #[derive(Default)]
@@ -21,19 +12,6 @@ pub(super) struct CpuAccount {
     recent: f64,
     /// The position of the next busy process to run.
     turn: usize,
-}
-
-impl Bucket {
-    /// The tokens in use, after returning `rate` of them for each second since the last call.
-    pub(super) fn used(&mut self, rate: f64, now: Instant) -> f64 {
-        let elapsed = now - self.refilled.replace(now).unwrap_or(now);
-        self.used = (self.used - rate * elapsed.as_secs_f64()).max(0.0);
-        self.used
-    }
-
-    pub(super) fn take(&mut self, tokens: f64) {
-        self.used += tokens;
-    }
 }
 
 impl CpuAccount {
@@ -80,8 +58,6 @@ pub(super) fn fair_share(mut capacity: f64, mut demands: Vec<f64>) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// The CPUs that tenants with these `(quota, busy threads)` get of two, if the kernel treats
@@ -109,15 +85,6 @@ mod tests {
         assert_eq!(simulate([(2.0, 10.0), (2.0, 0.0)]), [2.0, 0.0]);
         assert_eq!(simulate([(2.0, 20.0), (2.0, 2.0)]), [1.0, 1.0]);
         assert_eq!(simulate([(2.0, 20.0), (2.0, 2.0), (0.2, 5.0)]), [0.9, 0.9, 0.2]);
-    }
-
-    #[test]
-    fn a_bucket_refills_at_its_rate_and_saves_nothing_beyond_full() {
-        let (mut bucket, start) = (Bucket::default(), Instant::now());
-        for (second, used) in [(0, 0.0), (2, 6.0), (1000, 0.0), (1000, 10.0)] {
-            assert_eq!(bucket.used(2.0, start + Duration::from_secs(second)), used);
-            bucket.take(10.0);
-        }
     }
 
     #[test]

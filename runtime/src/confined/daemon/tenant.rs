@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use skep_api::{Bytes, TenantGrant};
+use skep_api::{Bytes, RefillRate, TenantGrant, TokenBucket};
 
 use super::process::Process;
-use super::quota::Bucket;
 use crate::confined::protocol::Directory;
 use crate::limits::outcome::spaced;
 use crate::limits::rate::LINE_COST;
 use crate::{LINE_MAX, Output, OutputStream};
 
 /// The seconds of its log quota that a tenant can write at once.
-const LOG_BURST_SECONDS: f64 = 10.0;
+const LOG_BURST_SECONDS: u64 = 10;
 /// The time between two notices about dropped lines in a task's log.
 const LOG_NOTICE_PERIOD: Duration = Duration::from_secs(1);
 
@@ -56,8 +55,8 @@ pub(super) struct Tenant {
     pub(super) processes: Mutex<BTreeMap<ProcessKey, Arc<Process>>>,
     pub(super) load: Mutex<TenantLoad>,
     /// Held while compiling, so that a tenant has one place in the compiler's queue.
-    pub(super) compiling: tokio::sync::Mutex<Bucket>,
-    logs: Mutex<Bucket>,
+    pub(super) compiling: tokio::sync::Mutex<TokenBucket<Instant>>,
+    logs: Mutex<TokenBucket<Instant>>,
 }
 
 impl Tenant {
@@ -96,7 +95,8 @@ impl Tenant {
         let (text, now) = (&text[..text.len().min(LINE_MAX)], Instant::now());
         let rate = self.grant().log_bytes_per_second;
         let mut bucket = self.logs.lock();
-        if rate > 0 && bucket.used(rate as f64, now) > rate as f64 * LOG_BURST_SECONDS {
+        let refill = RefillRate::per_second(rate);
+        if rate > 0 && bucket.used(refill, now) > rate.saturating_mul(LOG_BURST_SECONDS) {
             if noticed.is_none_or(|at| now - at > LOG_NOTICE_PERIOD) {
                 *noticed = Some(now);
                 let rate = spaced(Bytes(rate));
@@ -106,7 +106,7 @@ impl Tenant {
             return;
         }
         if rate > 0 {
-            bucket.take((text.len() as u64 + LINE_COST) as f64);
+            bucket.take(text.len() as u64 + LINE_COST, refill, now);
         }
         self.load.lock().log_bytes += text.len() as u64;
         output.line(stream, text);

@@ -1,39 +1,43 @@
-//! Limits the request rate of each client of a route, with the generic cell rate algorithm.
+//! Limits the request rate of each client of a route.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::RateLimit;
+use skep_api::{RateLimit, RefillRate, TokenBucket};
+use tokio::time::Instant;
 
-/// How many clients a route tracks, in about 1 MB. Further clients share one allowance.
+/// How many clients a route tracks, in about 1.5 MB. Further clients share one allowance.
 const CLIENTS_MAX: usize = 16_384;
 const PRUNE_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) struct RateLimiter {
-    limit: RateLimit,
+    rate: RefillRate,
+    /// How many requests an idle client may send at once.
+    burst: u64,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// When each client has its whole allowance again.
-    refilled_at: HashMap<Option<IpAddr>, Instant>,
+    /// Full buckets are pruned.
+    clients: HashMap<Option<IpAddr>, TokenBucket<Instant>>,
     pruned_at: Option<Instant>,
 }
 
 impl RateLimiter {
     pub(super) fn new(limit: RateLimit) -> Self {
-        Self { limit, state: Mutex::default() }
+        let burst = u64::from(limit.requests.max(1));
+        Self { rate: RefillRate::new(burst, limit.period), burst, state: Mutex::default() }
     }
 
     /// Counts a request, or returns how long its client must wait.
     pub(super) fn admit(&self, client: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut state = self.state.lock();
-        let State { refilled_at: clients, pruned_at } = &mut *state;
+        let State { clients, pruned_at } = &mut *state;
         if pruned_at.is_none_or(|at| now >= at + PRUNE_PERIOD) {
-            clients.retain(|_, at| *at > now);
+            clients.retain(|_, bucket| bucket.used(self.rate, now) > 0);
             *pruned_at = Some(now);
         }
         let client = match client {
@@ -42,13 +46,12 @@ impl RateLimiter {
             IpAddr::V4(_) => client,
         };
         let is_tracked = clients.len() < CLIENTS_MAX || clients.contains_key(&Some(client));
-        let refilled_at = clients.entry(is_tracked.then_some(client)).or_insert(now);
-        let next = now.max(*refilled_at) + self.limit.period / self.limit.requests.max(1);
-        let wait = next.saturating_duration_since(now + self.limit.period);
+        let bucket = clients.entry(is_tracked.then_some(client)).or_default();
+        let wait = bucket.time_until_at_most(self.burst - 1, self.rate, now);
         if !wait.is_zero() {
             return Err(wait);
         }
-        *refilled_at = next;
+        bucket.take(1, self.rate, now);
         Ok(())
     }
 }

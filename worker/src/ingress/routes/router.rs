@@ -132,7 +132,7 @@ async fn forward(
         return own_response(StatusCode::SERVICE_UNAVAILABLE, "the route's weights are all 0\n");
     }
     if let Some(Err(wait)) =
-        limiter.as_ref().map(|limiter| limiter.admit(source.addr.ip(), Instant::now()))
+        limiter.as_ref().map(|limiter| limiter.admit(source.addr.ip(), tokio::time::Instant::now()))
     {
         let mut response =
             own_response(StatusCode::TOO_MANY_REQUESTS, "the route's rate limit is exceeded\n");
