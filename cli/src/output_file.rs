@@ -1,33 +1,30 @@
 //! A file that the client writes for the user, such as an archive or stored credentials.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// Replaces a regular file only in [`Self::finish`], so that a failure keeps its old content.
-/// Pipes, devices and links are written through. A new file is readable only by its owner.
+use skep_durable::{PRIVATE, Replacement};
+
+/// A new file is readable only by its owner.
 #[derive(Debug)]
-pub(crate) struct OutputFile {
-    file: File,
-    path: PathBuf,
-    /// Where the content is until it is complete.
-    partial: Option<PathBuf>,
+pub(crate) enum OutputFile {
+    /// A regular file is replaced only in [`Self::finish`], so that a failure keeps its old content.
+    Replaced(Replacement),
+    /// Pipes, devices and links are written through.
+    Direct(File),
 }
 
 impl OutputFile {
     pub(crate) fn create(path: &Path) -> io::Result<Self> {
-        let mut options = File::options();
-        options.write(true).mode(0o600);
         if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-            let file = options.create(true).truncate(true).open(path)?;
-            return Ok(Self { file, path: path.to_owned(), partial: None });
+            let mut options = File::options();
+            options.write(true).create(true).truncate(true).mode(PRIVATE);
+            return options.open(path).map(Self::Direct);
         }
         let partial = path.with_added_extension(format!("part.{}", std::process::id()));
-        // A killed client may have left one, and process IDs repeat in containers.
-        let _ = fs::remove_file(&partial);
-        let file = options.create_new(true).open(&partial)?;
-        Ok(Self { file, path: path.to_owned(), partial: Some(partial) })
+        Replacement::create(path, partial, PRIVATE).map(Self::Replaced)
     }
 
     /// For settings, which stay whole and private behind a link too: this replaces its target.
@@ -35,37 +32,35 @@ impl OutputFile {
         Self::create(path.canonicalize().as_deref().unwrap_or(path))
     }
 
-    pub(crate) fn finish(mut self) -> io::Result<()> {
-        if let Some(partial) = &self.partial {
-            self.file.sync_all()?;
-            fs::rename(partial, &self.path)?;
+    pub(crate) fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Replaced(file) => file.commit(),
+            Self::Direct(_) => Ok(()),
         }
-        self.partial = None;
-        Ok(())
+    }
+
+    fn writer(&mut self) -> &mut dyn Write {
+        match self {
+            Self::Replaced(file) => file,
+            Self::Direct(file) => file,
+        }
     }
 }
 
 impl Write for OutputFile {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.file.write(data)
+        self.writer().write(data)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
-}
-
-impl Drop for OutputFile {
-    fn drop(&mut self) {
-        if let Some(partial) = &self.partial {
-            // The error that interrupted the write is the one to report.
-            let _ = fs::remove_file(partial);
-        }
+        self.writer().flush()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn write(path: &Path, content: &str) -> io::Result<OutputFile> {

@@ -119,7 +119,8 @@ fn describe(store: &pb::StoreInfo) -> Value {
 async fn export_to_file(client: &Client, name: String, path: &Path) -> CliResult<()> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path);
     let file = file.map_err(|error| unusable(path, &error))?;
-    let written = export(client, name, &file).await.and_then(|()| Ok(file.sync_all()?));
+    let sync = || file.sync_all().and_then(|()| skep_durable::sync_parent(path));
+    let written = export(client, name, &file).await.and_then(|()| Ok(sync()?));
     if written.is_err() {
         // The first error is the one to report.
         let _ = fs::remove_file(path);

@@ -197,12 +197,8 @@ impl Blobs {
     /// Makes a finished blob visible under its digest. When this returns it survives a power cut.
     pub(crate) async fn keep(&self, finished: Finished) -> Result<(), ImageError> {
         let (from, to) = (finished.guard.path.clone(), self.path(&finished.digest));
-        let dir = self.finished.clone();
-        blocking(move || {
-            std::fs::rename(&from, &to).map_err(ImageError::io("rename", &from))?;
-            sync_dir(&dir)
-        })
-        .await
+        blocking(move || skep_durable::rename(&from, &to).map_err(ImageError::io("rename", &from)))
+            .await
     }
 
     /// Writes a small blob that is in memory already. Returns its digest.
@@ -296,11 +292,6 @@ pub(crate) fn check_digest(
         return Err(ImageError::DigestMismatch { name: name.to_owned(), what, expected, got });
     }
     Ok(())
-}
-
-/// Makes what happened to a folder's entries survive a power cut.
-pub(crate) fn sync_dir(dir: &Path) -> Result<(), ImageError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(ImageError::io("sync", dir))
 }
 
 /// Runs file work off the async threads.

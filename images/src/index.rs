@@ -1,12 +1,9 @@
-//! What the store holds: images by digest, and names that point to them.
+//! The store's index: images by digest, and the names that point to them.
 //!
-//! One small JSON file, rewritten whole: written elsewhere, synced, renamed, the folder synced.
-//! What a crash interrupts has not happened.
+//! It is one small JSON file, which each change replaces atomically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fs::File;
-use std::io::Write;
 use std::path::Path;
 
 use serde::de::Error as _;
@@ -14,7 +11,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use skep_api::{Bytes, Digest, ImageInfo, Need, Workload, WorkloadKind};
 
 use crate::ImageError;
-use crate::blobs::sync_dir;
 use crate::component::platform_of;
 
 const FILE: &str = "images.json";
@@ -116,15 +112,11 @@ impl Index {
 
     /// Writes the index below `root`. When this returns it survives a power cut.
     pub(crate) fn write(&self, root: &Path) -> Result<(), ImageError> {
-        let (path, fresh) = (root.join(FILE), root.join("images.json.new"));
-        let written = || -> std::io::Result<()> {
-            let mut file = File::create(&fresh)?;
-            file.write_all(&serde_json::to_vec_pretty(self)?)?;
-            file.sync_all()?;
-            std::fs::rename(&fresh, &path)
-        };
-        written().map_err(ImageError::io("write", &path))?;
-        sync_dir(root)
+        let path = root.join(FILE);
+        let text = serde_json::to_vec_pretty(self).map_err(std::io::Error::from);
+        let written =
+            text.and_then(|text| skep_durable::replace(&path, &text, skep_durable::SHARED));
+        written.map_err(ImageError::io("write", &path))
     }
 
     /// Adds an image, under a name if there is one.

@@ -3,9 +3,7 @@
 //! XChaCha20-Poly1305 with one key a manager, a random nonce a record. What a record is and where
 //! it belongs is bound into it, so that one can't be put in another's place. Knows bytes only.
 
-use std::fs::File;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use chacha20poly1305::{AeadInOut, KeyInit, Tag, XChaCha20Poly1305, XNonce};
@@ -177,11 +175,6 @@ impl NodeSeal {
     pub fn open(&self, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         self.0.open(NODE_KEY, sealed).ok()
     }
-}
-
-/// Makes a folder's list of files durable.
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 /// Bytes from the system's random source.

@@ -6,16 +6,15 @@
 //! version of the swarm's authority it follows: a manager that starts goes through older ones again,
 //! and must not fall back to what was right then.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use skep_api::{Result as Answer, SecretBytes};
 use zeroize::Zeroizing;
 
 use crate::ca::{UNLOCK_KEY_LEN, locked, wrong_unlock_key};
-use crate::crypt::{KEY_LEN, NodeSeal, Place, Sealer, random, sync_dir};
+use crate::crypt::{KEY_LEN, NodeSeal, Place, Sealer, random};
 use crate::manager::has_data;
 
 /// The keys' file in the manager's folder.
@@ -186,7 +185,7 @@ impl KeyRing {
                 Zeroizing::new([SEALED_HEADER, &sealed].concat())
             }
         };
-        write(&self.path, &text).map_err(failed)
+        skep_durable::replace(&self.path, &text, skep_durable::PRIVATE).map_err(failed)
     }
 }
 
@@ -236,22 +235,9 @@ fn fresh(path: &Path) -> Result<Key, KeyError> {
     made.map_err(|source| KeyError::Io { path: path.to_owned(), source })
 }
 
-fn write(path: &Path, text: &[u8]) -> io::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("."));
-    let fresh = path.with_extension("key.new");
-    match fs::remove_file(&fresh) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)?;
-    sync_dir(dir)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

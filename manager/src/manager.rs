@@ -34,7 +34,7 @@ use crate::access::rights_of;
 use crate::ca::{self, Ca};
 use crate::clock;
 use crate::control::{Called, Control, ResolveImage, StoreService, TenantService};
-use crate::crypt::{NodeSeal, random, sync_dir};
+use crate::crypt::{NodeSeal, random};
 use crate::dispatcher::Dispatcher;
 use crate::forward::{Forward, admit, forward};
 use crate::images::{self, Blobs, Transfers};
@@ -407,9 +407,9 @@ impl Drop for Manager {
     }
 }
 
-/// Gives a new database its name, for good.
+/// Durably renames a new database to its final name.
 fn keep(dir: &Path, fresh: &Path, file: &Path) -> Result<()> {
-    fs::rename(fresh, file).and_then(|()| sync_dir(dir)).map_err(|e| io_error(dir, &e))
+    skep_durable::rename(fresh, file).map_err(|e| io_error(dir, &e))
 }
 
 /// Opens the database in the folder, under its key.

@@ -148,8 +148,9 @@ impl Folder {
 
     fn write(&self, marker: &Marker) -> Result<()> {
         let text = serde_json::to_vec(marker).map_err(io::Error::from);
-        let result =
-            text.and_then(|text| crate::atomic_file::write(&self.root.join(MARKER), &text));
+        let result = text.and_then(|text| {
+            skep_durable::replace(&self.root.join(MARKER), &text, skep_durable::PRIVATE)
+        });
         result.map_err(|error: io::Error| {
             let message = format!("can't write {}: {error}", self.root.join(MARKER).display());
             Error::new(ErrorKind::Unavailable, message)

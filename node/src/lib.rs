@@ -7,7 +7,6 @@
 
 mod addr;
 mod archives;
-mod atomic_file;
 mod catch_panic;
 mod child_process;
 mod config;

@@ -204,7 +204,7 @@ impl Remotes {
 }
 
 fn write(file: &Path, managers: &[String]) -> io::Result<()> {
-    crate::atomic_file::write(file, &serde_json::to_vec(managers)?)
+    skep_durable::replace(file, &serde_json::to_vec(managers)?, skep_durable::PRIVATE)
 }
 
 /// A channel to whichever manager can be reached. Connects when it is first used, and again when a

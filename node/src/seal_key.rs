@@ -81,7 +81,7 @@ fn read(path: &Path) -> io::Result<Bytes> {
 fn make(path: &Path) -> io::Result<Bytes> {
     let mut key = Bytes::default();
     getrandom::fill(&mut *key).map_err(io::Error::other)?;
-    crate::atomic_file::write(path, &*key)?;
+    skep_durable::replace(path, &*key, skep_durable::PRIVATE)?;
     Ok(key)
 }
 

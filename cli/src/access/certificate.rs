@@ -50,10 +50,13 @@ impl Certificate {
     }
 }
 
-/// Writes a file that was not there, for its owner alone.
+/// Creates a private file. It is synced, because the swarm is about to trust this key.
 fn write_new(path: &Path, content: &str) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600).open(path)?.write_all(content.as_bytes())
+    let mut file = options.write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(content.as_bytes())?;
+    file.sync_all()?;
+    skep_durable::sync_parent(path)
 }
 
 fn unusable(path: &Path, error: &io::Error) -> CliError {

@@ -35,7 +35,7 @@ pub(super) async fn write(client: &Client, args: &Backup) -> CliResult<()> {
     })?;
     let written = fill(file, path, &mut pieces).await;
     if written.is_err() {
-        // Half a backup is none. It may be gone already.
+        // An incomplete backup is useless. The first error is the one to report.
         let _ = std::fs::remove_file(path);
     }
     let bytes = written?;
@@ -52,7 +52,8 @@ async fn fill(
         file.write_all(&piece.data).map_err(|error| unusable(path, &error))?;
         bytes += piece.data.len() as u64;
     }
-    file.sync_all().map_err(|error| unusable(path, &error))?;
+    let synced = file.sync_all().and_then(|()| skep_durable::sync_parent(path));
+    synced.map_err(|error| unusable(path, &error))?;
     Ok(bytes)
 }
 

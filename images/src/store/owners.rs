@@ -109,7 +109,10 @@ impl Inner {
             return Ok(());
         }
         let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, ""));
-        written.map_err(ImageError::io("write", path))
+        // The two directories above the claim may be new too.
+        let synced =
+            written.and_then(|()| path.ancestors().take(3).try_for_each(skep_durable::sync_parent));
+        synced.map_err(ImageError::io("write", path))
     }
 
     /// Whether the caller has had the content of a stored image: it is the daemon, or has a claim.

@@ -144,7 +144,7 @@ impl Files {
         let path = self.0.join(name);
         let write = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-            crate::atomic_file::write(&path, content)
+            skep_durable::replace(&path, content, skep_durable::PRIVATE)
         };
         write().map_err(|error| {
             let message = format!("can't write {}: {error}", path.display());

@@ -38,10 +38,7 @@ pub(crate) struct Pace {
 
 impl Pace {
     pub(crate) fn new() -> Self {
-        Self {
-            rate: Arc::default(),
-            long_lines: Arc::new(Semaphore::new(LONG_LINES_MAX)),
-        }
+        Self { rate: Arc::default(), long_lines: Arc::new(Semaphore::new(LONG_LINES_MAX)) }
     }
 
     /// How long to wait before the next write; none if it may come now.

@@ -13,20 +13,25 @@ use skep_tests::repository;
 const ARROWS: &[(&str, &[&str])] = &[
     ("skep-api", &[]),
     ("skep-tls", &[]),
+    ("skep-durable", &[]),
     ("skep-wire", &["skep-api"]),
     ("skep-fuzz", &["skep-api"]),
     ("skep-fleet", &["skep-api", "skep-wire"]),
     ("skep-compose", &["skep-api"]),
     ("skep-template", &["skep-api"]),
-    ("skep-images", &["skep-api", "skep-tls", "skep-wire"]),
+    ("skep-images", &["skep-api", "skep-durable", "skep-tls", "skep-wire"]),
     ("skep-manager-core", &["skep-api", "skep-template"]),
     ("skep-worker-core", &["skep-api"]),
     ("skep-runtime", &["skep-api", "skep-tls"]),
-    ("skep-manager", &["skep-api", "skep-manager-core", "skep-wire", "skep-images", "skep-tls"]),
+    (
+        "skep-manager",
+        &["skep-api", "skep-durable", "skep-manager-core", "skep-wire", "skep-images", "skep-tls"],
+    ),
     (
         "skep-worker",
         &[
             "skep-api",
+            "skep-durable",
             "skep-worker-core",
             "skep-tls",
             "skep-runtime",
@@ -41,6 +46,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "skep-node",
         &[
             "skep-api",
+            "skep-durable",
             "skep-wire",
             "skep-manager",
             "skep-manager-core",
@@ -56,6 +62,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "skep-cli",
         &[
             "skep-api",
+            "skep-durable",
             "skep-node",
             "skep-compose",
             "skep-images",

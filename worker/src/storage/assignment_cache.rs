@@ -13,9 +13,9 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -183,7 +183,7 @@ impl Keep {
         opened().map(Some).ok_or_else(damaged)
     }
 
-    /// Writes a file beside, then renames it: a crash leaves the old one or the new one.
+    /// Encrypts `clear` and replaces the file atomically.
     fn seal(&self, name: &str, clear: &[u8]) -> io::Result<()> {
         let mut nonce = [0; NONCE_LEN];
         getrandom::fill(&mut nonce).map_err(io::Error::other)?;
@@ -192,15 +192,8 @@ impl Keep {
         let buffer = body.as_mut_slice().into();
         let tag = cipher.encrypt_inout_detached(&XNonce::from(nonce), name.as_bytes(), buffer);
         let tag = tag.map_err(|_| io::Error::other("it is too large to encrypt"))?;
-        let beside = self.dir.join(format!("{name}.new"));
-        remove(beside.clone())?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
-        file.write_all(&nonce)?;
-        file.write_all(&body)?;
-        file.write_all(&tag)?;
-        file.sync_all()?;
-        fs::rename(&beside, self.dir.join(name))?;
-        File::open(&self.dir)?.sync_all()
+        let record = [&nonce[..], &body[..], &tag[..]].concat();
+        skep_durable::replace(&self.dir.join(name), &record, skep_durable::PRIVATE)
     }
 }
 

@@ -25,6 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task};
+use skep_durable::Replacement;
 use skep_runtime::{DiskReserve, Space};
 use skep_wire::pb;
 
@@ -472,12 +473,10 @@ fn read_metadata(volume: &Path) -> Metadata {
 }
 
 fn write_metadata(volume: &Path, metadata: &Metadata) -> io::Result<()> {
-    let next = volume.join(format!("{MAKING}{METADATA}"));
-    let file = fs::File::create(&next)?;
-    serde_json::to_writer(&file, metadata).map_err(io::Error::other)?;
-    file.sync_all()?;
-    fs::rename(next, volume.join(METADATA))?;
-    fs::File::open(volume)?.sync_all()
+    let temporary = volume.join(format!("{MAKING}{METADATA}"));
+    let mut file = Replacement::create(&volume.join(METADATA), temporary, skep_durable::SHARED)?;
+    serde_json::to_writer(&mut file, metadata).map_err(io::Error::other)?;
+    file.commit()
 }
 
 fn make(root: &Path, name: &str, metadata: &Metadata) -> io::Result<()> {
@@ -485,13 +484,14 @@ fn make(root: &Path, name: &str, metadata: &Metadata) -> io::Result<()> {
     remove_all(&making)?;
     fs::create_dir_all(making.join(DATA))?;
     write_metadata(&making, metadata)?;
-    fs::rename(&making, root.join(name))?;
-    // What a database writes durably must be in a folder that is itself on the disk.
-    fs::File::open(root)?.sync_all()
+    // A guest's synced writes are durable only if the volume's own name is.
+    skep_durable::rename(&making, &root.join(name))
 }
 
 async fn delete(name: &str, doomed: PathBuf) -> Result<(), VolumeError> {
-    let deleted = tokio::task::spawn_blocking(move || remove_all(&doomed)).await;
+    // Without the sync, a power loss could bring the volume back with part of its files.
+    let delete = move || skep_durable::sync_parent(&doomed).and_then(|()| remove_all(&doomed));
+    let deleted = tokio::task::spawn_blocking(delete).await;
     deleted.unwrap_or_else(|panic| Err(io::Error::other(panic))).map_err(io_error("remove", name))
 }
 

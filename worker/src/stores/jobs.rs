@@ -173,8 +173,10 @@ impl Home {
 impl Scratch {
     /// Renames the directory durably. Blocks.
     fn keep(self, to: &Path) -> StoreResult<()> {
-        fs::rename(&self.0, to).map_err(failed)?;
-        to.ancestors().take(3).try_for_each(|path| File::open(path)?.sync_all()).map_err(failed)
+        File::open(&self.0).and_then(|directory| directory.sync_all()).map_err(failed)?;
+        skep_durable::rename(&self.0, to).map_err(failed)?;
+        // The directory of all stores may be new too.
+        to.parent().map_or(Ok(()), skep_durable::sync_parent).map_err(failed)
     }
 }
 
