@@ -287,7 +287,9 @@ fn disk_reserve(text: &str) -> CliResult<DiskReserve> {
     text.parse().map(DiskReserve::Bytes).map_err(|error| bad(format!("{error}")))
 }
 
-/// Sets up the node's own log; `SKEP_LOG` is heeded rather than `filter`.
+/// Sets up the node's own log; `SKEP_LOG` overrides `filter`.
+///
+/// Spans that cost nothing per request are at error level, so that every filter keeps their IDs.
 pub(crate) fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
     use tracing_subscriber::filter::Targets;
     use tracing_subscriber::prelude::*;
@@ -296,7 +298,7 @@ pub(crate) fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
     let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     let log = tracing_subscriber::registry().with(filter);
     let result = match format {
-        "json" => log.with(layer.json()).try_init(),
+        "json" => log.with(layer.json().with_span_list(false)).try_init(),
         "text" => {
             use std::io::IsTerminal;
             let plain = std::env::var_os("NO_COLOR").is_some() || !std::io::stderr().is_terminal();

@@ -32,6 +32,7 @@ use skep_wire::{pb, to_status};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
+use tracing::{Instrument, Span};
 
 use self::feed::Feed;
 use self::node_writes::NodeWrites;
@@ -174,7 +175,8 @@ impl Dispatcher {
                 inner.sessions().excuse(now, |node| inner.period(node));
             }
             let lost = inner.sessions().expire(now);
-            join_all(lost.into_iter().map(|(node, why)| inner.lose(node, why))).await;
+            let lose = |(node, why)| inner.lose(node, why).instrument(inner.span_of(node));
+            join_all(lost.into_iter().map(lose)).await;
         }
     }
 }
@@ -190,6 +192,12 @@ impl Inner {
 
     fn now(&self) -> skep_api::Time {
         self.group.board().clock.now()
+    }
+
+    /// The span of the node's latest session, if it has had one with this leader.
+    fn span_of(&self, node: Id<Node>) -> Span {
+        let id = self.sessions().latest(node);
+        id.map_or_else(Span::none, |id| session::span(id, node))
     }
 
     fn period(&self, node: Id<Node>) -> Duration {
@@ -363,7 +371,7 @@ impl Inner {
         };
         tokio::spawn(async move {
             if let Err(error) = inner.nodes.update(node, edit).await {
-                tracing::debug!(%node, %error, "cannot record a node's heartbeat data");
+                tracing::debug!(parent: &inner.span_of(node), %node, %error, "cannot record a node's heartbeat data");
             }
         });
     }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
-use skep_api::{Authority, Id, NodeRole, NodeSpec, Time};
+use skep_api::{Authority, Id, Node, NodeRole, NodeSpec, Time};
 use skep_manager_core::{View, renew_at};
 use skep_wire::{pb, to_status};
 use tokio::sync::watch;
 use tonic::Status;
+use tracing::Span;
 
 use super::sessions::Session;
 use super::timing::jitter;
@@ -36,6 +37,7 @@ struct Telling {
 
 impl Drop for Telling {
     fn drop(&mut self) {
+        tracing::debug!(parent: &span(self.talk.id, self.talk.node), "a session closed");
         let now = self.inner.now();
         let view = self.inner.group.board().view();
         // A node with its own period may be on a link where connections break and are slow to open.
@@ -45,11 +47,17 @@ impl Drop for Telling {
     }
 }
 
+/// Names a session in log lines. It is created where one is written, so idle sessions cost nothing.
+pub(super) fn span(id: Id<Session>, node: Id<Node>) -> Span {
+    tracing::error_span!("session", %id, %node)
+}
+
 /// The messages of a session: at once, and whenever there is news.
 pub(super) fn messages(
     inner: Arc<Inner>,
     talk: Talk,
 ) -> impl Stream<Item = Result<pb::SessionMessage, Status>> + Send {
+    tracing::debug!(parent: &span(talk.id, talk.node), "a session opened");
     let moved = inner.feed.session(talk.node);
     let telling = Telling { inner, talk, moved, told: None };
     stream::try_unfold(telling, |mut telling| async move {

@@ -246,6 +246,11 @@ impl Sessions {
         Ok((node, open.ended.clone()))
     }
 
+    /// The node's latest session, which may have expired.
+    pub(crate) fn latest(&self, node: Id<Node>) -> Option<Id<Session>> {
+        Some(self.nodes.get(&node)?.session.as_ref()?.id)
+    }
+
     /// Whether the node has a session that goes on.
     pub(crate) fn is_open(&self, node: Id<Node>) -> bool {
         let open = self.nodes.get(&node).and_then(|seat| seat.session.as_ref());

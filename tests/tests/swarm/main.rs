@@ -14,6 +14,7 @@ mod images;
 mod ingress;
 mod joining;
 mod keys;
+mod log_spans;
 mod membership;
 mod mesh;
 mod metrics;

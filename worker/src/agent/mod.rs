@@ -27,6 +27,7 @@ use skep_worker_core::Contact;
 use tokio::sync::{Notify, mpsc, watch};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
+use tracing::{Instrument, Span, field};
 
 use crate::agent::membership::{Membership, Parting, Standing};
 use crate::agent::reports::Reports;
@@ -200,7 +201,8 @@ impl<E: Engine> Agent<E> {
         loop {
             self.description.mark_unchanged();
             self.place.addr.mark_unchanged();
-            let Err(error) = Box::pin(self.session()).await;
+            let span = tracing::error_span!("session", id = field::Empty, node = %self.node);
+            let Err(error) = Box::pin(self.session(&span)).instrument(span.clone()).await;
             self.session.set(None);
             if error.is_removal() {
                 self.ends.standing.send_replace(Standing::Removed);
@@ -223,15 +225,15 @@ impl<E: Engine> Agent<E> {
             }
             // The first failure is news; that it goes on is not.
             if tries == 0 {
-                tracing::warn!(%error, "no session with a manager");
+                tracing::warn!(parent: &span, %error, "no session with a manager");
             } else {
-                tracing::debug!(%error, ?pause, "no session with a manager");
+                tracing::debug!(parent: &span, %error, ?pause, "no session with a manager");
             }
             tokio::time::sleep(pause).await;
         }
     }
 
-    async fn session(&self) -> Result<Infallible, SessionError> {
+    async fn session(&self, span: &Span) -> Result<Infallible, SessionError> {
         // What the session before sent last may be lost with it.
         self.ends.reports.lost();
         let description = self.describe().await;
@@ -246,6 +248,8 @@ impl<E: Engine> Agent<E> {
             answer_within(limit, self.client.clone().session(request)).await?.into_inner();
         let first = answer_within(limit, messages.message()).await?.ok_or(SessionError::Closed)?;
         let id = first.session_id.clone();
+        span.record("id", field::display(&id));
+        tracing::debug!("a session opened");
         self.session.set(Some(id.clone()));
         self.hear(first)?;
         let (secrets, secrets_key) = SecretOpener::new();

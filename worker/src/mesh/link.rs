@@ -9,6 +9,7 @@ use skep_api::{Id, Node};
 use skep_runtime::NetworkError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
+use tracing::Span;
 
 use super::Call;
 use super::bulk::Bulk;
@@ -45,6 +46,8 @@ pub(super) struct Link {
     pub(super) node: Id<Node>,
     pub(super) connection: Connection,
     pub(super) path: Path,
+    /// Names the link in log lines. It is at debug level like them, so requests normally pay nothing.
+    pub(super) span: Span,
     pub(super) bulk: Arc<Bulk>,
     /// Breaks the streams that moved to TCP.
     pub(super) line: Lifeline,
@@ -87,7 +90,10 @@ impl Link {
         let long = Arc::new(Semaphore::new(LONG_PACKETS_MAX as usize));
         let (held, used) = (Arc::default(), AtomicBool::new(true));
         let (line, bulk_sent, bulk_received) = Default::default();
+        let peer = connection.remote_address();
+        let span = tracing::debug_span!(parent: None, "link", %node, %peer, ?path);
         Arc::new(Self {
+            span,
             node,
             connection,
             path,
@@ -170,7 +176,7 @@ impl Link {
 
     /// Ends it; all its streams are reset.
     pub(super) fn close(&self, why: Closed) {
-        tracing::debug!(node = %self.node, ?why, "closing the link to a node");
+        tracing::debug!(parent: &self.span, ?why, "closing the link to a node");
         self.connection.close((why as u32).into(), b"");
     }
 }

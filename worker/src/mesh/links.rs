@@ -37,6 +37,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use self::load::Counted;
 pub use self::load::PeerLoad;
@@ -212,7 +213,7 @@ impl Links {
                 let met = tokio::time::timeout(CONNECT_TIMEOUT, links.meet(incoming)).await;
                 drop(permit);
                 match met {
-                    Ok(Ok(link)) => tracing::debug!(node = %link.node, %peer, "a node connected"),
+                    Ok(Ok(link)) => tracing::debug!(parent: &link.span, "a node connected"),
                     Ok(Err(error)) => tracing::debug!(%peer, %error, "rejected a mesh connection"),
                     Err(_) => tracing::debug!(%peer, "the mesh handshake timed out"),
                 }
@@ -268,8 +269,9 @@ impl Links {
         let connecting = connecting.map_err(io::Error::other)?;
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
         let connection = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        tracing::debug!(%node, %addr, "connected to a node");
-        self.add(node, connection, Path::Direct)
+        let link = self.add(node, connection, Path::Direct)?;
+        tracing::debug!(parent: &link.span, "connected to a node");
+        Ok(link)
     }
 
     /// Keeps a link, and serves what comes over it.
@@ -289,7 +291,7 @@ impl Links {
         other.last_path = Some(path);
         drop(nodes);
         self.0.linked.notify_waiters();
-        tokio::spawn(self.clone().attend(link.clone()));
+        tokio::spawn(self.clone().attend(link.clone()).instrument(link.span.clone()));
         Ok(link)
     }
 

@@ -55,7 +55,7 @@ pub(crate) async fn watch(
         let before = health.state;
         health.answered(&grant, answer.is_ok(), asked, clock::now());
         if let Err(error) = answer {
-            tracing::debug!(task = %patient.member.task, error, "a health check failed");
+            tracing::debug!(error, "a health check failed");
             said = shorten(error);
         }
         if health.state != before {

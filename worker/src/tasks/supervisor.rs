@@ -27,6 +27,7 @@ use skep_worker_core::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument, Span};
 
 use crate::agent::reports::Reports;
 use crate::clock::{self, Clock};
@@ -95,6 +96,8 @@ pub(crate) struct Supervisor<E> {
 
 /// A task as this process knows it.
 struct Entry {
+    /// Names the task in log lines. Its steps and their futures run in it; its requests do not.
+    span: Span,
     seen: Observed,
     prepared: Option<Prepared>,
     running: Option<Arc<dyn Running>>,
@@ -342,9 +345,11 @@ impl<E: Engine> Supervisor<E> {
     fn advance(&mut self, id: Id<Task>) {
         self.wakes.remove(&id);
         while let Some(entry) = self.tasks.get_mut(&id) {
+            let _span = entry.span.clone().entered();
             let wanted = self.wanted.wanted(id, self.keeper.now());
             match step(wanted, &entry.seen, clock::now()) {
                 Step::Report(status) => {
+                    tracing::debug!(state = status.state.name(), "a task's status changed");
                     if status.state.is_terminal() {
                         // It may have been held ready, with its secrets and volumes.
                         entry.prepared = None;
@@ -413,6 +418,7 @@ impl Entry {
     fn new(task: &Assignment, contact: Contact) -> Self {
         let seen = Observed { contact, ..Observed::new(task) };
         Self {
+            span: tracing::error_span!("task", id = %task.task, task = task.name),
             seen,
             prepared: None,
             running: None,
@@ -448,10 +454,15 @@ fn check_health(
     patient: Patient,
     sender: mpsc::Sender<Event>,
 ) -> AbortOnDropHandle<()> {
-    AbortOnDropHandle::new(tokio::spawn(health::watch(grant, patient, async move |state, said| {
+    spawn(health::watch(grant, patient, async move |state, said| {
         // The loop is gone only when the node stops.
         let _ = sender.send(Event::Health { task, run, state, said }).await;
-    })))
+    }))
+}
+
+/// Runs part of a step in the background, in the task's span.
+fn spawn(future: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(future.in_current_span()))
 }
 
 async fn prepare<E: Engine>(

@@ -12,6 +12,7 @@ use skep_api::{Id, Node, PeerPlace};
 use skep_runtime::NetworkError;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
+use tracing::Instrument;
 
 use super::{CONNECT_TIMEOUT, HANDSHAKES_MAX, Inner, Links};
 use crate::mesh::Call;
@@ -126,7 +127,8 @@ impl Links {
                 else {
                     return;
                 };
-                links.answer(node, Detour::new(io, &line)).await;
+                let span = tracing::debug_span!("link", %node, %peer, path = %"Tcp");
+                links.answer(node, Detour::new(io, &line)).instrument(span).await;
             });
         }
     }

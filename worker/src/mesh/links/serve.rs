@@ -7,6 +7,7 @@ use std::time::Duration;
 use quinn::{ConnectionError, RecvStream};
 use skep_api::{Id, Node};
 use tokio::time::{MissedTickBehavior, interval, timeout};
+use tracing::Instrument;
 
 use super::{CALL_TIMEOUT, Links};
 use crate::mesh::keep_alive::{Action, INTERVAL_MAX, KeepAlive, TICK, Totals};
@@ -36,7 +37,8 @@ impl Links {
             tokio::select! {
                 stream = connection.accept_bi() => match stream {
                     Ok(halves) => {
-                        tokio::spawn(self.clone().answer(link.node, link.stream(halves)));
+                        let call = self.clone().answer(link.node, link.stream(halves));
+                        tokio::spawn(call.instrument(link.span.clone()));
                     }
                     Err(error) => break error,
                 },
@@ -64,7 +66,7 @@ impl Links {
                 _ = idle_checks.tick() => if !link.was_used() { link.close(Closed::Idle) },
             }
         };
-        tracing::debug!(node = %link.node, %error, in_use = link.is_held(), "a link closed");
+        tracing::debug!(%error, in_use = link.is_held(), "a link closed");
         if let ConnectionError::TimedOut = error {
             // Callers try other nodes first.
             self.0.rest(link.node);

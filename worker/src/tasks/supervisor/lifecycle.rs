@@ -6,10 +6,9 @@ use std::time::Duration;
 use skep_api::{Id, Task, WorkloadKind};
 use skep_runtime::Plan;
 use skep_worker_core::{Pressure, Run};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::storage::report_progress;
-use super::{Event, Prepared, Supervisor, check_health, health_of, prepare, refused};
+use super::{Event, Prepared, Supervisor, check_health, health_of, prepare, refused, spawn};
 use crate::tasks::engine::Engine;
 use crate::tasks::health::Patient;
 use crate::tasks::plan;
@@ -37,14 +36,14 @@ impl<E: Engine> Supervisor<E> {
         );
         let sender = self.sender.clone();
         let (engine, image) = (self.parts.engine.clone(), task.grant.image.clone());
-        entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        entry.waiter = Some(spawn(async move {
             let result = tokio::select! {
                 result = work => result,
                 never = report_progress(&*engine, (id, &image), &sender) => match never {},
             };
             // The loop is gone only when the node stops.
             let _ = sender.send(Event::Prepared(id, result)).await;
-        })));
+        }));
     }
 
     pub(super) fn start(&mut self, id: Id<Task>) {
@@ -81,10 +80,10 @@ impl<E: Engine> Supervisor<E> {
                     member.serve_http(running.clone());
                 }
                 let (waited, sender) = (running.clone(), self.sender.clone());
-                entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                entry.waiter = Some(spawn(async move {
                     let outcome = waited.wait().await;
                     let _ = sender.send(Event::Ended(id, outcome)).await;
-                })));
+                }));
                 entry.runs += 1;
                 entry.pressure = Pressure::default();
                 entry.seen.started(health.is_some());
@@ -128,11 +127,11 @@ impl<E: Engine> Supervisor<E> {
         // Nothing new is led to it: what is under way has the grace period to be finished.
         self.parts.fabric.leave(id);
         let sender = self.sender.clone();
-        entry.waiter = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        entry.waiter = Some(spawn(async move {
             let outcome = running.stop(grace).await;
             drop(running);
             let _ = sender.send(Event::Stopped(id, outcome)).await;
-        })));
+        }));
     }
 
     /// A run is over: nothing reaches it any more, and it holds nothing.
