@@ -3,10 +3,11 @@
 //! Never runs backwards. The wall clock is asked once, at the start, and believed only if it is
 //! ahead of what the store has seen: a device without a battery-backed clock wakes up in 1970.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::{Mutex, MutexGuard};
 use skep_api::Time;
+use tokio::time::Instant;
 
 /// Tells cluster time.
 #[derive(Debug)]

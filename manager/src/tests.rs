@@ -26,6 +26,7 @@ mod nodes;
 mod rescue;
 mod services;
 mod stacks;
+mod timeouts;
 
 use crate::{Dial, Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage};
 

@@ -97,7 +97,7 @@ async fn behaviour_119_and_126_assignments_are_told_in_full_then_as_batches_of_c
     world.manager.shutdown().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_stops_beating_is_down_and_comes_back() {
     let world = World::with(with_heartbeat(Duration::from_millis(50))).await;
     let state = |view: &View| view.node(node()).map(|n| n.status.state);
@@ -144,7 +144,7 @@ async fn a_node_that_beats_while_it_counts_as_down_is_to_say_again_that_it_is_th
     world.manager.shutdown().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_change_of_leadership_a_node_is_unknown_until_it_is_back_or_down() {
     let world = World::with(with_heartbeat(Duration::from_millis(300))).await;
     join(&world).await;

@@ -15,10 +15,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{Balance, Id, Node, Service, Sleeps, Task};
+use tokio::time::Instant;
 
 use crate::ingress::scale_to_zero::{Sleeper, Sleepers, Using};
 use crate::telemetry::traffic::Meter;
@@ -298,6 +299,18 @@ mod tests {
         assert_eq!([count(0), count(1), count(2)], [200, 100, 100]);
         drop(open);
         assert!(targets.all.iter().all(|target| target.candidate(0).open == 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_that_refused_is_tried_last_for_one_second() {
+        let loads = Loads::new(Id::from_u128(HERE));
+        let targets = targets(&loads, Balance::LeastLoaded, &[HERE, HERE]);
+        let _busy = loads.begin(targets.all[1].load());
+        loads.refused(&targets.all[0]);
+        for (millis, first) in [(999, 1), (2, 0)] {
+            tokio::time::advance(Duration::from_millis(millis)).await;
+            assert_eq!(choose(&loads, &targets).0, first);
+        }
     }
 
     #[test]

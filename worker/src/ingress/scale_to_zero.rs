@@ -222,7 +222,31 @@ mod tests {
         assert_eq!(sleepers.all().count(), 1, "nothing leads to web any more");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
+    async fn use_is_reported_eight_times_per_idle_period_and_at_least_every_second() {
+        for (idle, pause) in [(4, 500), (3600, 1000)] {
+            let sleepers = Sleepers::default();
+            let sleeps = Sleeps { idle: Duration::from_secs(idle), wait: LIMIT };
+            let _using = sleepers.of(Id::from_u128(1), sleeps).enter();
+            sleepers.next().await;
+            let start = Instant::now();
+            sleepers.next().await;
+            assert_eq!(start.elapsed().as_millis(), pause);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_client_retries_with_backoff_until_its_deadline() {
+        let start = Instant::now();
+        let mut patience = Patience::new(Duration::from_secs(1), None);
+        let mut retries = Vec::new();
+        while patience.next(std::future::pending()).await.is_some() {
+            retries.push(start.elapsed().as_millis());
+        }
+        assert_eq!(retries, [5, 15, 35, 75, 155, 315, 565, 815, 1000]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn managers_are_told_of_who_waits_as_long_as_they_do() {
         let sleepers = Sleepers::default();
         let web = Id::from_u128(1);

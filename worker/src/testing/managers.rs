@@ -24,6 +24,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 pub(crate) struct Managers {
     /// Refuses sessions and everything else.
     pub(crate) away: AtomicBool,
+    /// Never responds to heartbeats.
+    pub(crate) ignores_heartbeats: AtomicBool,
     sessions: watch::Sender<usize>,
     /// How often somebody asked for one.
     asked: watch::Sender<usize>,
@@ -161,6 +163,9 @@ impl Dispatcher for Served {
         _: Request<pb::HeartbeatRequest>,
     ) -> Result<Response<pb::HeartbeatResponse>, Status> {
         self.here()?;
+        if self.0.ignores_heartbeats.load(Ordering::SeqCst) {
+            std::future::pending::<()>().await;
+        }
         Ok(Response::new(pb::HeartbeatResponse { period_ns: 50_000_000 }))
     }
 

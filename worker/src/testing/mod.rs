@@ -1,5 +1,6 @@
 //! Fakes for this crate's tests: an engine without WebAssembly, and a manager's dispatcher.
 
+pub(crate) mod clock;
 mod managers;
 
 use std::collections::{BTreeMap, BTreeSet};

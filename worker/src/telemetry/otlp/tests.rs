@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::testing::clock::advance_in_small_steps;
 
 /// Answers with these, the last one first, then takes all; says what it was asked.
 async fn collector(answers: Vec<StatusCode>) -> (String, mpsc::UnboundedReceiver<(String, Bytes)>) {
@@ -90,8 +91,26 @@ fn bytes(hex: &str) -> Vec<u8> {
     digits.map(|two| u8::from_str_radix(two, 16).expect("a byte")).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn exports_are_retried_with_a_backoff_of_up_to_thirty_seconds() {
+    advance_in_small_steps();
+    let (address, mut asked) = collector(vec![StatusCode::BAD_GATEWAY; 6]).await;
+    let exporter = Exporter::start(&address).expect("starts");
+    exporter.span(&Arc::new(Resource::default()), Span::default());
+    // The first second collects the batch. Jitter adds up to a quarter to each backoff.
+    for seconds in [1.0, 1.0, 2.0, 4.0, 8.0, 16.0, 30.0] {
+        let start = tokio::time::Instant::now();
+        asked.recv().await.expect("a request");
+        let delay = start.elapsed().as_secs_f64();
+        assert!((seconds..seconds * 1.25 + 0.5).contains(&delay), "{delay} s for {seconds} s");
+    }
+    exporter.finish().await;
+    assert_eq!(exporter.spans(), Exported { sent: 1, dropped: 0 });
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_a_collector_does_not_take_now_comes_again_and_what_has_no_room_is_counted() {
+    advance_in_small_steps();
     let (address, mut asked) = collector(vec![StatusCode::SERVICE_UNAVAILABLE]).await;
     let exporter = Exporter::start(&address).expect("starts");
     let resource = Arc::new(Resource::default());
@@ -109,8 +128,9 @@ async fn what_a_collector_does_not_take_now_comes_again_and_what_has_no_room_is_
     assert_eq!(exporter.lines(), Exported { sent: 3, dropped: 2 });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_collector_refuses_is_not_sent_again() {
+    advance_in_small_steps();
     let (address, mut asked) = collector(vec![StatusCode::BAD_REQUEST]).await;
     let exporter = Exporter::start(&address).expect("starts");
     exporter.span(&Arc::new(Resource::default()), Span::default());

@@ -43,7 +43,7 @@ async fn here(swarm: &Swarm, expected: [TaskState; 3]) -> Vec<String> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_without_managers_starts_what_it_knew_and_their_word_replaces_it() {
     use TaskState::{Assigned, Running};
     let hour = Hour::new(AtomicU64::new(5000));
@@ -80,6 +80,7 @@ async fn a_node_without_managers_starts_what_it_knew_and_their_word_replaces_it(
     assert_eq!((swarm.runs(), swarm.worker.tasks().await.len()), (3, 2));
 }
 
+// Tokio's clock is not paused here, because the supervisor's deadlines follow the wall clock.
 #[tokio::test]
 async fn secrets_that_were_lent_are_of_no_use_when_their_time_is_over() {
     use TaskState::{Assigned, Running};
