@@ -1,28 +1,28 @@
-//! Who may use the swarm's API besides the users of its managers' own sockets, and for what.
+//! Credentials and roles for API users, other than those of a manager's own socket.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::{Digest, Error, Id, Meta, Result, Time};
 
-/// What somebody may do. Each role may do what those before it may.
+/// A user's permissions. Each role includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Looks.
+    /// Has read-only access.
     Viewer,
-    /// Makes and removes configs and secrets, and touches no service.
+    /// Creates and removes configs and secrets, but cannot edit services.
     Config,
-    /// Runs services: whoever runs a component with a secret reads the secret.
+    /// Runs services, and can therefore read any secret that a service can use.
     Operator,
-    /// Decides about nodes, certificates, and who else may do what.
+    /// Manages nodes, certificates and credentials.
     Admin,
 }
 
 impl Role {
-    /// All of them.
+    /// All roles, from the least to the most privileged.
     pub const ALL: [Self; 4] = [Self::Viewer, Self::Config, Self::Operator, Self::Admin];
 
-    /// As users write it.
+    /// The name in flags and output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -51,60 +51,60 @@ impl FromStr for Role {
     }
 }
 
-/// What somebody was given to use the swarm with: a token or a client certificate.
+/// A credential: a token or a client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Access {
     /// Its id.
     pub id: Id<Access>,
     /// Version and times.
     pub meta: Meta,
-    /// Who has it, for what, and until when.
+    /// Its holder, permissions and expiry.
     pub spec: AccessSpec,
 }
 
-/// Who has an access, for what, and until when.
+/// A credential's holder, permissions and expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessSpec {
-    /// Whose it is. Unique.
+    /// The holder's name, which is unique.
     pub name: String,
-    /// What they may do.
+    /// The holder's role.
     pub role: Role,
-    /// The stack that they are let at; none if it is all of the swarm.
+    /// The stack to which it is limited, or `None` for swarm-wide access.
     pub stack: Option<String>,
-    /// The SHA-256 digest of the token, or of the certificate in DER. The token itself is nowhere but
-    /// with its holder, and has so many random bits that nobody finds it by its digest.
+    /// The SHA-256 digest of the token, or of the certificate in DER. Only the holder has the
+    /// token, and it is too random to recover from its digest.
     pub proof: Digest,
-    /// Until when it is good; for ever without.
+    /// When it expires, if ever.
     pub expires_at: Option<Time>,
 }
 
 impl Access {
-    /// Whether it is still good.
+    /// Whether it has not yet expired.
     pub fn is_good_at(&self, now: Time) -> bool {
         self.spec.expires_at.is_none_or(|end| now < end)
     }
 }
 
-/// A line of the audit log: something that a user had changed.
+/// An entry of the audit log: the changes of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deed {
     /// Its id.
     pub id: Id<Deed>,
-    /// Version and times: when it was done.
+    /// Version and times, which say when the request was made.
     pub meta: Meta,
-    /// Who and where from.
+    /// The user and the request's origin.
     pub by: Author,
-    /// What was changed, in words: `create service shop_web`.
+    /// A description of each change, such as `create service shop_web`.
     pub changes: Vec<String>,
 }
 
-/// Who changes something.
+/// The author of a change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Author {
-    /// The name of their access, or what else is known of them.
+    /// The name of the credential, or another description of the caller.
     pub name: String,
-    /// Where they are, as their node saw it: an address, or a user of its machine.
+    /// The origin as the receiving node saw it: an address, or a local user.
     pub from: String,
-    /// What they called: `DeployStack`.
+    /// The method, such as `DeployStack`.
     pub call: String,
 }

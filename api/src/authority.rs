@@ -1,13 +1,13 @@
-//! The swarm's certificate authority, as it is stored: what makes a machine a node of this swarm.
+//! The stored state of the swarm's certificate authority.
 //!
-//! It is an object of its own, apart from the settings that users write, and no call of the API
-//! answers with it: its keys leave the managers' memory only encrypted (design: security).
+//! It is a separate object from the settings that users write, and no API call returns it. Its keys
+//! leave the managers' memory only encrypted.
 
 use std::collections::BTreeMap;
 
 use crate::{Id, Meta, Node, NodeRole, SecretBytes, Time};
 
-/// The certificate authority and the secrets of the swarm's membership; there is one.
+/// The certificate authority and the swarm's membership secrets. A swarm has exactly one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authority {
     /// Its id.
@@ -16,16 +16,16 @@ pub struct Authority {
     pub meta: Meta,
     /// The root that nodes trust and that signs their certificates.
     pub root: RootCa,
-    /// What makes a join token a worker's: 16 random bytes.
+    /// The secret of the worker join token: 16 random bytes.
     pub worker_secret: SecretBytes,
-    /// What makes a join token a manager's: 16 random bytes.
+    /// The secret of the manager join token: 16 random bytes.
     pub manager_secret: SecretBytes,
-    /// The root that is to follow, while nodes change over to it.
+    /// The next root, during a rotation.
     pub rotation: Option<RootRotation>,
-    /// Nodes that were removed, and until when they are remembered: their certificates might still
-    /// be good until then.
+    /// The removed nodes, and until when each is listed. Its certificate may be valid until then.
     pub removed: BTreeMap<Id<Node>, Time>,
-    /// What seals the managers' keys on their disks, if the swarm is autolocked: 32 random bytes.
+    /// The key that encrypts the managers' storage keys, if the swarm is autolocked: 32 random
+    /// bytes.
     pub unlock_key: Option<SecretBytes>,
 }
 
@@ -38,25 +38,26 @@ pub struct RootCa {
     pub key: SecretBytes,
 }
 
-/// A root that is to follow the one there is.
+/// A root rotation in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootRotation {
     /// The next root.
     pub root: RootCa,
-    /// The next root's key under a certificate signed by the present root, X.509 DER: who trusts
-    /// the present root alone trusts what the next one signs by this.
+    /// The next root's key, certified by the current root, in X.509 DER. With it, a node that
+    /// trusts only the current root can verify what the next one signs.
     pub cross_signed: Vec<u8>,
-    /// When it began, in cluster time: nodes change over in batches from then on.
+    /// When the rotation began, in cluster time. Nodes switch in batches from then on.
     pub since: Time,
 }
 
 impl Authority {
-    /// The root that signs certificates now: the next one, while there is one.
+    /// The root that signs new certificates: the next one during a rotation.
     pub fn signing_root(&self) -> &RootCa {
         self.rotation.as_ref().map_or(&self.root, |rotation| &rotation.root)
     }
 
-    /// All certificates to trust, X.509 DER: that of the root, and of the next one, if there is one.
+    /// The root certificates to trust, in X.509 DER: the current one, then the next one if there is
+    /// one.
     pub fn roots(&self) -> Vec<Vec<u8>> {
         let next = self.rotation.iter().map(|rotation| &rotation.root);
         std::iter::once(&self.root).chain(next).map(|root| root.cert.clone()).collect()

@@ -1,35 +1,35 @@
-//! Who a request comes from, as the transport proved it.
+//! The identity of a caller, as the transport authenticated it.
 
 use std::sync::Arc;
 
 use crate::{Cluster, Digest, Id, Node, NodeRole};
 
-/// Who a request comes from.
+/// The sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody at the node's own socket. They were let in by the socket's file mode, or by a
-    /// certificate of the authority that the node was told to trust, and may do everything.
+    /// A user with full access, admitted by the file mode of the node's socket or by a certificate
+    /// from the client CA that the node is configured to trust.
     Local,
-    /// Somebody who showed a token or a client certificate with that SHA-256 digest. What they may do,
-    /// if anything, is in the managers' store.
+    /// A user who presented a token or client certificate with this SHA-256 digest. The managers'
+    /// store holds their rights, if they have any.
     User(Digest),
-    /// A node of a swarm, by its certificate.
+    /// A node, identified by its certificate.
     Node(Peer),
-    /// Somebody who showed nothing.
+    /// An unauthenticated client.
     Stranger,
 }
 
-/// What a node's certificate says.
+/// The subject of a node's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
     /// The node (the certificate's CN).
     pub node: Id<Node>,
     /// Its swarm (O).
     pub cluster: Id<Cluster>,
-    /// What it may do (OU).
+    /// Its role (OU).
     pub role: NodeRole,
 }
 
-/// Where a user's request comes from, as the node saw it that took it: an address, or a user of its machine.
+/// The origin of a user's request as the receiving node saw it: an address, or a local user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remote(pub Arc<str>);

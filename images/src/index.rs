@@ -16,8 +16,8 @@ use crate::component::platform_of;
 const FILE: &str = "images.json";
 const VERSION: u32 = 1;
 
-/// The most images, and the most names. The file is rewritten with each change: at some KiB an
-/// image this keeps a change in the milliseconds.
+/// The limit on images, and on names. Each change rewrites the file; at a few KiB per image, this
+/// keeps that to milliseconds.
 const ENTRIES_MAX: usize = 4096;
 
 /// The index as it is in memory and on disk.
@@ -29,7 +29,7 @@ pub(crate) struct Index {
     pub(crate) names: BTreeMap<String, Target>,
 }
 
-/// What we know of an image, found by reading it when it came in.
+/// An image's metadata, read when it was added.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Image {
@@ -71,13 +71,13 @@ pub(crate) struct Target {
     pub(crate) origin: Origin,
 }
 
-/// Who said that a name stands for an image.
+/// The source of a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Origin {
-    /// A user of this node: it stays until a user changes it.
+    /// A user of this node. The name stays until a user changes it.
     Loaded,
-    /// A registry, when it was asked: its word may have changed since.
+    /// A registry, whose tag may have moved since the pull.
     Pulled,
 }
 
@@ -86,8 +86,8 @@ pub(crate) enum Origin {
 pub(crate) struct Key(pub(crate) Digest);
 
 impl Index {
-    /// Reads the index below `root`; none is an empty one. A damaged one is an error, and is left
-    /// as it is.
+    /// Reads the index in `root`. A missing index is empty. A damaged one is an error, and is left
+    /// untouched.
     pub(crate) fn read(root: &Path) -> Result<Self, ImageError> {
         let path = root.join(FILE);
         let text = match std::fs::read(&path) {
@@ -110,7 +110,7 @@ impl Index {
         Ok(index)
     }
 
-    /// Writes the index below `root`. When this returns it survives a power cut.
+    /// Writes the index in `root` durably.
     pub(crate) fn write(&self, root: &Path) -> Result<(), ImageError> {
         let path = root.join(FILE);
         let text = serde_json::to_vec_pretty(self).map_err(std::io::Error::from);
@@ -138,7 +138,7 @@ impl Index {
         Ok(())
     }
 
-    /// Takes an image out with its names, which it answers.
+    /// Removes an image and returns its names.
     pub(crate) fn forget(&mut self, digest: Digest) -> Vec<String> {
         let names = self.names_of(digest);
         self.names.retain(|_, target| target.image != Key(digest));
@@ -169,7 +169,7 @@ impl Index {
         })
     }
 
-    /// What an image is: what was found in its component.
+    /// The workload that an image's component provides.
     pub(crate) fn workload(&self, digest: Digest) -> Option<Workload> {
         let image = self.images.get(&Key(digest))?;
         let needs = Need::of(&image.imports);

@@ -1,8 +1,8 @@
-//! Who may call what: one table, asked before any service sees a request (semantics part 9).
+//! Authorisation: the tables that are checked before any service sees a request.
 //!
-//! Who calls was proved by the transport ([`Caller`]). A request that a manager passes on for
-//! somebody else is judged by whom it is passed on for. The table knows calls and roles; what a call
-//! may touch is not its matter.
+//! The transport has authenticated the [`Caller`]. A request that a manager forwards is authorised
+//! as its original caller. The tables cover methods and roles, not the objects that a call may
+//! touch.
 
 use sha2::{Digest as _, Sha256};
 use skep_api::{
@@ -10,30 +10,31 @@ use skep_api::{
 };
 use skep_manager_core::View;
 
-/// Who may call a service or one of its methods.
+/// The callers that may use a service or method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Rule {
-    /// The path's beginning: `/package.Service/`, or a whole path.
+    /// A path prefix: `/package.Service/`, or a method's whole path.
     path: &'static str,
-    /// Somebody at a node's own socket, or with a token or client certificate; see [`PEOPLE`].
+    /// A user of a node's own socket, or one with a token or client certificate; see
+    /// [`USER_METHODS`].
     user: bool,
     /// A node with a manager's certificate.
     manager: bool,
     /// A node with a worker's certificate.
     worker: bool,
-    /// Somebody without a certificate.
-    stranger: bool,
+    /// An unauthenticated client.
+    anonymous: bool,
 }
 
-const fn rule(path: &'static str, who: &[Who]) -> Rule {
-    let mut rule = Rule { path, user: false, manager: false, worker: false, stranger: false };
+const fn rule(path: &'static str, classes: &[CallerClass]) -> Rule {
+    let mut rule = Rule { path, user: false, manager: false, worker: false, anonymous: false };
     let mut n = 0;
-    while n < who.len() {
-        match who[n] {
-            Who::User => rule.user = true,
-            Who::Manager => rule.manager = true,
-            Who::Worker => rule.worker = true,
-            Who::Stranger => rule.stranger = true,
+    while n < classes.len() {
+        match classes[n] {
+            CallerClass::User => rule.user = true,
+            CallerClass::Manager => rule.manager = true,
+            CallerClass::Worker => rule.worker = true,
+            CallerClass::Anonymous => rule.anonymous = true,
         }
         n += 1;
     }
@@ -42,25 +43,25 @@ const fn rule(path: &'static str, who: &[Who]) -> Rule {
 
 /// A class of callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Who {
+enum CallerClass {
     User,
     Manager,
     Worker,
-    Stranger,
+    Anonymous,
 }
 
+use CallerClass::{Anonymous, Manager, User, Worker};
 use Role::{Admin, Config, Operator, Viewer};
-use Who::{Manager, Stranger, User, Worker};
 
-/// The table. The first rule whose path fits decides; what no rule names, nobody may call.
+/// The first rule whose path matches decides. A path without a rule is denied.
 const RULES: &[Rule] = &[
-    // The root is no secret, and a certificate wants a token or a certificate, which it looks at.
-    rule("/skep.v1.Ca/GetRoot", &[User, Manager, Worker, Stranger]),
-    rule("/skep.v1.Ca/Issue", &[Manager, Worker, Stranger]),
+    // The root certificate is public, and `Issue` itself checks the join token or node certificate.
+    rule("/skep.v1.Ca/GetRoot", &[User, Manager, Worker, Anonymous]),
+    rule("/skep.v1.Ca/Issue", &[Manager, Worker, Anonymous]),
     rule("/skep.v1.Control/", &[User, Manager]),
     rule("/skep.v1.Stacks/", &[User, Manager]),
     rule("/skep.v1.Logs/", &[User, Manager]),
-    // What a node answers for itself, at its own sockets.
+    // Each node serves these itself, on its own sockets.
     rule("/skep.v1.NodeControl/", &[User]),
     rule("/skep.v1.Archives/", &[User]),
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
@@ -77,85 +78,85 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Relay/", &[Manager, Worker]),
     rule("/skep.v1.Readmission/ReadmitNode", &[User]),
     // The request proves the expired certificate's key, and needs an admin's approval.
-    rule("/skep.v1.Readmission/Reissue", &[Stranger]),
+    rule("/skep.v1.Readmission/Reissue", &[Anonymous]),
     rule("/skep.v1.Raft/", &[Manager]),
     rule("/skep.v1.RaftMembership/", &[Manager]),
 ];
 
-/// Whose people may make a call.
+/// The credential scopes that may call a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reach {
-    /// Those who are let at one stack alone too. The service shows them nothing else.
+enum Scope {
+    /// All credentials. The service limits a stack-scoped one to its stack.
     Stack,
     /// Tenants, whose images and volumes have a recorded owner, but no other stack credentials.
     Tenant,
-    /// Those who are let at all of the swarm.
+    /// Only swarm-wide credentials.
     Swarm,
 }
 
-/// Which of users' calls take less than an admin, and which role they take. Whoever adds a call adds one
-/// for admins, until it stands here.
+/// The methods that need less than the admin role, with their minimum role and scope. Any other
+/// method, including a new one, is for admins only.
 #[rustfmt::skip]
-const PEOPLE: &[(Role, Reach, &str, &[&str])] = &[
-    (Viewer, Reach::Stack, "/skep.v1.Ca/", &["GetRoot"]),
-    (Viewer, Reach::Stack, "/skep.v1.Control/", &[
+const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
+    (Viewer, Scope::Stack, "/skep.v1.Ca/", &["GetRoot"]),
+    (Viewer, Scope::Stack, "/skep.v1.Control/", &[
         "GetCluster", "GetRootCa", "GetService", "ListServices", "Explain", "GetTask", "ListTasks",
         "GetNode", "ListNodes", "GetSecret", "ListSecrets", "GetConfig", "ListConfigs", "GetNetwork",
         "ListNetworks", "Watch", "Events",
     ]),
-    (Config, Reach::Stack, "/skep.v1.Control/", &[
+    (Config, Scope::Stack, "/skep.v1.Control/", &[
         "CreateSecret", "UpdateSecret", "RemoveSecret", "CreateConfig", "UpdateConfig", "RemoveConfig",
-        // Of the services that use them it changes nothing else.
+        // These change nothing else in the services that use the object.
         "RotateSecret", "RotateConfig",
     ]),
-    (Operator, Reach::Stack, "/skep.v1.Control/", &[
+    (Operator, Scope::Stack, "/skep.v1.Control/", &[
         "CreateService", "UpdateService", "RemoveService", "KillTask", "CreateNetwork", "RemoveNetwork",
         "DeployStack", "RemoveStack",
     ]),
-    (Operator, Reach::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
-    (Viewer, Reach::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
-    (Viewer, Reach::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
-    (Operator, Reach::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
-    (Viewer, Reach::Stack, "/skep.v1.Certificates/", &["GetLocalCa"]),
+    (Operator, Scope::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
+    (Viewer, Scope::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
+    (Viewer, Scope::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
+    (Operator, Scope::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
+    (Viewer, Scope::Stack, "/skep.v1.Certificates/", &["GetLocalCa"]),
     // Renewals count against the rate limits of the whole swarm.
-    (Operator, Reach::Swarm, "/skep.v1.Certificates/", &["RenewCertificate"]),
-    (Viewer, Reach::Stack, "/skep.v1.Logs/", &["Read"]),
-    (Viewer, Reach::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
-    (Viewer, Reach::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
+    (Operator, Scope::Swarm, "/skep.v1.Certificates/", &["RenewCertificate"]),
+    (Viewer, Scope::Stack, "/skep.v1.Logs/", &["Read"]),
+    (Viewer, Scope::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
+    (Viewer, Scope::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
     // An operator could deploy a service that reads and writes the same data.
-    (Operator, Reach::Stack, "/skep.v1.Stores/", &["ExportStore", "ImportStore", "RemoveStore"]),
-    // Who comes in by the page does so with the rights that they opened it with.
-    (Viewer, Reach::Stack, "/skep.v1.NodeControl/", &["Info", "OpenPage"]),
-    // Docker's client asks what a tag stands for before it deploys.
-    (Operator, Reach::Stack, "/skep.v1.NodeControl/", &["ResolveImage", "CheckLogin"]),
-    (Viewer, Reach::Swarm, "/skep.v1.NodeControl/", &[
+    (Operator, Scope::Stack, "/skep.v1.Stores/", &["ExportStore", "ImportStore", "RemoveStore"]),
+    // A web UI session has the rights of the user who opened it.
+    (Viewer, Scope::Stack, "/skep.v1.NodeControl/", &["Info", "OpenPage"]),
+    // Docker's client resolves a tag before it deploys.
+    (Operator, Scope::Stack, "/skep.v1.NodeControl/", &["ResolveImage", "CheckLogin"]),
+    (Viewer, Scope::Swarm, "/skep.v1.NodeControl/", &[
         "ListTasksHere", "ReadLogsHere", "TaskUsage", "DiskUsage",
     ]),
-    (Viewer, Reach::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume"]),
-    (Operator, Reach::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
-    // A task's folder has its volumes in it, which an operator's services could mount too.
-    (Operator, Reach::Swarm, "/skep.v1.NodeControl/", &[
+    (Viewer, Scope::Tenant, "/skep.v1.NodeControl/", &["ListImages", "GetImage", "ListVolumes", "GetVolume"]),
+    (Operator, Scope::Tenant, "/skep.v1.NodeControl/", &["LoadImage", "RemoveImage", "RemoveVolume"]),
+    // A task's files include its volumes, which an operator's services could mount too.
+    (Operator, Scope::Swarm, "/skep.v1.NodeControl/", &[
         "LoadImages", "PullImage", "PushImage", "TagImage", "SaveImages",
         "PruneImages", "CreateVolume", "PruneVolumes", "PutFile", "GetFile",
     ]),
-    (Operator, Reach::Swarm, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
+    (Operator, Scope::Swarm, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
 ];
 
-/// The least role that may call a path, and whose people.
-fn needed(path: &str) -> (Role, Reach) {
-    let names = |(_, _, service, calls): &(Role, Reach, &str, &[&str])| {
+/// The minimum role and the scope that a method requires.
+fn needed(path: &str) -> (Role, Scope) {
+    let names = |(_, _, service, calls): &(Role, Scope, &str, &[&str])| {
         path.strip_prefix(service).is_some_and(|call| calls.contains(&call))
     };
-    let row = PEOPLE.iter().find(|row| names(row));
-    row.map_or((Admin, Reach::Swarm), |(role, reach, ..)| (*role, *reach))
+    let row = USER_METHODS.iter().find(|row| names(row));
+    row.map_or((Admin, Scope::Swarm), |(role, scope, ..)| (*role, *scope))
 }
 
-/// What managers know a token or a client certificate by.
-pub fn proof_of(shown: &[u8]) -> Digest {
-    Digest(Sha256::digest(shown).into())
+/// The digest by which managers identify a token or client certificate.
+pub fn proof_of(credential: &[u8]) -> Digest {
+    Digest(Sha256::digest(credential).into())
 }
 
-/// Whether `caller` may call `path`.
+/// Checks that `caller` may call `path`.
 pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> Result<()> {
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     let Some(rule) = rule else {
@@ -166,12 +167,12 @@ pub(crate) fn authorize(view: &View, now: Time, caller: Caller, path: &str) -> R
             authorize_user(view, rule, rights_of(view, now, caller)?, path)
         }
         Caller::Node(peer) => authorize_node(view, rule, peer, path),
-        Caller::Stranger if rule.stranger => Ok(()),
+        Caller::Stranger if rule.anonymous => Ok(()),
         Caller::Stranger => Err(denied("unauthorized peer: no node certificate".to_owned())),
     }
 }
 
-/// What somebody may do, and the stack that they are let at if it is one alone.
+/// A user's role, and the stack to which their credential is limited, if any.
 pub(crate) fn rights_of(view: &View, now: Time, caller: Caller) -> Result<(Role, Option<&str>)> {
     match caller {
         Caller::Local => Ok((Admin, None)),
@@ -185,7 +186,7 @@ pub(crate) fn rights_of(view: &View, now: Time, caller: Caller) -> Result<(Role,
     }
 }
 
-/// Until when a caller may do what they may now, unless somebody takes it away before.
+/// When the caller's credential expires, unless it is revoked earlier.
 pub(crate) fn end_of(view: &View, caller: Caller) -> Option<Time> {
     match caller {
         Caller::User(proof) => view.access_of(proof)?.spec.expires_at,
@@ -193,7 +194,7 @@ pub(crate) fn end_of(view: &View, caller: Caller) -> Option<Time> {
     }
 }
 
-/// The stack that a caller is let at; none if it is all of the swarm.
+/// The stack to which a caller is limited, or `None` for swarm-wide access.
 pub(crate) fn stack_of(view: &View, now: Time, caller: Option<&Caller>) -> Result<Option<String>> {
     match caller {
         Some(Caller::User(proof)) => Ok(access_of(view, now, *proof)?.spec.stack.clone()),
@@ -217,7 +218,7 @@ fn expect_active(tenant: &skep_api::Tenant, now: Time) -> Result<()> {
         .hint("an administrator can resume it with `skep tenant resume`"))
 }
 
-/// What the audit log calls somebody.
+/// The caller's name in the audit log.
 pub(crate) fn name_of(view: &View, caller: Option<&Caller>) -> String {
     match caller {
         Some(Caller::User(proof)) => {
@@ -229,7 +230,7 @@ pub(crate) fn name_of(view: &View, caller: Option<&Caller>) -> String {
     }
 }
 
-/// What the holder of a token or certificate was given.
+/// The credential with this digest, if it is valid and its tenant is active.
 fn access_of(view: &View, now: Time, proof: Digest) -> Result<&Access> {
     let access = view.access_of(proof).ok_or_else(|| {
         denied("the token or certificate is unknown or was revoked".to_owned())
@@ -252,18 +253,18 @@ fn authorize_user(
     if !rule.user {
         return Err(denied(format!("{path} is available only to nodes")));
     }
-    let (least, reach) = needed(path);
-    if role < least {
+    let (minimum, scope) = needed(path);
+    if role < minimum {
         return Err(denied(format!(
-            "{path} requires the role {least}, but this credential has {role}"
+            "{path} requires the role {minimum}, but this credential has {role}"
         ))
         .hint("ask an administrator for another role: skep access create --role"));
     }
-    let reaches = |stack: &str| {
-        reach == Reach::Stack || (reach == Reach::Tenant && view.tenant_of_stack(stack).is_some())
+    let is_in_scope = |stack: &str| {
+        scope == Scope::Stack || (scope == Scope::Tenant && view.tenant_of_stack(stack).is_some())
     };
     match stack {
-        Some(stack) if !reaches(stack) => Err(denied(format!(
+        Some(stack) if !is_in_scope(stack) => Err(denied(format!(
             "{path} is not available to credentials limited to the stack {stack}"
         ))),
         _ => Ok(()),
@@ -289,8 +290,8 @@ fn authorize_node(view: &View, rule: &Rule, peer: Peer, path: &str) -> Result<()
     }
 }
 
-/// Refuses a node that was demoted what it asks as a manager. Its connections show the certificate that
-/// they were made with; the leader knows better, and asks before it serves.
+/// Rejects a demoted node that calls as a manager. Its connections still carry the certificate from
+/// their handshake, so the leader checks the stored role before it serves a call.
 pub(crate) fn expect_manager(view: &View, peer: Peer) -> Result<()> {
     match view.node(peer.node) {
         Some(node) if peer.role == NodeRole::Manager && node.role == NodeRole::Worker => {
@@ -300,7 +301,7 @@ pub(crate) fn expect_manager(view: &View, peer: Peer) -> Result<()> {
     }
 }
 
-/// Whether a path is for managers' nodes, and not for workers.
+/// Whether managers may call a path but workers may not.
 pub(crate) fn is_managers(path: &str) -> bool {
     let rule = RULES.iter().find(|rule| path.starts_with(rule.path));
     rule.is_some_and(|rule| rule.manager && !rule.worker)

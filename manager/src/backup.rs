@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
 use zeroize::Zeroizing;
 
-use crate::crypt::{KEY_LEN, Place, SEAL_LEN, Sealer, random};
+use crate::crypt::{Cipher, KEY_LEN, OVERHEAD_LEN, Place, random};
 use crate::encode::{snapshot_from_pb, snapshot_to_pb};
 use crate::level::{of_snapshot, too_old};
 use crate::storage::blocking;
@@ -38,7 +38,7 @@ const FORM: &[u8] = b"skep backup 2\n";
 const KEY_START: &str = "SKEPBACKUP-1-";
 const HEAD: Place = Place::Named("backup");
 /// The sealed index and the numbers of parts and images.
-const HEAD_LEN: usize = SEAL_LEN + 16;
+const HEAD_LEN: usize = OVERHEAD_LEN + 16;
 /// How much of the snapshot is in a part: a message carries one, and has four times the room.
 const PART_BYTES: usize = 1 << 20;
 /// The largest state that is taken: it is put together in memory, as snapshots are.
@@ -75,14 +75,14 @@ impl BackupKey {
         text
     }
 
-    fn sealer(&self) -> Sealer {
-        Sealer::new(&self.0, None)
+    fn cipher(&self) -> Cipher {
+        Cipher::new(&self.0, None)
     }
 }
 
 /// A backup that is being written, piece by piece.
 pub(crate) struct Writing {
-    sealer: Sealer,
+    cipher: Cipher,
     snapshot: Zeroizing<Vec<u8>>,
     index: u64,
     images: u32,
@@ -94,7 +94,7 @@ impl Writing {
     pub(crate) fn begin(view: &View, key: &BackupKey, images: usize) -> Self {
         let snapshot = Zeroizing::new(snapshot_to_pb(&view.snapshot()).encode_to_vec());
         let (index, images) = (view.version(), images as u32);
-        Self { sealer: key.sealer(), snapshot, index, images, next: None }
+        Self { cipher: key.cipher(), snapshot, index, images, next: None }
     }
 
     fn parts(&self) -> u32 {
@@ -102,7 +102,7 @@ impl Writing {
     }
 
     fn head(&self) -> io::Result<Vec<u8>> {
-        let sealed = self.sealer.seal(HEAD, 16, |out| {
+        let sealed = self.cipher.encrypt(HEAD, 16, |out| {
             out.extend_from_slice(&self.index.to_be_bytes());
             out.extend_from_slice(&self.parts().to_be_bytes());
             out.extend_from_slice(&self.images.to_be_bytes());
@@ -119,7 +119,7 @@ impl Writing {
 
     fn part(&self, part: u32, clear: &[u8]) -> io::Result<Vec<u8>> {
         let place = Place::Chunk { index: self.index, part, parts: self.parts() };
-        let sealed = self.sealer.seal(place, clear.len(), |out| out.extend_from_slice(clear))?;
+        let sealed = self.cipher.encrypt(place, clear.len(), |out| out.extend_from_slice(clear))?;
         Ok([&(sealed.len() as u32).to_be_bytes()[..], &sealed].concat())
     }
 }
@@ -153,7 +153,7 @@ pub struct Backup {
 /// What is left of a backup's file.
 struct Reading {
     file: Box<dyn AsyncRead + Send + Unpin>,
-    sealer: Sealer,
+    cipher: Cipher,
     index: u64,
     parts: u32,
     next: u32,
@@ -171,14 +171,14 @@ impl Reading {
 
     async fn read(&mut self) -> Option<Zeroizing<Vec<u8>>> {
         let length = self.file.read_u32().await.ok()? as usize;
-        if length > PART_BYTES + SEAL_LEN {
+        if length > PART_BYTES + OVERHEAD_LEN {
             return None;
         }
         let mut sealed = vec![0; length];
         self.file.read_exact(&mut sealed).await.ok()?;
         let place = Place::Chunk { index: self.index, part: self.next, parts: self.parts };
         self.next += 1;
-        self.sealer.open(place, &sealed).ok()
+        self.cipher.decrypt(place, &sealed).ok()
     }
 }
 
@@ -189,7 +189,7 @@ impl Backup {
         key: &str,
         level: u32,
     ) -> Result<Self> {
-        let sealer = BackupKey::parse(key)?.sealer();
+        let cipher = BackupKey::parse(key)?.cipher();
         let mut form = Vec::new();
         // A file that can't be read any more is one that ends there.
         let _ = (&mut file).take(FORM.len() as u64).read_to_end(&mut form).await;
@@ -198,7 +198,7 @@ impl Backup {
         }
         let mut head = [0; HEAD_LEN];
         file.read_exact(&mut head).await.map_err(|_| damaged("its head"))?;
-        let head = sealer.open(HEAD, &head).map_err(|_| wrong_key())?;
+        let head = cipher.decrypt(HEAD, &head).map_err(|_| wrong_key())?;
         let mut head = head.as_slice();
         let index = head.read_u64().await.map_err(|_| damaged("its head"))?;
         let parts = head.read_u32().await.map_err(|_| damaged("its head"))?;
@@ -209,7 +209,7 @@ impl Backup {
             )));
         }
         let mut rest =
-            Reading { file: Box::new(file), sealer, index, parts, next: 0, is_damaged: false };
+            Reading { file: Box::new(file), cipher, index, parts, next: 0, is_damaged: false };
         // Memory follows the parts that arrive, not the number that the header claims.
         let mut pieces = Vec::new();
         for part in 1..=parts {
@@ -339,7 +339,7 @@ mod tests {
         let key = BackupKey::fresh().expect("a key");
         for (parts, reason) in [(PARTS_MAX, "part 1 of 2048"), (u32::MAX, "limit is 2048 MiB")] {
             let head = [&[0; 8][..], &parts.to_be_bytes(), &[0; 4]].concat();
-            let head = key.sealer().seal(HEAD, 16, |out| out.extend(head)).expect("encrypted");
+            let head = key.cipher().encrypt(HEAD, 16, |out| out.extend(head)).expect("encrypted");
             let opened = open(&[FORM, &head].concat(), &key.reveal(), FEATURE_LEVEL).await;
             let error = opened.map(drop).expect_err("rejected");
             assert!(error.message.contains(reason), "{error}");

@@ -1,7 +1,7 @@
-//! Cluster time: the last applied entry's time and the monotonic time since.
+//! Cluster time: the time of the last applied entry, plus the monotonic time since.
 //!
-//! Never runs backwards. The wall clock is asked once, at the start, and believed only if it is
-//! ahead of what the store has seen: a device without a battery-backed clock wakes up in 1970.
+//! It never runs backwards. The wall clock is read once, at start-up, and is used only if it is
+//! ahead of the store, because a device without a battery-backed clock boots in 1970.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,11 +9,11 @@ use parking_lot::{Mutex, MutexGuard};
 use skep_api::Time;
 use tokio::time::Instant;
 
-/// Tells cluster time.
+/// The source of cluster time.
 #[derive(Debug)]
 pub(crate) struct Clock(Mutex<Since>);
 
-/// A moment of cluster time, and when it was.
+/// A cluster time, and the instant at which it applied.
 #[derive(Debug, Clone, Copy)]
 struct Since {
     time: Time,
@@ -27,18 +27,18 @@ impl Since {
 }
 
 impl Clock {
-    /// A clock that shows `wall`, the time by the wall clock, and no earlier than `seen`, the time
-    /// of the last applied entry.
+    /// Starts at the later of `wall`, the wall clock, and `seen`, the time of the last applied
+    /// entry.
     pub(crate) fn start(seen: Time, wall: Time) -> Self {
         Self(Mutex::new(Since { time: seen.max(wall), at: Instant::now() }))
     }
 
-    /// Now.
+    /// The current cluster time.
     pub(crate) fn now(&self) -> Time {
         self.since().at(Instant::now())
     }
 
-    /// An entry of that time was applied: now is no earlier.
+    /// Advances the clock to at least the time of an applied entry.
     pub(crate) fn saw(&self, time: Time) {
         let mut since = self.since();
         let at = Instant::now();
@@ -55,7 +55,7 @@ impl Clock {
     }
 }
 
-/// What the wall clock shows.
+/// The wall clock's time.
 pub(crate) fn wall() -> Time {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Time::ZERO.after(since)

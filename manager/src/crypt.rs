@@ -1,7 +1,8 @@
-//! Sealing: everything of the swarm that reaches this manager's disk is encrypted before.
+//! Encryption at rest, for all swarm state that reaches this manager's disk.
 //!
-//! XChaCha20-Poly1305 with one key a manager, a random nonce a record. What a record is and where
-//! it belongs is bound into it, so that one can't be put in another's place. Knows bytes only.
+//! It uses XChaCha20-Poly1305, with one key per manager and a random nonce per record. Each
+//! record's location is authenticated, so records cannot be swapped. This module handles only
+//! bytes.
 
 use std::io;
 use std::sync::Arc;
@@ -11,21 +12,21 @@ use sha2::{Digest as _, Sha256};
 use skep_api::SecretBytes;
 use zeroize::Zeroizing;
 
-/// How many bytes a key has.
+/// The length of a key in bytes.
 pub(crate) const KEY_LEN: usize = 32;
-/// Where the key of the manager's node belongs.
+/// The location of the node's key.
 const NODE_KEY: Place = Place::Named("node key");
 const NONCE_LEN: usize = 24;
 const TAG_LEN: usize = 16;
-/// How much longer a record is than what is sealed in it.
-pub(crate) const SEAL_LEN: usize = NONCE_LEN + TAG_LEN;
+/// The bytes that encryption adds to a record.
+pub(crate) const OVERHEAD_LEN: usize = NONCE_LEN + TAG_LEN;
 
-/// A record does not open: another key sealed it, or somebody changed it.
+/// A record cannot be decrypted: the key is wrong, or the record was modified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("cannot decrypt {0}: the key is wrong, or the record was modified")]
-pub(crate) struct Unsealable(pub(crate) Place);
+pub(crate) struct DecryptError(pub(crate) Place);
 
-/// What a record is and where it belongs; sealed in, so that records can't be swapped.
+/// A record's location, which is authenticated so that records cannot be swapped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     /// The log entry of that index.
@@ -34,9 +35,9 @@ pub(crate) enum Place {
     Chunk {
         /// The last log index in the snapshot.
         index: u64,
-        /// Which chunk.
+        /// The chunk's position.
         part: u32,
-        /// Of how many.
+        /// The number of chunks.
         parts: u32,
     },
     /// One of the named records.
@@ -56,7 +57,7 @@ impl std::fmt::Display for Place {
 }
 
 impl Place {
-    /// The bytes that are bound into the seal. No two places give the same.
+    /// The associated data, which is unique to each location.
     fn bytes(self) -> Vec<u8> {
         match self {
             Self::Entry(index) => [&[1][..], &index.to_be_bytes()].concat(),
@@ -68,29 +69,29 @@ impl Place {
     }
 }
 
-/// Seals and opens records. The keys are overwritten with zeroes when it is dropped.
-pub(crate) struct Sealer {
+/// Encrypts and decrypts records. The keys are zeroed on drop.
+pub(crate) struct Cipher {
     current: XChaCha20Poly1305,
-    /// A key that records may still be sealed with.
-    other: Option<XChaCha20Poly1305>,
+    /// The previous key, which some records may still use.
+    previous: Option<XChaCha20Poly1305>,
 }
 
-impl std::fmt::Debug for Sealer {
+impl std::fmt::Debug for Cipher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Sealer")
+        f.write_str("Cipher")
     }
 }
 
-impl Sealer {
-    /// Seals with `current`, and opens what that or `other` sealed.
-    pub(crate) fn new(current: &[u8; KEY_LEN], other: Option<&[u8; KEY_LEN]>) -> Self {
+impl Cipher {
+    /// Encrypts with `current`, and decrypts with `current` or `other`.
+    pub(crate) fn new(current: &[u8; KEY_LEN], previous: Option<&[u8; KEY_LEN]>) -> Self {
         let cipher = |key: &[u8; KEY_LEN]| XChaCha20Poly1305::new(key.into());
-        Self { current: cipher(current), other: other.map(cipher) }
+        Self { current: cipher(current), previous: previous.map(cipher) }
     }
 
-    /// Seals what `write` appends to the buffer it is given. `len` is how much that will be: the
-    /// clear bytes are never copied, they are encrypted where they were written.
-    pub(crate) fn seal(
+    /// Encrypts the `len` bytes that `write` appends to the buffer. They are encrypted in place, so
+    /// the plaintext is never copied.
+    pub(crate) fn encrypt(
         &self,
         place: Place,
         len: usize,
@@ -109,71 +110,71 @@ impl Sealer {
         Ok(record)
     }
 
-    /// Opens a sealed record. The clear bytes are overwritten when they are dropped.
-    pub(crate) fn open(
+    /// Decrypts a record. The plaintext is zeroed on drop.
+    pub(crate) fn decrypt(
         &self,
         place: Place,
         record: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, Unsealable> {
-        let by = |cipher| open_with(cipher, place, record);
-        by(&self.current).or_else(|| by(self.other.as_ref()?)).ok_or(Unsealable(place))
+    ) -> Result<Zeroizing<Vec<u8>>, DecryptError> {
+        let by = |cipher| decrypt_with(cipher, place, record);
+        by(&self.current).or_else(|| by(self.previous.as_ref()?)).ok_or(DecryptError(place))
     }
 
-    /// Whether the key in use sealed it, and not another one.
+    /// Whether the record is encrypted with the current key.
     pub(crate) fn is_current(&self, place: Place, record: &[u8]) -> bool {
-        open_with(&self.current, place, record).is_some()
+        decrypt_with(&self.current, place, record).is_some()
     }
 }
 
-fn open_with(
+fn decrypt_with(
     cipher: &XChaCha20Poly1305,
     place: Place,
     record: &[u8],
 ) -> Option<Zeroizing<Vec<u8>>> {
     let (nonce, rest) = record.split_first_chunk::<NONCE_LEN>()?;
     let (body, tag) = rest.split_last_chunk::<TAG_LEN>()?;
-    let mut clear = Zeroizing::new(body.to_vec());
+    let mut plaintext = Zeroizing::new(body.to_vec());
     let (nonce, tag) = (XNonce::from(*nonce), Tag::from(*tag));
     cipher
-        .decrypt_inout_detached(&nonce, &place.bytes(), clear.as_mut_slice().into(), &tag)
+        .decrypt_inout_detached(&nonce, &place.bytes(), plaintext.as_mut_slice().into(), &tag)
         .ok()
-        .map(|()| clear)
+        .map(|()| plaintext)
 }
 
-/// Seals the key of the manager's node while the swarm is autolocked. It comes from the manager's own
-/// key, which is kept sealed by the unlock key; before there is one, from the unlock key.
+/// Encrypts a manager's node key while the swarm is autolocked. It is derived from the storage key,
+/// which the unlock key protects, or from the unlock key until a storage key exists.
 #[derive(Debug, Clone)]
-pub struct NodeSeal(Arc<Sealer>);
+pub struct NodeSeal(Arc<Cipher>);
 
-/// Whether it is the very same one.
+/// Compares identity, not keys.
 impl PartialEq for NodeSeal {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+    fn eq(&self, previous: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &previous.0)
     }
 }
 
 impl NodeSeal {
-    /// The seal that goes with a key of the manager.
+    /// Derives the cipher from one of the manager's keys.
     pub(crate) fn new(key: &[u8; KEY_LEN]) -> Self {
-        // The key is random all over, so that a hash of it is a key again, and tells nothing of it.
+        // The key is uniformly random, so its hash is a key too, and reveals nothing about it.
         let hash = Sha256::new().chain_update(b"skep node key\0").chain_update(key).finalize();
-        Self(Arc::new(Sealer::new(&Zeroizing::new(hash.into()), None)))
+        Self(Arc::new(Cipher::new(&Zeroizing::new(hash.into()), None)))
     }
 
-    /// The seal of a node that is about to be a manager, and has no keys of one yet.
+    /// The cipher for a joining manager, which has no storage key yet.
     pub fn by_unlock_key(unlock_key: &SecretBytes) -> Option<Self> {
         unlock_key.expose().try_into().ok().map(Self::new)
     }
 
-    /// Seals a key.
+    /// Encrypts a key.
     pub fn seal(&self, key: &[u8]) -> skep_api::Result<Vec<u8>> {
-        let sealed = self.0.seal(NODE_KEY, key.len(), |out| out.extend_from_slice(key));
-        sealed.map_err(|error| skep_api::Error::internal(error.to_string()))
+        let ciphertext = self.0.encrypt(NODE_KEY, key.len(), |out| out.extend_from_slice(key));
+        ciphertext.map_err(|error| skep_api::Error::internal(error.to_string()))
     }
 
-    /// Opens a key; none if another seal was used, or somebody changed it.
-    pub fn open(&self, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-        self.0.open(NODE_KEY, sealed).ok()
+    /// Decrypts a key. Returns `None` if another cipher encrypted it or it was modified.
+    pub fn open(&self, ciphertext: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+        self.0.decrypt(NODE_KEY, ciphertext).ok()
     }
 }
 
@@ -188,68 +189,79 @@ pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
 mod tests {
     use super::*;
 
-    fn seal(sealer: &Sealer, place: Place, clear: &[u8]) -> Vec<u8> {
-        sealer.seal(place, clear.len(), |out| out.extend_from_slice(clear)).expect("random bytes")
+    fn seal(cipher: &Cipher, place: Place, plaintext: &[u8]) -> Vec<u8> {
+        cipher
+            .encrypt(place, plaintext.len(), |out| out.extend_from_slice(plaintext))
+            .expect("random bytes")
     }
 
     const KEY: [u8; KEY_LEN] = [7; KEY_LEN];
     const OTHER: [u8; KEY_LEN] = [8; KEY_LEN];
 
     #[test]
-    fn a_record_opens_with_its_key_at_its_place_only() {
-        let sealer = Sealer::new(&KEY, None);
-        let sealed = seal(&sealer, Place::Entry(7), b"hunter2");
-        assert!(!sealed.windows(7).any(|w| w == b"hunter2"));
+    fn a_record_decrypts_only_with_its_key_and_location() {
+        let cipher = Cipher::new(&KEY, None);
+        let ciphertext = seal(&cipher, Place::Entry(7), b"hunter2");
+        assert!(!ciphertext.windows(7).any(|w| w == b"hunter2"));
 
-        let again = Sealer::new(&KEY, None);
-        assert_eq!(again.open(Place::Entry(7), &sealed).expect("opens").as_slice(), b"hunter2");
+        let again = Cipher::new(&KEY, None);
+        assert_eq!(
+            again.decrypt(Place::Entry(7), &ciphertext).expect("opens").as_slice(),
+            b"hunter2"
+        );
         for elsewhere in
             [Place::Entry(8), Place::Named("vote"), Place::Chunk { index: 7, part: 0, parts: 1 }]
         {
-            assert_eq!(again.open(elsewhere, &sealed), Err(Unsealable(elsewhere)));
+            assert_eq!(again.decrypt(elsewhere, &ciphertext), Err(DecryptError(elsewhere)));
         }
-        assert!(Sealer::new(&OTHER, None).open(Place::Entry(7), &sealed).is_err());
+        assert!(Cipher::new(&OTHER, None).decrypt(Place::Entry(7), &ciphertext).is_err());
     }
 
     #[test]
-    fn while_keys_change_both_open_and_the_new_one_seals() {
-        let (old, place) = (Sealer::new(&KEY, None), Place::Entry(7));
-        let both = Sealer::new(&OTHER, Some(&KEY));
+    fn during_a_rotation_both_keys_decrypt_and_the_new_one_encrypts() {
+        let (old, place) = (Cipher::new(&KEY, None), Place::Entry(7));
+        let both = Cipher::new(&OTHER, Some(&KEY));
         let before = seal(&old, place, b"x");
-        assert!(both.open(place, &before).is_ok() && !both.is_current(place, &before));
+        assert!(both.decrypt(place, &before).is_ok() && !both.is_current(place, &before));
         let after = seal(&both, place, b"x");
-        assert!(both.is_current(place, &after) && old.open(place, &after).is_err());
+        assert!(both.is_current(place, &after) && old.decrypt(place, &after).is_err());
     }
 
     #[test]
-    fn a_nodes_key_is_sealed_by_what_the_managers_key_gives() {
+    fn the_node_key_is_encrypted_with_a_derived_key() {
         let seal = NodeSeal::new(&KEY);
-        let sealed = seal.seal(b"the node's key").expect("random bytes");
-        assert!(!sealed.windows(8).any(|w| w == b"the node"));
-        let opened = NodeSeal::new(&KEY).open(&sealed);
+        let ciphertext = seal.seal(b"the node's key").expect("random bytes");
+        assert!(!ciphertext.windows(8).any(|w| w == b"the node"));
+        let opened = NodeSeal::new(&KEY).open(&ciphertext);
         assert_eq!(opened.as_deref().map(Vec::as_slice), Some(&b"the node's key"[..]));
-        assert!(NodeSeal::new(&OTHER).open(&sealed).is_none());
-        assert!(Sealer::new(&KEY, None).open(NODE_KEY, &sealed).is_err(), "it is another key");
-        assert_eq!(format!("{seal:?}"), "NodeSeal(Sealer)");
+        assert!(NodeSeal::new(&OTHER).open(&ciphertext).is_none());
+        assert!(
+            Cipher::new(&KEY, None).decrypt(NODE_KEY, &ciphertext).is_err(),
+            "it is another key"
+        );
+        assert_eq!(format!("{seal:?}"), "NodeSeal(Cipher)");
     }
 
     #[test]
-    fn a_changed_or_cut_record_does_not_open() {
-        let sealer = Sealer::new(&KEY, None);
-        let sealed = seal(&sealer, Place::Named("vote"), b"a vote");
-        for at in 0..sealed.len() {
-            let mut changed = sealed.clone();
+    fn a_modified_or_truncated_record_does_not_decrypt() {
+        let cipher = Cipher::new(&KEY, None);
+        let ciphertext = seal(&cipher, Place::Named("vote"), b"a vote");
+        for at in 0..ciphertext.len() {
+            let mut changed = ciphertext.clone();
             changed[at] ^= 1;
-            assert!(sealer.open(Place::Named("vote"), &changed).is_err(), "byte {at}");
-            assert!(sealer.open(Place::Named("vote"), &sealed[..at]).is_err(), "cut at {at}");
+            assert!(cipher.decrypt(Place::Named("vote"), &changed).is_err(), "byte {at}");
+            assert!(
+                cipher.decrypt(Place::Named("vote"), &ciphertext[..at]).is_err(),
+                "cut at {at}"
+            );
         }
     }
 
     #[test]
-    fn the_same_bytes_never_look_the_same() {
-        let sealer = Sealer::new(&KEY, None);
+    fn equal_plaintexts_have_different_ciphertexts() {
+        let cipher = Cipher::new(&KEY, None);
         let (one, two) =
-            (seal(&sealer, Place::Entry(1), b"x"), seal(&sealer, Place::Entry(1), b"x"));
+            (seal(&cipher, Place::Entry(1), b"x"), seal(&cipher, Place::Entry(1), b"x"));
         assert_ne!(one, two);
     }
 }

@@ -174,7 +174,7 @@ impl Forward {
         loop {
             let now = standing.borrow_and_update().clone();
             let begun = *self.begun.borrow_and_update();
-            let leads = now.leads.is_some() && !self.group.is_handing_over();
+            let leads = now.leads.is_some() && !self.group.is_transferring_leadership();
             if leads && (!wants_duties || begun == now.leads) {
                 return None;
             }

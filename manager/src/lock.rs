@@ -1,13 +1,13 @@
-//! Autolock: the manager's keys are sealed by the swarm's unlock key while there is one.
+//! Autolock: while the swarm has an unlock key, it encrypts each manager's key file.
 //!
-//! | the swarm's unlock key | what this manager does |
+//! | the swarm's unlock key | action |
 //! |---|---|
-//! | is new, or another | makes a new key, in a file sealed by it, and seals everything anew |
-//! | is gone | writes the file in clear |
-//! | is the one that seals the file | notes which version of the authority that is |
+//! | is new or has changed | generate a storage key, encrypt the file, re-encrypt the database |
+//! | was removed | write the file in plaintext |
+//! | already encrypts the file | record the authority's version |
 //!
-//! Every manager does so for itself, whoever leads. One that was away when the key changed still
-//! wants the one before, and follows once it has caught up.
+//! Every manager does this for itself, leader or not. A manager that was offline during a key
+//! change needs the old unlock key to start, and switches once it has caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,54 +19,54 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::crypt::NodeSeal;
-use crate::keys::{Clear, KeyRing};
+use crate::keys::{Encryption, KeyRing};
 use crate::raft::Group;
 use crate::storage::{Board, Db, DbError, blocking};
 
-/// How long to wait after a failure, which is the disk's.
+/// The delay before a retry after a disk error.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// How long a manager that is made may take until its keys are sealed.
-const SEAL_LIMIT: Duration = Duration::from_secs(60);
+/// How long a new manager may take to encrypt its keys.
+const ENCRYPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How far the keys follow the swarm.
+/// The autolock state that this manager has applied.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Followed {
+pub(crate) struct Applied {
     /// The version of the authority.
     version: u64,
-    /// What the key of the manager's node is to be sealed with, if anything.
+    /// The cipher for the node's key, if the swarm is autolocked.
     pub(crate) seal: Option<NodeSeal>,
 }
 
-/// The keys, and the database that is sealed with them.
-pub(crate) struct Lock {
+/// The storage keys and the database that they encrypt.
+pub(crate) struct Autolock {
     db: Arc<Db>,
     ring: Arc<Mutex<KeyRing>>,
-    followed: watch::Sender<Followed>,
+    applied: watch::Sender<Applied>,
 }
 
-impl Lock {
+impl Autolock {
     pub(crate) fn new(db: Arc<Db>, ring: KeyRing) -> Self {
-        let followed =
-            watch::Sender::new(Followed { version: ring.version(), seal: node_seal(&ring) });
-        Self { db, ring: Arc::new(Mutex::new(ring)), followed }
+        let applied =
+            watch::Sender::new(Applied { version: ring.version(), seal: node_seal(&ring) });
+        Self { db, ring: Arc::new(Mutex::new(ring)), applied }
     }
 
-    /// Tells how far the keys follow.
-    pub(crate) fn watch(&self) -> watch::Receiver<Followed> {
-        self.followed.subscribe()
+    /// Notifies whenever a new state has been applied.
+    pub(crate) fn watch(&self) -> watch::Receiver<Applied> {
+        self.applied.subscribe()
     }
 
-    /// Follows what the swarm says, until `stop`.
+    /// Applies the swarm's autolock setting until `stop`.
     pub(crate) async fn run(self, group: Arc<Group>, stop: CancellationToken) {
         let mut moved = group.board().watch();
         if let Err(error) = self.finish().await {
             tracing::error!(%error, "cannot re-encrypt data under the new key yet");
         }
         loop {
-            let wanted = wanted(&moved.borrow_and_update().view);
-            let failed = match wanted {
-                Some(wanted) if wanted.version > self.followed.borrow().version => {
-                    self.follow(wanted).await.err()
+            let setting = setting(&moved.borrow_and_update().view);
+            let failed = match setting {
+                Some(setting) if setting.version > self.applied.borrow().version => {
+                    self.apply(setting).await.err()
                 }
                 _ => None,
             };
@@ -87,83 +87,85 @@ impl Lock {
         }
     }
 
-    /// Goes on with what a crash cut off.
+    /// Finishes a re-encryption that a crash interrupted.
     async fn finish(&self) -> Result<()> {
         let (db, ring) = (self.db.clone(), self.ring.clone());
         let done = blocking(move || {
             let ring = ring.lock();
-            if ring.is_changing() { db.seal_anew(ring.sealer()) } else { Ok(()) }
+            if ring.is_changing() { db.reencrypt(ring.cipher()) } else { Ok(()) }
         });
         done.await.map_err(|why| Error::internal(why.to_string()))
     }
 
-    async fn follow(&self, wanted: Wanted) -> Result<()> {
+    async fn apply(&self, setting: Setting) -> Result<()> {
         let (db, ring) = (self.db.clone(), self.ring.clone());
         let done = blocking(move || {
             let mut ring = ring.lock();
-            follow(&db, &mut ring, wanted).map(|news| (ring.version(), news, node_seal(&ring)))
+            apply(&db, &mut ring, setting)
+                .map(|changed| (ring.version(), changed, node_seal(&ring)))
         });
-        let (version, news, seal) = done.await.map_err(|why| Error::internal(why.to_string()))?;
-        self.followed.send_modify(|followed| {
-            followed.version = version;
-            if news == News::Keys {
-                followed.seal = seal;
+        let (version, changed, seal) =
+            done.await.map_err(|why| Error::internal(why.to_string()))?;
+        self.applied.send_modify(|applied| {
+            applied.version = version;
+            if changed == Changed::Keys {
+                applied.seal = seal;
             }
         });
         Ok(())
     }
 }
 
-/// What following changed.
+/// What applying a setting changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum News {
-    /// The version alone.
+enum Changed {
+    /// Only the version.
     Version,
-    /// The keys, or what seals them.
+    /// The keys, or the encryption of their file.
     Keys,
 }
 
-/// What the swarm wants of the keys.
-struct Wanted {
+/// The swarm's autolock setting.
+struct Setting {
     version: u64,
     unlock_key: Option<SecretBytes>,
 }
 
-fn wanted(view: &View) -> Option<Wanted> {
+fn setting(view: &View) -> Option<Setting> {
     let authority = view.authority()?;
     let (version, unlock_key) = (authority.meta.version, authority.unlock_key.clone());
-    Some(Wanted { version, unlock_key })
+    Some(Setting { version, unlock_key })
 }
 
 fn node_seal(ring: &KeyRing) -> Option<NodeSeal> {
-    ring.is_sealed().then(|| ring.node_seals().into_iter().next()).flatten()
+    ring.is_encrypted().then(|| ring.node_seals().into_iter().next()).flatten()
 }
 
-fn follow(db: &Db, ring: &mut KeyRing, wanted: Wanted) -> std::result::Result<News, DbError> {
-    let Wanted { version, unlock_key } = wanted;
-    if ring.is_sealed_by(unlock_key.as_ref()) {
-        ring.follow(version, Clear::No).map_err(DbError::Key)?;
-        return Ok(News::Version);
+fn apply(db: &Db, ring: &mut KeyRing, setting: Setting) -> std::result::Result<Changed, DbError> {
+    let Setting { version, unlock_key } = setting;
+    if ring.is_encrypted_with(unlock_key.as_ref()) {
+        ring.set_version(version, Encryption::Keep).map_err(DbError::Key)?;
+        return Ok(Changed::Version);
     }
     let Some(unlock_key) = unlock_key else {
-        ring.follow(version, Clear::Yes).map_err(DbError::Key)?;
-        return Ok(News::Keys);
+        ring.set_version(version, Encryption::Remove).map_err(DbError::Key)?;
+        return Ok(Changed::Keys);
     };
-    // What a crash left sealed with the key before: the file has room for two.
-    db.seal_anew(ring.sealer())?;
-    ring.renew(version, unlock_key).map_err(DbError::Key)?;
-    db.seal_anew(ring.sealer())?;
-    Ok(News::Keys)
+    // The file holds only two keys, so first re-encrypt what a crash left under the previous one.
+    db.reencrypt(ring.cipher())?;
+    ring.rotate(version, unlock_key).map_err(DbError::Key)?;
+    db.reencrypt(ring.cipher())?;
+    Ok(Changed::Keys)
 }
 
-/// Waits until the keys of a manager that is made follow what it stores.
-pub(crate) async fn wait_until_sealed(
-    mut followed: watch::Receiver<Followed>,
+/// Waits until a new manager's keys reflect the authority in its store.
+pub(crate) async fn wait_until_encrypted(
+    mut applied: watch::Receiver<Applied>,
     board: &Board,
 ) -> Result<()> {
-    let version = wanted(&board.view()).map_or(0, |wanted| wanted.version);
-    let sealed = followed.wait_for(|followed| followed.version >= version);
-    match tokio::time::timeout(SEAL_LIMIT, sealed).await {
+    let version = setting(&board.view()).map_or(0, |setting| setting.version);
+    let sealed = applied.wait_for(|applied| applied.version >= version);
+    match tokio::time::timeout(ENCRYPT_TIMEOUT, sealed).await {
         Ok(Ok(_)) => Ok(()),
         _ => Err(Error::new(ErrorKind::Unavailable, "this manager's keys could not be encrypted")
             .hint("see the daemon's log; the disk may be full")),

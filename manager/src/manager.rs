@@ -41,9 +41,9 @@ use crate::images::{self, Blobs, Transfers};
 use crate::keys::{KEY_FILE, KeyError, KeyRing};
 use crate::lead::Duties;
 use crate::level::too_old;
-use crate::lock::{Followed, Lock};
+use crate::lock::{Applied, Autolock};
 use crate::logs::Logs;
-use crate::raft::{Dial, Group, Links, Membership, RaftService, Seat, StartError};
+use crate::raft::{Dial, Group, Links, Membership, RaftService, StartError, StartMode};
 use crate::storage::{Board, DB_FILE, Db, DbError};
 
 /// How long a manager that is alone in its group may take to begin with a leader's duties.
@@ -93,7 +93,7 @@ pub struct Manager {
     throttle: crate::forward::Throttle,
     transfers: Transfers,
     node: Id<Node>,
-    followed: watch::Receiver<Followed>,
+    applied: watch::Receiver<Applied>,
     stop: CancellationToken,
     tasks: Mutex<JoinSet<()>>,
     closed: Mutex<Option<oneshot::Receiver<()>>>,
@@ -110,13 +110,13 @@ impl Manager {
         let authority = ca::found(&mut ids, clock::wall())?;
         let unlock_key = authority.unlock_key.as_ref().filter(|_| genesis.cluster.autolock);
         let ring = prepare(&dir, &file, &fresh, unlock_key)?;
-        let db = Db::create(&fresh, ring.sealer(), &member).map_err(start_error)?;
+        let db = Db::create(&fresh, ring.cipher(), &member).map_err(start_error)?;
         let view = Board::new(clock::wall()).view();
         let node = first_node(config.node, member.id, genesis.clone());
         let mut first = admit_init(&view, genesis.cluster, authority, node, &mut ids)?.changes;
         // All managers know it: this one is all of them.
         first.push(Change::Level(config.level));
-        let founded = found((db, ring), &config, Seat::Founding).await?;
+        let founded = found((db, ring), &config, StartMode::Bootstrap).await?;
         let begun = match founded.group.propose(first).await {
             // From here on it is a manager's folder.
             Ok(_) => keep(&dir, &fresh, &file),
@@ -142,7 +142,7 @@ impl Manager {
     }
 
     async fn resume(opened: (Db, KeyRing), config: ManagerConfig) -> Result<Self> {
-        let founded = found(opened, &config, Seat::Taken).await?;
+        let founded = found(opened, &config, StartMode::Restart).await?;
         founded.finish_recovery().await;
         let manager = Self::start(config, founded)?;
         if manager.group.is_alone() {
@@ -173,7 +173,7 @@ impl Manager {
         let mut tasks = JoinSet::new();
         tasks.spawn(abort_on_panic(duties.run(stop.clone())));
         tasks.spawn(abort_on_panic(images::follow(group.clone(), store, stop.clone())));
-        let followed = lock.watch();
+        let applied = lock.watch();
         tasks.spawn(abort_on_panic(lock.run(group.clone(), stop.clone())));
         let (tasks, closed) = (Mutex::new(tasks), Mutex::new(Some(closed)));
         Ok(Self {
@@ -186,7 +186,7 @@ impl Manager {
             throttle: Default::default(),
             transfers: Transfers::new(blobs),
             node,
-            followed,
+            applied,
             stop,
             tasks,
             closed,
@@ -302,26 +302,26 @@ impl Manager {
 
     /// What the key of this manager's node is to be sealed with now, if with anything.
     pub fn current_seal(&self) -> Option<NodeSeal> {
-        self.followed.borrow().seal.clone()
+        self.applied.borrow().seal.clone()
     }
 
     /// What the key of this manager's node is to be sealed with: while the swarm is autolocked, and
     /// another one whenever the unlock key is another.
     pub fn node_seal(&self) -> impl Stream<Item = Option<NodeSeal>> + Send + use<> {
-        let followed = self.followed.clone();
-        stream::unfold((followed, true), |(mut followed, first)| async move {
-            if !first && followed.changed().await.is_err() {
+        let applied = self.applied.clone();
+        stream::unfold((applied, true), |(mut applied, first)| async move {
+            if !first && applied.changed().await.is_err() {
                 return None;
             }
-            let seal = followed.borrow_and_update().seal.clone();
-            Some((seal, (followed, false)))
+            let seal = applied.borrow_and_update().seal.clone();
+            Some((seal, (applied, false)))
         })
     }
 
     /// How far this manager's keys follow the swarm's unlock key.
     #[cfg(test)]
-    pub(crate) fn followed(&self) -> watch::Receiver<Followed> {
-        self.followed.clone()
+    pub(crate) fn applied(&self) -> watch::Receiver<Applied> {
+        self.applied.clone()
     }
 
     /// What is stored now.
@@ -362,13 +362,13 @@ impl Manager {
     /// Hands the lead over to another manager, if this one has it. Answers whether it does not
     /// lead any more: alone in its swarm, it goes on.
     pub async fn step_aside(&self) -> bool {
-        self.group.step_aside().await
+        self.group.transfer_leadership().await
     }
 
     /// Takes a member out of the raft group. For the leader, who takes itself out never: it hands
     /// the lead over and answers with an error, for the next leader to do it.
     pub async fn remove_member(&self, raft_id: u64) -> Result<()> {
-        self.group.take_out(raft_id).await
+        self.group.remove_member(raft_id).await
     }
 
     /// Comes back when this manager takes no part in its swarm any more, with the reason: it was
@@ -419,7 +419,7 @@ fn open_db(config: &ManagerConfig) -> Result<(Db, KeyRing)> {
         return Err(start_error(DbError::Missing(file)));
     }
     let ring = KeyRing::load(&config.dir, config.unlock_key.as_ref()).map_err(key_error)?;
-    let db = Db::open(&file, ring.sealer()).map_err(start_error)?;
+    let db = Db::open(&file, ring.cipher()).map_err(start_error)?;
     if db.level() > config.level {
         return Err(too_old(db.level(), config.level));
     }
@@ -430,17 +430,17 @@ fn open_db(config: &ManagerConfig) -> Result<(Db, KeyRing)> {
 struct Founded {
     group: Arc<Group>,
     closed: oneshot::Receiver<()>,
-    lock: Lock,
+    lock: Autolock,
 }
 
 async fn found(
     (mut db, ring): (Db, KeyRing),
     config: &ManagerConfig,
-    seat: Seat,
+    seat: StartMode,
 ) -> Result<Founded> {
     let closed = db.on_close();
     let (db, board) = (Arc::new(db), Arc::new(Board::new(clock::wall())));
-    let lock = Lock::new(db.clone(), ring);
+    let lock = Autolock::new(db.clone(), ring);
     let (dir, links) = (config.dir.clone(), Links::new(config.dial.clone()));
     let node = (config.node, config.level);
     let group = Group::start(db, board, dir, node, links, seat).await;
@@ -481,7 +481,7 @@ fn prepare(
     }
     let mut ring = KeyRing::create(dir).map_err(key_error)?;
     if let Some(unlock_key) = unlock_key {
-        ring.renew(0, unlock_key.clone()).map_err(key_error)?;
+        ring.rotate(0, unlock_key.clone()).map_err(key_error)?;
     }
     Ok(ring)
 }
@@ -539,7 +539,7 @@ fn start_error(error: DbError) -> Error {
         DbError::Damaged { .. } | DbError::Content(..) | DbError::Snapshot(_) => {
             "restore the data directory from a backup; it was not modified"
         }
-        DbError::Key(_) | DbError::Sealed(_) => {
+        DbError::Key(_) | DbError::Decrypt(_) => {
             "the data can't be read without its own key: restore `raft.key` beside `raft.redb`"
         }
         DbError::Io { .. } | DbError::Redb(_) => "check whether the disk is full or read-only",

@@ -21,7 +21,7 @@ pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
         for (node, seat) in unseated(&view) {
             // One that leads hands the lead over instead: the next leader takes it out.
             let taken = async {
-                group.take_out(seat.raft_id).await?;
+                group.remove_member(seat.raft_id).await?;
                 unseat(&group, node).await
             };
             if let Err(error) = taken.await {

@@ -1,9 +1,9 @@
-//! The node's sockets, and who may use them.
+//! The node's API sockets and their access control.
 //!
-//! A unix socket is its owner's (or its group's). A TCP one asks for a client certificate or a token, on
-//! loopback too: any program of any user may connect there, and so may a page in a browser. With
-//! `--insecure-loopback` it is served in clear, but not to browsers: whatever has an `Origin`, or a
-//! `Host` that is no loopback name, is refused.
+//! A Unix socket is restricted to its owner or group. A TCP socket requires a client certificate or
+//! token even on loopback, because any local program or web page can connect there. With
+//! `--insecure-loopback` it serves plaintext, but not to browsers: a request with an `Origin`, or
+//! with a `Host` that is not a loopback name, is rejected.
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,11 +29,12 @@ use crate::connection::Connection;
 use crate::routes::{Client, Routes};
 use crate::tls::Tls;
 
-/// Connections at once on one socket. A client holds one or two; a thousand is a fault or an attack.
+/// The concurrent connections of one socket. A client holds one or two, so a thousand indicate a
+/// fault or an attack.
 const CONNECTIONS_MAX: usize = 1024;
-/// A client that says nothing for so long after connecting is let go.
+/// How long a client may be silent after connecting.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait when no more files can be opened, before trying again.
+/// The delay before accepting again when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a restart waits for API calls. Published ports accept nothing meanwhile.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
@@ -48,41 +49,43 @@ pub(crate) async fn finish_requests() {
     let _ = tokio::time::timeout(DRAIN_MAX, UNANSWERED.wait()).await;
 }
 
-/// Who a socket lets in.
+/// A socket's access control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Guard {
-    /// The socket itself keeps others out.
+    /// The socket's mode or TLS authenticates clients.
     Closed,
-    /// Loopback in clear: no browsers.
+    /// Plaintext on loopback, which rejects browsers.
     OpenLoopback,
-    /// The node's metrics alone, for whoever reaches them.
+    /// Serves only metrics, without authentication.
     Metrics,
-    /// The page alone is served, which has a guard of its own.
+    /// Serves only the web UI, which authenticates its users itself.
     Page,
 }
 
-/// Opens all sockets, then serves them until `stop`; returns what they are, for a person to read.
+/// Opens all sockets and serves them until `stop`. Returns a description of each.
 pub(crate) async fn open(
     config: &NodeConfig,
     routes: &Routes,
     stop: &CancellationToken,
 ) -> Result<Vec<String>> {
-    let mut places = Vec::new();
+    let mut descriptions = Vec::new();
     for listen in &config.listen {
         match listen {
             Listen::Unix(path) => {
                 let listener = bind_unix(path, config.group.as_deref())?;
-                places.push(format!("unix://{}", path.display()));
+                descriptions.push(format!("unix://{}", path.display()));
                 tokio::spawn(skep_api::abort_on_panic(serve_unix(
                     listener,
                     routes.clone(),
                     stop.clone(),
                 )));
             }
-            Listen::Tcp(address) => places.push(open_tcp(address, config, routes, stop).await?),
+            Listen::Tcp(address) => {
+                descriptions.push(open_tcp(address, config, routes, stop).await?)
+            }
         }
     }
-    Ok(places)
+    Ok(descriptions)
 }
 
 async fn open_tcp(
@@ -120,7 +123,7 @@ pub(crate) fn api_tls(config: &NodeConfig, address: SocketAddr) -> Result<Option
     }
 }
 
-/// Opens the address for metrics, and answers with nothing but these there.
+/// Opens a listener that serves only metrics.
 pub(crate) async fn open_metrics(
     address: SocketAddr,
     routes: &Routes,
@@ -140,8 +143,8 @@ pub(crate) async fn open_metrics(
     Ok(format!("http://{address}/metrics"))
 }
 
-/// Binds the socket for its owner alone, or for a group as well. A dead node's socket is replaced; one
-/// that somebody listens on is not.
+/// Binds the socket for its owner, and optionally a group. A stale socket is replaced, but one with
+/// a listener is not.
 fn bind_unix(path: &Path, group: Option<&str>) -> Result<Arc<UnixListener>> {
     let failed = |error: io::Error| {
         Error::new(
@@ -171,7 +174,7 @@ fn create_unix(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
         }
         std::fs::remove_file(path)?;
     }
-    // Nobody may connect in the moment between making the socket and setting its mode.
+    // The umask prevents connections between creating the socket and setting its mode.
     let mask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
     let bound = std::os::unix::net::UnixListener::bind(path);
     rustix::process::umask(mask);
@@ -194,9 +197,9 @@ pub(crate) fn group_id(group: &str) -> Result<u32> {
 }
 
 async fn serve_unix(listener: Arc<UnixListener>, routes: Routes, stop: CancellationToken) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let Ok(permit) = room.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let accept = std::future::poll_fn(|context| match sockets::is_draining() {
             true => std::task::Poll::Pending,
             false => listener.poll_accept(context),
@@ -204,7 +207,8 @@ async fn serve_unix(listener: Arc<UnixListener>, routes: Routes, stop: Cancellat
         let Some(accepted) = stop.run_until_cancelled(accept).await else { return };
         match accepted {
             Ok((stream, _)) => {
-                // Whoever could not be asked for is let in by the socket's mode like the others.
+                // The socket's mode has admitted the client, even if its credentials are
+                // unavailable.
                 let from = stream
                     .peer_cred()
                     .map_or_else(|_| "a user".to_owned(), |user| format!("uid {}", user.uid()));
@@ -228,9 +232,9 @@ pub(crate) async fn serve_tcp(
     routes: Routes,
     stop: CancellationToken,
 ) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let Ok(permit) = room.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
             accepted = listener.accept() => accepted,
@@ -251,8 +255,8 @@ pub(crate) async fn serve_tcp(
                 }
                 Some(acceptor) => {
                     let handshake = UNANSWERED.track_future(acceptor.accept(stream));
-                    let shaken = tokio::time::timeout(HEADER_TIMEOUT, handshake).await;
-                    match shaken {
+                    let accepted = tokio::time::timeout(HEADER_TIMEOUT, handshake).await;
+                    match accepted {
                         Ok(Ok((stream, caller, name))) => {
                             let from = format!("{name}{}", from.ip());
                             let client = Client::new(guard, caller, from);
@@ -307,7 +311,7 @@ async fn serve(stream: Connection, client: Client, routes: Routes, stop: Cancell
     }
 }
 
-/// Whether a request on open loopback may come from a browser's page: then why it is refused.
+/// The reason to reject a request on plaintext loopback, if it may come from a web page.
 pub(crate) fn refused(guard: Guard, uri: &Uri, headers: &HeaderMap) -> Option<String> {
     if guard != Guard::OpenLoopback {
         return None;

@@ -35,7 +35,7 @@ use tonic::service::Routes as Services;
 use tonic::transport::Channel;
 
 use crate::dialer::Dialer;
-use crate::identity::{Identity, Told, keep_renewed};
+use crate::identity::{DesiredCertificate, Identity, keep_renewed};
 use crate::port::{Bound, Port};
 use crate::remotes::{self, Remotes};
 use crate::routes::Part;
@@ -412,7 +412,7 @@ impl Common {
 async fn follow(
     common: Arc<Common>,
     mut standing: watch::Receiver<Standing>,
-    told: watch::Sender<Option<Told>>,
+    told: watch::Sender<Option<DesiredCertificate>>,
 ) {
     let (mut retry, mut credentials) = (RETRY_MIN, common.identity.watch());
     loop {
@@ -423,7 +423,7 @@ async fn follow(
             Standing::Member(Membership { role, managers, roots, renew }) => {
                 common.remotes.set(managers);
                 told.send_if_modified(|told| {
-                    let new = Some(Told { role, roots, renew });
+                    let new = Some(DesiredCertificate { role, roots, renew });
                     let differs = *told != new;
                     *told = new;
                     differs

@@ -1,8 +1,8 @@
-//! The key that a node seals with what it keeps to start by while no manager is in reach.
+//! The key that encrypts a node's cached assignments.
 //!
-//! By default it lies in the data folder: then it hides nothing from who has the disk, but for what was
-//! erased. In a file elsewhere, `--seal-key-file`, such as one that a TPM or another machine hands out at
-//! boot, it does.
+//! By default it is in the data directory, so against an attacker with the disk it protects only
+//! erased data. With `--seal-key-file` it can be elsewhere, such as in a file that a TPM or another
+//! machine supplies at boot, and then it protects the whole cache.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -13,28 +13,28 @@ use skep_api::{Error, ErrorKind, Result};
 use skep_worker::SealKey;
 use zeroize::Zeroizing;
 
-/// The label by which a node tells where its key is.
+/// The label in which a node reports where its key is.
 pub(crate) const LABEL: &str = "skep.seal_key";
 
 type Bytes = Zeroizing<[u8; SealKey::LEN]>;
 
-/// What the label says.
+/// The label's value.
 pub(crate) fn place(file: Option<&Path>) -> &'static str {
     if file.is_some() { "file" } else { "data-root" }
 }
 
-/// The key in that file, which must be there; without, that of the data folder, which is made.
+/// Loads `file`, which must exist. Without one, loads or generates `own` in the data directory.
 pub(crate) fn load(file: Option<&Path>, own: &Path) -> Result<SealKey> {
     let key = match file {
         Some(file) => return load_file(file),
         None => match read(own) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                make(own).map_err(|error| refused(own, &error))?
+                generate(own).map_err(|error| unusable(own, &error))?
             }
-            // Without it a node has only forgotten what it would start by.
+            // Losing this key loses only the cached assignments.
             Err(error) => {
                 tracing::warn!(%error, file = %own.display(), "generating a new sealing key");
-                make(own).map_err(|error| refused(own, &error))?
+                generate(own).map_err(|error| unusable(own, &error))?
             }
             Ok(key) => key,
         },
@@ -44,12 +44,12 @@ pub(crate) fn load(file: Option<&Path>, own: &Path) -> Result<SealKey> {
 
 /// The key in `--seal-key-file`.
 pub(crate) fn load_file(file: &Path) -> Result<SealKey> {
-    read(file).map(SealKey::new).map_err(|error| refused(file, &error).hint(HINT))
+    read(file).map(SealKey::new).map_err(|error| unusable(file, &error).hint(HINT))
 }
 
 const HINT: &str = "a sealing key has 32 bytes: `head -c 32 /dev/urandom > FILE; chmod 400 FILE`";
 
-fn refused(file: &Path, error: &io::Error) -> Error {
+fn unusable(file: &Path, error: &io::Error) -> Error {
     let message = format!("the sealing key {} can't be used: {error}", file.display());
     Error::new(ErrorKind::FailedPrecondition, message)
 }
@@ -59,7 +59,7 @@ fn read(path: &Path) -> io::Result<Bytes> {
     if file.metadata()?.permissions().mode() & 0o077 != 0 {
         tracing::warn!(file = %path.display(), "the sealing key is readable by other users");
     }
-    // One byte more than it may have.
+    // One extra byte detects a file that is too long.
     let mut text = Zeroizing::new([0; SealKey::LEN + 1]);
     let mut len = 0;
     while len < text.len() {
@@ -77,8 +77,8 @@ fn read(path: &Path) -> io::Result<Bytes> {
     Ok(key)
 }
 
-/// Makes a key, durably: what is sealed with one that a crash took away could not be read.
-fn make(path: &Path) -> io::Result<Bytes> {
+/// Generates a key and saves it durably. If a crash lost it, the cache would be unreadable.
+fn generate(path: &Path) -> io::Result<Bytes> {
     let mut key = Bytes::default();
     getrandom::fill(&mut *key).map_err(io::Error::other)?;
     skep_durable::replace(path, &*key, skep_durable::PRIVATE)?;

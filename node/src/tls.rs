@@ -1,5 +1,5 @@
-//! TLS for `tcp://`: who shows a certificate of the given CA may do everything, who shows another may do
-//! what managers know of it, and who shows none needs a token.
+//! TLS for `tcp://`. A certificate from the configured CA grants full access. Any other certificate
+//! has the rights that managers store for it, and a client without one needs a token.
 
 use std::io;
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::config::TlsFiles;
 
 type Verified<T> = std::result::Result<T, rustls::Error>;
 
-/// The daemon's side, and whose certificates it knows.
+/// The daemon's TLS acceptor, and the CA whose clients have full access.
 #[derive(Clone)]
 pub(crate) struct Tls {
     acceptor: TlsAcceptor,
@@ -33,7 +33,8 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Asks clients for certificates, those of `files.ca` and those that managers know.
+    /// Requests client certificates, which may come from `files.ca` or be registered with the
+    /// managers.
     pub(crate) fn for_clients(files: &TlsFiles) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates(&files.ca)? {
@@ -45,13 +46,13 @@ impl Tls {
                 .build()
                 .map_err(|error| unusable(&files.ca, &error))?;
         let config = builder(files, provider)?
-            .with_client_cert_verifier(Arc::new(Anybody(authority.clone())))
+            .with_client_cert_verifier(Arc::new(AcceptAnyClient(authority.clone())))
             .with_single_cert(certificates(&files.cert)?, key(files)?)
             .map_err(|error| unusable(&files.cert, &error))?;
         Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), authority: Some(authority) })
     }
 
-    /// Lets in anybody: browsers have no certificates of their own.
+    /// Requests no client certificates, because browsers have none.
     pub(crate) fn for_browsers(files: &TlsFiles) -> Result<Self> {
         let config = builder(files, provider())?
             .with_no_client_auth()
@@ -60,43 +61,47 @@ impl Tls {
         Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), authority: None })
     }
 
-    /// Shakes hands. Tells who it is, and the name in a certificate of the CA, to stand before an address:
-    /// `CN=ann, `.
+    /// Performs the handshake and identifies the caller. For a certificate from the CA, also
+    /// returns its subject as a prefix for the client's address, such as `CN=ann, `.
     pub(crate) async fn accept<S>(&self, stream: S) -> io::Result<(TlsStream<S>, Caller, String)>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let stream = self.acceptor.accept(stream).await?;
         let (caller, name) = match stream.get_ref().1.peer_certificates() {
-            Some([shown, above @ ..]) if self.is_authorized(shown, above) => {
-                let name = x509_parser::parse_x509_certificate(shown)
-                    .map_or_else(|_| String::new(), |(_, shown)| format!("{}, ", shown.subject()));
+            Some([leaf, intermediates @ ..]) if self.is_authorized(leaf, intermediates) => {
+                let name = x509_parser::parse_x509_certificate(leaf)
+                    .map_or_else(|_| String::new(), |(_, leaf)| format!("{}, ", leaf.subject()));
                 (Caller::Local, name)
             }
-            Some([shown, ..]) => (Caller::User(proof_of(shown)), String::new()),
+            Some([leaf, ..]) => (Caller::User(proof_of(leaf)), String::new()),
             _ => (Caller::Stranger, String::new()),
         };
         Ok((stream, caller, name))
     }
 
-    fn is_authorized(&self, shown: &CertificateDer<'_>, above: &[CertificateDer<'_>]) -> bool {
+    fn is_authorized(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> bool {
         let verify = |authority: &Arc<dyn ClientCertVerifier>| {
-            authority.verify_client_cert(shown, above, UnixTime::now()).is_ok()
+            authority.verify_client_cert(leaf, intermediates, UnixTime::now()).is_ok()
         };
         self.authority.as_ref().is_some_and(verify)
     }
 }
 
-/// Believes that clients have the keys to what they show. What that is worth is for others to say.
+/// Verifies only that a client has the key of its certificate. Authorisation happens later.
 #[derive(Debug)]
-struct Anybody(Arc<dyn ClientCertVerifier>);
+struct AcceptAnyClient(Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for Anybody {
+impl ClientCertVerifier for AcceptAnyClient {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
 
-    /// Go's clients show no certificate but of an authority that is named, if any is.
+    /// If any CA is named here, Go's clients present only certificates from that CA.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -28,7 +28,7 @@ fn view() -> View {
     with(vec![Object::Cluster(cluster), Object::Authority(authority)])
 }
 
-/// A store with these objects alone.
+/// A store with only these objects.
 fn with(objects: Vec<Object>) -> View {
     let changes = objects.into_iter().map(Change::Create).collect();
     let mut store = Store::new();
@@ -40,7 +40,7 @@ fn node(id: u128, role: NodeRole, cluster: u128) -> Caller {
     Caller::Node(Peer { node: Id::from_u128(id), cluster: Id::from_u128(cluster), role })
 }
 
-/// Every call of every service that managers serve, from their descriptions on the wire.
+/// Every method of every service that managers serve, from the protobuf descriptors.
 fn calls() -> Vec<(&'static str, &'static str)> {
     let files =
         std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/wire/proto")).unwrap();
@@ -61,18 +61,18 @@ fn calls() -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
+fn each_method_admits_exactly_its_callers() {
     let view = view();
     let callers = [
         (User, Caller::Local),
         (Manager, node(11, NodeRole::Manager, CLUSTER)),
         (Worker, node(12, NodeRole::Worker, CLUSTER)),
-        (Stranger, Caller::Stranger),
+        (Anonymous, Caller::Stranger),
     ];
     for (service, method) in calls() {
-        let expected: &[Who] = match (service, method) {
-            ("Ca", "GetRoot") => &[User, Manager, Worker, Stranger],
-            ("Ca", "Issue") => &[Manager, Worker, Stranger],
+        let expected: &[CallerClass] = match (service, method) {
+            ("Ca", "GetRoot") => &[User, Manager, Worker, Anonymous],
+            ("Ca", "Issue") => &[Manager, Worker, Anonymous],
             ("Control" | "Stacks" | "Logs", _) => &[User, Manager],
             ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
@@ -83,24 +83,28 @@ fn every_call_is_for_those_that_it_is_for_and_nobody_else() {
             ("StoreBroker", _) => &[Manager, Worker],
             ("Raft" | "RaftMembership", _) | ("Blobs", "Hold") => &[Manager],
             ("Readmission", "ReadmitNode") => &[User],
-            ("Readmission", "Reissue") => &[Stranger],
+            ("Readmission", "Reissue") => &[Anonymous],
             ("Relay", _) => &[Manager, Worker],
             ("Routes", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),
         };
-        for (who, caller) in callers {
+        for (classes, caller) in callers {
             let path = format!("/skep.v1.{service}/{method}");
             let answer = authorize(&view, NOW, caller, &path);
-            assert_eq!(answer.is_ok(), expected.contains(&who), "{who:?} {path}: {answer:?}");
+            assert_eq!(
+                answer.is_ok(),
+                expected.contains(&classes),
+                "{classes:?} {path}: {answer:?}"
+            );
         }
     }
     assert!(authorize(&view, NOW, Caller::Local, "/skep.v1.Unheard/Of").is_err());
 }
 
 #[test]
-fn the_table_of_roles_names_calls_that_there_are() {
+fn the_role_table_lists_only_existing_methods() {
     let calls: Vec<_> = calls().iter().map(|(s, m)| format!("/skep.v1.{s}/{m}")).collect();
-    for (_, _, service, methods) in PEOPLE {
+    for (_, _, service, methods) in USER_METHODS {
         for method in *methods {
             assert!(calls.contains(&format!("{service}{method}")), "{service}{method}");
         }
@@ -108,7 +112,7 @@ fn the_table_of_roles_names_calls_that_there_are() {
 }
 
 #[test]
-fn a_token_is_good_until_it_runs_out_or_is_removed() {
+fn a_token_is_valid_until_it_expires_or_is_revoked() {
     let spec = AccessSpec {
         name: "ann".to_owned(),
         role: Operator,
@@ -144,7 +148,7 @@ fn a_token_is_good_until_it_runs_out_or_is_removed() {
 }
 
 #[test]
-fn a_demoted_node_asks_nothing_as_a_manager() {
+fn a_demoted_node_cannot_call_as_a_manager() {
     let stored = |id: u128, role| {
         Object::Node(skep_api::Node {
             id: Id::from_u128(id),

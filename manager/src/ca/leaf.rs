@@ -1,4 +1,4 @@
-//! Certificates of nodes.
+//! Issues node certificates.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use super::failed;
 use super::root::{before, date, issuer};
 use crate::crypt::random;
 
-/// The largest request that is read; one of ours has some 250 bytes.
+/// The largest CSR that is parsed. Skep's own have about 250 bytes.
 const CSR_BYTES_MAX: usize = 4096;
-/// An uncompressed point of P-256.
+/// The length of an uncompressed P-256 point.
 const P256_POINT_LEN: usize = 65;
-/// What managers are called besides, as in Swarm.
+/// An additional DNS name in managers' certificates, as in Swarm.
 const CA_NAME: &str = "swarm-ca";
 
-/// What a certificate calls a role, in its OU and as a name to verify.
+/// A role's name in a certificate's OU and DNS names.
 pub const fn role_name(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Manager => "swarm-manager",
@@ -27,9 +27,9 @@ pub const fn role_name(role: NodeRole) -> &'static str {
     }
 }
 
-/// Signs the key in a request for a node: the certificate, then what leads from it to the root that
-/// nodes trust, if that is not the root that signs. Of the request only the key counts, and that its
-/// sender has it: who the node is, says the CA.
+/// Certifies the key in a CSR. Returns the certificate, followed during a root rotation by the
+/// cross-signed root. The CSR supplies only the key and proof of its possession; the CA sets the
+/// subject.
 pub(crate) fn issue(
     authority: &Authority,
     csr: &[u8],
@@ -67,7 +67,7 @@ pub(crate) fn issue(
     Ok(chain)
 }
 
-/// The key in a request, which must be signed with it.
+/// The public key of a CSR, after checking the CSR's signature.
 pub(super) fn public_key(csr: &[u8]) -> Result<impl PublicKeyData> {
     let refuse = |why: &dyn std::fmt::Display| {
         Error::invalid(format!("the certificate signing request can't be used: {why}"))

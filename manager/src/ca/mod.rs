@@ -1,8 +1,8 @@
-//! The swarm's certificate authority: what makes a machine a node.
+//! The swarm's certificate authority.
 //!
-//! A stranger with a join token becomes a node by asking for a certificate; a node renews the one it
-//! has. Who somebody is, was proved by the transport before: it is the request's [`Caller`]. Keys of
-//! the authority are read from the store when they are needed, and kept nowhere else.
+//! An unauthenticated client with a join token becomes a node by requesting a certificate, and a
+//! node renews with its current one. The transport has already authenticated the request's
+//! [`Caller`]. The CA's keys are read from the store when needed and are never cached.
 
 mod leaf;
 pub(crate) mod readmission;
@@ -32,7 +32,7 @@ use crate::crypt::random;
 use crate::raft::Group;
 use crate::response::{Answer, answer};
 
-/// What Swarm says of a manager whose keys are sealed and that was given no unlock key.
+/// Swarm's error for an autolocked manager that has not been given its unlock key.
 pub fn locked() -> Error {
     let message = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \
                    \"skep swarm unlock\" to unlock it.";
@@ -42,13 +42,13 @@ pub fn locked() -> Error {
     )
 }
 
-/// What Swarm says of an unlock key that is none, or another's.
+/// Swarm's error for a malformed or wrong unlock key.
 pub fn wrong_unlock_key() -> Error {
     Error::new(ErrorKind::PermissionDenied, "swarm could not be unlocked: invalid key provided")
         .hint("`skep swarm unlock-key` shows it on a manager that is not locked")
 }
 
-/// The certificate authority's service. Cheap to copy.
+/// The certificate authority's service. Cheap to clone.
 #[derive(Clone)]
 pub struct Ca(Arc<Inner>);
 
@@ -74,7 +74,7 @@ impl Ca {
             }
             Some(Caller::Stranger) => {
                 let node = self.join(request).await?;
-                // Only now: the node is in it.
+                // Take the view after the join, so that it includes the node.
                 (node, self.0.group.board().view())
             }
             Some(Caller::Local | Caller::User(_)) | None => {
@@ -85,7 +85,7 @@ impl Ca {
         issue_to(&view, node, &request.csr, self.0.group.board().clock.now())
     }
 
-    /// Makes the stranger a node of the role that its token is for.
+    /// Creates a node with the role of the request's join token.
     async fn join(&self, request: &pb::IssueRequest) -> Result<Id<Node>> {
         let view = self.0.group.board().view();
         let token: Option<JoinToken> = request.token.parse().ok();
@@ -99,7 +99,7 @@ impl Ca {
         let availability = pb::Availability::try_from(request.availability)
             .map(Availability::from)
             .map_err(|_| Error::invalid("IssueRequest.availability has an unknown value"))?;
-        // Refused before a node is made for it.
+        // Reject an invalid CSR before a node is created for it.
         leaf::public_key(&request.csr)?;
         let admitted = {
             let mut ids = self.0.ids.lock();
@@ -128,7 +128,7 @@ impl pb::ca_server::Ca for Ca {
     }
 }
 
-/// The first authority of a new swarm. It brings an unlock key, in case that it is to be autolocked.
+/// The authority of a new swarm. It includes an unlock key, in case autolock is enabled.
 pub(crate) fn found(ids: &mut IdGen, now: Time) -> Result<Authority> {
     Ok(Authority {
         id: ids.next(),
@@ -142,7 +142,7 @@ pub(crate) fn found(ids: &mut IdGen, now: Time) -> Result<Authority> {
     })
 }
 
-/// A certificate for a node of the store, with the role that the store gives it.
+/// Issues a certificate for a stored node, with its stored role.
 pub(crate) fn issue_to(
     view: &View,
     node: Id<Node>,
@@ -163,7 +163,7 @@ pub(crate) fn issue_to(
     })
 }
 
-/// Fresh random bytes that nobody is to see.
+/// Generates `N` secret random bytes.
 pub(crate) fn fresh<const N: usize>() -> Result<SecretBytes> {
     let bytes =
         random::<N>().map_err(|e| Error::internal(format!("cannot generate random bytes: {e}")))?;
@@ -176,7 +176,7 @@ pub(crate) fn certificate_pem(der: &[u8]) -> String {
     pem::encode_config(&Pem::new("CERTIFICATE", der), lines)
 }
 
-/// Whether a node may have another certificate for the one it has.
+/// Checks that a node may renew its certificate.
 fn may_renew(view: &View, peer: Peer) -> Result<Id<Node>> {
     let cluster = view.cluster().ok_or_else(no_swarm)?.id;
     if peer.cluster != cluster {

@@ -1,4 +1,4 @@
-//! Root certificates: made, read, and signed across.
+//! Generates, parses and cross-signs root certificates.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ use zeroize::Zeroizing;
 
 use super::failed;
 
-/// The name of every root that Skep makes, Swarm's.
+/// The common name of generated roots, as in Swarm.
 const ROOT_NAME: &str = "swarm-ca";
-/// How long a root is good for: 20 years, as Swarm's.
-const ROOT_LIFE: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
-/// How much earlier than now a certificate begins, as in Swarm: nodes' clocks differ.
+/// The lifetime of a root: 20 years, as in Swarm.
+const ROOT_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+/// How far certificates are backdated to tolerate clock skew, as in Swarm.
 pub(super) const BACKDATE: Duration = Duration::from_secs(3600);
-/// The largest certificate or key that is read; real ones have a few kilobytes.
+/// The largest certificate or key that is parsed. Real ones have a few kilobytes.
 const PEM_BYTES_MAX: usize = 64 << 10;
 
 /// A new root with a new key.
@@ -32,12 +32,12 @@ pub(crate) fn make_root(now: Time) -> Result<RootCa> {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, ROOT_NAME);
     let mut params = ca_params(name, BasicConstraints::Unconstrained);
-    (params.not_before, params.not_after) = (before(now), date(now.after(ROOT_LIFE)));
+    (params.not_before, params.not_after) = (before(now), date(now.after(ROOT_LIFETIME)));
     let cert = params.self_signed(&key).map_err(|e| failed("create the root certificate", &e))?;
     Ok(RootCa { cert: cert.der().to_vec(), key: SecretBytes::new(key.serialize_der()) })
 }
 
-/// The root that a user wants: a certificate and its key, PEM.
+/// Parses and checks a user's root certificate and key, both in PEM.
 pub(crate) fn read_root(cert: &str, key: &[u8]) -> Result<RootCa> {
     if cert.len().max(key.len()) > PEM_BYTES_MAX {
         return Err(Error::invalid(format!(
@@ -77,7 +77,7 @@ pub(crate) fn read_root(cert: &str, key: &[u8]) -> Result<RootCa> {
     Ok(RootCa { cert: der.clone(), key: SecretBytes::new(key.serialize_der()) })
 }
 
-/// Finds out what is to be known about a root that is to follow `trusted`, and signs it across.
+/// Inspects the root that is to replace `trusted`, and cross-signs it.
 pub(crate) fn prepare_next(root: RootCa, trusted: &RootCa) -> Result<NextRoot> {
     let (next, now) = (parse(&root.cert)?, parse(&trusted.cert)?);
     let good_until = until(&next);
@@ -88,24 +88,24 @@ pub(crate) fn prepare_next(root: RootCa, trusted: &RootCa) -> Result<NextRoot> {
 
 /// The next root's name and key, signed by the root that nodes trust.
 fn cross_sign(next: &X509Certificate<'_>, root: &RootCa, by: &RootCa) -> Result<Vec<u8>> {
-    // One certificate below it at most: what nodes get.
-    let mut params = ca_params(name_of(next)?, BasicConstraints::Constrained(0));
+    // It may sign only leaf certificates, which is what nodes get.
+    let mut params = ca_params(subject_name(next)?, BasicConstraints::Constrained(0));
     params.not_before = next.validity().not_before.to_datetime();
     params.not_after = next.validity().not_after.to_datetime();
     let key = key_of(root)?;
     let signed = params.signed_by(&key, &issuer(by)?).map_err(|e| failed("sign a root", &e))?;
-    // Certificates are matched by their names' bytes.
+    // Chains are built by comparing the raw bytes of names.
     let same = parse(signed.der())?.subject().as_raw() == next.subject().as_raw();
-    if same { Ok(signed.der().to_vec()) } else { Err(odd_name()) }
+    if same { Ok(signed.der().to_vec()) } else { Err(unsupported_name()) }
 }
 
-/// What signs certificates in a root's name.
+/// The issuer that signs with a root.
 pub(super) fn issuer(root: &RootCa) -> Result<Issuer<'static, KeyPair>> {
     Issuer::from_ca_cert_der(&root.cert.as_slice().into(), key_of(root)?)
         .map_err(|e| failed("use the root", &e))
 }
 
-/// A certificate, read.
+/// Parses a DER certificate, rejecting trailing data.
 pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>> {
     let (rest, certificate) = X509Certificate::from_der(der)
         .map_err(|e| Error::invalid(format!("a certificate can't be read: {e}")))?;
@@ -116,14 +116,14 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>> {
     }
 }
 
-/// An hour before `now`, so that nodes whose clocks are a little behind believe it.
+/// An hour before `now`, so that nodes with slightly slow clocks accept the certificate.
 pub(super) fn before(now: Time) -> OffsetDateTime {
     date(Time::from_nanos(now.as_nanos().saturating_sub(BACKDATE.as_nanos() as u64)))
 }
 
-/// A moment as certificates name it.
+/// Converts a time to a certificate's date.
 pub(super) fn date(time: Time) -> OffsetDateTime {
-    // A count of nanoseconds in 64 bits ends in 2554: always a date.
+    // A 64-bit count of nanoseconds ends in 2554, so it is always a valid date.
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.as_nanos()))
         .unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
@@ -145,28 +145,28 @@ fn ca_params(name: DistinguishedName, below: BasicConstraints) -> CertificatePar
     params
 }
 
-/// The subject's name, to be written again byte for byte. rcgen reads names too, but keeps that to
-/// itself.
-fn name_of(certificate: &X509Certificate<'_>) -> Result<DistinguishedName> {
+/// The subject's name, in a form that encodes to the same bytes. rcgen's own parser for names is
+/// private.
+fn subject_name(certificate: &X509Certificate<'_>) -> Result<DistinguishedName> {
     let mut name = DistinguishedName::new();
     for attribute in certificate.subject().iter_attributes() {
-        let oid = attribute.attr_type().iter().ok_or_else(odd_name)?;
+        let oid = attribute.attr_type().iter().ok_or_else(unsupported_name)?;
         let oid: Vec<u64> = oid.collect();
         let value = attribute.attr_value();
-        let text = || std::str::from_utf8(value.data).map_err(|_| odd_name());
-        let odd = |_: rcgen::Error| odd_name();
+        let text = || std::str::from_utf8(value.data).map_err(|_| unsupported_name());
+        let odd = |_: rcgen::Error| unsupported_name();
         let value = match value.header.tag() {
             Tag::Utf8String => DnValue::Utf8String(text()?.to_owned()),
             Tag::PrintableString => DnValue::PrintableString(text()?.try_into().map_err(odd)?),
             Tag::Ia5String => DnValue::Ia5String(text()?.try_into().map_err(odd)?),
-            _ => return Err(odd_name()),
+            _ => return Err(unsupported_name()),
         };
         name.push(DnType::CustomDnType(oid), value);
     }
     Ok(name)
 }
 
-fn odd_name() -> Error {
+fn unsupported_name() -> Error {
     Error::invalid("the desired CA certificate has a name that cannot be cross-signed")
         .hint("create one with a plain name, such as CN=swarm-ca")
 }
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn a_root_is_swarms() {
+    fn a_generated_root_matches_swarms() {
         let root = make_root(NOW).expect("made");
         let cert = parse(&root.cert).expect("read");
         assert_eq!(cert.subject().to_string(), "CN=swarm-ca");
         assert!(cert.is_ca());
         let life = until(&cert).since(NOW);
-        assert_eq!(life, ROOT_LIFE);
+        assert_eq!(life, ROOT_LIFETIME);
         let begins = cert.validity().not_before.timestamp();
         assert_eq!(begins, 1_800_000_000 - 3600, "backdated by an hour");
         assert!(cert.verify_signature(None).is_ok());
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_root_of_a_user_is_read_and_signed_across_under_its_own_name() {
+    fn a_users_root_is_cross_signed_under_its_own_name() {
         let trusted = make_root(NOW).expect("made");
         let (cert, key) = made(|_| {});
         let root = read_root(&cert, key.as_bytes()).expect("read");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_root_is_refused() {
+    fn an_invalid_root_is_rejected() {
         let (cert, key) = made(|_| {});
         let (other, other_key) = made(|_| {});
         let (leaf, leaf_key) = made(|params| params.is_ca = IsCa::ExplicitNoCa);

@@ -1,4 +1,4 @@
-//! The authority as nodes and strangers meet it.
+//! The CA, as nodes and unauthenticated clients see it.
 
 mod readmission;
 
@@ -66,7 +66,7 @@ impl World {
         self.manager.group.propose(changes).await.expect("written");
     }
 
-    /// Begins a rotation; answers the root that follows.
+    /// Starts a rotation and returns the next root.
     async fn rotate(&self) -> skep_api::RootCa {
         let root = make_root(self.manager.view().time()).expect("made");
         let next = prepare_next(root.clone(), &self.authority().root).expect("prepared");
@@ -197,7 +197,7 @@ async fn behaviour_149_a_node_renews_with_the_role_that_the_store_gives_it() {
     let issued = world.ask(Caller::Stranger, &world.token(NodeRole::Worker), csr()).await;
     let id: Id<Node> = issued.expect("issued").node_id.parse().expect("an id");
     let peer = Peer { node: id, cluster: world.cluster(), role: NodeRole::Manager };
-    // It says that it is a manager: the store knows better.
+    // The certificate claims the manager role, but the stored role wins.
     let renewed = world.ask(Caller::Node(peer), "", csr()).await.expect("renewed");
     assert_eq!(renewed.node_id, id.to_string());
     assert_eq!(
@@ -262,7 +262,7 @@ async fn behaviour_155_while_the_root_is_rotated_certificates_lead_to_both() {
     assert!(is_signed_by(leaf, crossed) && is_signed_by(crossed, &old.cert));
     assert_eq!(issued.roots, [old.cert.clone(), next.cert.clone()]);
 
-    // Both nodes have changed over: the leader's loop ends it.
+    // Both nodes have switched, so the leader completes the rotation.
     for id in [node(), issued.node_id.parse().expect("an id")] {
         let mut done = world.manager.view().node(id).expect("there").clone();
         done.description.issuer = Some(skep_manager_core::root_digest(&next.cert));

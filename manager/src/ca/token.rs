@@ -1,4 +1,4 @@
-//! Join tokens and unlock keys as people hold them, in Swarm's forms (semantics part 9).
+//! The text formats of join tokens and unlock keys, which are Swarm's.
 
 use std::fmt::Write as _;
 use std::str::FromStr;
@@ -10,45 +10,44 @@ use skep_manager_core::root_digest;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// How many random bytes make a token a role's.
+/// The random bytes in a join token's secret.
 pub(crate) const SECRET_LEN: usize = 16;
-/// How many random bytes an unlock key has.
+/// The random bytes in an unlock key.
 pub(crate) const UNLOCK_KEY_LEN: usize = 32;
 
-const TOKEN_START: &str = "SWMTKN-1-";
-const UNLOCK_START: &str = "SWMKEY-1-";
-/// Characters of a written digest: 36^50 is a little more than 2^256.
+const TOKEN_PREFIX: &str = "SWMTKN-1-";
+const UNLOCK_PREFIX: &str = "SWMKEY-1-";
+/// The length of an encoded digest: 36^50 is a little more than 2^256.
 const DIGEST_CHARS: usize = 50;
-/// Characters of a written secret: 36^25 is a little more than 2^128.
+/// The length of an encoded secret: 36^25 is a little more than 2^128.
 const SECRET_CHARS: usize = 25;
 
-/// A join token: what the swarm's root is known by, and the secret of a role.
+/// A join token: the digest of the swarm's root, and the secret of a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinToken {
     /// The digest of the root certificate in DER.
     pub root: Digest,
-    /// Which role it is for, as only the swarm knows.
+    /// The secret. Only managers can tell which role it belongs to.
     pub(crate) secret: SecretBytes,
 }
 
 impl JoinToken {
-    /// The token of that role. While the root is rotated it names the root that nodes still trust.
+    /// The token for a role. During a root rotation, it names the root that nodes still trust.
     pub(crate) fn of(authority: &Authority, role: NodeRole) -> Self {
         let secret = authority.join_secret(role).clone();
         Self { root: root_digest(&authority.root.cert), secret }
     }
 
-    /// The token as it is given to people: `SWMTKN-1-` and two numbers of base 36.
+    /// The token's text: `SWMTKN-1-` and two base-36 numbers.
     pub fn reveal(&self) -> String {
-        let mut text = String::from(TOKEN_START);
+        let mut text = String::from(TOKEN_PREFIX);
         push_base36(&mut text, &self.root.0, DIGEST_CHARS);
         text.push('-');
         push_base36(&mut text, self.secret.expose(), SECRET_CHARS);
         text
     }
 
-    /// Which role's token it is; none if it is nobody's. The secrets are compared in a time that
-    /// tells nothing about them.
+    /// The token's role, or `None` if it is invalid. The secrets are compared in constant time.
     pub(crate) fn role(&self, authority: &Authority) -> Option<NodeRole> {
         let is = |role| self.secret.expose().ct_eq(authority.join_secret(role).expose());
         let (manager, worker) = (is(NodeRole::Manager), is(NodeRole::Worker));
@@ -60,13 +59,13 @@ impl JoinToken {
     }
 }
 
-/// Reads a token. The error does not repeat it: it may be a real one with a letter missing.
+/// Parses a token. The error omits the input, which may be a real token with a character missing.
 impl FromStr for JoinToken {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
         let read = || {
-            let (digest, secret) = text.trim().strip_prefix(TOKEN_START)?.split_once('-')?;
+            let (digest, secret) = text.trim().strip_prefix(TOKEN_PREFIX)?.split_once('-')?;
             let root = base36::<32>(digest, DIGEST_CHARS)?;
             let secret = base36::<SECRET_LEN>(secret, SECRET_CHARS)?;
             Some(Self { root: Digest(*root), secret: SecretBytes::new(secret.to_vec()) })
@@ -80,23 +79,23 @@ impl FromStr for JoinToken {
     }
 }
 
-/// An unlock key as it is given to people: `SWMKEY-1-` and base 64 without padding.
+/// An unlock key's text: `SWMKEY-1-` and unpadded base64.
 pub(crate) fn reveal_unlock_key(key: &SecretBytes) -> String {
-    let mut text = String::from(UNLOCK_START);
+    let mut text = String::from(UNLOCK_PREFIX);
     STANDARD_NO_PAD.encode_string(key.expose(), &mut text);
     text
 }
 
-/// Reads what somebody gave as the unlock key.
+/// Parses an unlock key.
 pub fn parse_unlock_key(text: &str) -> Result<SecretBytes> {
     let read = || {
-        let key = STANDARD_NO_PAD.decode(text.trim().strip_prefix(UNLOCK_START)?).ok()?;
+        let key = STANDARD_NO_PAD.decode(text.trim().strip_prefix(UNLOCK_PREFIX)?).ok()?;
         (key.len() == UNLOCK_KEY_LEN).then(|| SecretBytes::new(key))
     };
     read().ok_or_else(super::wrong_unlock_key)
 }
 
-/// Writes bytes as one number of base 36, with zeroes in front.
+/// Encodes bytes as one base-36 number, padded with leading zeros.
 fn push_base36(text: &mut String, bytes: &[u8], chars: usize) {
     let mut number = Zeroizing::new(bytes.to_vec());
     let mut digits = Zeroizing::new(vec![0_u8; chars]);
@@ -116,7 +115,7 @@ fn push_base36(text: &mut String, bytes: &[u8], chars: usize) {
     }
 }
 
-/// Reads bytes that were written so; none if it is not such a number, or too large a one.
+/// Decodes a base-36 number. Returns `None` if it is malformed or too large.
 fn base36<const N: usize>(text: &str, chars: usize) -> Option<Zeroizing<[u8; N]>> {
     if text.len() != chars {
         return None;
@@ -128,12 +127,12 @@ fn base36<const N: usize>(text: &str, chars: usize) -> Option<Zeroizing<[u8; N]>
             b'a'..=b'z' => letter - b'a' + 10,
             _ => return None,
         };
-        let over = number.iter_mut().rev().fold(u32::from(digit), |over, byte| {
-            let value = u32::from(*byte) * 36 + over;
+        let carry = number.iter_mut().rev().fold(u32::from(digit), |carry, byte| {
+            let value = u32::from(*byte) * 36 + carry;
             *byte = value as u8;
             value >> 8
         });
-        if over > 0 {
+        if carry > 0 {
             return None;
         }
     }
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused_and_not_repeated() {
+    fn an_invalid_token_is_rejected_and_not_echoed() {
         let good =
             JoinToken { root: Digest([1; 32]), secret: SecretBytes::new(vec![7; 16]) }.reveal();
         let long = "x".repeat(100_000);

@@ -1,4 +1,4 @@
-//! What a node is told in its session besides its tasks: its object, the managers, the roots.
+//! The session stream, which sends a node its own object, the managers' addresses and the roots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use super::sessions::Session;
 use super::timing::jitter;
 use super::{Inner, Talk, ended, removed};
 
-/// What a node acts on when it changes. Its status and its description are not of that kind.
+/// The values whose change a node must act on. Its status and description are not among them.
 #[derive(Debug, Clone, PartialEq)]
-struct News {
+struct NodeSettings {
     spec: NodeSpec,
     role: NodeRole,
     managers: Vec<String>,
@@ -27,15 +27,15 @@ struct News {
     jitter: Duration,
 }
 
-/// A session's stream. That it is dropped is how a broken connection shows.
-struct Telling {
+/// A session's stream. It is dropped when the connection breaks.
+struct SessionStream {
     inner: Arc<Inner>,
     talk: Talk,
     moved: watch::Receiver<()>,
-    told: Option<News>,
+    sent: Option<NodeSettings>,
 }
 
-impl Drop for Telling {
+impl Drop for SessionStream {
     fn drop(&mut self) {
         tracing::debug!(parent: &span(self.talk.id, self.talk.node), "a session closed");
         let now = self.inner.now();
@@ -52,35 +52,35 @@ pub(super) fn span(id: Id<Session>, node: Id<Node>) -> Span {
     tracing::error_span!("session", %id, %node)
 }
 
-/// The messages of a session: at once, and whenever there is news.
+/// The messages of a session: one at once, and one for each change.
 pub(super) fn messages(
     inner: Arc<Inner>,
     talk: Talk,
 ) -> impl Stream<Item = Result<pb::SessionMessage, Status>> + Send {
     tracing::debug!(parent: &span(talk.id, talk.node), "a session opened");
     let moved = inner.feed.session(talk.node);
-    let telling = Telling { inner, talk, moved, told: None };
-    stream::try_unfold(telling, |mut telling| async move {
-        let message = telling.next().await?;
-        Ok(Some((message, telling)))
+    let session = SessionStream { inner, talk, moved, sent: None };
+    stream::try_unfold(session, |mut session| async move {
+        let message = session.next().await?;
+        Ok(Some((message, session)))
     })
 }
 
-impl Telling {
+impl SessionStream {
     async fn next(&mut self) -> Result<pb::SessionMessage, Status> {
         loop {
             self.moved.mark_unchanged();
             let view = self.inner.group.board().view();
             let now = self.inner.now();
-            let Some(news) = news(&view, &self.talk, now) else {
+            let Some(settings) = settings(&view, &self.talk, now) else {
                 return Err(to_status(&removed()));
             };
-            if self.told.as_ref() != Some(&news) {
-                let message = message(&view, &self.talk, &news);
-                self.told = Some(news);
+            if self.sent.as_ref() != Some(&settings) {
+                let message = message(&view, &self.talk, &settings);
+                self.sent = Some(settings);
                 return Ok(message);
             }
-            // A rotation has a turn for each batch of nodes.
+            // A root rotation gives each batch of nodes its own time to renew.
             let turn = renew_at(&view, self.talk.node).filter(|at| *at > now);
             drop(view);
             tokio::select! {
@@ -92,10 +92,10 @@ impl Telling {
     }
 }
 
-fn news(view: &View, talk: &Talk, now: Time) -> Option<News> {
+fn settings(view: &View, talk: &Talk, now: Time) -> Option<NodeSettings> {
     let node = view.node(talk.node)?;
     let roots = view.authority().map(Authority::roots).unwrap_or_default();
-    Some(News {
+    Some(NodeSettings {
         spec: node.spec.clone(),
         role: node.role,
         managers: super::reachability::manager_addresses(view),
@@ -106,15 +106,15 @@ fn news(view: &View, talk: &Talk, now: Time) -> Option<News> {
     })
 }
 
-fn message(view: &View, talk: &Talk, news: &News) -> pb::SessionMessage {
+fn message(view: &View, talk: &Talk, settings: &NodeSettings) -> pb::SessionMessage {
     let session_id: Id<Session> = talk.id;
     pb::SessionMessage {
         session_id: session_id.to_string(),
         node: view.node(talk.node).map(Into::into),
-        managers: news.managers.clone(),
-        roots: news.roots.clone(),
-        renew: news.renew,
-        heartbeat_ns: u64::try_from(news.heartbeat.as_nanos()).unwrap_or(u64::MAX),
-        reconnect_jitter_ns: u64::try_from(news.jitter.as_nanos()).unwrap_or(u64::MAX),
+        managers: settings.managers.clone(),
+        roots: settings.roots.clone(),
+        renew: settings.renew,
+        heartbeat_ns: u64::try_from(settings.heartbeat.as_nanos()).unwrap_or(u64::MAX),
+        reconnect_jitter_ns: u64::try_from(settings.jitter.as_nanos()).unwrap_or(u64::MAX),
     }
 }

@@ -1,14 +1,14 @@
-//! Which nodes have a session, and until when they are believed. Time is passed in.
+//! The nodes' sessions and their deadlines. The caller passes the time.
 //!
 //! | situation | outcome |
 //! |---|---|
-//! | a node opens a session | the one it had is invalid, its streams end |
-//! | a beat | it is believed for three periods more |
-//! | three periods without a beat | it is down: its session ends, later calls say so |
-//! | the session's stream breaks off | two seconds and the reconnection jitter, unless it opens another |
-//! | it says goodbye | it is down at once, or after half a minute if it said that it comes back |
-//! | the manager itself stood still | nodes that it missed have two periods to be heard |
-//! | a manager begins to lead | every node that is not down has six periods and the jitter to open a session |
+//! | a node opens a session | its previous session is invalidated, and those streams end |
+//! | a heartbeat | the deadline moves to three periods from now |
+//! | three periods without a heartbeat | the node is down; its session ends and later calls fail |
+//! | the session's stream breaks | it has two seconds plus the jitter to open another |
+//! | it says goodbye | it is down at once, or after 30 seconds if it announced a restart |
+//! | the manager itself was suspended | every node gets at least two more periods |
+//! | a manager becomes the leader | each node that is not down has six periods plus the jitter |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,29 +19,29 @@ use tokio_util::sync::CancellationToken;
 
 use super::clocks;
 
-/// Beats that a node may miss (semantics part 8).
+/// The heartbeats that a node may miss, as in Swarm.
 const BEATS_MISSED_MAX: u32 = 3;
-/// How long a node whose stream broke off has to open another session. Its process or its machine is
-/// gone as a rule; a manager on the way that was restarted is the exception this leaves room for.
+/// How long a node has to open another session after its stream breaks. Usually its process or
+/// machine is gone; this allows for the restart of a manager that forwarded the stream.
 const CLOSED_GRACE: Duration = Duration::from_secs(2);
-/// How long a node that said it comes back has for that: an upgrade of its daemon.
+/// How long a node that announced a restart, such as for an upgrade, has to return.
 const RESTART_GRACE: Duration = Duration::from_secs(30);
-/// Sessions that one node may open within [`OPEN_WINDOW`]; Swarm's numbers. A node that crashes at
-/// once and starts again must not keep managers busy with its registrations.
+/// The sessions that one node may open within [`OPEN_WINDOW`]; Swarm's numbers. A node in a crash
+/// loop must not keep the managers busy with registrations.
 const OPEN_MAX: usize = 3;
 const OPEN_WINDOW: Duration = Duration::from_secs(8);
 
-/// What a session's id is the id of.
+/// The marker type of session IDs.
 #[derive(Debug)]
 pub(crate) struct Session;
 
-/// Why a call is refused (semantics part 8).
+/// Why a call is rejected. The messages are Swarm's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SessionError {
     /// No such session, or the node has opened another.
     #[error("session invalid")]
     Invalid,
-    /// The node missed its beats.
+    /// The node missed its heartbeats.
     #[error("node not registered")]
     NotRegistered,
     /// The node opens sessions too often.
@@ -59,32 +59,32 @@ impl From<SessionError> for Error {
     }
 }
 
-/// Why a node is not believed any more; the words of its status.
+/// Why a node is marked down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lost {
-    /// It missed its beats.
+    /// It missed its heartbeats.
     Beats,
-    /// It did not come back after a change of leadership.
+    /// It did not reconnect after a change of leader.
     Return,
-    /// Its session's stream broke off, and it opened no other.
+    /// Its session's stream broke, and it opened no other.
     Closed,
-    /// It said that it stops.
+    /// It announced its shutdown.
     Stopped,
-    /// It said that it comes back, and did not.
+    /// It announced a restart and did not return.
     Restart,
 }
 
 /// How a node ends its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goodbye {
-    /// It stops.
+    /// It is shutting down.
     Stops,
-    /// It is back in a moment.
+    /// It is restarting.
     Returns,
 }
 
 impl Lost {
-    /// Swarm's words for the first two; it has none for the others.
+    /// The node's status message. The first two are Swarm's, which has none for the others.
     pub(crate) const fn message(self) -> &'static str {
         match self {
             Self::Beats => "heartbeat failure",
@@ -99,19 +99,19 @@ impl Lost {
 /// All sessions.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    nodes: BTreeMap<Id<Node>, Seat>,
+    nodes: BTreeMap<Id<Node>, NodeEntry>,
     ids: BTreeMap<Id<Session>, Id<Node>>,
 }
 
-/// What is known of a node.
+/// The dispatcher's state for one node.
 #[derive(Debug, Default)]
-struct Seat {
+struct NodeEntry {
     session: Option<Open>,
-    /// When it is lost, and why then; none once it was.
+    /// When it will be marked down, and why. `None` once that has happened.
     deadline: Option<(Time, Lost)>,
     /// When it opened its last sessions.
     opened: VecDeque<Time>,
-    /// How far its clock was off at its last beat.
+    /// Its clock's skew at the last heartbeat.
     clock: Option<Skew>,
     /// Its registration was not stored because the disk was full.
     registration_deferred: bool,
@@ -119,7 +119,7 @@ struct Seat {
     period: Duration,
 }
 
-/// A session and the end of its streams.
+/// A session, and the token that ends its streams.
 #[derive(Debug, Clone)]
 struct Open {
     id: Id<Session>,
@@ -127,19 +127,19 @@ struct Open {
 }
 
 impl Sessions {
-    /// How many nodes have one.
+    /// How many nodes have a session.
     pub(crate) fn count(&self) -> usize {
         self.nodes.keys().filter(|node| self.is_open(**node)).count()
     }
 
-    /// A manager begins to lead: the node has to come back.
+    /// Gives the node a deadline to reconnect after a change of leader.
     pub(crate) fn await_return(&mut self, node: Id<Node>, now: Time, period: Duration) {
-        let seat = self.nodes.entry(node).or_default();
-        seat.deadline = Some((now.after(period.saturating_mul(RETURN_PERIODS)), Lost::Return));
+        let entry = self.nodes.entry(node).or_default();
+        entry.deadline = Some((now.after(period.saturating_mul(RETURN_PERIODS)), Lost::Return));
     }
 
-    /// Opens a session and ends the one the node had. What comes back is cancelled when this one
-    /// ends.
+    /// Opens a session and ends the node's previous one. Returns a token that is cancelled when the
+    /// new session ends.
     pub(crate) fn open(
         &mut self,
         node: Id<Node>,
@@ -147,17 +147,17 @@ impl Sessions {
         now: Time,
         period: Duration,
     ) -> Result<CancellationToken, SessionError> {
-        let seat = self.nodes.entry(node).or_default();
-        seat.opened.retain(|at| now.since(*at) < OPEN_WINDOW);
-        if seat.opened.len() >= OPEN_MAX {
+        let entry = self.nodes.entry(node).or_default();
+        entry.opened.retain(|at| now.since(*at) < OPEN_WINDOW);
+        if entry.opened.len() >= OPEN_MAX {
             return Err(SessionError::TooMany(node));
         }
-        seat.opened.push_back(now);
-        seat.registration_deferred = false;
-        seat.period = period;
-        seat.deadline = Some((grace(now, period), Lost::Beats));
+        entry.opened.push_back(now);
+        entry.registration_deferred = false;
+        entry.period = period;
+        entry.deadline = Some((grace(now, period), Lost::Beats));
         let ended = CancellationToken::new();
-        if let Some(before) = seat.session.replace(Open { id, ended: ended.clone() }) {
+        if let Some(before) = entry.session.replace(Open { id, ended: ended.clone() }) {
             before.ended.cancel();
             self.ids.remove(&before.id);
         }
@@ -171,10 +171,10 @@ impl Sessions {
     }
 
     pub(crate) fn is_registration_deferred(&self, node: Id<Node>) -> bool {
-        self.nodes.get(&node).is_some_and(|seat| seat.registration_deferred)
+        self.nodes.get(&node).is_some_and(|entry| entry.registration_deferred)
     }
 
-    /// A beat.
+    /// Records a heartbeat.
     pub(crate) fn beat(
         &mut self,
         id: Id<Session>,
@@ -182,30 +182,30 @@ impl Sessions {
         period: Duration,
     ) -> Result<(), SessionError> {
         let (node, _) = self.find(id)?;
-        if let Some(seat) = self.nodes.get_mut(&node) {
-            seat.deadline = Some((grace(now, period), Lost::Beats));
+        if let Some(entry) = self.nodes.get_mut(&node) {
+            entry.deadline = Some((grace(now, period), Lost::Beats));
         }
         Ok(())
     }
 
     /// Records the node's period. If it became shorter, the next deadline may have moved forward.
     pub(crate) fn is_period_shortened(&mut self, node: Id<Node>, period: Duration) -> bool {
-        let seat = self.nodes.get_mut(&node);
-        seat.is_some_and(|seat| std::mem::replace(&mut seat.period, period) > period)
+        let entry = self.nodes.get_mut(&node);
+        entry.is_some_and(|entry| std::mem::replace(&mut entry.period, period) > period)
     }
 
-    /// How wrong the node's clock is, that was seen to be so far off now.
+    /// Estimates the node's clock skew from this sample and the previous one.
     pub(crate) fn judge_clock(&mut self, node: Id<Node>, seen: Skew) -> Skew {
-        let before = self.nodes.get_mut(&node).and_then(|seat| seat.clock.replace(seen));
+        let before = self.nodes.get_mut(&node).and_then(|entry| entry.clock.replace(seen));
         clocks::judge(before, seen)
     }
 
     /// The session's stream broke off. The node may need `extra` time to reconnect.
     pub(crate) fn closed(&mut self, id: Id<Session>, now: Time, extra: Duration) {
-        let seat = self.ids.get(&id).and_then(|node| self.nodes.get_mut(node));
-        let Some(seat) = seat else { return };
+        let entry = self.ids.get(&id).and_then(|node| self.nodes.get_mut(node));
+        let Some(entry) = entry else { return };
         let latest = now.after(CLOSED_GRACE);
-        let Some((deadline, why)) = &mut seat.deadline else { return };
+        let Some((deadline, why)) = &mut entry.deadline else { return };
         if *deadline > latest {
             (*deadline, *why) = (latest, Lost::Closed);
         }
@@ -222,9 +222,9 @@ impl Sessions {
         let (node, ended) = self.find(id)?;
         ended.cancel();
         self.ids.remove(&id);
-        if let Some(seat) = self.nodes.get_mut(&node) {
-            seat.session = None;
-            seat.deadline = Some(match how {
+        if let Some(entry) = self.nodes.get_mut(&node) {
+            entry.session = None;
+            entry.deadline = Some(match how {
                 Goodbye::Stops => (now, Lost::Stopped),
                 Goodbye::Returns => (now.after(RESTART_GRACE), Lost::Restart),
             });
@@ -232,14 +232,14 @@ impl Sessions {
         Ok(())
     }
 
-    /// Whose session it is, and what is cancelled when it ends.
+    /// A session's node, and the token that is cancelled when it ends.
     pub(crate) fn find(
         &self,
         id: Id<Session>,
     ) -> Result<(Id<Node>, CancellationToken), SessionError> {
         let node = *self.ids.get(&id).ok_or(SessionError::Invalid)?;
-        let seat = self.nodes.get(&node).ok_or(SessionError::Invalid)?;
-        let open = seat.session.as_ref().ok_or(SessionError::Invalid)?;
+        let entry = self.nodes.get(&node).ok_or(SessionError::Invalid)?;
+        let open = entry.session.as_ref().ok_or(SessionError::Invalid)?;
         if open.ended.is_cancelled() {
             return Err(SessionError::NotRegistered);
         }
@@ -251,17 +251,17 @@ impl Sessions {
         Some(self.nodes.get(&node)?.session.as_ref()?.id)
     }
 
-    /// Whether the node has a session that goes on.
+    /// Whether the node has a live session.
     pub(crate) fn is_open(&self, node: Id<Node>) -> bool {
-        let open = self.nodes.get(&node).and_then(|seat| seat.session.as_ref());
+        let open = self.nodes.get(&node).and_then(|entry| entry.session.as_ref());
         open.is_some_and(|open| !open.ended.is_cancelled())
     }
 
-    /// The nodes that are lost now. Their sessions end.
+    /// Returns the nodes whose deadline has passed, and ends their sessions.
     pub(crate) fn expire(&mut self, now: Time) -> Vec<(Id<Node>, Lost)> {
-        let lost = self.nodes.iter_mut().filter_map(|(node, seat)| {
-            let (_, why) = seat.deadline.take_if(|(deadline, _)| *deadline <= now)?;
-            if let Some(open) = &seat.session {
+        let lost = self.nodes.iter_mut().filter_map(|(node, entry)| {
+            let (_, why) = entry.deadline.take_if(|(deadline, _)| *deadline <= now)?;
+            if let Some(open) = &entry.session {
                 open.ended.cancel();
             }
             Some((*node, why))
@@ -269,10 +269,11 @@ impl Sessions {
         lost.collect()
     }
 
-    /// This manager stood still: what nodes sent it meanwhile waits to be read.
+    /// Extends the deadlines after this manager was suspended, since heartbeats may be waiting
+    /// unread.
     pub(crate) fn excuse(&mut self, now: Time, period: impl Fn(Id<Node>) -> Duration) {
-        for (node, seat) in &mut self.nodes {
-            if let Some((deadline, Lost::Beats | Lost::Return)) = &mut seat.deadline {
+        for (node, entry) in &mut self.nodes {
+            if let Some((deadline, Lost::Beats | Lost::Return)) = &mut entry.deadline {
                 *deadline = now.after(period(*node).saturating_mul(2)).max(*deadline);
             }
         }
@@ -280,7 +281,7 @@ impl Sessions {
 
     /// Forgets a node that is not in the store any more.
     pub(crate) fn forget(&mut self, node: Id<Node>) {
-        if let Some(open) = self.nodes.remove(&node).and_then(|seat| seat.session) {
+        if let Some(open) = self.nodes.remove(&node).and_then(|entry| entry.session) {
             open.ended.cancel();
             self.ids.remove(&open.id);
         }
@@ -292,16 +293,16 @@ impl Sessions {
         self.await_return(node, now, period);
     }
 
-    /// Ends all sessions: another manager leads.
+    /// Ends all sessions, because this manager is no longer the leader.
     pub(crate) fn clear(&mut self) {
-        for open in std::mem::take(self).nodes.into_values().filter_map(|seat| seat.session) {
+        for open in std::mem::take(self).nodes.into_values().filter_map(|entry| entry.session) {
             open.ended.cancel();
         }
     }
 
     /// When the next node is lost unless it beats.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.nodes.values().filter_map(|seat| seat.deadline).map(|(at, _)| at).min()
+        self.nodes.values().filter_map(|entry| entry.deadline).map(|(at, _)| at).min()
     }
 }
 

@@ -17,8 +17,8 @@ use super::{
     start_error,
 };
 use crate::keys::{KeyError, KeyRing};
-use crate::lock::wait_until_sealed;
-use crate::raft::Seat;
+use crate::lock::wait_until_encrypted;
+use crate::raft::StartMode;
 use crate::storage::{DB_FILE, Db, record};
 
 /// The database's name until the join is complete.
@@ -56,10 +56,10 @@ impl Manager {
                 let mut ids = seeded().map_err(|e| io_error(&dir, &e))?;
                 let member = new_member(&mut ids, advertise_addr);
                 let ring = prepare(&dir, &file, &fresh, config.unlock_key.as_ref())?;
-                (Db::create(&fresh, ring.sealer(), &member).map_err(start_error)?, ring, member)
+                (Db::create(&fresh, ring.cipher(), &member).map_err(start_error)?, ring, member)
             }
         };
-        let founded = found((db, ring), &config, Seat::Joining).await?;
+        let founded = found((db, ring), &config, StartMode::Join).await?;
         let manager = Self::start(config, founded)?;
         serve(manager.router());
         let joined = manager.ask_to_join(member, remote, retries).await;
@@ -103,7 +103,7 @@ impl Manager {
             };
             let here = moved.wait_for(|shown| seated(&shown.view)).await;
             here.map(drop).map_err(|_| Error::internal("the manager is stopping"))?;
-            wait_until_sealed(self.followed.clone(), self.group.board()).await
+            wait_until_encrypted(self.applied.clone(), self.group.board()).await
         };
         tokio::time::timeout(JOIN_LIMIT, work).await.map_err(|_| slow())?
     }
@@ -119,7 +119,7 @@ fn resume(config: &ManagerConfig, addr: &str) -> Result<Option<(Db, KeyRing, pb:
         ring => ring.ok(),
     };
     Ok(ring.and_then(|ring| {
-        let db = Db::open(&config.dir.join(JOINING_FILE), ring.sealer()).ok()?;
+        let db = Db::open(&config.dir.join(JOINING_FILE), ring.cipher()).ok()?;
         let member: pb::Member = db.get(record::SELF).ok()??;
         (member.addr == addr && db.level() <= config.level).then_some((db, ring, member))
     }))

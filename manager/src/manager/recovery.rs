@@ -14,7 +14,7 @@ use super::{
 };
 use crate::backup::Backup;
 use crate::keys::KeyRing;
-use crate::raft::{Seat, begin_from, stand_alone};
+use crate::raft::{StartMode, force_new_cluster, start_from_snapshot};
 use crate::storage::{DB_FILE, Db};
 
 impl Manager {
@@ -31,9 +31,9 @@ impl Manager {
     ) -> Result<Self> {
         let mut ids = seeded().map_err(|e| io_error(&config.dir, &e))?;
         let db = Arc::new(db);
-        stand_alone(&db, new_member(&mut ids, "").id).map_err(not_started)?;
+        force_new_cluster(&db, new_member(&mut ids, "").id).map_err(not_started)?;
         let db = Arc::into_inner(db).ok_or_else(|| Error::internal("the database is in use"))?;
-        let founded = found((db, ring), &config, Seat::Taken).await?;
+        let founded = found((db, ring), &config, StartMode::Restart).await?;
         let changes = founded.seats_of_one(None);
         founded.write_first(changes).await?;
         let manager = Self::start(config, founded)?;
@@ -50,11 +50,11 @@ impl Manager {
         let member = new_member(&mut ids, &genesis.advertise_addr);
         let unlock_key = backup.view.authority().and_then(|a| a.unlock_key.as_ref());
         let ring = prepare(&dir, &file, &fresh, unlock_key)?;
-        let db = Db::create(&fresh, ring.sealer(), &member).map_err(start_error)?;
-        let begun = begin_from(&db, &member, backup.view.version(), &backup.snapshot);
+        let db = Db::create(&fresh, ring.cipher(), &member).map_err(start_error)?;
+        let begun = start_from_snapshot(&db, &member, backup.view.version(), &backup.snapshot);
         begun.map_err(start_error)?;
         drop(backup);
-        let founded = found((db, ring), &config, Seat::Taken).await?;
+        let founded = found((db, ring), &config, StartMode::Restart).await?;
         let own = first_node(config.node, member.id, genesis);
         let changes = founded.seats_of_one(Some(own));
         founded.write_first(changes).await?;

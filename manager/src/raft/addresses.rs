@@ -50,7 +50,7 @@ impl Addresses {
 }
 
 impl Group {
-    /// The leader's duty: stores announced addresses until `end`.
+    /// Stores announced addresses until `end`. Runs on the leader.
     pub(crate) async fn follow_addresses(self: Arc<Self>, end: CancellationToken) {
         let mut announced = self.member.addresses.0.subscribe();
         let following = async {
@@ -86,7 +86,7 @@ impl Group {
             if raft_id != own.id {
                 self.dial_back(raft_id, &addr).await?;
             }
-            self.check_room(0)?;
+            self.check_entry_space(0)?;
             self.put_member(self.raft().ok_or_else(no_leader)?, raft_id, &addr).await?;
             tracing::info!(%node, old = stored.addr, new = addr, "a manager has a new address");
         }

@@ -1,4 +1,4 @@
-//! A new group out of what one manager has, or a backup, when most of the others are lost for good.
+//! Starts a new group from one manager's data or from a backup, after the permanent loss of quorum.
 
 use skep_wire::pb;
 
@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
 
-/// The term that a group begins with which has no log yet.
+/// The first term of a group without a log.
 const FIRST_TERM: u64 = 1;
 
-/// Makes the member that `db` is of the only one, under an id that nobody had. Every entry of its
-/// log stays, those too that nobody knows to be committed; behind them comes a membership of it
-/// alone. The new id keeps members of the old group, should any come back, from sending it theirs.
-pub(crate) fn stand_alone(db: &std::sync::Arc<Db>, raft_id: u64) -> Result<(), StartError> {
+/// Makes the member in `db` the only one, under an unused ID. All its entries are kept, even those
+/// not known to be committed, and a single-member configuration is appended. The new ID prevents
+/// returning members of the old group from replicating to it.
+pub(crate) fn force_new_cluster(db: &std::sync::Arc<Db>, raft_id: u64) -> Result<(), StartError> {
     let member = db.get::<pb::Member>(record::SELF).map_err(StartError::Db)?;
     let addr = member.map(|member| member.addr).unwrap_or_default();
-    let (vote, last) = LogStore::open(db.clone()).map_err(StartError::Db)?.known().durable();
+    let (vote, last) = LogStore::open(db.clone()).map_err(StartError::Db)?.position().durable();
     let Some(last) = last else {
         return Err(StartError::Raft("this manager has no state to recover from".to_owned()));
     };
@@ -40,9 +40,9 @@ pub(crate) fn stand_alone(db: &std::sync::Arc<Db>, raft_id: u64) -> Result<(), S
     Ok(())
 }
 
-/// Makes a new member the only one of a group whose state so far is a snapshot, up to that index: what is
-/// written from then on has higher versions than all that is in it.
-pub(crate) fn begin_from(
+/// Makes a new member the only one of a group whose state is a snapshot up to `index`. Later writes
+/// therefore get higher versions than any object in the snapshot.
+pub(crate) fn start_from_snapshot(
     db: &Db,
     member: &pb::Member,
     index: u64,

@@ -1,16 +1,16 @@
-//! The pulse of a member: it tells the others that it leads, or listens for who does.
+//! The heartbeat loop: a leader sends heartbeats, and a follower detects their absence.
 //!
-//! | situation | what is done |
+//! | situation | action |
 //! |---|---|
-//! | alone in the group | nothing: no timer runs |
-//! | leads, and a majority answers | heartbeats; what a leader does begins once its log is applied |
-//! | leads, and no majority answers for a while | it falls silent, and stops what a leader does |
-//! | follows, and hears the leader | asks the others once a second how far away they are |
-//! | follows, and misses the leader | asks whether a majority misses it too; then it is a candidate |
-//! | learns, or takes no part | nothing |
+//! | only member | none; no timer runs |
+//! | leader with a quorum | send heartbeats; start the leader's duties once the log is applied |
+//! | leader whose lease has expired | stop heartbeats and the leader's duties |
+//! | follower that receives heartbeats | probe the other voters' latency once a second |
+//! | follower whose election timeout has expired | pre-vote, then campaign if a majority agrees |
+//! | learner, or no longer participating | none |
 //!
-//! A member that was cut off therefore changes no leader when it is back: it never stood for
-//! election, and its term is the one it had.
+//! A partitioned member fails its pre-votes and keeps its term, so its return does not depose the
+//! leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,114 +23,114 @@ use openraft::{BasicNode, LogIdOptionExt, ServerState};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::peer_rpc::{Heard, Why, removed};
-use super::peer_state::question_limit;
-use super::timing::{HEARTBEAT, lease, majority, patience};
+use super::peer_rpc::{PingKind, PingOutcome, removed};
+use super::peer_state::request_timeout;
+use super::timing::{HEARTBEAT, election_timeout, lease, majority};
 use super::{Group, Leader, Standing};
 use crate::crypt::random;
 use crate::storage::{LogStore, Raft, Vote};
 
-/// Between two questions to a member that hears the leader from others.
-const SEE_EVERY: Duration = Duration::from_secs(1);
-/// Between two questions to a member that is not there.
-const SELDOM: Duration = Duration::from_secs(1);
-/// How long what is remembered of others may wait for an append to be written with.
-const REMEMBER_WITHIN: Duration = Duration::from_secs(10);
+/// The interval between a follower's latency probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between pings to an unreachable peer.
+const UNREACHABLE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the peers' progress may wait for an append before it is written separately.
+const SAVE_PROGRESS_WITHIN: Duration = Duration::from_secs(10);
 
 type Server = RaftServerMetrics<u64, BasicNode>;
 
 /// Runs until the group stops.
-pub(super) async fn pulse(group: Arc<Group>, raft: Raft, log: LogStore) {
+pub(super) async fn run(group: Arc<Group>, raft: Raft, log: LogStore) {
     let (trouble, now) = (group.member.trouble(), Instant::now());
-    let mut pulse = Pulse {
+    let mut state = HeartbeatLoop {
         server: raft.server_metrics(),
         trouble,
-        asking: JoinSet::new(),
+        background: JoinSet::new(),
         term: None,
-        told: HEARTBEAT,
+        announced_interval: HEARTBEAT,
         due: now,
-        tried: now,
-        tries: 0,
-        remembered: now,
-        dice: dice(),
+        campaigned_at: now,
+        elections: 0,
+        progress_saved_at: now,
+        jitter: jitter(),
         group,
         raft,
         log,
     };
     loop {
-        let wake = pulse.beat().await;
+        let wake = state.tick().await;
         tokio::select! {
-            () = pulse.group.stop.cancelled() => return,
-            changed = pulse.server.changed() => if changed.is_err() {
-                return pulse.end();
+            () = state.group.stop.cancelled() => return,
+            changed = state.server.changed() => if changed.is_err() {
+                return state.end();
             },
             // The sender lives as long as the group.
-            _ = pulse.trouble.changed() => {}
-            () = pulse.group.poke.notified() => {}
+            _ = state.trouble.changed() => {}
+            () = state.group.wake_heartbeat.notified() => {}
             () = until(wake) => {}
         }
     }
 }
 
-struct Pulse {
+struct HeartbeatLoop {
     group: Arc<Group>,
     raft: Raft,
     log: LogStore,
     server: watch::Receiver<Server>,
     trouble: watch::Receiver<Option<skep_api::Error>>,
-    /// Questions under way, one a member at most.
-    asking: JoinSet<()>,
-    /// What it leads under, and since when.
+    /// The pings in flight, and other background work of this loop.
+    background: JoinSet<()>,
+    /// The vote that made this member the leader, and when it did.
     term: Option<(Vote, Instant)>,
-    /// How long the heartbeat lasts that the others were told of last.
-    told: Duration,
-    /// When the others are asked next: as the last heartbeat said.
+    /// The heartbeat interval that was last announced to the peers.
+    announced_interval: Duration,
+    /// When the next pings are due. The last heartbeat announced this time.
     due: Instant,
-    /// When it last stood for election.
-    tried: Instant,
-    /// How often it did so, since a leader was heard.
-    tries: u32,
-    /// When what is remembered was last written.
-    remembered: Instant,
-    /// How patient it is, this time.
-    dice: u32,
+    /// When this member last campaigned.
+    campaigned_at: Instant,
+    /// Its elections since it last heard from a leader.
+    elections: u32,
+    /// When the peers' progress was last written.
+    progress_saved_at: Instant,
+    /// Randomises the current election timeout.
+    jitter: u32,
 }
 
 /// Another member.
-struct Other {
+struct Peer {
     id: u64,
     addr: String,
-    votes: bool,
+    is_voter: bool,
 }
 
-impl Pulse {
-    /// Does what is due, and answers when to look again if nothing happens.
-    async fn beat(&mut self) -> Option<Instant> {
-        while self.asking.try_join_next().is_some() {}
+impl HeartbeatLoop {
+    /// Does what is due, and returns when to run again if no event comes first.
+    async fn tick(&mut self) -> Option<Instant> {
+        while self.background.try_join_next().is_some() {}
         let server = self.server.borrow_and_update().clone();
         let me = self.group.member.id;
         let membership = server.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        let others: Vec<Other> = membership
+        let others: Vec<Peer> = membership
             .nodes()
             .filter(|(id, _)| **id != me)
-            .map(|(id, node)| Other {
+            .map(|(id, node)| Peer {
                 id: *id,
                 addr: node.addr.clone(),
-                votes: voters.contains(id),
+                is_voter: voters.contains(id),
             })
             .collect();
-        self.group.member.circle.keep(|id| membership.get_node(&id).is_some());
+        self.group.member.peers.retain(|id| membership.get_node(&id).is_some());
         self.group.member.addresses.retain(|id| id == me || membership.get_node(&id).is_some());
-        if self.group.member.circle.is_disowned(membership.get_joint_config(), me) {
-            self.group.member.give_up(removed());
+        if self.group.member.peers.is_removed(membership.get_joint_config(), me) {
+            self.group.member.stop_participating(removed());
         }
-        self.note_term(&server);
+        self.track_term(&server);
         self.publish(&server);
         if others.is_empty() || self.trouble.borrow().is_some() {
             return None;
         }
-        self.remember();
+        self.save_progress();
         if let Some((_, since)) = self.term {
             Some(self.lead(&server, &others, since))
         } else if voters.contains(&me) {
@@ -140,8 +140,9 @@ impl Pulse {
         }
     }
 
-    /// Notes when it begins to lead, and finds out when all of its log is applied.
-    fn note_term(&mut self, server: &Server) {
+    /// Detects the start and end of this member's leadership. At the start, waits in the background
+    /// until the log is applied.
+    fn track_term(&mut self, server: &Server) {
         let leads = server.state == ServerState::Leader;
         let vote = leads.then_some(server.vote);
         if self.term.map(|(vote, _)| vote.leader_id) == vote.map(|vote| vote.leader_id) {
@@ -150,23 +151,23 @@ impl Pulse {
         self.term = vote.map(|vote| (vote, Instant::now()));
         self.group.ready.send_replace(None);
         if let Some(vote) = vote {
-            // Nobody else is to be voted for now.
-            self.group.member.circle.heard(None);
+            // Rejects other candidates from now on.
+            self.group.member.peers.record_leader_contact(None);
             self.due = Instant::now();
-            self.asking.spawn(ready(self.group.clone(), self.raft.clone(), vote));
+            self.background.spawn(ready(self.group.clone(), self.raft.clone(), vote));
         }
     }
 
-    /// Whether a majority answered what was asked not long ago, since it leads.
-    fn holds(&self, server: &Server) -> bool {
+    /// Whether a majority acknowledged pings that were sent in this term and within the lease.
+    fn has_lease(&self, server: &Server) -> bool {
         let Some((_, since)) = self.term else { return false };
-        let circle = &self.group.member.circle;
-        let oldest = Instant::now().checked_sub(lease(circle.awaited())).unwrap_or(since);
+        let peers = &self.group.member.peers;
+        let oldest = Instant::now().checked_sub(lease(peers.expected_interval())).unwrap_or(since);
         let configs = server.membership_config.membership().get_joint_config();
-        circle.majority_since(configs, self.group.member.id, since.max(oldest))
+        peers.majority_since(configs, self.group.member.id, since.max(oldest))
     }
 
-    /// Tells the rest of the manager who leads.
+    /// Publishes the current leadership to the rest of the manager.
     fn publish(&self, server: &Server) {
         let (group, me) = (&self.group, &self.group.member);
         if self.trouble.borrow().is_some() {
@@ -175,11 +176,11 @@ impl Pulse {
         let ready = *group.ready.borrow();
         let leads = self
             .term
-            .filter(|(vote, _)| self.holds(server) && ready == Some(vote.leader_id))
+            .filter(|(vote, _)| self.has_lease(server) && ready == Some(vote.leader_id))
             .map(|(vote, _)| vote.leader_id.term);
         let leader = match (self.term, server.current_leader) {
             (Some(_), _) => leads.is_some().then(|| Leader { id: me.id, addr: me.addr() }),
-            (None, Some(id)) if id != me.id && !me.circle.misses_leader() => {
+            (None, Some(id)) if id != me.id && !me.peers.has_lost_leader() => {
                 let node = server.membership_config.membership().get_node(&id);
                 node.map(|node| Leader { id, addr: me.addresses.of(id, &node.addr) })
             }
@@ -188,75 +189,85 @@ impl Pulse {
         group.publish(Standing { leader, leads });
     }
 
-    fn lead(&mut self, server: &Server, others: &[Other], since: Instant) -> Instant {
-        let circle = &self.group.member.circle;
-        let (beat, now) = (circle.beat(), Instant::now());
+    fn lead(&mut self, server: &Server, others: &[Peer], since: Instant) -> Instant {
+        let peers = &self.group.member.peers;
+        let (interval, now) = (peers.update_interval(), Instant::now());
         if now < self.due {
             return self.due;
         }
-        if self.told != beat {
-            tracing::info!(?beat, "adjusted the heartbeat interval to the slowest manager link");
-            self.told = beat;
+        if self.announced_interval != interval {
+            tracing::info!(
+                ?interval,
+                "adjusted the heartbeat interval to the slowest manager link"
+            );
+            self.announced_interval = interval;
         }
-        // Silent without a majority: the others must be able to elect a leader that has one.
-        let speaks = self.holds(server) || now.duration_since(since) < lease(beat);
+        // Without a quorum, send no heartbeats: the others must be able to elect a leader that has
+        // one.
+        let may_lead = self.has_lease(server) || now.duration_since(since) < lease(interval);
         // The same applies while Raft waits for disk space.
-        let why = if speaks && !self.group.space.is_stalled() { Why::Lead(beat) } else { Why::See };
-        for other in others {
-            self.ask(other, why);
+        let kind = if may_lead && !self.group.space.is_stalled() {
+            PingKind::Heartbeat(interval)
+        } else {
+            PingKind::Probe
+        };
+        for peer in others {
+            self.ping(peer, kind);
         }
-        self.due = now + beat;
+        self.due = now + interval;
         self.due
     }
 
-    async fn follow(&mut self, server: &Server, others: &[Other]) -> Instant {
+    async fn follow(&mut self, server: &Server, others: &[Peer]) -> Instant {
         let now = Instant::now();
         if now >= self.due {
-            // Links between voters are what a leader's heartbeat follows, whoever leads next.
-            self.group.member.circle.beat();
-            for other in others.iter().filter(|other| other.votes) {
-                self.ask(other, Why::See);
+            // The heartbeat interval follows the links between all voters, since any may be the
+            // next leader.
+            self.group.member.peers.update_interval();
+            for peer in others.iter().filter(|peer| peer.is_voter) {
+                self.ping(peer, PingKind::Probe);
             }
-            self.due = now + SEE_EVERY;
+            self.due = now + PROBE_INTERVAL;
         }
-        if self.group.member.circle.heard_at() > self.tried {
-            self.tries = 0;
+        if self.group.member.peers.last_leader_contact() > self.campaigned_at {
+            self.elections = 0;
         }
-        if now >= self.impatient_at() {
+        if now >= self.election_deadline() {
             self.campaign(server, others).await;
-            self.tried = Instant::now();
-            self.dice = dice();
+            self.campaigned_at = Instant::now();
+            self.jitter = jitter();
         }
-        let wake = self.impatient_at().min(self.due);
-        // Once two heartbeats are missing, calls are not passed on to that leader any more.
-        let circle = &self.group.member.circle;
-        let missed_at = circle.heard_at() + circle.awaited() * 2;
+        let wake = self.election_deadline().min(self.due);
+        // After two missed heartbeats, calls are no longer forwarded to that leader.
+        let peers = &self.group.member.peers;
+        let missed_at = peers.last_leader_contact() + peers.expected_interval() * 2;
         if missed_at > now { wake.min(missed_at) } else { wake }
     }
 
-    fn impatient_at(&self) -> Instant {
-        let circle = &self.group.member.circle;
-        circle.heard_at().max(self.tried) + patience(circle.awaited(), self.dice, self.tries)
+    fn election_deadline(&self) -> Instant {
+        let peers = &self.group.member.peers;
+        peers.last_leader_contact().max(self.campaigned_at)
+            + election_timeout(peers.expected_interval(), self.jitter, self.elections)
     }
 
-    /// Stands for election if a majority misses the leader too.
-    async fn campaign(&mut self, server: &Server, others: &[Other]) {
+    /// Holds a pre-vote, and starts an election if a majority has lost the leader too.
+    async fn campaign(&mut self, server: &Server, others: &[Peer]) {
         let (group, me) = (&self.group, self.group.member.id);
         #[cfg(test)]
         group.member.pre_votes.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let limit = question_limit(group.member.circle.longest());
+        let limit = request_timeout(group.member.peers.highest_rtt());
         let configs = server.membership_config.membership().get_joint_config();
-        let mut answers: FuturesUnordered<_> = others
+        let mut responses: FuturesUnordered<_> = others
             .iter()
-            .filter(|other| other.votes)
-            .map(|other| async {
-                (other.id, group.ask(other.id, &other.addr, Why::Campaign).await)
+            .filter(|peer| peer.is_voter)
+            .map(|peer| async {
+                (peer.id, group.ping(peer.id, &peer.addr, PingKind::PreVote).await)
             })
             .collect();
         let mut willing = BTreeSet::from([me]);
         let poll = async {
-            while let Some((id, heard)) = answers.next().await {
-                if heard == (Heard::Answer { willing: true }) {
+            while let Some((id, outcome)) = responses.next().await {
+                if outcome == (PingOutcome::Response { willing: true }) {
                     willing.insert(id);
                 }
                 if majority(configs, |id| willing.contains(&id)) {
@@ -266,72 +277,72 @@ impl Pulse {
         };
         tokio::select! {
             () = group.stop.cancelled() => return,
-            // Somebody else was elected, or asks to be.
+            // Another member was elected, or is a candidate.
             _ = self.server.changed() => {
                 self.server.mark_changed();
                 return;
             }
             _ = tokio::time::timeout(limit, poll) => {}
         }
-        if majority(configs, |id| willing.contains(&id)) && group.member.circle.misses_leader() {
+        if majority(configs, |id| willing.contains(&id)) && group.member.peers.has_lost_leader() {
             tracing::info!(id = me, "no heartbeat from the leader; starting an election");
-            // It fails only once raft has ended, which shows in its metrics.
+            // This fails only after Raft has stopped, which its metrics report.
             let _ = self.raft.trigger().elect().await;
-            self.tries += 1;
+            self.elections += 1;
         }
     }
 
-    fn ask(&mut self, other: &Other, why: Why) {
-        if !self.group.member.circle.may_ask(other.id) {
+    fn ping(&mut self, peer: &Peer, kind: PingKind) {
+        if !self.group.member.peers.try_start_ping(peer.id) {
             return;
         }
-        let (group, id, addr) = (self.group.clone(), other.id, other.addr.clone());
-        self.asking.spawn(async move {
-            let heard = group.ask(id, &addr, why).await;
-            if heard == Heard::Silence && group.member.circle.is_away(id) {
-                tokio::time::sleep(SELDOM).await;
+        let (group, id, addr) = (self.group.clone(), peer.id, peer.addr.clone());
+        self.background.spawn(async move {
+            let outcome = group.ping(id, &addr, kind).await;
+            if outcome == PingOutcome::Failed && group.member.peers.is_unreachable(id) {
+                tokio::time::sleep(UNREACHABLE_INTERVAL).await;
             }
-            group.member.circle.done(id);
-            if matches!(why, Why::Lead(_)) {
-                // Whether a majority answers may have changed.
-                group.answered();
+            group.member.peers.finish_ping(id);
+            if matches!(kind, PingKind::Heartbeat(_)) {
+                // This may have completed a quorum.
+                group.heartbeat_acknowledged();
             }
         });
     }
 
-    /// Has what is remembered of the others written, with entries or by itself.
-    fn remember(&mut self) {
-        if let Some(news) = self.group.member.circle.news() {
-            self.log.remember(news);
+    /// Queues the peers' progress for the next append, or writes it separately if none comes.
+    fn save_progress(&mut self) {
+        if let Some(progress) = self.group.member.peers.take_unsaved_progress() {
+            self.log.queue_progress(progress);
         }
-        if self.remembered.elapsed() >= REMEMBER_WITHIN && !self.group.is_disk_full() {
-            self.remembered = Instant::now();
+        if self.progress_saved_at.elapsed() >= SAVE_PROGRESS_WITHIN && !self.group.is_disk_full() {
+            self.progress_saved_at = Instant::now();
             // Heartbeats must not wait for the database, which a snapshot can hold for seconds.
             let log = self.log.clone();
-            self.asking.spawn(async move {
-                if let Err(error) = log.write_remembered().await {
+            self.background.spawn(async move {
+                if let Err(error) = log.flush_progress().await {
                     tracing::warn!(%error, "cannot store the other managers' Raft progress");
                 }
             });
         }
     }
 
-    /// Raft has ended.
+    /// Handles the end of Raft.
     fn end(&self) {
         self.group.publish(Standing::default());
         if let Err(fatal) = &self.raft.metrics().borrow().running_state
             && !self.group.stop.is_cancelled()
         {
-            let why = format!("raft stopped: {fatal}");
-            self.group.member.give_up(
-                skep_api::Error::internal(why)
+            let message = format!("raft stopped: {fatal}");
+            self.group.member.stop_participating(
+                skep_api::Error::internal(message)
                     .hint("see the manager's log; its disk may be full or damaged"),
             );
         }
     }
 }
 
-/// Says when all entries up to the first own one are applied.
+/// Marks the leader as ready once its first entry, and so every earlier one, is applied.
 async fn ready(group: Arc<Group>, raft: Raft, vote: Vote) {
     let mut metrics = raft.metrics();
     let mut goal = None;
@@ -354,11 +365,11 @@ async fn ready(group: Arc<Group>, raft: Raft, vote: Vote) {
         }
     }
     group.ready.send_replace(Some(vote.leader_id));
-    group.poke.notify_one();
+    group.wake_heartbeat.notify_one();
 }
 
-fn dice() -> u32 {
-    // A system without random numbers could not have made the manager's key.
+fn jitter() -> u32 {
+    // This cannot fail in practice: the manager's key needed random numbers too.
     random().map(u32::from_le_bytes).unwrap_or_default()
 }
 

@@ -7,82 +7,82 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use tonic::transport::Channel;
 
-/// Channels that are kept. More than managers a swarm can have: beyond that all are made anew.
+/// More than a swarm can have managers. Beyond this, the cache is cleared.
 const LINKS_MAX: usize = 64;
-/// How long a new connection may take before another one is tried in its place. It needs several
-/// round trips, and each packet that is lost on the way costs it a second or more: whoever tries
-/// again sooner never connects over a link that is slow or bad.
-const CONNECTING: Duration = Duration::from_secs(5);
+/// How long a new connection may take before it is replaced. It needs several round trips, and each
+/// lost packet adds a second or more, so retrying sooner would never connect over a slow or lossy
+/// link.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Makes channels to other managers' port.
+/// Creates channels to other managers.
 pub trait Dial: Send + Sync + 'static {
-    /// A channel to the manager at `addr`, `192.0.2.1:2377`. It connects when it is first used,
-    /// and again when it has to; what it reaches has proved that it is a manager of this swarm.
+    /// A channel to the manager at `addr`, such as `192.0.2.1:2377`. It connects on first use and
+    /// reconnects as needed. The server must authenticate as a manager of this swarm.
     fn channel(&self, addr: &str) -> Channel;
 }
 
-/// The channels that there are.
+/// A cache of channels.
 pub(crate) struct Links {
     dial: Arc<dyn Dial>,
-    ways: Mutex<BTreeMap<String, Way>>,
+    channels: Mutex<BTreeMap<String, Link>>,
 }
 
-/// The way to one address.
-struct Way {
+/// The channel to one address.
+struct Link {
     channel: Channel,
     since: Instant,
-    /// An answer has come over it.
-    works: bool,
+    /// Whether a response has arrived on it.
+    has_responded: bool,
 }
 
 impl Links {
     pub(crate) fn new(dial: Arc<dyn Dial>) -> Self {
-        Self { dial, ways: Mutex::default() }
+        Self { dial, channels: Mutex::default() }
     }
 
     /// The channel to that address.
     pub(crate) fn to(&self, addr: &str) -> Channel {
-        let mut ways = self.ways();
-        if let Some(way) = ways.get(addr) {
-            return way.channel.clone();
+        let mut channels = self.channels();
+        if let Some(link) = channels.get(addr) {
+            return link.channel.clone();
         }
-        if ways.len() >= LINKS_MAX {
-            ways.clear();
+        if channels.len() >= LINKS_MAX {
+            channels.clear();
         }
         let channel = self.dial.channel(addr);
-        let way = Way { channel: channel.clone(), since: Instant::now(), works: false };
-        ways.insert(addr.to_owned(), way);
+        let link = Link { channel: channel.clone(), since: Instant::now(), has_responded: false };
+        channels.insert(addr.to_owned(), link);
         channel
     }
 
-    /// What was asked at `asked_at` was answered.
-    pub(crate) fn answered(&self, addr: &str, asked_at: Instant) {
-        if let Some(way) = self.ways().get_mut(addr) {
-            way.works |= asked_at >= way.since;
+    /// Records a response to a request that was sent at `sent_at`.
+    pub(crate) fn record_response(&self, addr: &str, sent_at: Instant) {
+        if let Some(link) = self.channels().get_mut(addr) {
+            link.has_responded |= sent_at >= link.since;
         }
     }
 
-    /// What was asked at `asked_at` was not answered until `now`. Connects anew next time, unless
-    /// that has happened since, or may still be under way: a connection over a link that was cut
-    /// stays silent for long after the link is back, because TCP waits longer each time that it
-    /// tries again.
-    pub(crate) fn missed(&self, addr: &str, asked_at: Instant, now: Instant) {
-        let mut ways = self.ways();
-        let is_silent = |way: &Way| {
-            asked_at >= way.since && (way.works || now.duration_since(way.since) >= CONNECTING)
+    /// Records that a request sent at `sent_at` timed out. Drops the channel, unless it is newer
+    /// than the request or may still be connecting. After a partition heals, TCP's retransmission
+    /// backoff would keep the old connection silent for a long time.
+    pub(crate) fn record_timeout(&self, addr: &str, sent_at: Instant, now: Instant) {
+        let mut channels = self.channels();
+        let is_silent = |link: &Link| {
+            sent_at >= link.since
+                && (link.has_responded || now.duration_since(link.since) >= CONNECT_TIME_MAX)
         };
-        if ways.get(addr).is_some_and(is_silent) {
-            ways.remove(addr);
+        if channels.get(addr).is_some_and(is_silent) {
+            channels.remove(addr);
         }
     }
 
-    /// Lets go of the way to an address where no member was found.
+    /// Drops the channel to an address at which no member was found.
     pub(crate) fn forget(&self, addr: &str) {
-        self.ways().remove(addr);
+        self.channels().remove(addr);
     }
 
-    fn ways(&self) -> MutexGuard<'_, BTreeMap<String, Way>> {
-        self.ways.lock()
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<String, Link>> {
+        self.channels.lock()
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_gets_the_time_that_it_takes_to_be_made() {
+    async fn a_channel_is_not_replaced_while_it_may_be_connecting() {
         let dial = Arc::new(Counted::default());
         let links = Links::new(dial.clone());
         let dialled = || {
@@ -118,18 +118,18 @@ mod tests {
         assert_eq!(dialled(), 1);
         let start = Instant::now();
         let second = Duration::from_secs(1);
-        links.missed(ADDR, start, start + second);
+        links.record_timeout(ADDR, start, start + second);
         assert_eq!(dialled(), 1, "it may still be connecting");
-        links.missed(ADDR, before, start + CONNECTING);
+        links.record_timeout(ADDR, before, start + CONNECT_TIME_MAX);
         assert_eq!(dialled(), 1, "that was asked over another one");
-        links.missed(ADDR, start, start + CONNECTING);
+        links.record_timeout(ADDR, start, start + CONNECT_TIME_MAX);
         assert_eq!(dialled(), 2);
         let start = Instant::now();
-        links.answered(ADDR, before);
-        links.missed(ADDR, start, start + second);
+        links.record_response(ADDR, before);
+        links.record_timeout(ADDR, start, start + second);
         assert_eq!(dialled(), 2, "what answered was another one");
-        links.answered(ADDR, start);
-        links.missed(ADDR, start, start + second);
+        links.record_response(ADDR, start);
+        links.record_timeout(ADDR, start, start + second);
         assert_eq!(dialled(), 3, "it worked, and does no more");
     }
 }

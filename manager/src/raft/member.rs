@@ -1,4 +1,4 @@
-//! This member: who it is, and what it needs to speak to the others.
+//! This member's identity, and the state that it needs to talk to its peers.
 
 use std::time::{Duration, Instant};
 
@@ -8,29 +8,29 @@ use tokio::sync::watch;
 
 use super::addresses::Addresses;
 use super::links::Links;
-use super::peer_state::Circle;
+use super::peer_state::PeerState;
 use super::rollback_detection::Progress;
 use crate::level::too_old;
-use crate::storage::Known;
+use crate::storage::LogPosition;
 
-/// How long a leader's wish that this member be elected counts.
-const HANDED_OVER: Duration = Duration::from_secs(2);
+/// How long a leadership transfer to this member remains valid.
+const TRANSFER_VALID_FOR: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The local member of the Raft group.
 pub(crate) struct Member {
-    /// Its raft id.
+    /// Its Raft ID.
     pub(crate) id: u64,
-    /// The node that it is on.
+    /// The node that it runs on.
     pub(crate) node: Id<Node>,
-    /// The latest feature level that it knows.
+    /// The highest feature level that it supports.
     pub(crate) level: u32,
     pub(crate) links: Links,
     pub(crate) addresses: Addresses,
-    pub(crate) circle: Circle,
-    log: Known,
-    /// Why it takes no part any more.
+    pub(crate) peers: PeerState,
+    log: LogPosition,
+    /// Why it no longer participates.
     trouble: watch::Sender<Option<Error>>,
-    handed_over: Mutex<Option<Instant>>,
+    transferred_at: Mutex<Option<Instant>>,
     /// How many pre-votes it has started.
     #[cfg(test)]
     pub(crate) pre_votes: std::sync::atomic::AtomicU32,
@@ -42,11 +42,11 @@ impl Member {
         addr: String,
         (node, level): (Id<Node>, u32),
         links: Links,
-        circle: Circle,
-        log: Known,
+        peers: PeerState,
+        log: LogPosition,
     ) -> Self {
         let trouble = watch::Sender::new(None);
-        let (handed_over, addresses) = (Mutex::default(), Addresses::default());
+        let (transferred_at, addresses) = (Mutex::default(), Addresses::default());
         addresses.set(id, &addr);
         Self {
             id,
@@ -54,28 +54,28 @@ impl Member {
             level,
             links,
             addresses,
-            circle,
+            peers,
             log,
             trouble,
-            handed_over,
+            transferred_at,
             #[cfg(test)]
             pre_votes: 0.into(),
         }
     }
 
-    /// Where the others reach it.
+    /// Its advertised address.
     pub(crate) fn addr(&self) -> String {
         self.addresses.of(self.id, "")
     }
 
-    /// How far it is, as on its disk.
+    /// Its durable vote and last log ID.
     pub(crate) fn progress(&self) -> Progress {
         let (vote, last) = self.log.durable();
         Progress { vote, last }
     }
 
-    /// It takes no part any more, for that reason. The first reason stays.
-    pub(crate) fn give_up(&self, why: Error) {
+    /// Stops participating permanently. Only the first reason is kept.
+    pub(crate) fn stop_participating(&self, why: Error) {
         self.trouble.send_if_modified(|trouble| {
             let first = trouble.is_none();
             if first {
@@ -86,29 +86,29 @@ impl Member {
         });
     }
 
-    /// Gives up if others use a later feature level than this version knows.
-    pub(crate) fn expect_known(&self, needed: u32) -> Result<(), Error> {
+    /// Stops participating if the group uses a feature level that this version does not support.
+    pub(crate) fn check_level(&self, needed: u32) -> Result<(), Error> {
         if needed <= self.level {
             return Ok(());
         }
         let error = too_old(needed, self.level);
-        self.give_up(error.clone());
+        self.stop_participating(error.clone());
         Err(error)
     }
 
-    /// Why it takes no part any more, if so.
+    /// Why it no longer participates, if so.
     pub(crate) fn trouble(&self) -> watch::Receiver<Option<Error>> {
         self.trouble.subscribe()
     }
 
-    /// A leader hands over to this member.
-    pub(crate) fn hand_over(&self) {
-        *self.handed_over.lock() = Some(Instant::now());
+    /// Records that the leader is transferring leadership to this member.
+    pub(crate) fn accept_transfer(&self) {
+        *self.transferred_at.lock() = Some(Instant::now());
     }
 
-    /// Whether a leader just handed over to this member.
-    pub(crate) fn was_handed_over(&self) -> bool {
-        let at = *self.handed_over.lock();
-        at.is_some_and(|at| at.elapsed() < HANDED_OVER)
+    /// Whether a leadership transfer to this member has just started.
+    pub(crate) fn is_transfer_target(&self) -> bool {
+        let at = *self.transferred_at.lock();
+        at.is_some_and(|at| at.elapsed() < TRANSFER_VALID_FOR)
     }
 }

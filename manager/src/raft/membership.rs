@@ -1,8 +1,7 @@
-//! Who is in the group: the leader takes members in and out, one change at a time.
+//! Membership changes. The leader adds and removes members, one at a time.
 //!
-//! A new member is a learner until it has the log, so that a slow one keeps nobody waiting, and
-//! only then a voter. A node that comes with another raft id than it had takes the place of the
-//! member that it was: that one's log is lost.
+//! A new member is a learner until it has the log, so that a slow one delays no commit. A node that
+//! rejoins under a new Raft ID has lost its log, and replaces its former member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,26 +20,27 @@ use super::{Group, ProposeError, no_leader};
 use crate::level::too_old;
 use crate::storage::Raft;
 
-/// How long a prospective member may take to answer at its address; Swarm's limit.
+/// How long a prospective member may take to respond at its address; Swarm's limit.
 const DIAL_BACK_LIMIT: Duration = Duration::from_secs(5);
-/// How long a learner may take to get the log, once the leader has begun to send it.
+/// How long a learner may take to catch up once replication has started.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
-/// How long members have to answer before they count as missing.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-/// How long a learner may be silent before it is given up.
+/// How long members have to respond before they count as unreachable.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(1);
+/// How long a learner may be silent before its join fails.
 const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 /// How long a change of the membership may take to be committed.
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
-/// How often a node's object is written again because another writer was first.
+/// How often a write to a node is attempted when it conflicts with other writes.
 const NODE_WRITES_MAX: usize = 10;
 
-/// The service for members to come and go. Cheap to copy.
+/// The service through which members join and leave. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Membership(pub(crate) Arc<Group>);
 
 impl Group {
-    /// Takes a node in under that raft id. Comes back when it votes and the store has its seat.
-    pub(crate) async fn take_in(
+    /// Adds a node under the requested Raft ID. Returns once it is a voter and the store lists its
+    /// seat.
+    pub(crate) async fn add_member(
         &self,
         node: Id<Node>,
         pb::JoinRequest { raft_id, addr, level }: pb::JoinRequest,
@@ -68,13 +68,14 @@ impl Group {
         Ok(self.members())
     }
 
-    /// Takes a member out of the group; its node's seat in the store stays for who asked. The
-    /// leader can't be taken out while it leads: it hands over first, and the next leader is asked.
-    pub(crate) async fn take_out(&self, raft_id: u64) -> Result<()> {
+    /// Removes a member from the group. The caller must clear the node's seat in the store. The
+    /// leader cannot remove itself: it transfers leadership, and the caller retries with the next
+    /// leader.
+    pub(crate) async fn remove_member(&self, raft_id: u64) -> Result<()> {
         let raft = self.raft().ok_or_else(no_leader)?;
         if raft_id == self.member.id {
-            return match self.step_aside().await {
-                true => Err(Error::from(ProposeError::HandedOver)),
+            return match self.transfer_leadership().await {
+                true => Err(Error::from(ProposeError::Transferring)),
                 false => Err(Error::new(
                     ErrorKind::FailedPrecondition,
                     "attempting to remove the last manager of the swarm, or one with no successor",
@@ -90,9 +91,9 @@ impl Group {
             (voters, membership.get_node(&raft_id).is_some())
         };
         if voters.contains(&raft_id) {
-            let left: BTreeSet<u64> = voters.into_iter().filter(|id| *id != raft_id).collect();
-            self.expect_majority(&left).await?;
-            self.change(raft, ChangeMembers::ReplaceAllVoters(left)).await
+            let remaining: BTreeSet<u64> = voters.into_iter().filter(|id| *id != raft_id).collect();
+            self.expect_majority(&remaining).await?;
+            self.change(raft, ChangeMembers::ReplaceAllVoters(remaining)).await
         } else if is_member {
             self.change(raft, ChangeMembers::RemoveNodes(BTreeSet::from([raft_id]))).await
         } else {
@@ -109,7 +110,7 @@ impl Group {
         nodes.map(|(id, node)| pb::Member { id: *id, addr: node.addr.clone() }).collect()
     }
 
-    /// Whether the member is where it says it is.
+    /// Checks that the member is reachable at its advertised address.
     pub(super) async fn dial_back(&self, raft_id: u64, addr: &str) -> Result<()> {
         let mut client = RaftClient::new(self.member.links.to(addr));
         let own = Some((&self.member.progress()).into());
@@ -150,8 +151,8 @@ impl Group {
         }
     }
 
-    /// Waits until the learner has what is in the log now, and makes it a voter, in the place of
-    /// the member that its node was before.
+    /// Waits until the learner has the current log, then makes it a voter. It replaces `before`,
+    /// its node's former member.
     async fn promote(&self, raft: &Raft, id: u64, before: Option<u64>) -> Result<()> {
         let (goal, mut voters) = {
             let metrics = raft.metrics();
@@ -166,7 +167,7 @@ impl Group {
         let wait = raft.wait(Some(CATCH_UP_LIMIT));
         let caught_up = tokio::select! {
             waited = wait.metrics(has_log, "the learner has caught up") => waited.is_ok(),
-            () = self.silence(id) => false,
+            () = self.wait_for_silence(id) => false,
         };
         if !caught_up {
             return Err(Error::new(
@@ -182,41 +183,41 @@ impl Group {
         self.change(raft, ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
-    /// Refuses a group of voters of which too few answer.
+    /// Rejects a set of voters unless a majority of them is reachable.
     async fn expect_majority(&self, voters: &BTreeSet<u64>) -> Result<()> {
-        let until = Instant::now() + ANSWER_LIMIT;
+        let until = Instant::now() + RESPONSE_LIMIT;
         loop {
-            let there = self.reachable();
-            if majority(std::slice::from_ref(voters), |id| there.contains(&id)) {
+            let reachable = self.reachable();
+            if majority(std::slice::from_ref(voters), |id| reachable.contains(&id)) {
                 return Ok(());
             }
             if Instant::now() >= until {
-                return Err(no_quorum_left(voters.len(), voters.intersection(&there).count()));
+                return Err(no_quorum_left(voters.len(), voters.intersection(&reachable).count()));
             }
-            // One that just joined is asked for the first time only now.
+            // A member that has just joined may not have been pinged yet.
             tokio::time::sleep(HEARTBEAT).await;
         }
     }
 
-    /// Comes back when a member has not answered for a while.
-    async fn silence(&self, id: u64) {
+    /// Returns once a member has been silent for [`SILENCE_LIMIT`].
+    async fn wait_for_silence(&self, id: u64) {
         loop {
             let since = Instant::now();
             tokio::time::sleep(SILENCE_LIMIT).await;
-            if !self.member.circle.answered_since(since).contains(&id) {
+            if !self.member.peers.responded_since(since).contains(&id) {
                 return;
             }
         }
     }
 
-    /// Takes learners out, but for one that is to vote. One joins at a time: any other is what a
-    /// join left that broke off.
-    async fn drop_learners(&self, raft: &Raft, but: u64) {
+    /// Removes all learners except one. Members join one at a time, so any other learner remains
+    /// from an interrupted join.
+    async fn drop_learners(&self, raft: &Raft, except: u64) {
         let learners: BTreeSet<u64> = {
             let metrics = raft.server_metrics();
             let metrics = metrics.borrow();
             let membership = metrics.membership_config.membership();
-            membership.learner_ids().filter(|id| *id != but).collect()
+            membership.learner_ids().filter(|id| *id != except).collect()
         };
         if learners.is_empty() {
             return;
@@ -227,8 +228,8 @@ impl Group {
     }
 
     async fn change(&self, raft: &Raft, change: ChangeMembers<u64, BasicNode>) -> Result<()> {
-        if self.is_handing_over() {
-            return Err(ProposeError::HandedOver.into());
+        if self.is_transferring_leadership() {
+            return Err(ProposeError::Transferring.into());
         }
         if self.standing().leads.is_none() {
             return Err(no_leader());
@@ -249,7 +250,7 @@ impl Group {
         }
     }
 
-    /// Writes the seat of a node that has or loses one.
+    /// Sets or clears a node's seat in the store.
     pub(crate) async fn write_seat(&self, id: Id<Node>, seat: Option<RaftSeat>) -> Result<()> {
         for _ in 0..NODE_WRITES_MAX {
             let view = self.board().view();
@@ -271,32 +272,33 @@ impl Group {
         let view = self.board().view();
         let seat = view.node(node).and_then(|node| node.seat.clone());
         let Some(seat) = seat else { return Ok(()) };
-        self.take_out(seat.raft_id).await?;
+        self.remove_member(seat.raft_id).await?;
         self.write_seat(node, None).await
     }
 }
 
-/// Without this member the others could decide nothing, not even to take it back.
-fn no_quorum_left(left: usize, there: usize) -> Error {
+/// Without this member the rest would have no quorum, not even to add it again.
+fn no_quorum_left(remaining: usize, reachable: usize) -> Error {
     Error::new(
         ErrorKind::FailedPrecondition,
         "can't remove member from the raft: this would result in a loss of quorum",
     )
     .hint(format!(
-        "only {there} of the {left} remaining managers can be reached: restart the others, \
+        "only {reachable} of the {remaining} remaining managers can be reached: restart the others, \
          or demote the lost managers first"
     ))
 }
 
-/// Does all of it also if who asked goes away: half a change of the members must not stay.
-async fn to_the_end<T: Send + 'static>(
+/// Finishes `work` even if the client disconnects, because a membership change must not stop
+/// halfway.
+async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let done = tokio::spawn(work).await;
     done.unwrap_or_else(|_| Err(Error::internal("the membership change was interrupted")))
 }
 
-/// The manager's node that asks.
+/// The calling node, which must be a manager.
 fn manager<T>(request: &Request<T>) -> std::result::Result<Id<Node>, Status> {
     match request.extensions().get::<Caller>() {
         Some(Caller::Node(peer)) if peer.role == NodeRole::Manager => Ok(peer.node),
@@ -315,8 +317,8 @@ impl pb::raft_membership_server::RaftMembership for Membership {
         let node = manager(&request)?;
         let request = request.into_inner();
         let group = self.0.clone();
-        let work = async move { group.take_in(node, request).await };
-        to_the_end(work)
+        let work = async move { group.add_member(node, request).await };
+        run_to_completion(work)
             .await
             .map(|members| Response::new(pb::JoinResponse { members }))
             .map_err(|error| to_status(&error))
@@ -328,7 +330,7 @@ impl pb::raft_membership_server::RaftMembership for Membership {
     ) -> std::result::Result<Response<pb::LeaveResponse>, Status> {
         let node = manager(&request)?;
         let group = self.0.clone();
-        let left = to_the_end(async move { group.leave(node).await }).await;
-        left.map(|()| Response::new(pb::LeaveResponse {})).map_err(|error| to_status(&error))
+        let remaining = run_to_completion(async move { group.leave(node).await }).await;
+        remaining.map(|()| Response::new(pb::LeaveResponse {})).map_err(|error| to_status(&error))
     }
 }

@@ -1,9 +1,8 @@
-//! The raft group: this manager's place in it, and the one way that the store moves, `propose`.
+//! This manager's part in the Raft group. `propose` is the only way to change the store.
 //!
-//! openraft keeps the log and the terms. What it leaves to others is here: who is in the group
-//! (`membership`), when a member stands for election and when a leader is one (`heartbeat`), how
-//! members tell each other (`peer_rpc`, `service`, `network`), and what they remember of each other so
-//! that a disk that was set back does no harm (`rollback_detection`).
+//! openraft handles the log and terms. This module adds membership changes (`membership`), failure
+//! detection and elections (`heartbeat`), the transport (`peer_rpc`, `service`, `network`), and the
+//! detection of a disk that was rolled back (`rollback_detection`).
 
 mod addresses;
 mod compaction;
@@ -37,7 +36,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::force_new_cluster::{begin_from, stand_alone};
+pub(crate) use self::force_new_cluster::{force_new_cluster, start_from_snapshot};
 pub use self::links::Dial;
 pub(crate) use self::links::Links;
 pub(crate) use self::member::Member;
@@ -46,55 +45,55 @@ use self::propose::PROPOSALS_MAX;
 pub(crate) use self::propose::{ProposeError, no_leader};
 use self::rollback_detection::Progress;
 pub(crate) use self::service::RaftService;
-pub(crate) use self::start::{Seat, StartError};
+pub(crate) use self::start::{StartError, StartMode};
 use self::timing::lease;
 use crate::load::{Counted, Queue};
 use crate::storage::{Board, Db, Raft, Space};
 
-/// The manager's place in the raft group.
+/// This manager's part in the Raft group.
 pub(crate) struct Group {
     pub(crate) member: Arc<Member>,
-    /// There once the others have seen that this disk was not set back.
+    /// Set once the peers have confirmed that this disk was not rolled back.
     raft: OnceLock<Raft>,
     board: Arc<Board>,
-    /// Where the log is.
+    /// The directory of the log.
     dir: PathBuf,
     /// Weak, so that the file is closed as soon as Raft stops.
     db: Weak<Db>,
     space: Arc<Space>,
     compaction: compaction::Requests,
-    /// Room for proposals under way.
-    places: Semaphore,
-    /// Held while an entry is timed and queued.
+    /// Limits the proposals in flight.
+    proposal_permits: Semaphore,
+    /// Held while an entry is timestamped and queued.
     order: Mutex<()>,
-    /// Held while the membership changes: raft takes one change at a time.
+    /// Held during a membership change, because Raft allows one at a time.
     changes: Mutex<()>,
     rounds: read::Rounds,
     /// A snapshot that is being received.
     incoming: Mutex<Option<service::Incoming>>,
     standing: watch::Sender<Standing>,
-    /// The leader id that this member leads under, once all of its log before that is applied.
+    /// This member's leader ID, once it has applied all entries from before its term.
     ready: watch::Sender<Option<CommittedLeaderId<u64>>>,
-    /// Something happened that the pulse should know.
-    poke: Notify,
-    /// Leadership is being handed over: nothing is proposed.
-    handing: AtomicBool,
+    /// Wakes the heartbeat loop.
+    wake_heartbeat: Notify,
+    /// Set during a leadership transfer, which blocks proposals.
+    is_transferring: AtomicBool,
     pub(crate) counted: Counted,
     stop: CancellationToken,
     tasks: Lock<JoinSet<()>>,
 }
 
-/// Who leads.
+/// The current leadership, as this member sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
-    /// The leader, if one is heard.
+    /// The leader, while its heartbeats arrive.
     pub(crate) leader: Option<Leader>,
-    /// The term that this member leads in, while a majority answers it and all of its log is
-    /// applied.
+    /// The term in which this member is the leader, while it has a quorum and has applied its whole
+    /// log.
     pub(crate) leads: Option<u64>,
 }
 
-/// The member that leads.
+/// The leader's Raft ID and address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) id: u64,
@@ -102,27 +101,27 @@ pub(crate) struct Leader {
 }
 
 impl Group {
-    /// What everybody reads.
+    /// Read access to the replicated state.
     pub(crate) fn board(&self) -> &Arc<Board> {
         &self.board
     }
 
-    /// Who leads, and whether that is this manager.
+    /// The leader, and whether it is this manager.
     pub(crate) fn standing(&self) -> Standing {
         self.standing.borrow().clone()
     }
 
-    /// Tells whenever another one leads.
+    /// Notifies of leadership changes.
     pub(crate) fn watch_standing(&self) -> watch::Receiver<Standing> {
         self.standing.subscribe()
     }
 
-    /// Raft, once this member takes part.
+    /// The Raft instance, once this member participates.
     pub(crate) fn raft(&self) -> Option<&Raft> {
         self.raft.get()
     }
 
-    /// The node of a member, as far as the store says.
+    /// The node that the store lists for a member.
     pub(crate) fn node_of(&self, id: u64) -> Option<Id<Node>> {
         if id == self.member.id {
             return Some(self.member.node);
@@ -132,26 +131,26 @@ impl Group {
         view.nodes().find(is).map(|node| node.id)
     }
 
-    /// This member's seat, as the store has it.
+    /// This member's Raft ID and address, in the form that the store uses.
     pub(crate) fn own_seat(&self) -> RaftSeat {
         RaftSeat { raft_id: self.member.id, addr: self.member.addr() }
     }
 
-    /// The members that this leader hears from, itself included. Of a member that does not lead,
-    /// nobody.
+    /// The members that have recently responded to this leader, and the leader itself. Empty on a
+    /// follower.
     pub(crate) fn reachable(&self) -> BTreeSet<u64> {
         if self.standing().leads.is_none() {
             return BTreeSet::new();
         }
-        let circle = &self.member.circle;
+        let peers = &self.member.peers;
         let now = std::time::Instant::now();
-        let since = now.checked_sub(lease(circle.awaited())).unwrap_or(now);
-        let mut heard = circle.answered_since(since);
+        let since = now.checked_sub(lease(peers.expected_interval())).unwrap_or(now);
+        let mut heard = peers.responded_since(since);
         heard.insert(self.member.id);
         heard
     }
 
-    /// Whether nobody else is in the group.
+    /// Whether this is the only member.
     pub(crate) fn is_alone(&self) -> bool {
         let Some(raft) = self.raft.get() else { return false };
         let metrics = raft.server_metrics();
@@ -161,24 +160,24 @@ impl Group {
         alone(membership.nodes().count(), membership.get_node(&self.member.id))
     }
 
-    /// Where the log is.
+    /// The directory of the log.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The proposals that are under way.
+    /// The proposals in flight.
     pub(crate) fn proposals(&self) -> Queue {
-        let length = PROPOSALS_MAX.saturating_sub(self.places.available_permits());
+        let length = PROPOSALS_MAX.saturating_sub(self.proposal_permits.available_permits());
         Queue { length, limit: PROPOSALS_MAX }
     }
 
-    /// Begins to stop: all that runs for it ends.
+    /// Starts the shutdown by cancelling the group's background tasks.
     pub(crate) fn end(&self) {
         self.stop.cancel();
         self.space.fail_when_full();
     }
 
-    /// Stops. What was acknowledged is on the disk already.
+    /// Shuts down. Acknowledged writes are already on disk.
     pub(crate) async fn stop(&self) {
         self.end();
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
@@ -205,29 +204,30 @@ impl Group {
         });
     }
 
-    /// A member answered a heartbeat: a leader that waits for a majority looks again.
-    fn answered(&self) {
+    /// A peer acknowledged a heartbeat, which may give this leader the quorum that it is waiting
+    /// for.
+    fn heartbeat_acknowledged(&self) {
         if self.standing.borrow().leads.is_none() {
-            self.poke.notify_one();
+            self.wake_heartbeat.notify_one();
         }
     }
 
-    /// Has raft ask the others whether this member still leads.
-    fn prove_leadership(self: &Group) {
+    /// Sends an empty append, which reveals whether this member is still the leader.
+    fn verify_leadership(self: &Group) {
         let Some(raft) = self.raft.get().cloned() else { return };
         tokio::spawn(async move {
-            // It fails only once raft has ended, which shows in its metrics.
+            // This fails only after Raft has stopped, which its metrics report.
             let _ = raft.trigger().heartbeat().await;
         });
     }
 
-    /// Whether this member may vote and be voted for.
+    /// Whether this member may vote or be a candidate.
     fn can_vote(&self) -> bool {
         self.raft.get().is_some() && self.member.trouble().borrow().is_none()
     }
 
-    /// Whether a sender that is so far is no member any more. One whose log is longer than ours may
-    /// know of members that we do not know yet.
+    /// Whether the sender was removed from the group. A sender with a longer log gets the benefit
+    /// of the doubt: it may know of a membership change that has not arrived here.
     fn has_removed(&self, id: u64, theirs: &Progress) -> bool {
         let Some(raft) = self.raft.get() else { return false };
         let metrics = raft.server_metrics();
@@ -237,13 +237,13 @@ impl Group {
         founded && membership.get_node(&id).is_none() && theirs.last <= self.member.progress().last
     }
 
-    /// Why this manager takes no part any more, if so; it does not come back from that.
+    /// Why this manager no longer participates, if so. The condition is permanent.
     pub(crate) fn trouble(&self) -> watch::Receiver<Option<Error>> {
         self.member.trouble()
     }
 
-    /// Whether this member is about to lead no more.
-    pub(crate) fn is_handing_over(&self) -> bool {
-        self.handing.load(Ordering::SeqCst)
+    /// Whether a leadership transfer is in progress.
+    pub(crate) fn is_transferring_leadership(&self) -> bool {
+        self.is_transferring.load(Ordering::SeqCst)
     }
 }

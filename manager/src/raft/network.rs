@@ -1,7 +1,7 @@
-//! How openraft reaches the other members: its requests over gRPC, and their answers.
+//! openraft's transport over gRPC.
 //!
-//! Every request has a limit of its own here, by what it carries and how far it goes; openraft's
-//! one limit for all is set beyond them.
+//! Each request has its own timeout, which depends on its size and the link's latency. openraft's
+//! single timeout is set above all of them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::member::Member;
-use super::peer_state::{question_limit, transfer_limit};
+use super::peer_state::{request_timeout, transfer_timeout};
 use super::rollback_detection::Progress;
 use crate::encode::{DecodeError, need};
 use crate::storage::{
@@ -32,58 +32,58 @@ use crate::storage::{
     snapshot_meta_to_pb, vote_from_pb, vote_to_pb,
 };
 
-/// What a message of a snapshot carries.
+/// The payload of one snapshot message.
 pub(super) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
-/// Time to read a whole snapshot and keep it, behind its last part: as long as a start may take.
+/// The time to decode and save a snapshot after its last chunk: as long as a start may take.
 const INSTALL_LIMIT: Duration = Duration::from_secs(60);
-/// Time to write a vote down, which is answered only then: a busy disk must not keep a group without a
-/// leader, and nobody waits for a vote that does not come.
-const VOTE_WRITTEN: Duration = Duration::from_secs(4);
-/// Waits between two tries to reach a member; the last one again and again.
+/// The time to sync a vote, which precedes the response. It is generous because a busy disk must
+/// not prevent an election, and a candidate does not wait for missing votes.
+const VOTE_SYNC_TIMEOUT: Duration = Duration::from_secs(4);
+/// The delays between attempts to reach a member. The last one repeats.
 const BACKOFF_MS: [u64; 5] = [20, 50, 100, 200, 500];
 
 type Rpc<T> = Result<T, RPCError<u64, BasicNode, RaftError<u64>>>;
 
-/// Makes the way to a member.
-pub(super) struct Peers(pub(super) Arc<Member>);
+/// Creates the client for a peer.
+pub(super) struct Network(pub(super) Arc<Member>);
 
-/// The way to a member.
-pub(super) struct Peer {
+/// The client for one peer.
+pub(super) struct PeerClient {
     member: Arc<Member>,
     id: u64,
     addr: String,
 }
 
-/// Why there is no answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
-enum NoAnswer {
-    /// It took too long.
+enum RequestError {
+    /// The request timed out.
     #[error("manager {0} did not respond within {1:?}")]
-    Slow(String, Duration),
-    /// It said no, or could not be reached.
+    Timeout(String, Duration),
+    /// The peer rejected the request or was unreachable.
     #[error("manager {0}: {1}")]
     Refused(String, String),
-    /// It said something else.
+    /// The response did not decode.
     #[error("manager {0} sent an invalid response: {1}")]
-    Garbled(String, String),
+    Invalid(String, String),
 }
 
-impl NoAnswer {
+impl RequestError {
     fn rpc<E: std::error::Error>(&self) -> RPCError<u64, BasicNode, E> {
-        // Never one of the errors that openraft tries again after at once.
+        // openraft backs off after this error, and retries the others immediately.
         RPCError::Unreachable(Unreachable::new(self))
     }
 }
 
-impl RaftNetworkFactory<Types> for Peers {
-    type Network = Peer;
+impl RaftNetworkFactory<Types> for Network {
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
-        Peer { member: self.0.clone(), id: target, addr: node.addr.clone() }
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
+        PeerClient { member: self.0.clone(), id: target, addr: node.addr.clone() }
     }
 }
 
-impl Peer {
+impl PeerClient {
     fn client(&self) -> RaftClient<Channel> {
         RaftClient::new(self.member.links.to(&self.current_addr()))
     }
@@ -92,35 +92,35 @@ impl Peer {
         self.member.addresses.of(self.id, &self.addr)
     }
 
-    /// Waits for an answer as long as it may take.
-    async fn answer<T>(
+    /// Waits up to `limit` for a response.
+    async fn response<T>(
         &self,
         limit: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<T, NoAnswer> {
-        let asked_at = Instant::now();
+    ) -> Result<T, RequestError> {
+        let sent_at = Instant::now();
         match tokio::time::timeout(limit, call).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
-                Err(NoAnswer::Refused(self.addr.clone(), status.message().to_owned()))
+                Err(RequestError::Refused(self.addr.clone(), status.message().to_owned()))
             }
             Err(_) => {
-                self.member.links.missed(&self.current_addr(), asked_at, Instant::now());
-                Err(NoAnswer::Slow(self.addr.clone(), limit))
+                self.member.links.record_timeout(&self.current_addr(), sent_at, Instant::now());
+                Err(RequestError::Timeout(self.addr.clone(), limit))
             }
         }
     }
 
-    fn garbled(&self, error: &DecodeError) -> NoAnswer {
-        NoAnswer::Garbled(self.addr.clone(), error.to_string())
+    fn invalid(&self, error: &DecodeError) -> RequestError {
+        RequestError::Invalid(self.addr.clone(), error.to_string())
     }
 
-    fn trip(&self) -> Duration {
-        self.member.circle.trip(self.id)
+    fn rtt(&self) -> Duration {
+        self.member.peers.rtt_to(self.id)
     }
 }
 
-/// How many of the entries one append carries.
+/// How many of the entries fit into one append.
 fn fitting(entries: &[pb::LogEntry]) -> usize {
     let mut bytes = 0;
     let fits = entries.iter().take_while(|entry| {
@@ -130,7 +130,7 @@ fn fitting(entries: &[pb::LogEntry]) -> usize {
     fits.count().max(1)
 }
 
-impl RaftNetwork<Types> for Peer {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
@@ -150,14 +150,14 @@ impl RaftNetwork<Types> for Peer {
             entries,
             committed: rpc.leader_commit.as_ref().map(log_id_to_pb),
         };
-        let limit = transfer_limit(self.trip(), request.encoded_len());
+        let limit = transfer_timeout(self.rtt(), request.encoded_len());
         let mut client = self.client();
-        let answer = self.answer(limit, client.append(request)).await.map_err(|e| e.rpc())?;
+        let response = self.response(limit, client.append(request)).await.map_err(|e| e.rpc())?;
         use pb::append_response::Answer;
-        match need(answer.answer, "answer").map_err(|e| self.garbled(&e).rpc())? {
+        match need(response.answer, "answer").map_err(|e| self.invalid(&e).rpc())? {
             Answer::Success(pb::append_response::Success { matching: None }) => {
-                // It is on the member's disk: what it must never come back without.
-                self.member.circle.saw(self.id, Progress { vote: rpc.vote, last });
+                // The peer has synced this, and must never return without it.
+                self.member.peers.observe(self.id, Progress { vote: rpc.vote, last });
                 Ok(AppendEntriesResponse::Success)
             }
             Answer::Success(pb::append_response::Success { matching }) => {
@@ -177,7 +177,7 @@ impl RaftNetwork<Types> for Peer {
         InstallSnapshotResponse<u64>,
         RPCError<u64, BasicNode, RaftError<u64, InstallSnapshotError>>,
     > {
-        // Only openraft's own `full_snapshot` calls it, in whose place is ours.
+        // Only openraft's default `full_snapshot` calls this, and it is overridden below.
         let error = AnyError::error("snapshots are sent by `full_snapshot`");
         Err(RPCError::Network(NetworkError::from(error)))
     }
@@ -188,18 +188,18 @@ impl RaftNetwork<Types> for Peer {
             to: self.id,
             vote: Some(vote_to_pb(&rpc.vote)),
             last: rpc.last_log_id.as_ref().map(log_id_to_pb),
-            handed_over: self.member.was_handed_over(),
+            handed_over: self.member.is_transfer_target(),
         };
-        let limit = question_limit(self.trip()) + VOTE_WRITTEN;
+        let limit = request_timeout(self.rtt()) + VOTE_SYNC_TIMEOUT;
         let mut client = self.client();
-        let answer = self.answer(limit, client.vote(request)).await.map_err(|e| e.rpc())?;
-        let vote = need(answer.vote, "vote").map_err(|e| self.garbled(&e).rpc())?;
-        let last = answer.last.as_ref().map(log_id_from_pb);
-        Ok(VoteResponse::new(vote_from_pb(&vote), last, answer.granted))
+        let response = self.response(limit, client.vote(request)).await.map_err(|e| e.rpc())?;
+        let vote = need(response.vote, "vote").map_err(|e| self.invalid(&e).rpc())?;
+        let last = response.last.as_ref().map(log_id_from_pb);
+        Ok(VoteResponse::new(vote_from_pb(&vote), last, response.granted))
     }
 
-    /// Sends a snapshot part by part, and goes on where it was when the link is back, until it is
-    /// there or the leader has another reason to stop.
+    /// Sends a snapshot in chunks and resumes after a link failure, until it is complete or
+    /// cancelled.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -209,7 +209,7 @@ impl RaftNetwork<Types> for Peer {
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            answer = self.send_snapshot(vote, &snapshot) => Ok(SnapshotResponse::new(answer)),
+            response = self.send_snapshot(vote, &snapshot) => Ok(SnapshotResponse::new(response)),
         }
     }
 
@@ -220,15 +220,15 @@ impl RaftNetwork<Types> for Peer {
     }
 }
 
-impl Peer {
-    /// Comes back with the member's vote when it has the snapshot, or votes for somebody else.
+impl PeerClient {
+    /// Returns the peer's vote once it has the snapshot or has a higher vote.
     async fn send_snapshot(&self, vote: Vote, snapshot: &Snapshot<Types>) -> Vote {
         let bytes = snapshot.snapshot.get_ref();
         let (mut at, mut backoff) = (0, self.backoff());
         loop {
             match self.send_chunk(vote, snapshot, at).await {
-                Ok(Sent::Done(theirs)) => return theirs,
-                Ok(Sent::Next(next)) => {
+                Ok(ChunkOutcome::Done(theirs)) => return theirs,
+                Ok(ChunkOutcome::Next(next)) => {
                     (at, backoff) = (next.min(bytes.len()), self.backoff());
                 }
                 Err(error) => {
@@ -244,7 +244,7 @@ impl Peer {
         vote: Vote,
         snapshot: &Snapshot<Types>,
         at: usize,
-    ) -> Result<Sent, NoAnswer> {
+    ) -> Result<ChunkOutcome, RequestError> {
         let bytes = snapshot.snapshot.get_ref();
         let end = bytes.len().min(at + SNAPSHOT_CHUNK_BYTES);
         let done = end == bytes.len();
@@ -258,24 +258,24 @@ impl Peer {
             done,
         };
         let install = if done { INSTALL_LIMIT } else { Duration::ZERO };
-        let limit = transfer_limit(self.trip(), end - at) + install;
+        let limit = transfer_timeout(self.rtt(), end - at) + install;
         let mut client = self.client();
-        let answer = self.answer(limit, client.install_snapshot(chunk)).await?;
-        let theirs = need(answer.vote, "vote").map_err(|e| self.garbled(&e))?;
+        let response = self.response(limit, client.install_snapshot(chunk)).await?;
+        let theirs = need(response.vote, "vote").map_err(|e| self.invalid(&e))?;
         let theirs = vote_from_pb(&theirs);
-        Ok(match answer.expected {
-            _ if theirs > vote => Sent::Done(theirs),
-            Some(next) => Sent::Next(usize::try_from(next).unwrap_or(usize::MAX)),
-            None if done => Sent::Done(theirs),
-            None => Sent::Next(end),
+        Ok(match response.expected {
+            _ if theirs > vote => ChunkOutcome::Done(theirs),
+            Some(next) => ChunkOutcome::Next(usize::try_from(next).unwrap_or(usize::MAX)),
+            None if done => ChunkOutcome::Done(theirs),
+            None => ChunkOutcome::Next(end),
         })
     }
 }
 
-/// What came of a part of a snapshot.
-enum Sent {
-    /// The member has all of it, or follows another leader.
+/// The outcome of sending one chunk.
+enum ChunkOutcome {
+    /// The peer has the whole snapshot, or follows another leader.
     Done(Vote),
-    /// It needs the part that begins there.
+    /// The peer needs the chunk at this offset.
     Next(usize),
 }

@@ -1,5 +1,4 @@
-//! The small question that members ask each other: heartbeat, measure of the link, and poll before
-//! an election in one; and how it is answered.
+//! The ping between members, which serves as heartbeat, latency probe and pre-vote.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,34 +9,34 @@ use skep_wire::pb::raft_client::RaftClient;
 use tonic::{Code, Status};
 
 use super::Group;
-use super::peer_state::question_limit;
+use super::peer_state::request_timeout;
 use super::rollback_detection::Progress;
 use crate::encode::{DecodeError, need};
 
-/// What members are told whom the group took out.
+/// The error that a removed member receives.
 pub(super) const REMOVED: &str = "raft: member was removed from the cluster";
-/// Why it is asked.
+/// The purpose of a ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Why {
-    /// To see that it is there, and how far away.
-    See,
-    /// To tell it that this member leads, and when it tells it again.
-    Lead(Duration),
-    /// To find out whether it would vote for this member.
-    Campaign,
+pub(super) enum PingKind {
+    /// Checks that the peer is reachable, and measures the round trip.
+    Probe,
+    /// Asserts this member's leadership, and announces the interval until the next heartbeat.
+    Heartbeat(Duration),
+    /// Asks whether the peer would vote for this member.
+    PreVote,
 }
 
-/// What came back.
+/// The outcome of a ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Heard {
-    /// An answer, and whether it would vote for this member.
-    Answer { willing: bool },
-    /// Nothing that counts.
-    Silence,
+pub(super) enum PingOutcome {
+    /// The peer responded. `willing` says whether it granted a pre-vote.
+    Response { willing: bool },
+    /// A timeout or an error.
+    Failed,
 }
 
-/// A manager's disk was set back.
-fn restored() -> Error {
+/// The error of a manager whose disk was rolled back.
+fn rolled_back() -> Error {
     Error::new(
         ErrorKind::FailedPrecondition,
         "this manager's data is older than the other managers' record of it: \
@@ -49,7 +48,7 @@ fn restored() -> Error {
     )
 }
 
-/// The group took this manager out.
+/// The error of a manager that was removed from the group.
 pub(super) fn removed() -> Error {
     Error::new(ErrorKind::FailedPrecondition, REMOVED).hint(
         "this manager was demoted or removed while it was offline: run `skep swarm leave --force` \
@@ -58,79 +57,80 @@ pub(super) fn removed() -> Error {
 }
 
 impl Group {
-    /// Asks a member, and notes what the answer tells.
-    pub(super) async fn ask(&self, id: u64, addr: &str, why: Why) -> Heard {
+    /// Pings a peer and records what its response reveals.
+    pub(super) async fn ping(&self, id: u64, addr: &str, kind: PingKind) -> PingOutcome {
         let member = &self.member;
         let addr = &member.addresses.of(id, addr);
-        let beat = if let Why::Lead(beat) = why { Some(beat) } else { None };
+        let interval = if let PingKind::Heartbeat(interval) = kind { Some(interval) } else { None };
         let request = pb::PingRequest {
             from: member.id,
             to: id,
             own: Some((&member.progress()).into()),
-            yours: member.circle.seen(id).as_ref().map(Into::into),
-            heartbeat_us: beat.map(micros),
-            link_us: micros(member.circle.longest()),
-            campaign: why == Why::Campaign,
+            yours: member.peers.progress_of(id).as_ref().map(Into::into),
+            heartbeat_us: interval.map(micros),
+            link_us: micros(member.peers.highest_rtt()),
+            campaign: kind == PingKind::PreVote,
             addr: member.addr(),
         };
         let mut client = RaftClient::new(member.links.to(addr));
-        let (asked_at, limit) = (Instant::now(), question_limit(member.circle.trip(id)));
-        let answer = tokio::time::timeout(limit, client.ping(request)).await;
-        let answer = match answer {
-            Ok(Ok(answer)) => answer.into_inner(),
+        let (sent_at, limit) = (Instant::now(), request_timeout(member.peers.rtt_to(id)));
+        let response = tokio::time::timeout(limit, client.ping(request)).await;
+        let response = match response {
+            Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) if status.message() == REMOVED => {
-                member.circle.disowned(id);
-                member.circle.missed(id);
-                return Heard::Silence;
+                member.peers.record_removal(id);
+                member.peers.record_failure(id);
+                return PingOutcome::Failed;
             }
             Ok(Err(status)) => {
                 tracing::debug!(id, addr, error = status.message(), "no response");
-                member.circle.missed(id);
-                return Heard::Silence;
+                member.peers.record_failure(id);
+                return PingOutcome::Failed;
             }
             Err(_) => {
-                member.links.missed(addr, asked_at, Instant::now());
-                member.circle.missed(id);
-                return Heard::Silence;
+                member.links.record_timeout(addr, sent_at, Instant::now());
+                member.peers.record_failure(id);
+                return PingOutcome::Failed;
             }
         };
-        member.links.answered(addr, asked_at);
-        member.circle.answered(id, asked_at, Duration::from_micros(answer.link_us));
-        member.circle.set_full_disk(id, answer.full_disk_bytes);
+        member.links.record_response(addr, sent_at);
+        member.peers.record_response(id, sent_at, Duration::from_micros(response.link_us));
+        member.peers.set_full_disk(id, response.full_disk_bytes);
         // Two members that both moved find each other through a third.
-        for other in answer.announced.iter().filter(|other| member.circle.is_away(other.id)) {
+        for other in response.announced.iter().filter(|other| member.peers.is_unreachable(other.id))
+        {
             member.addresses.set(other.id, &other.addr);
         }
-        if let Err(error) = self.learn(id, answer.own, answer.yours) {
+        if let Err(error) = self.compare_progress(id, response.own, response.yours) {
             tracing::warn!(id, addr, %error, "cannot decode a response");
         }
-        Heard::Answer { willing: answer.willing }
+        PingOutcome::Response { willing: response.willing }
     }
 
-    /// What a member says of itself and of us.
-    fn learn(
+    /// Processes a peer's report of its own progress and of this member's.
+    fn compare_progress(
         &self,
         id: u64,
         own: Option<pb::Progress>,
         ours: Option<pb::Progress>,
     ) -> Result<(), DecodeError> {
         let theirs = Progress::try_from(need(own, "own")?)?;
-        self.member.circle.saw(id, theirs);
+        self.member.peers.observe(id, theirs);
         let now = self.member.progress();
         if let Some(seen) = ours.map(Progress::try_from).transpose()?
             && now.is_behind(&seen)
         {
-            self.member.give_up(restored());
+            self.member.stop_participating(rolled_back());
         }
         if theirs.vote > now.vote && self.standing().leads.is_some() {
-            // Somebody else may lead by now: an append finds out.
-            self.prove_leadership();
+            // Another member may be the leader by now. An append will tell.
+            self.verify_leadership();
         }
         Ok(())
     }
 
-    /// Answers a member that asks.
-    pub(super) fn answer(
+    /// Responds to a ping.
+    pub(super) fn handle_ping(
         self: &Arc<Self>,
         request: pb::PingRequest,
     ) -> Result<pb::PingResponse, Status> {
@@ -144,17 +144,17 @@ impl Group {
             return Err(Status::permission_denied(REMOVED));
         }
         member.addresses.set(from, &request.addr);
-        member.circle.told(from, Duration::from_micros(request.link_us));
-        self.learn(from, request.own, request.yours)
+        member.peers.record_reported_rtt(from, Duration::from_micros(request.link_us));
+        self.compare_progress(from, request.own, request.yours)
             .map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))?;
         let leads = theirs.vote.committed && theirs.vote.leader_id.node_id == from;
-        if let Some(beat) = request.heartbeat_us
+        if let Some(interval) = request.heartbeat_us
             && leads
             && theirs.vote >= now.vote
         {
-            let silent = member.circle.heard(Some(Duration::from_micros(beat)));
-            if silent > Duration::from_micros(beat) * 2 {
-                self.poke.notify_one();
+            let silent = member.peers.record_leader_contact(Some(Duration::from_micros(interval)));
+            if silent > Duration::from_micros(interval) * 2 {
+                self.wake_heartbeat.notify_one();
             }
         }
         let willing = request.campaign && self.would_vote(&theirs);
@@ -164,8 +164,8 @@ impl Group {
         }
         Ok(pb::PingResponse {
             own: Some((&now).into()),
-            yours: member.circle.seen(from).as_ref().map(Into::into),
-            link_us: micros(member.circle.longest()),
+            yours: member.peers.progress_of(from).as_ref().map(Into::into),
+            link_us: micros(member.peers.highest_rtt()),
             willing,
             announced: if request.heartbeat_us.is_none() {
                 member.addresses.list()
@@ -176,10 +176,12 @@ impl Group {
         })
     }
 
-    /// Whether this member misses a leader, and a candidate that is so far could be one.
+    /// Whether to grant a pre-vote: this member has lost the leader, and the candidate's log is up
+    /// to date.
     fn would_vote(&self, candidate: &Progress) -> bool {
-        let misses = self.standing().leads.is_none() && self.member.circle.misses_leader();
-        misses && self.can_vote() && candidate.last >= self.member.progress().last
+        let has_lost_leader =
+            self.standing().leads.is_none() && self.member.peers.has_lost_leader();
+        has_lost_leader && self.can_vote() && candidate.last >= self.member.progress().last
     }
 }
 

@@ -1,5 +1,5 @@
-//! What a member knows of the others at this moment: when they were heard, how far away they are,
-//! how far their logs were seen to be. Bounded by the number of members.
+//! What a member knows about its peers: their last contact, latency and observed progress. Bounded
+//! by the number of members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,60 +7,60 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use skep_wire::pb;
 
-use super::rollback_detection::{Progress, Recall};
-use super::timing::{Link, Pace, heartbeat, majority};
+use super::rollback_detection::{ObservedProgress, Progress};
+use super::timing::{HeartbeatPacer, RttEstimator, heartbeat_interval, majority};
 
-/// Questions on their way to one member: heartbeats go on while the answers to earlier ones travel
-/// on a link that just became slow.
-const ASKED_MAX: u32 = 8;
-/// Questions in a row that a member may leave unanswered before it is asked one at a time.
+/// The pings in flight to one peer. Heartbeats must continue while earlier responses cross a link
+/// that has just become slow.
+const IN_FLIGHT_MAX: u32 = 8;
+/// The consecutive failed pings after which a peer gets only one at a time.
 const MISSED_MAX: u32 = 10;
 
-/// See the module.
+/// The state of all peers, and the last contact with a leader.
 #[derive(Debug)]
-pub(crate) struct Circle(Mutex<State>);
+pub(crate) struct PeerState(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
     started: Instant,
-    heard: Option<Heard>,
-    others: BTreeMap<u64, Other>,
-    recall: Recall,
-    pace: Pace,
+    contact: Option<LeaderContact>,
+    peers: BTreeMap<u64, Peer>,
+    observed: ObservedProgress,
+    heartbeat: HeartbeatPacer,
 }
 
-/// A sign of a leader, or of a candidate that has this member's vote.
+/// A message from the leader, or from a candidate that has this member's vote.
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct LeaderContact {
     at: Instant,
-    /// How long it lets pass until the next one.
-    beat: Duration,
+    /// The announced interval until the next heartbeat.
+    interval: Duration,
 }
 
 #[derive(Debug, Default)]
-struct Other {
-    answered: Option<Instant>,
-    link: Link,
-    /// The longest usual round trip that it sees itself.
-    told: Duration,
-    /// Questions in a row that it did not answer.
+struct Peer {
+    acknowledged_at: Option<Instant>,
+    rtt: RttEstimator,
+    /// The highest typical round trip that the peer itself measures.
+    reported_rtt: Duration,
+    /// Its consecutive failed pings.
     missed: u32,
-    /// Questions on their way.
-    asked: u32,
-    /// It said that this member is none any more.
-    disowns: bool,
+    /// Its pings in flight.
+    in_flight: u32,
+    /// Whether it reported this member as removed.
+    reports_removal: bool,
     /// Its free bytes, if its disk is full.
     full_disk: Option<u64>,
 }
 
-impl Circle {
-    pub(crate) fn new(recall: Recall) -> Self {
+impl PeerState {
+    pub(crate) fn new(observed: ObservedProgress) -> Self {
         Self(Mutex::new(State {
             started: Instant::now(),
-            heard: None,
-            others: BTreeMap::new(),
-            recall,
-            pace: Pace::default(),
+            contact: None,
+            peers: BTreeMap::new(),
+            observed,
+            heartbeat: HeartbeatPacer::default(),
         }))
     }
 
@@ -68,124 +68,130 @@ impl Circle {
         self.0.lock()
     }
 
-    /// A leader was heard, or a vote was given. Answers how long it was silent before.
-    pub(crate) fn heard(&self, beat: Option<Duration>) -> Duration {
+    /// Records contact with a leader, or a granted vote. Returns the time since the previous
+    /// contact.
+    pub(crate) fn record_leader_contact(&self, interval: Option<Duration>) -> Duration {
         let (mut state, at) = (self.state(), Instant::now());
-        let before = state.heard.map_or(state.started, |heard| heard.at);
-        let beat = beat.or(state.heard.map(|heard| heard.beat)).unwrap_or_default();
-        state.heard = Some(Heard { at, beat });
+        let before = state.contact.map_or(state.started, |contact| contact.at);
+        let interval =
+            interval.or(state.contact.map(|contact| contact.interval)).unwrap_or_default();
+        state.contact = Some(LeaderContact { at, interval });
         at.saturating_duration_since(before)
     }
 
-    /// When a leader was last heard; the start, if none was.
-    pub(crate) fn heard_at(&self) -> Instant {
+    /// The last contact with a leader, or the start if there was none.
+    pub(crate) fn last_leader_contact(&self) -> Instant {
         let state = self.state();
-        state.heard.map_or(state.started, |heard| heard.at)
+        state.contact.map_or(state.started, |contact| contact.at)
     }
 
-    /// The heartbeat to wait by: the leader's, or what our own links ask for if that is longer.
-    pub(crate) fn awaited(&self) -> Duration {
+    /// The interval on which timeouts are based: the leader's, or the local one if that is longer.
+    pub(crate) fn expected_interval(&self) -> Duration {
         let state = self.state();
-        state.heard.map_or(Duration::ZERO, |heard| heard.beat).max(state.pace.beat())
+        state
+            .contact
+            .map_or(Duration::ZERO, |contact| contact.interval)
+            .max(state.heartbeat.interval())
     }
 
-    /// Whether a leader was not heard for longer than heartbeats take.
-    pub(crate) fn misses_leader(&self) -> bool {
-        self.heard_at().elapsed() >= self.awaited() * 2
+    /// Whether two heartbeats are overdue.
+    pub(crate) fn has_lost_leader(&self) -> bool {
+        self.last_leader_contact().elapsed() >= self.expected_interval() * 2
     }
 
-    /// Whether another question may be sent to a member. One that may is on its way until it is
-    /// [`Self::done`].
-    pub(crate) fn may_ask(&self, id: u64) -> bool {
+    /// Reserves a ping to a peer if its limit allows. The caller must then call
+    /// [`Self::finish_ping`].
+    pub(crate) fn try_start_ping(&self, id: u64) -> bool {
         let mut state = self.state();
-        let other = state.others.entry(id).or_default();
-        let may = other.asked < if other.missed > MISSED_MAX { 1 } else { ASKED_MAX };
-        other.asked += u32::from(may);
-        may
+        let peer = state.peers.entry(id).or_default();
+        let is_allowed = peer.in_flight < if peer.missed > MISSED_MAX { 1 } else { IN_FLIGHT_MAX };
+        peer.in_flight += u32::from(is_allowed);
+        is_allowed
     }
 
-    /// A question that could be sent was answered, or was not.
-    pub(crate) fn done(&self, id: u64) {
-        if let Some(other) = self.state().others.get_mut(&id) {
-            other.asked = other.asked.saturating_sub(1);
+    /// Releases a reserved ping, whatever its outcome.
+    pub(crate) fn finish_ping(&self, id: u64) {
+        if let Some(peer) = self.state().peers.get_mut(&id) {
+            peer.in_flight = peer.in_flight.saturating_sub(1);
         }
     }
 
-    /// A member answered a question.
-    pub(crate) fn answered(&self, id: u64, asked_at: Instant, told: Duration) {
+    /// Records a peer's response to a ping.
+    pub(crate) fn record_response(&self, id: u64, sent_at: Instant, reported_rtt: Duration) {
         let (mut state, now) = (self.state(), Instant::now());
-        let other = state.others.entry(id).or_default();
-        // When the question was sent: what was true then is what the answer proves.
-        other.answered = other.answered.max(Some(asked_at));
-        match other.missed {
-            0 => other.link.answered(asked_at, now),
-            _ => other.link.came_back(now),
+        let peer = state.peers.entry(id).or_default();
+        // A response proves only what was true when the ping was sent.
+        peer.acknowledged_at = peer.acknowledged_at.max(Some(sent_at));
+        match peer.missed {
+            0 => peer.rtt.record(sent_at, now),
+            _ => peer.rtt.skip_sample(now),
         }
-        (other.told, other.missed, other.disowns) = (told, 0, false);
+        (peer.reported_rtt, peer.missed, peer.reports_removal) = (reported_rtt, 0, false);
     }
 
-    /// A member said that this one is none any more.
-    pub(crate) fn disowned(&self, id: u64) {
-        self.state().others.entry(id).or_default().disowns = true;
+    /// Records that a peer reported this member as removed.
+    pub(crate) fn record_removal(&self, id: u64) {
+        self.state().peers.entry(id).or_default().reports_removal = true;
     }
 
-    /// Whether most of the others say that `me` is no member any more.
-    pub(crate) fn is_disowned(&self, configs: &[BTreeSet<u64>], me: u64) -> bool {
+    /// Whether a majority of the peers report `me` as removed.
+    pub(crate) fn is_removed(&self, configs: &[BTreeSet<u64>], me: u64) -> bool {
         let state = self.state();
-        let disowns = |id| state.others.get(&id).is_some_and(|other| other.disowns);
-        let others = |ids: &BTreeSet<u64>| ids.iter().copied().filter(|id| *id != me).collect();
-        let configs: Vec<BTreeSet<u64>> = configs.iter().map(others).collect();
-        majority(&configs, disowns)
+        let reports_removal = |id| state.peers.get(&id).is_some_and(|peer| peer.reports_removal);
+        let peers = |ids: &BTreeSet<u64>| ids.iter().copied().filter(|id| *id != me).collect();
+        let configs: Vec<BTreeSet<u64>> = configs.iter().map(peers).collect();
+        majority(&configs, reports_removal)
     }
 
-    /// A member reported whether its disk is full.
+    /// Records whether a peer's disk is full.
     pub(crate) fn set_full_disk(&self, id: u64, free: Option<u64>) {
-        self.state().others.entry(id).or_default().full_disk = free;
+        self.state().peers.entry(id).or_default().full_disk = free;
     }
 
     /// The other members whose disks are full, with their free bytes.
     pub(crate) fn full_disks(&self) -> BTreeMap<u64, u64> {
-        self.state().others.iter().filter_map(|(id, other)| Some((*id, other.full_disk?))).collect()
+        self.state().peers.iter().filter_map(|(id, peer)| Some((*id, peer.full_disk?))).collect()
     }
 
-    /// A member did not answer.
-    pub(crate) fn missed(&self, id: u64) {
+    /// Records a failed ping.
+    pub(crate) fn record_failure(&self, id: u64) {
         let mut state = self.state();
-        let other = state.others.entry(id).or_default();
-        other.missed = other.missed.saturating_add(1);
+        let peer = state.peers.entry(id).or_default();
+        peer.missed = peer.missed.saturating_add(1);
     }
 
-    /// Whether a member has not answered for long.
-    pub(crate) fn is_away(&self, id: u64) -> bool {
-        self.state().others.get(&id).is_some_and(|other| other.missed > MISSED_MAX)
+    /// Whether a peer has failed more than [`MISSED_MAX`] consecutive pings.
+    pub(crate) fn is_unreachable(&self, id: u64) -> bool {
+        self.state().peers.get(&id).is_some_and(|peer| peer.missed > MISSED_MAX)
     }
 
-    /// What another member says of its links.
-    pub(crate) fn told(&self, id: u64, trip: Duration) {
-        self.state().others.entry(id).or_default().told = trip;
+    /// Records the highest typical round trip that a peer measures.
+    pub(crate) fn record_reported_rtt(&self, id: u64, rtt: Duration) {
+        self.state().peers.entry(id).or_default().reported_rtt = rtt;
     }
 
-    /// The longest usual round trip from here.
-    pub(crate) fn longest(&self) -> Duration {
+    /// The highest typical round trip from this member.
+    pub(crate) fn highest_rtt(&self) -> Duration {
         let state = self.state();
-        state.others.values().filter_map(|other| other.link.usual()).max().unwrap_or_default()
+        state.peers.values().filter_map(|peer| peer.rtt.typical()).max().unwrap_or_default()
     }
 
-    /// The heartbeat of a leader here, by all links between members.
-    pub(crate) fn beat(&self) -> Duration {
-        let own = self.longest();
+    /// Updates and returns the heartbeat interval, from the slowest link between any two members.
+    pub(crate) fn update_interval(&self) -> Duration {
+        let own = self.highest_rtt();
         let mut state = self.state();
-        let told = state.others.values().map(|other| other.told).max().unwrap_or_default();
-        state.pace.follow(own.max(told), Instant::now())
+        let reported_rtt =
+            state.peers.values().map(|peer| peer.reported_rtt).max().unwrap_or_default();
+        state.heartbeat.update(own.max(reported_rtt), Instant::now())
     }
 
-    /// The usual round trip to a member, if it is known.
-    pub(crate) fn trip(&self, id: u64) -> Duration {
-        let trip = self.state().others.get(&id).and_then(|other| other.link.usual());
-        trip.unwrap_or_default()
+    /// The typical round trip to a peer, or zero if it is unknown.
+    pub(crate) fn rtt_to(&self, id: u64) -> Duration {
+        let rtt = self.state().peers.get(&id).and_then(|peer| peer.rtt.typical());
+        rtt.unwrap_or_default()
     }
 
-    /// Whether a majority, of which `me` is one, was asked at `since` or later and answered.
+    /// Whether a majority, counting `me`, responded to pings that were sent at `since` or later.
     pub(crate) fn majority_since(
         &self,
         configs: &[BTreeSet<u64>],
@@ -193,50 +199,50 @@ impl Circle {
         since: Instant,
     ) -> bool {
         let state = self.state();
-        let answered = |id| state.others.get(&id).and_then(|other| other.answered);
-        majority(configs, |id| id == me || answered(id).is_some_and(|at| at >= since))
+        let acknowledged_at = |id| state.peers.get(&id).and_then(|peer| peer.acknowledged_at);
+        majority(configs, |id| id == me || acknowledged_at(id).is_some_and(|at| at >= since))
     }
 
-    /// Those who answered at `since` or later.
-    pub(crate) fn answered_since(&self, since: Instant) -> BTreeSet<u64> {
+    /// The peers that responded to pings that were sent at `since` or later.
+    pub(crate) fn responded_since(&self, since: Instant) -> BTreeSet<u64> {
         let state = self.state();
-        let is = |other: &Other| other.answered.is_some_and(|at| at >= since);
-        state.others.iter().filter(|(_, other)| is(other)).map(|(id, _)| *id).collect()
+        let is = |peer: &Peer| peer.acknowledged_at.is_some_and(|at| at >= since);
+        state.peers.iter().filter(|(_, peer)| is(peer)).map(|(id, _)| *id).collect()
     }
 
-    /// A member was seen to be there.
-    pub(crate) fn saw(&self, id: u64, progress: Progress) {
-        self.state().recall.saw(id, progress);
+    /// Records an observation of a peer's progress.
+    pub(crate) fn observe(&self, id: u64, progress: Progress) {
+        self.state().observed.observe(id, progress);
     }
 
-    /// The furthest that a member was seen.
-    pub(crate) fn seen(&self, id: u64) -> Option<Progress> {
-        self.state().recall.of(id)
+    /// The highest progress observed of a peer.
+    pub(crate) fn progress_of(&self, id: u64) -> Option<Progress> {
+        self.state().observed.of(id)
     }
 
-    /// What is remembered, if that is news for the disk.
-    pub(crate) fn news(&self) -> Option<pb::RememberedAll> {
-        self.state().recall.news()
+    /// The progress of all peers, if it has changed since the last call.
+    pub(crate) fn take_unsaved_progress(&self) -> Option<pb::RememberedAll> {
+        self.state().observed.take_unsaved()
     }
 
-    /// Forgets who is no member any more.
-    pub(crate) fn keep(&self, is_member: impl Fn(u64) -> bool) {
+    /// Forgets former members.
+    pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
         let mut state = self.state();
-        state.others.retain(|id, _| is_member(*id));
-        state.recall.keep(is_member);
+        state.peers.retain(|id, _| is_member(*id));
+        state.observed.retain(is_member);
     }
 }
 
-/// How long a small question to a member that is so far away may take: time for a lost packet or
+/// The timeout of a small request on a link with this round trip. It allows for a lost packet or
 /// two, and for a busy machine.
-pub(crate) fn question_limit(trip: Duration) -> Duration {
-    (heartbeat(trip) * 4).max(Duration::from_secs(1))
+pub(crate) fn request_timeout(rtt: Duration) -> Duration {
+    (heartbeat_interval(rtt) * 4).max(Duration::from_secs(1))
 }
 
-/// How long a message of that size may take: as a small one, and time for the bytes at the least
-/// rate that a swarm works at.
-pub(crate) fn transfer_limit(trip: Duration, bytes: usize) -> Duration {
-    /// One megabit a second.
-    const BYTES_A_SECOND_MIN: u64 = 125_000;
-    question_limit(trip) + Duration::from_millis(bytes as u64 * 1000 / BYTES_A_SECOND_MIN)
+/// The timeout of a large request: that of a small one, plus the transfer time at the lowest
+/// supported bandwidth.
+pub(crate) fn transfer_timeout(rtt: Duration, bytes: usize) -> Duration {
+    /// One megabit per second.
+    const BYTES_PER_SECOND_MIN: u64 = 125_000;
+    request_timeout(rtt) + Duration::from_millis(bytes as u64 * 1000 / BYTES_PER_SECOND_MIN)
 }

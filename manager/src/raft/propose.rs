@@ -1,8 +1,8 @@
-//! The one way that the store moves: a list of changes is proposed, and comes back when its entries
-//! are on a majority's disks and applied here, so that who proposed reads its own writes.
+//! The store's only write path. A proposal returns once its entries are committed and applied
+//! locally, so the proposer reads its own writes.
 //!
-//! Entries are timed in the order they are written in. What can't be said to have failed is said to
-//! be unknown.
+//! Entries are timestamped in log order. A write that may still commit is reported as unknown,
+//! never as failed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,15 +19,15 @@ use crate::storage::Raft;
 
 /// How long a proposal waits for its commit; Swarm's request timeout.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(25);
-/// Proposals under way at once; more wait. Each may have an entry in memory.
+/// The proposals in flight; further ones wait. Each may hold an entry in memory.
 pub(super) const PROPOSALS_MAX: usize = 256;
-/// How long it waits while no majority answers.
+/// How long a proposal waits while no majority responds.
 const MAJORITY_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProposeError {
-    /// The store refused it: something else was written in between.
+    /// The store rejected it because of a conflicting write.
     #[error(transparent)]
     Refused(ApplyError),
     /// It is larger than an entry may be.
@@ -36,34 +36,34 @@ pub(crate) enum ProposeError {
         /// Its size.
         bytes: usize,
     },
-    /// Not all managers could read it.
+    /// Some manager's version could not read it.
     #[error("this change requires feature level {needed}, but the swarm has {has}")]
     Level {
-        /// What a manager must know to read it.
+        /// The feature level that it needs.
         needed: u32,
-        /// What all of them know.
+        /// The swarm's feature level.
         has: u32,
     },
-    /// This manager does not lead, or no majority says so. Nothing was written.
+    /// This manager is not the leader, or has no quorum. Nothing was written.
     #[error("{NO_LEADER}")]
     NoLeader,
-    /// This manager stops leading. Nothing was written.
+    /// Leadership is being transferred. Nothing was written.
     #[error("a leadership transfer is in progress")]
-    HandedOver,
-    /// Nobody knows whether it was made.
+    Transferring,
+    /// The change may or may not have been committed.
     #[error(
         "no majority of the managers responded in time: the change may or may not have been applied"
     )]
     Unknown,
-    /// The disk is too full to write it and still go on after that.
+    /// The write would leave too little disk space to continue.
     #[error("no space left on device: {} MB are free, this change needs {} MB", free / 1_000_000, needed.div_ceil(1_000_000))]
     NoSpace {
         /// The bytes that are free.
         free: u64,
-        /// The bytes that must be.
+        /// The bytes that must be free.
         needed: u64,
     },
-    /// The manager stops, or its disk failed.
+    /// The manager is stopping, or its disk failed.
     #[error("the manager cannot write: {0}")]
     Stopped(String),
 }
@@ -81,7 +81,7 @@ impl From<ProposeError> for Error {
             ProposeError::NoLeader => no_leader(),
             ProposeError::NoSpace { .. } => Self::new(ErrorKind::Unavailable, message)
                 .hint("nothing was changed; free space with `skep image rm` or `skep volume rm`"),
-            ProposeError::HandedOver => Self::new(ErrorKind::Unavailable, message)
+            ProposeError::Transferring => Self::new(ErrorKind::Unavailable, message)
                 .hint("nothing was changed: try again"),
             ProposeError::Unknown => Self::new(ErrorKind::Unavailable, message)
                 .hint("check whether it was applied before you retry"),
@@ -91,20 +91,20 @@ impl From<ProposeError> for Error {
     }
 }
 
-/// What must be free on the disk beside what an entry takes: the log's own tree, and the small
-/// writes that end tasks and free more.
+/// The space that must remain besides an entry: for the log's tree pages, and for the small writes
+/// that stop tasks and so free more.
 const DISK_RESERVE: u64 = 2 << 20;
-/// How many times its size an entry may take on the disk: redb writes changed pages anew, and keeps
-/// the old ones until the next commit.
+/// The disk space per byte of an entry. redb copies changed pages, and keeps the old ones until the
+/// next commit.
 const DISK_FACTOR: u64 = 4;
 /// A generous size for a routine entry.
 const ROUTINE_BYTES: usize = 32 << 10;
 
-/// Swarm's words.
+/// Swarm's exact message.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are \
                          online. Make sure more than half of the managers are online.";
 
-/// What a user is told while no manager can decide anything.
+/// The error that users get while the swarm has no leader.
 pub(crate) fn no_leader() -> Error {
     Error::new(ErrorKind::Unavailable, NO_LEADER).hint(
         "tasks keep running; `skep node ls` on a manager shows which managers are down: restart \
@@ -114,8 +114,8 @@ pub(crate) fn no_leader() -> Error {
 }
 
 impl Group {
-    /// Makes the changes: in one entry if they fit, else in several, in their order, of which an
-    /// early one may be made though a later one is refused. Answers the last entry's index.
+    /// Commits the changes and returns the last entry's index. Changes that exceed one entry are
+    /// split in order, and an earlier entry stays committed if a later one is rejected.
     pub(crate) async fn propose(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         check_level(&changes, self.board.view().level())?;
         let mut index = self.board.index();
@@ -126,9 +126,9 @@ impl Group {
                 self.compaction.request_and_wait().await;
             }
             if let Err(full) = self.check_batches(&batches) {
-                // One full disk must not keep the others from going on.
-                let others_go_on = self.step_aside().await;
-                return Err(if others_go_on { ProposeError::HandedOver } else { full });
+                // One full disk must not block the other managers.
+                let is_transferred = self.transfer_leadership().await;
+                return Err(if is_transferred { ProposeError::Transferring } else { full });
             }
         }
         if !batches.is_empty() {
@@ -156,7 +156,7 @@ impl Group {
     }
 
     /// Rejects entries of this size before the disk does.
-    pub(super) fn check_room(&self, bytes: usize) -> Result<(), ProposeError> {
+    pub(super) fn check_entry_space(&self, bytes: usize) -> Result<(), ProposeError> {
         self.check_free(DISK_FACTOR * bytes as u64)
     }
 
@@ -168,7 +168,7 @@ impl Group {
 
     /// Rejects a change that could not commit because too many followers have full disks.
     fn check_followers(&self) -> Result<(), ProposeError> {
-        let full = self.member.circle.full_disks();
+        let full = self.member.peers.full_disks();
         match full.values().max() {
             Some(free) if !self.has_majority_without(|id| full.contains_key(&id)) => {
                 let needed = DISK_RESERVE + DISK_FACTOR * ROUTINE_BYTES as u64;
@@ -182,7 +182,7 @@ impl Group {
     /// A leader serves no reads until its whole log is committed. It proposes nothing new in this state,
     /// so the reserve only takes blank entries and those that were in flight.
     pub(super) fn may_use_reserve(&self, bytes: usize) -> bool {
-        let full = self.member.circle.full_disks();
+        let full = self.member.peers.full_disks();
         self.space.free() >= DISK_FACTOR * bytes.saturating_sub(ROUTINE_BYTES) as u64
             && !self.has_majority_without(|id| id == self.member.id || full.contains_key(&id))
     }
@@ -191,13 +191,13 @@ impl Group {
     fn has_majority_without(&self, excluded: impl Fn(u64) -> bool) -> bool {
         let Some(raft) = self.raft() else { return true };
         let stored = raft.server_metrics().borrow().membership_config.clone();
-        let counts = |id| !excluded(id) && !self.member.circle.is_away(id);
+        let counts = |id| !excluded(id) && !self.member.peers.is_unreachable(id);
         majority(stored.membership().get_joint_config(), counts)
     }
 
     /// Whether this manager's disk is too full even for routine writes, such as a node's status.
     pub(super) fn is_own_disk_full(&self) -> bool {
-        self.check_room(ROUTINE_BYTES).is_err()
+        self.check_entry_space(ROUTINE_BYTES).is_err()
     }
 
     /// Whether routine writes fail for lack of space, here or on too many other managers.
@@ -208,7 +208,7 @@ impl Group {
     /// The warning for users while a manager's disk is full.
     pub(crate) fn disk_warning(&self) -> Option<String> {
         self.own_disk_warning().or_else(|| {
-            let (view, full) = (self.board.view(), self.member.circle.full_disks());
+            let (view, full) = (self.board.view(), self.member.peers.full_disks());
             let nodes = full.into_keys().filter_map(|id| view.node(self.node_of(id)?));
             let names =
                 skep_manager_core::name_some(nodes.map(|node| node.description.hostname.clone()))?;
@@ -236,13 +236,13 @@ impl Group {
 
     async fn commit(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         let raft = self.raft().ok_or(ProposeError::NoLeader)?;
-        // It is never closed.
-        let _place = self.places.acquire().await;
+        // The semaphore is never closed.
+        let _permit = self.proposal_permits.acquire().await;
         let answer = {
             let _turn = self.order.lock().await;
-            // Nothing is written that no majority would take: it could still be made much later.
-            if self.is_handing_over() {
-                return Err(ProposeError::HandedOver);
+            // Append nothing without a quorum: such an entry could still commit much later.
+            if self.is_transferring_leadership() {
+                return Err(ProposeError::Transferring);
             }
             if self.standing().leads.is_none() {
                 return Err(ProposeError::NoLeader);
@@ -261,36 +261,36 @@ impl Group {
                 self.counted.commits.add(began.elapsed());
                 written.data.map(|()| written.log_id.index).map_err(ProposeError::Refused)
             }
-            // Another leader cut it off here, but a third member may have it, lead next, and commit
-            // it after all.
+            // A new leader truncated the entry here, but a third member that has it may be elected
+            // and commit it.
             Ok(Err(
                 ClientWriteError::ForwardToLeader(_) | ClientWriteError::ChangeMembershipError(_),
             ))
-            // Raft stopped with the entry in its hands.
+            // Raft stopped while it held the entry.
             | Err(_) => Err(ProposeError::Unknown),
         }
     }
 
-    /// Comes back when no majority has answered anything for a while.
+    /// Returns once no majority has responded for [`MAJORITY_TIMEOUT`].
     async fn majority_lost(&self, raft: &Raft) {
         loop {
             let since = Instant::now();
             tokio::time::sleep(MAJORITY_TIMEOUT).await;
-            let answers = {
+            let has_quorum = {
                 let metrics = raft.server_metrics();
                 let metrics = metrics.borrow();
                 let configs = metrics.membership_config.membership().get_joint_config();
-                self.member.circle.majority_since(configs, self.member.id, since)
+                self.member.peers.majority_since(configs, self.member.id, since)
             };
-            if !answers {
+            if !has_quorum {
                 return;
             }
         }
     }
 }
 
-/// Refuses what a manager of an older version could not read. A raise of the level itself was decided
-/// by what all of them know.
+/// Rejects changes that an older manager could not read. Raising the level is exempt, because that
+/// follows from the versions of all managers.
 fn check_level(changes: &[Change], has: u32) -> Result<(), ProposeError> {
     let others = changes.iter().filter(|change| !matches!(change, Change::Level(_)));
     match others.map(Change::level).max() {
@@ -299,7 +299,7 @@ fn check_level(changes: &[Change], has: u32) -> Result<(), ProposeError> {
     }
 }
 
-/// What a user is told when the store refused a change: Swarm's words where it has some.
+/// The user's error for a change that the store rejected, with Swarm's message where it has one.
 fn refused(reason: &ApplyError) -> Error {
     match reason {
         ApplyError::Stale { .. } => Error::new(ErrorKind::OutOfSequence, "update out of sequence")
@@ -319,18 +319,18 @@ fn stopped(error: Fatal<u64>) -> ProposeError {
     ProposeError::Stopped(error.to_string())
 }
 
-/// The changes of one entry, and about how many bytes they are.
+/// The changes of one entry, and their approximate size.
 #[derive(Debug)]
 struct Batch {
     changes: Vec<Change>,
     bytes: usize,
 }
 
-/// Cuts a list into lists that an entry can hold.
+/// Splits changes into batches that each fit into an entry.
 fn split(changes: Vec<Change>) -> Result<Vec<Batch>, ProposeError> {
     let mut batches: Vec<Batch> = Vec::new();
     for change in changes {
-        // Its own bytes, and those of the field it is in: a key and a length.
+        // Eight bytes cover the protobuf field's key and length.
         let size = change_to_pb(&change).encoded_len() + 8;
         if size > ENTRY_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes: size });
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_cut_where_an_entry_is_full_and_keeps_its_order() {
+    fn changes_are_split_into_entries_in_order() {
         let removals: Vec<_> =
             (0..450).map(|n| Change::Remove(Key::Task(Id::from_u128(n)))).collect();
         let lists = split(removals.clone()).expect("fits");
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn what_older_managers_cant_read_waits_for_the_level() {
+    fn a_change_above_the_feature_level_is_rejected() {
         let changes = [config(1), Change::Level(9)];
         assert!(check_level(&changes, 1).is_ok(), "a raise is no use of the level");
         let refused = check_level(&changes, 0).map_err(Error::from).expect_err("refused");

@@ -1,9 +1,9 @@
-//! How far members were seen to be, so that a disk that was set back is noticed.
+//! Detects a disk that was rolled back, by comparing it with the progress that peers have observed.
 //!
-//! A member that voted or took entries must not forget it: it could vote twice in one term, or
-//! help to commit other entries where acknowledged ones were. Raft relies on disks for that, and a
-//! restored backup breaks it. So members tell each other what they remember of each other, and one
-//! that is behind that takes no part any more.
+//! A member must never forget a vote or an entry. It could otherwise vote twice in one term, or
+//! help to overwrite acknowledged entries. Raft relies on the disk for this, and a restored backup
+//! breaks that assumption. Members therefore report what they have observed of each other, and a
+//! member that is behind such a report stops participating.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use skep_wire::pb;
 use crate::encode::{DecodeError, need};
 use crate::storage::{LogId, Vote, log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb};
 
-/// How far a member is: its vote and the end of its log, as they are on its disk.
+/// A member's durable vote and last log ID.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) vote: Vote,
@@ -20,23 +20,23 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Whether a member that was at `seen` can't be here without its disk having been set back.
+    /// Whether a member that once reached `seen` can be here only after a rollback.
     ///
-    /// Votes only rise. The end of a log may go back when a new leader cuts off what was never
-    /// committed, but never while one leader leads, in what that leader wrote itself.
+    /// Votes only increase. A new leader may truncate uncommitted entries, but a leader never
+    /// truncates its own entries during its term.
     pub(crate) fn is_behind(&self, seen: &Self) -> bool {
         if self.vote < seen.vote {
             return true;
         }
-        let leaders_own = |last: LogId| last.leader_id == seen.vote.leader_id;
+        let is_from_leader = |last: LogId| last.leader_id == seen.vote.leader_id;
         self.vote == seen.vote
             && seen.vote.committed
-            && seen.last.is_some_and(leaders_own)
+            && seen.last.is_some_and(is_from_leader)
             && self.last < seen.last
     }
 
-    /// The further one of the two.
-    fn further(self, other: Self) -> Self {
+    /// The more advanced of the two.
+    fn later(self, other: Self) -> Self {
         if other.vote > self.vote {
             other
         } else if other.vote == self.vote {
@@ -67,49 +67,49 @@ impl TryFrom<pb::Progress> for Progress {
     }
 }
 
-/// What a member remembers of the others. There are no more of them than members.
+/// The highest progress observed of each peer. Bounded by the number of members.
 #[derive(Debug, Default)]
-pub(crate) struct Recall {
+pub(crate) struct ObservedProgress {
     seen: BTreeMap<u64, Progress>,
-    /// Not all of it is on the disk.
-    news: bool,
+    /// Whether it has changed since it was last handed to storage.
+    is_dirty: bool,
 }
 
-impl Recall {
-    /// What was on the disk. A part that can't be read is not remembered.
+impl ObservedProgress {
+    /// Restores the stored progress, skipping entries that do not decode.
     pub(crate) fn restore(stored: pb::RememberedAll) -> Self {
         let read = |one: pb::Remembered| Some((one.id, one.progress?.try_into().ok()?));
-        Self { seen: stored.members.into_iter().filter_map(read).collect(), news: false }
+        Self { seen: stored.members.into_iter().filter_map(read).collect(), is_dirty: false }
     }
 
-    /// A member was seen there.
-    pub(crate) fn saw(&mut self, id: u64, progress: Progress) {
+    /// Records an observation of a member's progress.
+    pub(crate) fn observe(&mut self, id: u64, progress: Progress) {
         let before = self.seen.get(&id).copied().unwrap_or_default();
-        let now = before.further(progress);
+        let now = before.later(progress);
         if now != before {
             self.seen.insert(id, now);
-            self.news = true;
+            self.is_dirty = true;
         }
     }
 
-    /// The furthest that a member was seen.
+    /// The highest progress observed of a member.
     pub(crate) fn of(&self, id: u64) -> Option<Progress> {
         self.seen.get(&id).copied()
     }
 
-    /// Forgets who is no member any more: ids are never used again.
-    pub(crate) fn keep(&mut self, is_member: impl Fn(u64) -> bool) {
+    /// Forgets former members. Their IDs are never reused.
+    pub(crate) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
         self.seen.retain(|id, _| is_member(*id));
     }
 
-    /// All of it, if the disk does not have it.
-    pub(crate) fn news(&mut self) -> Option<pb::RememberedAll> {
-        let some = std::mem::take(&mut self.news);
+    /// All progress, if it has changed since the last call.
+    pub(crate) fn take_unsaved(&mut self) -> Option<pb::RememberedAll> {
+        let was_dirty = std::mem::take(&mut self.is_dirty);
         let one = |(id, progress): (&u64, &Progress)| pb::Remembered {
             id: *id,
             progress: Some(progress.into()),
         };
-        some.then(|| pb::RememberedAll { members: self.seen.iter().map(one).collect() })
+        was_dirty.then(|| pb::RememberedAll { members: self.seen.iter().map(one).collect() })
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_behind_what_was_seen_only_if_it_was_set_back() {
+    fn only_a_rolled_back_disk_is_behind_its_observed_progress() {
         let seen = at((2, 1, true), (2, 1, 10));
         for (name, now, behind) in [
             ("as it was", at((2, 1, true), (2, 1, 10)), false),
@@ -148,17 +148,17 @@ mod tests {
     }
 
     #[test]
-    fn the_furthest_is_remembered_and_comes_back_from_the_disk() {
-        let mut recall = Recall::default();
-        recall.saw(7, at((2, 1, true), (2, 1, 10)));
-        recall.saw(7, at((2, 1, true), (2, 1, 9)));
-        recall.saw(8, at((1, 1, false), (1, 1, 1)));
-        assert_eq!(recall.of(7), Some(at((2, 1, true), (2, 1, 10))));
-        let stored = recall.news().expect("something new");
-        assert!(recall.news().is_none(), "once is enough");
-        let mut again = Recall::restore(stored);
-        assert_eq!(again.of(7), recall.of(7));
-        again.keep(|id| id == 8);
-        assert_eq!((again.of(7), again.of(8)), (None, recall.of(8)));
+    fn the_highest_progress_is_kept_and_restored() {
+        let mut observed = ObservedProgress::default();
+        observed.observe(7, at((2, 1, true), (2, 1, 10)));
+        observed.observe(7, at((2, 1, true), (2, 1, 9)));
+        observed.observe(8, at((1, 1, false), (1, 1, 1)));
+        assert_eq!(observed.of(7), Some(at((2, 1, true), (2, 1, 10))));
+        let stored = observed.take_unsaved().expect("something new");
+        assert!(observed.take_unsaved().is_none(), "once is enough");
+        let mut again = ObservedProgress::restore(stored);
+        assert_eq!(again.of(7), observed.of(7));
+        again.retain(|id| id == 8);
+        assert_eq!((again.of(7), again.of(8)), (None, observed.of(8)));
     }
 }

@@ -1,4 +1,5 @@
-//! What members ask of this one. Only managers are heard, each as the member that it is.
+//! The server side of Raft's RPCs. The caller must be a manager, and may act only as its own
+//! member.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -20,14 +21,14 @@ use crate::storage::{
     snapshot_meta_from_pb, vote_from_pb, vote_to_pb,
 };
 
-/// A snapshot larger than that is refused: it is put together in memory. A million tasks take less.
+/// The largest snapshot, which is assembled in memory. A million tasks need less.
 const SNAPSHOT_BYTES_MAX: usize = 2 << 30;
 
-/// The service between members. Cheap to copy.
+/// The service between members. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct RaftService(pub(crate) Arc<Group>);
 
-/// The parts of a snapshot that are there.
+/// The chunks of a snapshot that have arrived.
 pub(super) struct Incoming {
     from: u64,
     id: String,
@@ -35,7 +36,7 @@ pub(super) struct Incoming {
 }
 
 impl Group {
-    /// Whether the caller may speak as that member, and means this one.
+    /// Checks that the caller may act as member `from`, and that this is member `to`.
     fn check(&self, caller: Option<Caller>, from: u64, to: u64) -> Result<(), Status> {
         let Some(Caller::Node(peer)) = caller else {
             return Err(Status::permission_denied(
@@ -58,7 +59,7 @@ impl Group {
         if seat.is_some_and(|seat| seat.raft_id == from) {
             return Ok(());
         }
-        // One that the store does not know yet: it may have joined since.
+        // The local store may not list a member that has just joined.
         match self.node_of(from) {
             Some(node) if node != peer.node => Err(Status::permission_denied(format!(
                 "Permission denied: node {} is not raft member {from:x}",
@@ -68,16 +69,16 @@ impl Group {
         }
     }
 
-    /// Raft, unless this member takes no part.
-    fn taking_part(&self) -> Result<&Raft, Status> {
+    /// The Raft instance, unless this member is not participating.
+    fn active_raft(&self) -> Result<&Raft, Status> {
         if let Some(trouble) = &*self.member.trouble().borrow() {
             return Err(to_status(trouble));
         }
         self.raft().ok_or_else(|| Status::unavailable("raft: the manager is starting"))
     }
 
-    /// The vote of a leader, which speaks for itself.
-    fn leaders(from: u64, vote: Option<pb::Vote>) -> Result<Vote, Status> {
+    /// Decodes a vote, which must name its sender as the leader.
+    fn leader_vote(from: u64, vote: Option<pb::Vote>) -> Result<Vote, Status> {
         let vote = vote_from_pb(&need(vote, "vote").map_err(|e| unreadable(&e))?);
         if vote.committed && vote.leader_id.node_id == from {
             Ok(vote)
@@ -87,19 +88,20 @@ impl Group {
     }
 
     async fn append(&self, request: pb::AppendRequest) -> Result<pb::AppendResponse, Status> {
-        let raft = self.taking_part()?;
-        let vote = Self::leaders(request.from, request.vote)?;
+        let raft = self.active_raft()?;
+        let vote = Self::leader_vote(request.from, request.vote)?;
         let mut full = None;
         if !request.entries.is_empty() {
-            let known = self.member.expect_known(level::of_entries(&request.entries));
+            let known = self.member.check_level(level::of_entries(&request.entries));
             known.map_err(|error| to_status(&error))?;
             full = self
-                .check_room(request.encoded_len())
+                .check_entry_space(request.encoded_len())
                 .inspect_err(|_| self.compaction.request())
                 .err()
                 .filter(|_| !self.may_use_reserve(request.encoded_len()));
         }
-        // Who can't write them still has to hear who leads: calls are passed on there.
+        // A member that cannot store the entries must still learn the leader, to forward calls to
+        // it.
         let taken = if full.is_some() { Vec::new() } else { request.entries };
         let entries = taken.into_iter().map(log_entry_from_pb);
         let rpc = AppendEntriesRequest {
@@ -108,9 +110,9 @@ impl Group {
             entries: entries.collect::<Result<_, _>>().map_err(|e| unreadable(&e))?,
             leader_commit: request.committed.as_ref().map(log_id_from_pb),
         };
-        let answer = raft.append_entries(rpc).await.map_err(|e| ended(&e))?;
+        let answer = raft.append_entries(rpc).await.map_err(|e| stopped(&e))?;
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.member.circle.heard(None);
+            self.member.peers.record_leader_contact(None);
             if let Some(full) = full {
                 return Err(Status::resource_exhausted(full.to_string()));
             }
@@ -128,7 +130,7 @@ impl Group {
     }
 
     async fn vote(&self, request: pb::VoteRequest) -> Result<pb::VoteResponse, Status> {
-        let raft = self.taking_part()?;
+        let raft = self.active_raft()?;
         let vote = vote_from_pb(&need(request.vote, "vote").map_err(|e| unreadable(&e))?);
         let last = request.last.as_ref().map(log_id_from_pb);
         if self.has_removed(request.from, &Progress { vote, last }) {
@@ -141,7 +143,7 @@ impl Group {
         }
         let own = self.member.progress();
         let leads = self.standing().leads.is_some();
-        if !request.handed_over && (leads || !self.member.circle.misses_leader()) {
+        if !request.handed_over && (leads || !self.member.peers.has_lost_leader()) {
             return Ok(pb::VoteResponse {
                 vote: Some(vote_to_pb(&own.vote)),
                 granted: false,
@@ -150,9 +152,9 @@ impl Group {
         }
         end_lease(raft, vote, own.vote).await?;
         let rpc = VoteRequest::new(vote, last);
-        let answer = raft.vote(rpc).await.map_err(|e| ended(&e))?;
+        let answer = raft.vote(rpc).await.map_err(|e| stopped(&e))?;
         if answer.vote_granted {
-            self.member.circle.heard(None);
+            self.member.peers.record_leader_contact(None);
         }
         Ok(pb::VoteResponse {
             vote: Some(vote_to_pb(&answer.vote)),
@@ -162,33 +164,33 @@ impl Group {
     }
 
     async fn receive(&self, chunk: pb::SnapshotChunk) -> Result<pb::SnapshotAnswer, Status> {
-        let raft = self.taking_part()?;
-        let vote = Self::leaders(chunk.from, chunk.vote)?;
+        let raft = self.active_raft()?;
+        let vote = Self::leader_vote(chunk.from, chunk.vote)?;
         let meta = need(chunk.meta, "meta").and_then(snapshot_meta_from_pb);
         let meta = meta.map_err(|e| unreadable(&e))?;
         let own = self.member.progress().vote;
         if own > vote {
             return Ok(pb::SnapshotAnswer { vote: Some(vote_to_pb(&own)), expected: None });
         }
-        self.member.circle.heard(None);
+        self.member.peers.record_leader_contact(None);
         let mut incoming = self.incoming.lock().await;
         let (from, id) = (chunk.from, &meta.snapshot_id);
         if !incoming.as_ref().is_some_and(|part| part.from == from && part.id == *id) {
             *incoming = Some(Incoming { from, id: id.clone(), bytes: Vec::new() });
         }
         let Some(parts) = incoming.as_mut() else { return Err(Status::internal("no snapshot")) };
-        let there = parts.bytes.len();
-        if chunk.offset != there as u64 {
-            let expected = Some(there as u64);
+        let received = parts.bytes.len();
+        if chunk.offset != received as u64 {
+            let expected = Some(received as u64);
             return Ok(pb::SnapshotAnswer { vote: Some(vote_to_pb(&vote)), expected });
         }
-        if there + chunk.data.len() > SNAPSHOT_BYTES_MAX {
+        if received + chunk.data.len() > SNAPSHOT_BYTES_MAX {
             *incoming = None;
             return Err(Status::resource_exhausted(format!(
                 "raft: the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes"
             )));
         }
-        if let Err(full) = self.check_free((there + chunk.data.len()) as u64) {
+        if let Err(full) = self.check_free((received + chunk.data.len()) as u64) {
             self.compaction.request();
             return Err(Status::resource_exhausted(full.to_string()));
         }
@@ -197,7 +199,7 @@ impl Group {
             return Ok(pb::SnapshotAnswer { vote: Some(vote_to_pb(&vote)), expected: None });
         }
         let bytes = incoming.take().map(|parts| parts.bytes).unwrap_or_default();
-        let known = self.member.expect_known(level::of_snapshot(&bytes));
+        let known = self.member.check_level(level::of_snapshot(&bytes));
         known.map_err(|error| to_status(&error))?;
         let snapshot = Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) };
         let answer = raft.install_full_snapshot(vote, snapshot).await;
@@ -205,25 +207,25 @@ impl Group {
         Ok(pb::SnapshotAnswer { vote: Some(vote_to_pb(&answer.vote)), expected: None })
     }
 
-    /// A leader hands over: this member is to be elected at once.
+    /// Handles a leadership transfer by starting an election at once.
     async fn campaign(&self, request: pb::CampaignRequest) -> Result<(), Status> {
-        let raft = self.taking_part()?;
-        let vote = Self::leaders(request.from, request.vote)?;
+        let raft = self.active_raft()?;
+        let vote = Self::leader_vote(request.from, request.vote)?;
         if self.member.progress().vote != vote {
             return Err(Status::failed_precondition("raft: only the leader may start a transfer"));
         }
-        self.check_room(0).map_err(|error| Status::resource_exhausted(error.to_string()))?;
-        self.member.hand_over();
+        self.check_entry_space(0).map_err(|error| Status::resource_exhausted(error.to_string()))?;
+        self.member.accept_transfer();
         raft.trigger().elect().await.map_err(|e| Status::unavailable(format!("raft: {e}")))
     }
 }
 
-/// Lets go of the leader that this member follows, so that openraft grants a vote.
+/// Ends the lease of the current leader, so that openraft can grant a vote.
 ///
-/// openraft refuses a vote while a lease of fixed length runs that it gives to any leader it heard;
-/// whether a leader is missed was decided above, by its heartbeats. Nothing of a candidate's vote
-/// is granted here: its log is only looked at when the vote itself is asked for. What comes with it
-/// is a snapshot of nothing, which is never newer than what is there.
+/// openraft rejects votes for a fixed time after any contact with a leader. The caller has already
+/// decided from the heartbeats that the leader is lost. This grants nothing: the candidate's log is
+/// checked in the vote request that follows. It works by installing an empty snapshot, which is
+/// never newer than the local state.
 async fn end_lease(raft: &Raft, vote: Vote, own: Vote) -> Result<(), Status> {
     if !(own.committed && vote > own) {
         return Ok(());
@@ -238,7 +240,7 @@ fn unreadable(error: &DecodeError) -> Status {
     Status::new(Code::InvalidArgument, format!("raft: {error}"))
 }
 
-fn ended(error: &openraft::error::RaftError<u64>) -> Status {
+fn stopped(error: &openraft::error::RaftError<u64>) -> Status {
     Status::unavailable(format!("raft: {error}"))
 }
 
@@ -285,7 +287,7 @@ impl pb::raft_server::Raft for RaftService {
         let caller = caller(&request);
         let request = request.into_inner();
         self.0.check(caller, request.from, request.to)?;
-        self.0.answer(request).map(Response::new)
+        self.0.handle_ping(request).map(Response::new)
     }
 
     async fn campaign(

@@ -1,4 +1,4 @@
-//! How a member begins to take part.
+//! Starts a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,71 +17,71 @@ use tokio_util::sync::CancellationToken;
 use super::compaction::{Compactor, Requests};
 use super::links::Links;
 use super::member::Member;
-use super::network::{Peers, SNAPSHOT_CHUNK_BYTES};
-use super::peer_rpc::{Heard, Why, removed};
-use super::peer_state::Circle;
+use super::network::{Network, SNAPSHOT_CHUNK_BYTES};
+use super::peer_rpc::{PingKind, PingOutcome, removed};
+use super::peer_state::PeerState;
 use super::propose::PROPOSALS_MAX;
 use super::read::Rounds;
-use super::rollback_detection::Recall;
+use super::rollback_detection::ObservedProgress;
 use super::timing::majority;
 use super::{Group, Standing, heartbeat};
 use crate::load::Counted;
 use crate::storage::{Board, Db, DbError, LogStore, Machine, Membership, Raft, record};
 
-/// How long a start may take until the log is applied; a log has at most some 10,000 entries.
+/// How long a start may take to apply the log, which has at most about 10,000 entries.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two times that a member which was away asks the others about itself.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// openraft's one limit for appends and reads, beyond all of ours; and two thirds of the time
-/// between two looks at its timers, which have nothing to do: a lone voter wakes up this seldom
-/// when nothing happens.
+/// The delay between a restarted member's attempts to reach its peers.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// openraft's single timeout for appends and reads, which must exceed all of Skep's. It is also two
+/// thirds of the period of openraft's unused timer, which is an idle single voter's only wake-up.
 const OPENRAFT_LIMIT_MS: u64 = 30_000;
-/// openraft's limit for asking for a vote; ours are below.
+/// openraft's timeout for a vote request, which must exceed Skep's.
 const VOTE_LIMIT_MS: u64 = 10_000;
-/// Log entries kept behind a snapshot for followers that are a little late; Swarm's number.
+/// The entries that are kept behind a snapshot for slightly lagging followers; Swarm's number.
 const ENTRIES_KEPT: u64 = 500;
 
-/// Why raft does not start.
+/// Why Raft cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
-    /// The storage.
+    /// The storage failed.
     #[error(transparent)]
     Db(DbError),
-    /// Raft itself.
+    /// Raft itself failed.
     #[error("cannot start raft: {0}")]
     Raft(String),
 }
 
-/// Whether the group is there.
+/// How the member relates to its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Seat {
-    /// It is: this is one of its members.
-    Taken,
-    /// It is not: this is its first member.
-    Founding,
-    /// It is, and will take this one in.
-    Joining,
+pub(crate) enum StartMode {
+    /// It is already a member of an existing group.
+    Restart,
+    /// It is the first member of a new group.
+    Bootstrap,
+    /// An existing group will add it.
+    Join,
 }
 
-/// The parts that openraft is made of.
-struct Parts {
+/// The storage that openraft runs on.
+struct Storage {
     db: Arc<Db>,
     log: LogStore,
     machine: Machine,
 }
 
 impl Group {
-    /// Takes the seat that `db` knows of. A `Founding` one founds a group of its own; who is alone
-    /// in its group leads when this comes back, with all of its log applied. Everybody else takes
-    /// part once the others have seen that its disk was not set back. `node` is the one that it is on,
-    /// and the latest feature level that it knows.
+    /// Starts the member in `db`. `node` is its node and its highest supported feature level.
+    ///
+    /// The only member of a group is the leader when this returns, and has applied its whole log.
+    /// Other existing members participate once their peers have confirmed that the disk was not
+    /// rolled back.
     pub(crate) async fn start(
         db: Arc<Db>,
         board: Arc<Board>,
         dir: PathBuf,
         node: (Id<Node>, u32),
         links: Links,
-        seat: Seat,
+        mode: StartMode,
     ) -> Result<Arc<Self>, StartError> {
         let failed = |e: &dyn std::fmt::Display| StartError::Raft(e.to_string());
         let member = db.get::<pb::Member>(record::SELF).map_err(StartError::Db)?;
@@ -91,9 +91,9 @@ impl Group {
         let mut machine = Machine::open(db.clone(), board.clone()).map_err(StartError::Db)?;
         let known = StorageHelper::new(&mut log, &mut machine).get_membership().await;
         let known = known.map_err(|e| failed(&e))?.effective().membership().clone();
-        let recall = Recall::restore(log.remembered().map_err(StartError::Db)?);
-        let circle = Circle::new(recall);
-        let member = Member::new(id, addr, node, links, circle, log.known());
+        let observed = ObservedProgress::restore(log.stored_progress().map_err(StartError::Db)?);
+        let peers = PeerState::new(observed);
+        let member = Member::new(id, addr, node, links, peers, log.position());
         let group = Arc::new(Self {
             member: Arc::new(member),
             raft: OnceLock::new(),
@@ -102,27 +102,27 @@ impl Group {
             db: Arc::downgrade(&db),
             space: db.space().clone(),
             compaction: Requests::default(),
-            places: Semaphore::new(PROPOSALS_MAX),
+            proposal_permits: Semaphore::new(PROPOSALS_MAX),
             order: Mutex::default(),
             changes: Mutex::default(),
             rounds: Rounds::default(),
             incoming: Mutex::default(),
             standing: watch::Sender::new(Standing::default()),
             ready: watch::Sender::new(None),
-            poke: Notify::new(),
-            handing: AtomicBool::new(false),
+            wake_heartbeat: Notify::new(),
+            is_transferring: AtomicBool::new(false),
             stop: CancellationToken::new(),
             tasks: parking_lot::Mutex::default(),
             counted: Counted::default(),
         });
         if db.has_gap().map_err(StartError::Db)? {
-            group.member.give_up(incomplete_snapshot());
+            group.member.stop_participating(incomplete_snapshot());
             return Ok(group);
         }
         group.space.wait_when_full();
-        let begun = group.begin(Parts { db, log, machine }, known, seat).await;
+        let begun = group.begin(Storage { db, log, machine }, known, mode).await;
         if let Err(error) = begun {
-            // What it holds is let go of before anybody tries again.
+            // Release the database before the caller retries.
             group.stop().await;
             return Err(error);
         }
@@ -131,46 +131,46 @@ impl Group {
 
     async fn begin(
         self: &Arc<Self>,
-        parts: Parts,
+        storage: Storage,
         known: Membership,
-        seat: Seat,
+        mode: StartMode,
     ) -> Result<(), StartError> {
         let failed = |e: &dyn std::fmt::Display| StartError::Raft(e.to_string());
         let id = self.member.id;
         let alone = known.nodes().all(|(node, _)| *node == id);
-        match seat {
-            Seat::Founding => {
-                let raft = self.take_part(parts).await?;
+        match mode {
+            StartMode::Bootstrap => {
+                let raft = self.participate(storage).await?;
                 let members = BTreeMap::from([(id, BasicNode::new(self.member.addr()))]);
                 raft.initialize(members).await.map_err(|e| failed(&e))?;
                 self.lead_alone(&raft).await?;
             }
-            Seat::Taken if known.nodes().next().is_none() => {
+            StartMode::Restart if known.nodes().next().is_none() => {
                 return Err(failed(&"this manager never joined its Raft group"));
             }
-            Seat::Taken if alone => {
-                let raft = self.take_part(parts).await?;
+            StartMode::Restart if alone => {
+                let raft = self.participate(storage).await?;
                 if raft.current_leader().await.is_none() {
                     raft.trigger().elect().await.map_err(|e| failed(&e))?;
                 }
                 self.lead_alone(&raft).await?;
             }
-            Seat::Taken => self.spawn(come_back(self.clone(), parts, known)),
-            Seat::Joining => drop(self.take_part(parts).await?),
+            StartMode::Restart => self.spawn(verify_and_participate(self.clone(), storage, known)),
+            StartMode::Join => drop(self.participate(storage).await?),
         }
         Ok(())
     }
 
-    /// Starts raft, and listens.
-    async fn take_part(self: &Arc<Self>, parts: Parts) -> Result<Raft, StartError> {
-        let Parts { db, log, machine } = parts;
-        let peers = Peers(self.member.clone());
+    /// Starts Raft, the heartbeat loop and compaction.
+    async fn participate(self: &Arc<Self>, storage: Storage) -> Result<Raft, StartError> {
+        let Storage { db, log, machine } = storage;
+        let network = Network(self.member.clone());
         let own = log.clone();
-        let raft = Raft::new(self.member.id, Arc::new(config()), peers, log, machine).await;
+        let raft = Raft::new(self.member.id, Arc::new(config()), network, log, machine).await;
         let raft = raft.map_err(|e| StartError::Raft(e.to_string()))?;
-        // It is set once.
+        // This runs once per group.
         let raft = self.raft.get_or_init(|| raft).clone();
-        self.spawn(heartbeat::pulse(self.clone(), raft.clone(), own));
+        self.spawn(heartbeat::run(self.clone(), raft.clone(), own));
         let (compactor, stop) = (Compactor::new(self.clone(), raft.clone(), db), self.stop.clone());
         self.spawn(async move {
             stop.run_until_cancelled(compactor.run()).await;
@@ -178,7 +178,7 @@ impl Group {
         Ok(raft)
     }
 
-    /// Waits until a group of one leads.
+    /// Waits until the only member is the leader.
     async fn lead_alone(&self, raft: &Raft) -> Result<(), StartError> {
         let failed = |e: &dyn std::fmt::Display| StartError::Raft(e.to_string());
         let led = |m: &RaftMetrics<u64, BasicNode>| {
@@ -196,9 +196,9 @@ impl Group {
     }
 }
 
-/// Asks the others what they saw of this member, and takes part if they saw no more than its disk
-/// has. Enough of them must answer that nothing could be decided without one of them.
-async fn come_back(group: Arc<Group>, parts: Parts, known: Membership) {
+/// Asks the peers what they have observed of this member, and participates unless that reveals a
+/// rollback. Enough of them must respond that every quorum includes one.
+async fn verify_and_participate(group: Arc<Group>, storage: Storage, known: Membership) {
     let me = group.member.id;
     let configs: &[BTreeSet<u64>] = known.get_joint_config();
     let voters: BTreeSet<u64> = known.voter_ids().collect();
@@ -209,41 +209,42 @@ async fn come_back(group: Arc<Group>, parts: Parts, known: Membership) {
         .collect();
     let mut seen = BTreeSet::from([me]);
     loop {
-        let ask = async |(id, addr): &(u64, String)| (*id, group.ask(*id, addr, Why::See).await);
+        let ping =
+            async |(id, addr): &(u64, String)| (*id, group.ping(*id, addr, PingKind::Probe).await);
         let left = others.iter().filter(|(id, _)| !seen.contains(id));
-        let mut answers: FuturesUnordered<_> = left.map(ask).collect();
+        let mut responses: FuturesUnordered<_> = left.map(ping).collect();
         loop {
-            let (id, heard) = tokio::select! {
+            let (id, outcome) = tokio::select! {
                 () = group.stop.cancelled() => return,
-                answer = answers.next() => match answer {
-                    Some(answer) => answer,
+                response = responses.next() => match response {
+                    Some(response) => response,
                     None => break,
                 },
             };
-            if heard != Heard::Silence {
+            if outcome != PingOutcome::Failed {
                 seen.insert(id);
             }
             if majority(configs, |id| seen.contains(&id)) || !voters.contains(&me) {
                 break;
             }
         }
-        drop(answers);
+        drop(responses);
         if group.trouble().borrow().is_some() {
             return;
         }
-        if group.member.circle.is_disowned(configs, me) {
-            return group.member.give_up(removed());
+        if group.member.peers.is_removed(configs, me) {
+            return group.member.stop_participating(removed());
         }
         if majority(configs, |id| seen.contains(&id)) {
             break;
         }
         tokio::select! {
             () = group.stop.cancelled() => return,
-            () = tokio::time::sleep(ASK_AGAIN) => {}
+            () = tokio::time::sleep(RETRY_AFTER) => {}
         }
     }
-    if let Err(error) = group.take_part(parts).await {
-        group.member.give_up(Error::internal(error.to_string()));
+    if let Err(error) = group.participate(storage).await {
+        group.member.stop_participating(Error::internal(error.to_string()));
     }
 }
 
@@ -255,17 +256,19 @@ fn incomplete_snapshot() -> Error {
     )
 }
 
-/// Not checked by openraft's `validate`: it wants timers that are never used here to be in order.
+/// openraft's `validate` is skipped, because it requires an order between timers that Skep does not
+/// use.
 fn config() -> Config {
     Config {
         cluster_name: "skep".to_owned(),
         heartbeat_interval: OPENRAFT_LIMIT_MS,
         election_timeout_min: VOTE_LIMIT_MS,
         election_timeout_max: VOTE_LIMIT_MS + 1,
-        // Ours: see `heartbeat`.
+        // The `heartbeat` module replaces these.
         enable_heartbeat: false,
         enable_elect: false,
-        // Ours: the interval is a setting of the cluster, which may change.
+        // The `compaction` module decides, because the snapshot interval is a swarm setting that
+        // can change.
         snapshot_policy: SnapshotPolicy::Never,
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES as u64,
         max_in_snapshot_log_to_keep: ENTRIES_KEPT,

@@ -1,5 +1,5 @@
-//! Power cuts. A process that is killed loses nothing that it wrote; a machine that goes dark
-//! loses any part of what was not synced, which is what these tests take away.
+//! Power loss. A killed process loses nothing that it wrote, but a power loss can drop any part of
+//! the unsynced writes. These tests drop them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,19 +21,19 @@ use crate::keys::KeyRing;
 
 const SEEDS: u64 = 1000;
 
-/// A disk in memory that goes dark after so many operations.
+/// An in-memory disk that loses power after a number of operations.
 #[derive(Debug, Clone, Default)]
 struct Disk(Arc<Mutex<Platter>>);
 
 #[derive(Debug, Default)]
 struct Platter {
-    /// What a reader sees.
+    /// The content that reads return.
     now: Vec<u8>,
-    /// What is there for good.
+    /// The synced content.
     synced: Vec<u8>,
-    /// What was written since.
+    /// The writes since the last sync.
     unsynced: Vec<Op>,
-    /// Operations until the power goes; none while it stays.
+    /// The operations left before the power fails, if it is to fail.
     left: Option<u64>,
     /// Every write fails, as on a full copy-on-write file system.
     is_full: bool,
@@ -79,16 +79,16 @@ impl Disk {
         self.0.lock()
     }
 
-    /// The power goes after so many operations.
+    /// Fails the power after this many operations.
     fn dark_after(&self, operations: u64) {
         self.platter().left = Some(operations);
     }
 
-    /// What is found when the power is back: all that was synced, and of the rest any part.
+    /// The disk after a restart: all synced writes, and an arbitrary subset of the rest.
     fn found(&self, rng: &mut IdGen) -> Self {
         let platter = self.platter();
         let mut bytes = platter.synced.clone();
-        // Sometimes nothing of the rest, sometimes all, mostly some.
+        // Keep none of the unsynced writes, all of them, or usually some.
         let odds = rng.below(5);
         for op in &platter.unsynced {
             if rng.below(4) < odds {
@@ -141,7 +141,7 @@ impl StorageBackend for Disk {
     }
 }
 
-/// What was acknowledged, and must be there.
+/// The acknowledged writes, which must survive.
 #[derive(Debug, Default)]
 struct Acknowledged {
     entries: BTreeMap<u64, RaftEntry>,
@@ -167,7 +167,7 @@ fn entry(index: u64, rng: &mut IdGen) -> RaftEntry {
     RaftEntry { log_id: log_id(index), payload: EntryPayload::Normal(Arc::new(entry)) }
 }
 
-/// Writes until the power goes.
+/// Writes until the power fails.
 async fn write(db: Arc<Db>, known: &mut Acknowledged, rng: &mut IdGen) {
     let Ok(mut log) = LogStore::open(db.clone()) else { return };
     let last = known.entries.keys().last().copied().or(known.purged.map(|id| id.index));
@@ -235,14 +235,14 @@ async fn check(db: Arc<Db>, known: &Acknowledged, seed: u64) {
     }
 }
 
-/// One disk's life: written until the power goes and opened again, sometimes twice, sometimes with
-/// the power going while it opens. Answers how many entries were acknowledged.
+/// Writes to a disk until the power fails and reopens it, sometimes twice and sometimes with
+/// another failure while it opens. Returns the number of acknowledged entries.
 async fn life(seed: u64, key: &Path) -> usize {
     let mut rng = IdGen::from_u64(seed);
-    let sealer = || KeyRing::load(key, None).expect("the key").sealer();
+    let cipher = || KeyRing::load(key, None).expect("the key").cipher();
     let mut disk = Disk::default();
     let member = pb::Member { id: 1, addr: String::new() };
-    let db = Db::create_in(disk.clone(), Path::new("raft.redb"), sealer(), &member)
+    let db = Db::create_in(disk.clone(), Path::new("raft.redb"), cipher(), &member)
         .expect("the power is on");
     let mut known = Acknowledged::default();
     let mut db = Some(db);
@@ -255,16 +255,16 @@ async fn life(seed: u64, key: &Path) -> usize {
         disk = disk.found(&mut rng);
         if rng.below(8) == 0 {
             disk.dark_after(rng.below(10));
-            match Db::open_in(disk.clone(), file, sealer()) {
+            match Db::open_in(disk.clone(), file, cipher()) {
                 Ok(_) | Err(DbError::Damaged { .. } | DbError::Io { .. }) => {}
                 Err(other) => panic!("seed {seed}: {other}"),
             }
             disk = disk.found(&mut rng);
         }
-        let opened = Db::open_in(disk.clone(), file, sealer());
+        let opened = Db::open_in(disk.clone(), file, cipher());
         let opened = Arc::new(opened.unwrap_or_else(|e| panic!("seed {seed}: {e}")));
         check(opened.clone(), &known, seed).await;
-        // What was not acknowledged may be there: then it is not written a second time.
+        // An unacknowledged entry may have survived, and is then not written again.
         let mut log = LogStore::open(opened.clone()).expect("the log opens");
         let stored = log.try_get_log_entries(0..u64::MAX).await.expect("readable");
         known.entries = stored.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
@@ -315,15 +315,15 @@ fn a_disk_without_syncs_loses_what_was_acknowledged() {
         }
     }
     let dir = tempfile::tempdir().expect("a folder");
-    let sealer = KeyRing::create(dir.path()).expect("a key").sealer();
+    let cipher = KeyRing::create(dir.path()).expect("a key").cipher();
     let disk = Disk::default();
     let member = pb::Member { id: 1, addr: String::new() };
-    let db = Db::create_in(Careless(disk.clone()), Path::new("raft.redb"), sealer, &member)
+    let db = Db::create_in(Careless(disk.clone()), Path::new("raft.redb"), cipher, &member)
         .expect("the power is on");
     drop(db);
     let found = disk.found(&mut IdGen::from_u64(0));
-    let sealer = KeyRing::load(dir.path(), None).expect("the key").sealer();
-    assert!(Db::open_in(found, Path::new("raft.redb"), sealer).is_err());
+    let cipher = KeyRing::load(dir.path(), None).expect("the key").cipher();
+    assert!(Db::open_in(found, Path::new("raft.redb"), cipher).is_err());
 }
 
 #[test]
@@ -332,9 +332,9 @@ fn a_full_disk_can_be_read_and_writes_wait_for_space() {
     let (ring, file) = (KeyRing::create(dir.path()).expect("a key"), dir.path().join("raft.redb"));
     let member = |id| pb::Member { id, addr: String::new() };
     let disk = Disk::default();
-    drop(Db::create_in(disk.clone(), &file, ring.sealer(), &member(1)).expect("created"));
+    drop(Db::create_in(disk.clone(), &file, ring.cipher(), &member(1)).expect("created"));
     disk.platter().is_full = true;
-    let db = Db::open_in(disk.clone(), &file, ring.sealer()).expect("opened");
+    let db = Db::open_in(disk.clone(), &file, ring.cipher()).expect("opened");
     assert_eq!(db.get(record::SELF).expect("read"), Some(member(1)));
     db.space().wait_when_full();
     // The first write waits for the writes deferred at opening, the second in its own commit.
@@ -349,7 +349,7 @@ fn a_full_disk_can_be_read_and_writes_wait_for_space() {
             disk.platter().is_full = false;
             writer.join().expect("no panic").expect("written");
         });
-        let found = Db::open_in(disk.found(&mut IdGen::from_u64(id)), &file, ring.sealer());
+        let found = Db::open_in(disk.found(&mut IdGen::from_u64(id)), &file, ring.cipher());
         assert_eq!(found.expect("opened").get(record::SELF).expect("read"), Some(member(id)));
     }
 }

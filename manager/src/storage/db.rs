@@ -1,8 +1,8 @@
-//! The database file: tables of sealed protobuf records, written in durable batches.
+//! The database file: tables of encrypted protobuf records, written in durable batches.
 //!
-//! Knows records and indexes, not what they mean. A batch is on the disk for good when `write`
-//! returns. A file that is damaged, foreign, of another format or under another key is refused
-//! before a byte of it is changed.
+//! This module knows records and indexes, but not their meaning. A batch is durable when `write`
+//! returns. A file that is damaged, foreign, of another format or encrypted with another key is
+//! rejected without changing a byte.
 
 mod compaction;
 
@@ -25,31 +25,31 @@ use tokio::sync::{oneshot, watch};
 use zeroize::Zeroizing;
 
 use self::compaction::SavedSnapshot;
-use super::deferred_writes::Held;
+use super::deferred_writes::DeferredWrites;
 use super::space::{Space, is_full};
-use crate::crypt::{Place, Sealer, Unsealable};
+use crate::crypt::{Cipher, DecryptError, Place};
 use crate::keys::KeyError;
 use crate::level::of_snapshot;
 
-/// The database's file in the manager's folder.
+/// The database's file name in the manager's directory.
 pub(crate) const DB_FILE: &str = "raft.redb";
-/// The form of what is in the file. Raised when older Skeps could not read it.
+/// The version of the file's format. It increases when older releases could not read the file.
 const FORMAT: u64 = 1;
-/// How a file of redb begins.
+/// The magic number at the start of a redb file.
 const REDB_MAGIC: &[u8] = b"redb\x1A\x0A\xA9\x0D\x0A";
-/// Where redb's file format says how the file was left, behind the magic number.
+/// The offset of redb's shutdown flags, which follow the magic number.
 const STATE_BYTE: u64 = REDB_MAGIC.len() as u64;
-/// The bit for: in use, or cut off.
-const STATE_CUT_OFF: u8 = 2;
-/// The bit for: what is free was written down at the end and need not be found out.
+/// The flag for a file that is open or was not closed cleanly.
+const STATE_NEEDS_RECOVERY: u8 = 2;
+/// The flag for an allocator state that was saved on close and need not be rebuilt.
 const STATE_HAS_ALLOCATOR: u8 = 4;
-/// How far redb says that a repair is when the checksums of the last root do not hold.
+/// The repair progress that redb reports when the latest root fails its checksums.
 const ROOT_BROKEN: f64 = 0.3;
-/// redb takes a gigabyte unless told otherwise. The state is in memory anyway: pages are read once
-/// at the start, and the few that an append touches fit in here.
+/// redb's default is a gigabyte. The state is in memory anyway: pages are read once at start-up,
+/// and the few that an append touches fit into this.
 const CACHE_BYTES_MAX: usize = 2 << 20;
-/// A snapshot is sealed in pieces of this size: sealing and opening need a whole piece at once.
-/// redb rounds each value up to a power of two, so a piece leaves room for its overhead.
+/// A snapshot is encrypted in chunks of this size, since the cipher needs a whole chunk at once.
+/// redb rounds each value up to a power of two, so a chunk leaves room for its overhead.
 const CHUNK_BYTES_MAX: usize = (64 << 10) - 256;
 
 const FORMATS: TableDefinition<'_, (), u64> = TableDefinition::new("format");
@@ -57,19 +57,20 @@ pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::ne
 pub(super) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 pub(super) const SNAPSHOT: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("snapshot");
 
-/// The single records, by the name they have in the file and are sealed to.
+/// The names of the single records. Each is the key in the file, and is authenticated with the
+/// value.
 pub(crate) mod record {
-    /// Which member of the raft group this is (`pb::Member`). There from the first moment on.
+    /// This member's identity (`pb::Member`). It exists from the database's creation.
     pub(crate) const SELF: &str = "self";
     /// The vote (`pb::Vote`).
     pub(crate) const VOTE: &str = "vote";
     /// The last log id known to be committed (`pb::LogId`).
     pub(crate) const COMMITTED: &str = "committed";
-    /// The last log id that was removed (`pb::LogId`).
+    /// The last purged log ID (`pb::LogId`).
     pub(crate) const PURGED: &str = "purged";
-    /// How far the other managers were seen to be (`pb::RememberedAll`).
+    /// The observed progress of the other managers (`pb::RememberedAll`).
     pub(crate) const REMEMBERED: &str = "remembered";
-    /// What the snapshot is (`pb::SnapshotMeta`).
+    /// The snapshot's metadata (`pb::SnapshotMeta`).
     pub(crate) const SNAPSHOT: &str = "snapshot";
     /// All of them.
     pub(crate) const ALL: [&str; 6] = [SELF, VOTE, COMMITTED, PURGED, REMEMBERED, SNAPSHOT];
@@ -81,16 +82,16 @@ pub(crate) enum DbError {
     /// There is no database.
     #[error("`{0}` is missing: the directory has no manager data")]
     Missing(PathBuf),
-    /// There is one where a new one was to be made.
+    /// A new database was to be created, but one exists.
     #[error("`{0}` already exists: the directory has manager data")]
     Exists(PathBuf),
-    /// Another process has it.
+    /// Another process has it open.
     #[error("`{0}` is in use by another process")]
     InUse(PathBuf),
-    /// It is something else.
+    /// The file is not a manager's database.
     #[error("`{0}` is not a manager's database")]
     Foreign(PathBuf),
-    /// Another Skep wrote it.
+    /// A release with another format wrote it.
     #[error("`{path}` has format {found}, this Skep reads format {FORMAT}")]
     Format {
         /// The file.
@@ -98,7 +99,7 @@ pub(crate) enum DbError {
         /// Its format.
         found: u64,
     },
-    /// It lost something.
+    /// It is corrupt or incomplete.
     #[error("`{path}` is damaged: {what}")]
     Damaged {
         /// The file.
@@ -109,13 +110,13 @@ pub(crate) enum DbError {
     /// The key can't be used.
     #[error(transparent)]
     Key(KeyError),
-    /// A record does not open.
+    /// A record cannot be decrypted.
     #[error(transparent)]
-    Sealed(Unsealable),
-    /// A record opens, and is not what it should be.
+    Decrypt(DecryptError),
+    /// A record decrypts but does not decode.
     #[error("{0} can't be read: {1}")]
     Content(Place, String),
-    /// The snapshot opens, and is not what it should be.
+    /// The snapshot decrypts but does not decode.
     #[error("the snapshot can't be read: {0}")]
     Snapshot(String),
     /// The file can't be read or written.
@@ -123,7 +124,7 @@ pub(crate) enum DbError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -132,10 +133,10 @@ pub(crate) enum DbError {
     Redb(#[source] redb::Error),
 }
 
-/// A snapshot as it is stored: what it is, and its bytes.
+/// A stored snapshot's metadata and bytes.
 pub(crate) type StoredSnapshot = (pb::SnapshotMeta, Zeroizing<Vec<u8>>);
 
-/// What redb answers, as ours.
+/// Wraps an error of redb.
 pub(super) fn failed(error: impl Into<redb::Error>) -> DbError {
     DbError::Redb(error.into())
 }
@@ -145,24 +146,25 @@ pub(super) fn failed(error: impl Into<redb::Error>) -> DbError {
 pub(crate) struct Db {
     /// Shared by transactions, exclusive while the file is shrunk.
     redb: RwLock<Database>,
-    file: Held,
+    file: DeferredWrites,
     /// Bytes of log entries that no compaction has covered yet.
     log_bytes: AtomicU64,
     saved: watch::Sender<SavedSnapshot>,
-    /// Exchanged when keys change. Looked up after a transaction was begun: it then opens all that the
-    /// transaction sees.
-    sealer: RwLock<Arc<Sealer>>,
-    /// What a manager must know to read all of it, when it was opened.
+    /// Replaced when the key changes. Read it after beginning a transaction, so that it can decrypt
+    /// everything that the transaction sees.
+    cipher: RwLock<Arc<Cipher>>,
+    /// The feature level that the content needed when the database was opened.
     level: u32,
-    /// Dropped behind the database, so that the other end learns that it is closed.
+    /// Declared last and so dropped after the database, which tells the receiver that the file is
+    /// closed.
     closed: Option<oneshot::Sender<()>>,
 }
 
 impl Db {
-    /// Makes the database of a new member in `file`, which is not there yet.
+    /// Creates a new member's database in `file`, which must not exist.
     pub(crate) fn create(
         file: &Path,
-        sealer: Sealer,
+        cipher: Cipher,
         member: &pb::Member,
     ) -> Result<Self, DbError> {
         let new = OpenOptions::new().read(true).write(true).create_new(true).open(file);
@@ -171,19 +173,19 @@ impl Db {
             io::ErrorKind::AlreadyExists => DbError::Exists(file.to_owned()),
             _ => DbError::Io { path: file.to_owned(), source },
         })?;
-        Self::create_in(backend, file, sealer, member)
+        Self::create_in(backend, file, cipher, member)
     }
 
-    /// Makes the database of a new member.
+    /// Creates a new member's database in `backend`.
     pub(crate) fn create_in(
         backend: impl StorageBackend,
         file: &Path,
-        sealer: Sealer,
+        cipher: Cipher,
         member: &pb::Member,
     ) -> Result<Self, DbError> {
-        let held = Held::new(backend, Space::of(file));
-        let redb = builder().create_with_backend(held.clone()).map_err(failed)?;
-        let db = Self::new(redb, held, sealer);
+        let deferred = DeferredWrites::new(backend, Space::of(file));
+        let redb = builder().create_with_backend(deferred.clone()).map_err(failed)?;
+        let db = Self::new(redb, deferred, cipher);
         db.write(|batch| {
             batch.txn.open_table(LOG).map_err(failed)?;
             batch.txn.open_table(SNAPSHOT).map_err(failed)?;
@@ -193,31 +195,31 @@ impl Db {
         Ok(db)
     }
 
-    /// Opens the database in `file` and reads all of it once. Nothing is written before all of it
-    /// was found good.
-    pub(crate) fn open(file: &Path, sealer: Sealer) -> Result<Self, DbError> {
-        Self::open_in(open_file(file)?, file, sealer)
+    /// Opens the database in `file` and verifies all of it. Nothing is written until that succeeds.
+    pub(crate) fn open(file: &Path, cipher: Cipher) -> Result<Self, DbError> {
+        Self::open_in(open_file(file)?, file, cipher)
     }
 
     /// Opens the database in `backend`, which messages call `file`.
     pub(crate) fn open_in(
         backend: impl StorageBackend,
         file: &Path,
-        sealer: Sealer,
+        cipher: Cipher,
     ) -> Result<Self, DbError> {
-        let held = Held::new(backend, Space::of(file));
+        let deferred = DeferredWrites::new(backend, Space::of(file));
         let io_error = |source| DbError::Io { path: file.to_owned(), source };
-        let end = distrust(&held).map_err(io_error)?;
+        let shutdown = force_verification(&deferred).map_err(io_error)?;
         let redb = builder()
             .set_repair_callback(move |session| {
-                // Only then is a root broken. After a crash it may be, and the one before is good.
-                if end == End::Clean && session.progress() == ROOT_BROKEN {
+                // A broken root after a clean shutdown is damage. After a crash it is expected, and
+                // the previous root is valid.
+                if shutdown == Shutdown::Clean && session.progress() == ROOT_BROKEN {
                     session.abort();
                 }
             })
-            .create_with_backend(held.clone())
+            .create_with_backend(deferred.clone())
             .map_err(|error| not_opened(file, error))?;
-        let mut db = Self::new(redb, held, sealer);
+        let mut db = Self::new(redb, deferred, cipher);
         db.level = db.check(file).map_err(|error| match error {
             DbError::Redb(e) => DbError::Damaged { path: file.to_owned(), what: e.to_string() },
             other => other,
@@ -228,13 +230,13 @@ impl Db {
         }
     }
 
-    fn new(redb: Database, file: Held, sealer: Sealer) -> Self {
+    fn new(redb: Database, file: DeferredWrites, cipher: Cipher) -> Self {
         Self {
             redb: RwLock::new(redb),
             file,
             log_bytes: AtomicU64::new(0),
             saved: watch::Sender::default(),
-            sealer: RwLock::new(Arc::new(sealer)),
+            cipher: RwLock::new(Arc::new(cipher)),
             level: 0,
             closed: None,
         }
@@ -250,20 +252,20 @@ impl Db {
         self.file.space()
     }
 
-    /// The feature level that a manager must know to read all that was there when it was opened.
+    /// The feature level that the content needed when the database was opened.
     pub(crate) fn level(&self) -> u32 {
         self.level
     }
 
-    /// What ends, with an error, when the database is closed.
+    /// A receiver that completes, with an error, when the database is closed.
     pub(crate) fn on_close(&mut self) -> oneshot::Receiver<()> {
         let (open, closed) = oneshot::channel();
         self.closed = Some(open);
         closed
     }
 
-    /// Whether this is a database of ours, under our key, with every record whole. Answers the feature
-    /// level that it needs.
+    /// Checks the format, the key and every record. Returns the feature level that the content
+    /// needs.
     fn check(&self, file: &Path) -> Result<u32, DbError> {
         let redb = self.redb();
         let txn = redb.begin_read().map_err(failed)?;
@@ -281,20 +283,20 @@ impl Db {
         if self.get::<pb::Member>(record::SELF)?.is_none() {
             return Err(damaged(format!("it has no record `{}`", record::SELF)));
         }
-        let (sealer, mut last, mut level) = (self.sealer(), None::<u64>, 0);
+        let (cipher, mut last, mut level) = (self.cipher(), None::<u64>, 0);
         for row in txn.open_table(LOG).map_err(failed)?.iter().map_err(failed)? {
-            let (index, sealed) = row.map_err(failed)?;
+            let (index, ciphertext) = row.map_err(failed)?;
             let index = index.value();
             if last.is_some_and(|last| last + 1 != index) {
                 return Err(damaged(format!("log entries before {index} are missing")));
             }
             let place = Place::Entry(index);
-            let clear = sealer.open(place, sealed.value()).map_err(DbError::Sealed)?;
-            let needs = pb::LeveledEntry::decode(clear.as_slice());
+            let plaintext = cipher.decrypt(place, ciphertext.value()).map_err(DbError::Decrypt)?;
+            let needs = pb::LeveledEntry::decode(plaintext.as_slice());
             let needs = needs.map_err(|e| DbError::Content(place, e.to_string()))?;
             level = level.max(needs.normal.map_or(0, |entry| entry.level));
             last = Some(index);
-            self.log_bytes.fetch_add(sealed.value().len() as u64, Ordering::Relaxed);
+            self.log_bytes.fetch_add(ciphertext.value().len() as u64, Ordering::Relaxed);
         }
         if let Some((meta, bytes)) = self.snapshot()? {
             self.note_snapshot(&meta, &bytes);
@@ -311,11 +313,11 @@ impl Db {
         let redb = self.redb();
         let txn = redb.begin_read().map_err(failed)?;
         let records = txn.open_table(RECORDS).map_err(failed)?;
-        let Some(sealed) = records.get(name).map_err(failed)? else { return Ok(None) };
-        self.decode(Place::Named(name), sealed.value()).map(Some)
+        let Some(ciphertext) = records.get(name).map_err(failed)? else { return Ok(None) };
+        self.decode(Place::Named(name), ciphertext.value()).map(Some)
     }
 
-    /// The log entries of these indexes, as far as there are any.
+    /// The existing log entries in the range.
     #[cfg(test)]
     pub(crate) fn entries(
         &self,
@@ -324,8 +326,8 @@ impl Db {
         self.entries_up_to(range, usize::MAX)
     }
 
-    /// The first log entries of these indexes: as many as have `bytes_max` together, and at least
-    /// one, if there is any.
+    /// The first log entries in the range, up to `bytes_max` in total, but at least one if any
+    /// exists.
     pub(crate) fn entries_up_to(
         &self,
         range: impl RangeBounds<u64>,
@@ -336,13 +338,13 @@ impl Db {
         let log = txn.open_table(LOG).map_err(failed)?;
         let (mut entries, mut bytes) = (Vec::new(), 0_usize);
         for row in log.range(range).map_err(failed)? {
-            let (index, sealed) = row.map_err(failed)?;
-            let sealed = sealed.value();
-            bytes = bytes.saturating_add(sealed.len());
+            let (index, ciphertext) = row.map_err(failed)?;
+            let ciphertext = ciphertext.value();
+            bytes = bytes.saturating_add(ciphertext.len());
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            entries.push(self.decode(Place::Entry(index.value()), sealed)?);
+            entries.push(self.decode(Place::Entry(index.value()), ciphertext)?);
         }
         Ok(entries)
     }
@@ -352,8 +354,8 @@ impl Db {
         let redb = self.redb();
         let txn = redb.begin_read().map_err(failed)?;
         let log = txn.open_table(LOG).map_err(failed)?;
-        let Some((index, sealed)) = log.last().map_err(failed)? else { return Ok(None) };
-        self.decode(Place::Entry(index.value()), sealed.value()).map(Some)
+        let Some((index, ciphertext)) = log.last().map_err(failed)? else { return Ok(None) };
+        self.decode(Place::Entry(index.value()), ciphertext.value()).map(Some)
     }
 
     /// The snapshot, if there is one.
@@ -362,22 +364,25 @@ impl Db {
         let txn = redb.begin_read().map_err(failed)?;
         // One transaction for both: a newer snapshot may be saved at any moment.
         let records = txn.open_table(RECORDS).map_err(failed)?;
-        let Some(sealed) = records.get(record::SNAPSHOT).map_err(failed)? else { return Ok(None) };
-        let meta: pb::SnapshotMeta = self.decode(Place::Named(record::SNAPSHOT), sealed.value())?;
+        let Some(ciphertext) = records.get(record::SNAPSHOT).map_err(failed)? else {
+            return Ok(None);
+        };
+        let meta: pb::SnapshotMeta =
+            self.decode(Place::Named(record::SNAPSHOT), ciphertext.value())?;
         let chunks = txn.open_table(SNAPSHOT).map_err(failed)?;
         let parts = u32::try_from(chunks.len().map_err(failed)?).unwrap_or(u32::MAX);
-        let (sealer, index) = (self.sealer(), last_index(&meta));
+        let (cipher, index) = (self.cipher(), last_index(&meta));
         let mut bytes = Zeroizing::new(Vec::new());
         for row in chunks.iter().map_err(failed)? {
-            let (part, sealed) = row.map_err(failed)?;
+            let (part, ciphertext) = row.map_err(failed)?;
             let place = Place::Chunk { index, part: part.value(), parts };
-            let clear = sealer.open(place, sealed.value()).map_err(DbError::Sealed)?;
-            bytes.extend_from_slice(&clear);
+            let plaintext = cipher.decrypt(place, ciphertext.value()).map_err(DbError::Decrypt)?;
+            bytes.extend_from_slice(&plaintext);
         }
         Ok(Some((meta, bytes)))
     }
 
-    /// Does what `fill` asks for, all of it or nothing, and on the disk for good.
+    /// Commits the writes of `fill` atomically and durably.
     pub(crate) fn write(
         &self,
         fill: impl FnOnce(&Batch<'_>) -> Result<(), DbError>,
@@ -386,69 +391,69 @@ impl Db {
         let redb = self.redb();
         let mut txn = redb.begin_write().map_err(failed)?;
         txn.set_durability(Durability::Immediate).map_err(failed)?;
-        fill(&Batch { txn: &txn, sealer: &self.sealer(), log_bytes: &self.log_bytes })?;
+        fill(&Batch { txn: &txn, cipher: &self.cipher(), log_bytes: &self.log_bytes })?;
         txn.commit().map_err(failed)
     }
 
-    /// What opens all that a transaction begun before sees.
-    fn sealer(&self) -> Arc<Sealer> {
-        self.sealer.read().clone()
+    /// The cipher, which can decrypt everything that an already begun transaction sees.
+    fn cipher(&self) -> Arc<Cipher> {
+        self.cipher.read().clone()
     }
 
-    /// Seals with `sealer` from now on, and seals anew what another key sealed, all in one. Until
-    /// then `sealer` opens both.
-    pub(crate) fn seal_anew(&self, sealer: Sealer) -> Result<(), DbError> {
-        *self.sealer.write() = Arc::new(sealer);
-        self.write(|batch| batch.seal_anew())
+    /// Switches to `cipher`, and re-encrypts all records of the previous key in one transaction.
+    /// Until that commits, `cipher` decrypts both.
+    pub(crate) fn reencrypt(&self, cipher: Cipher) -> Result<(), DbError> {
+        *self.cipher.write() = Arc::new(cipher);
+        self.write(|batch| batch.reencrypt())
     }
 
-    fn decode<M: Message + Default>(&self, place: Place, sealed: &[u8]) -> Result<M, DbError> {
-        let clear = self.sealer().open(place, sealed).map_err(DbError::Sealed)?;
-        M::decode(clear.as_slice()).map_err(|e| DbError::Content(place, e.to_string()))
+    fn decode<M: Message + Default>(&self, place: Place, ciphertext: &[u8]) -> Result<M, DbError> {
+        let plaintext = self.cipher().decrypt(place, ciphertext).map_err(DbError::Decrypt)?;
+        M::decode(plaintext.as_slice()).map_err(|e| DbError::Content(place, e.to_string()))
     }
 }
 
-/// What is written together.
+/// The writes of one transaction.
 pub(crate) struct Batch<'a> {
     pub(super) txn: &'a WriteTransaction,
-    pub(super) sealer: &'a Sealer,
+    pub(super) cipher: &'a Cipher,
     log_bytes: &'a AtomicU64,
 }
 
 impl Batch<'_> {
-    /// Says what form the file has.
+    /// Sets the file's format version.
     pub(super) fn put_format(&self, format: u64) -> Result<(), DbError> {
         let mut formats = self.txn.open_table(FORMATS).map_err(failed)?;
         formats.insert((), format).map_err(failed)?;
         Ok(())
     }
 
-    /// The record of that name, from now on.
+    /// Sets the record of that name.
     pub(crate) fn put(&self, name: &'static str, message: &impl Message) -> Result<(), DbError> {
-        let sealed = self.seal(Place::Named(name), message)?;
+        let ciphertext = self.encrypt(Place::Named(name), message)?;
         let mut records = self.txn.open_table(RECORDS).map_err(failed)?;
-        records.insert(name, sealed.as_slice()).map_err(failed)?;
+        records.insert(name, ciphertext.as_slice()).map_err(failed)?;
         Ok(())
     }
 
-    /// Puts entries into the log, each at the index it carries.
+    /// Inserts entries into the log, each at its own index.
     pub(crate) fn append(&self, entries: &[(u64, pb::LogEntry)]) -> Result<(), DbError> {
         let mut log = self.txn.open_table(LOG).map_err(failed)?;
         for (index, entry) in entries {
-            let sealed = self.seal(Place::Entry(*index), entry)?;
-            self.log_bytes.fetch_add(sealed.len() as u64, Ordering::Relaxed);
-            log.insert(index, sealed.as_slice()).map_err(failed)?;
+            let ciphertext = self.encrypt(Place::Entry(*index), entry)?;
+            self.log_bytes.fetch_add(ciphertext.len() as u64, Ordering::Relaxed);
+            log.insert(index, ciphertext.as_slice()).map_err(failed)?;
         }
         Ok(())
     }
 
-    /// Takes the entries of these indexes out of the log.
+    /// Removes a range of entries from the log.
     pub(crate) fn remove(&self, range: impl RangeBounds<u64>) -> Result<(), DbError> {
         let mut log = self.txn.open_table(LOG).map_err(failed)?;
         log.retain_in(range, |_, _| false).map_err(failed)
     }
 
-    /// The snapshot, from now on.
+    /// Replaces the snapshot.
     pub(crate) fn put_snapshot(
         &self,
         meta: &pb::SnapshotMeta,
@@ -460,23 +465,23 @@ impl Batch<'_> {
         let (index, parts) = (last_index(meta), bytes.chunks(CHUNK_BYTES_MAX).len() as u32);
         for (part, chunk) in (0..parts).zip(bytes.chunks(CHUNK_BYTES_MAX)) {
             let place = Place::Chunk { index, part, parts };
-            let sealed = self
-                .sealer
-                .seal(place, chunk.len(), |out| out.extend_from_slice(chunk))
-                .map_err(failed_seal)?;
-            table.insert(part, sealed.as_slice()).map_err(failed)?;
+            let ciphertext = self
+                .cipher
+                .encrypt(place, chunk.len(), |out| out.extend_from_slice(chunk))
+                .map_err(encrypt_failed)?;
+            table.insert(part, ciphertext.as_slice()).map_err(failed)?;
         }
         Ok(())
     }
 
-    fn seal(&self, place: Place, message: &impl Message) -> Result<Vec<u8>, DbError> {
+    fn encrypt(&self, place: Place, message: &impl Message) -> Result<Vec<u8>, DbError> {
         // Encoding into a growing buffer never fails.
         let encode = |out: &mut Vec<u8>| message.encode_raw(out);
-        self.sealer.seal(place, message.encoded_len(), encode).map_err(failed_seal)
+        self.cipher.encrypt(place, message.encoded_len(), encode).map_err(encrypt_failed)
     }
 }
 
-pub(super) fn failed_seal(error: io::Error) -> DbError {
+pub(super) fn encrypt_failed(error: io::Error) -> DbError {
     failed(redb::Error::Io(error))
 }
 
@@ -490,7 +495,7 @@ fn builder() -> redb::Builder {
     builder
 }
 
-/// Opens the file if it looks like one of redb's; redb would make an empty one into its own.
+/// Opens the file if it has redb's magic number. redb itself would initialise an empty file.
 fn open_file(path: &Path) -> Result<FileBackend, DbError> {
     let io_error = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => DbError::Missing(path.to_owned()),
@@ -506,27 +511,27 @@ fn open_file(path: &Path) -> Result<FileBackend, DbError> {
     FileBackend::new(file).map_err(failed)
 }
 
-/// How the file was left.
+/// How the file was last closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
-    /// Closed.
+enum Shutdown {
+    /// By a clean shutdown.
     Clean,
-    /// Cut off.
+    /// By a crash or power loss.
     Crash,
 }
 
-/// Tells redb, in what is held back, that the file was cut off: only then does it compare all
-/// checksums before it believes a page, and a damaged page can make it panic later.
-fn distrust(held: &Held) -> io::Result<End> {
-    if held.len()? <= STATE_BYTE {
-        return Ok(End::Crash);
+/// Marks the file as crashed, in a deferred write. Only then does redb verify all checksums before
+/// it trusts a page, and a damaged page could make it panic later.
+fn force_verification(deferred: &DeferredWrites) -> io::Result<Shutdown> {
+    if deferred.len()? <= STATE_BYTE {
+        return Ok(Shutdown::Crash);
     }
     let mut state = [0];
-    held.read(STATE_BYTE, &mut state)?;
+    deferred.read(STATE_BYTE, &mut state)?;
     let [before] = state;
-    held.write(STATE_BYTE, &[(before | STATE_CUT_OFF) & !STATE_HAS_ALLOCATOR])?;
-    let clean = before & (STATE_CUT_OFF | STATE_HAS_ALLOCATOR) == STATE_HAS_ALLOCATOR;
-    Ok(if clean { End::Clean } else { End::Crash })
+    deferred.write(STATE_BYTE, &[(before | STATE_NEEDS_RECOVERY) & !STATE_HAS_ALLOCATOR])?;
+    let clean = before & (STATE_NEEDS_RECOVERY | STATE_HAS_ALLOCATOR) == STATE_HAS_ALLOCATOR;
+    Ok(if clean { Shutdown::Clean } else { Shutdown::Crash })
 }
 
 fn not_opened(path: &Path, error: DatabaseError) -> DbError {

@@ -1,9 +1,9 @@
-//! A file that is only read until somebody says that it is ours.
+//! Keeps a database file unchanged until it has been verified.
 //!
-//! redb writes while it opens a database (it notes that the file is in use, and repairs after a
-//! crash). `Held` keeps these writes back, in their order and with the syncs between them, until
-//! `release`: a file that turns out to be damaged, foreign or another key's is left as it was.
-//! On a full disk they stay in memory until the first transaction, so the database can be read.
+//! redb writes while it opens a database: it marks the file as in use, and repairs it after a
+//! crash. [`DeferredWrites`] queues those writes and syncs, in order, until `release`. A file that
+//! turns out to be damaged, foreign or under another key is therefore left untouched. On a full
+//! disk, the writes stay in memory until the first transaction, so the database can still be read.
 
 use std::io;
 use std::ops::Bound;
@@ -14,7 +14,7 @@ use redb::{BackendError, StorageBackend};
 
 use super::space::Space;
 
-/// What was asked of the file and not done yet.
+/// A deferred operation.
 #[derive(Debug)]
 enum Op {
     Write(u64, Vec<u8>),
@@ -24,18 +24,18 @@ enum Op {
 
 /// A backend whose writes wait for [`Self::release`].
 #[derive(Debug, Clone)]
-pub(crate) struct Held(Arc<Inner>);
+pub(crate) struct DeferredWrites(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     file: Box<dyn StorageBackend>,
     space: Arc<Space>,
-    /// The writes so far; none once they go straight through.
+    /// The deferred operations, or `None` after the release.
     waiting: Mutex<Option<Vec<Op>>>,
 }
 
-impl Held {
-    /// Holds back the writes to `file`.
+impl DeferredWrites {
+    /// Defers the writes to `file`.
     pub(crate) fn new(file: impl StorageBackend, space: Space) -> Self {
         let waiting = Mutex::new(Some(Vec::new()));
         Self(Arc::new(Inner { file: Box::new(file), space: Arc::new(space), waiting }))
@@ -74,8 +74,8 @@ impl Held {
         self.0.waiting.lock()
     }
 
-    /// Notes `op` if writes are held back; answers whether they are.
-    fn hold(&self, op: impl FnOnce() -> Op) -> bool {
+    /// Queues `op` if writes are deferred, and returns whether they are.
+    fn defer(&self, op: impl FnOnce() -> Op) -> bool {
         match &mut *self.waiting() {
             Some(ops) => {
                 ops.push(op());
@@ -98,7 +98,7 @@ fn len_after(mut len: u64, ops: &[Op]) -> u64 {
     len
 }
 
-/// Puts into `out`, the bytes from `offset` on, what `op` did to them.
+/// Applies `op` to `out`, which holds the file's bytes from `offset`.
 fn overlay(offset: u64, out: &mut [u8], op: &Op) {
     let end = offset + out.len() as u64;
     match op {
@@ -116,7 +116,7 @@ fn overlay(offset: u64, out: &mut [u8], op: &Op) {
     }
 }
 
-impl StorageBackend for Held {
+impl StorageBackend for DeferredWrites {
     fn len(&self) -> io::Result<u64> {
         let len = self.0.file.len()?;
         Ok(self.waiting().as_ref().map_or(len, |ops| len_after(len, ops)))
@@ -128,12 +128,12 @@ impl StorageBackend for Held {
             drop(waiting);
             return self.0.file.read(offset, out);
         };
-        let there = self.0.file.len()?;
-        if offset.saturating_add(out.len() as u64) > len_after(there, ops) {
+        let file_len = self.0.file.len()?;
+        if offset.saturating_add(out.len() as u64) > len_after(file_len, ops) {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
         }
         out.fill(0);
-        let known = there.saturating_sub(offset).min(out.len() as u64) as usize;
+        let known = file_len.saturating_sub(offset).min(out.len() as u64) as usize;
         if known > 0 {
             self.0.file.read(offset, &mut out[..known])?;
         }
@@ -142,7 +142,7 @@ impl StorageBackend for Held {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        if self.hold(|| Op::SetLen(len)) {
+        if self.defer(|| Op::SetLen(len)) {
             Ok(())
         } else {
             self.0.space.retry(|| self.0.file.set_len(len))
@@ -150,11 +150,11 @@ impl StorageBackend for Held {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.hold(|| Op::Sync) { Ok(()) } else { self.0.file.sync_data() }
+        if self.defer(|| Op::Sync) { Ok(()) } else { self.0.file.sync_data() }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if self.hold(|| Op::Write(offset, data.to_vec())) {
+        if self.defer(|| Op::Write(offset, data.to_vec())) {
             return Ok(());
         }
         self.0.space.retry(|| self.0.file.write(offset, data))
@@ -206,29 +206,31 @@ mod tests {
     }
 
     #[test]
-    fn held_writes_are_read_back_and_done_only_when_released() {
+    fn deferred_writes_are_readable_and_reach_the_file_on_release() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("file");
         std::fs::write(&path, b"0123456789").expect("written");
         let file = std::fs::OpenOptions::new().read(true).write(true).open(&path).expect("open");
-        let held =
-            Held::new(redb::backends::FileBackend::new(file).expect("a backend"), Space::default());
+        let deferred = DeferredWrites::new(
+            redb::backends::FileBackend::new(file).expect("a backend"),
+            Space::default(),
+        );
 
-        held.write(2, b"ab").expect("held");
-        held.set_len(5).expect("held");
-        held.set_len(8).expect("held");
-        held.write(7, b"XYZ").expect("held");
-        held.sync_data().expect("held");
-        assert_eq!(bytes(&held), b"01ab4\0\0XYZ");
+        deferred.write(2, b"ab").expect("held");
+        deferred.set_len(5).expect("held");
+        deferred.set_len(8).expect("held");
+        deferred.write(7, b"XYZ").expect("held");
+        deferred.sync_data().expect("held");
+        assert_eq!(bytes(&deferred), b"01ab4\0\0XYZ");
         let mut middle = [0; 4];
-        held.read(3, &mut middle).expect("readable");
+        deferred.read(3, &mut middle).expect("readable");
         assert_eq!(&middle, b"b4\0\0");
-        assert!(held.read(8, &mut middle).is_err(), "behind the end");
+        assert!(deferred.read(8, &mut middle).is_err(), "behind the end");
         assert_eq!(std::fs::read(&path).expect("there"), b"0123456789");
 
-        held.release().expect("written");
+        deferred.release().expect("written");
         assert_eq!(std::fs::read(&path).expect("there"), b"01ab4\0\0XYZ");
-        held.write(0, b"!").expect("through");
+        deferred.write(0, b"!").expect("through");
         assert_eq!(std::fs::read(&path).expect("there"), b"!1ab4\0\0XYZ");
     }
 
@@ -237,6 +239,6 @@ mod tests {
         let inner = InMemoryBackend::new();
         inner.set_len(3).expect("memory");
         inner.write(0, b"abc").expect("memory");
-        assert_eq!(bytes(&Held::new(inner, Space::default())), b"abc");
+        assert_eq!(bytes(&DeferredWrites::new(inner, Space::default())), b"abc");
     }
 }

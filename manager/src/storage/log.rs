@@ -1,7 +1,7 @@
-//! The raft log on the database.
+//! The Raft log in the database.
 //!
-//! An append is answered when it is on the disk for good; raft's core waits for that before it
-//! counts the entry, so what was acknowledged is there after a power cut.
+//! An append is acknowledged only once it is durable. Raft waits for that before it counts the
+//! entry, so acknowledged writes survive a power loss.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -18,43 +18,42 @@ use super::raft_pb::{
 };
 use super::{LogId, RaftEntry, StorageError, Types, Vote, blocking};
 
-/// What one append to another manager carries at most, unless a single entry is larger: small
-/// enough for tonic's limit on messages (4 MiB) and for a slow link's patience.
+/// The most that one append to a peer carries, unless a single entry is larger. It fits tonic's
+/// message limit (4 MiB) and the timeouts of a slow link.
 pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// The log, as raft's core and its readers hold it.
+/// The log, shared by Raft's core and its readers.
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     db: Arc<Db>,
-    memory: Arc<Mutex<Memory>>,
+    cache: Arc<Mutex<Cache>>,
     purges_after_snapshot: bool,
 }
 
-/// What is known without asking the disk.
+/// The part of the log's state that is cached in memory.
 #[derive(Debug, Default)]
-struct Memory {
-    /// The entries of the last append: raft reads them back to apply them at once.
+struct Cache {
+    /// The entries of the last append, which Raft reads back at once to apply them.
     appended: Vec<RaftEntry>,
-    /// The last committed log id. It is written with the next append, never by itself: after a
-    /// restart raft finds it out anyway, knowing it only lets the start be quicker.
+    /// The last committed log ID. It is written only with the next append: Raft rediscovers it
+    /// after a restart, so storing it merely speeds up the start.
     committed: Option<LogId>,
-    /// What is on the disk.
+    /// This and `last` are durable.
     vote: Vote,
     last: Option<LogId>,
-    /// What is to be remembered of the other managers, if it is not on the disk yet. It goes there
-    /// with the next append.
-    remembered: Option<pb::RememberedAll>,
+    /// The peers' progress that the next append will write.
+    peer_progress: Option<pb::RememberedAll>,
 }
 
-/// What is known of a log without asking the disk.
+/// Reads the log's durable position without disk I/O.
 #[derive(Debug, Clone)]
-pub(crate) struct Known(Arc<Mutex<Memory>>);
+pub(crate) struct LogPosition(Arc<Mutex<Cache>>);
 
-impl Known {
-    /// The vote and the last log id that are on the disk for good.
+impl LogPosition {
+    /// The durable vote and last log ID.
     pub(crate) fn durable(&self) -> (Vote, Option<LogId>) {
-        let memory = self.0.lock();
-        (memory.vote, memory.last)
+        let cache = self.0.lock();
+        (cache.vote, cache.last)
     }
 }
 
@@ -65,14 +64,14 @@ impl LogStore {
         let vote = db.get::<pb::Vote>(record::VOTE)?.as_ref().map(vote_from_pb);
         let purged = db.get::<pb::LogId>(record::PURGED)?.as_ref().map(log_id_from_pb);
         let last = db.last_entry()?.and_then(|entry| entry.log_id).as_ref().map(log_id_from_pb);
-        let memory = Memory {
+        let cache = Cache {
             appended: Vec::new(),
             committed,
             vote: vote.unwrap_or_default(),
             last: last.or(purged),
-            remembered: None,
+            peer_progress: None,
         };
-        Ok(Self { db, memory: Arc::new(Mutex::new(memory)), purges_after_snapshot: false })
+        Ok(Self { db, cache: Arc::new(Mutex::new(cache)), purges_after_snapshot: false })
     }
 
     /// Makes a purge wait until a snapshot on disk covers it. openraft purges while the state
@@ -82,36 +81,36 @@ impl LogStore {
         Self { purges_after_snapshot: true, ..self }
     }
 
-    /// What is known of the log without the disk, also when the database is closed.
-    pub(crate) fn known(&self) -> Known {
-        Known(self.memory.clone())
+    /// A reader of the log's durable position, which outlives the database.
+    pub(crate) fn position(&self) -> LogPosition {
+        LogPosition(self.cache.clone())
     }
 
-    /// What was remembered of the other managers when this one stopped.
-    pub(crate) fn remembered(&self) -> Result<pb::RememberedAll, DbError> {
+    /// The peers' progress as it was last stored.
+    pub(crate) fn stored_progress(&self) -> Result<pb::RememberedAll, DbError> {
         Ok(self.db.get(record::REMEMBERED)?.unwrap_or_default())
     }
 
-    /// Has that of the other managers written with the next append.
-    pub(crate) fn remember(&self, all: pb::RememberedAll) {
-        self.memory().remembered = Some(all);
+    /// Queues the peers' progress for the next append.
+    pub(crate) fn queue_progress(&self, all: pb::RememberedAll) {
+        self.cache().peer_progress = Some(all);
     }
 
-    /// Writes what waits to be remembered, if no append has.
-    pub(crate) async fn write_remembered(&self) -> Result<(), AnyError> {
-        let Some(all) = self.memory().remembered.take() else { return Ok(()) };
+    /// Writes the queued progress, unless an append already has.
+    pub(crate) async fn flush_progress(&self) -> Result<(), AnyError> {
+        let Some(all) = self.cache().peer_progress.take() else { return Ok(()) };
         self.with_db(move |db| db.write(|batch| batch.put(record::REMEMBERED, &all))).await
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock()
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock()
     }
 
     fn purged(&self) -> Result<Option<LogId>, DbError> {
         Ok(self.db.get::<pb::LogId>(record::PURGED)?.as_ref().map(log_id_from_pb))
     }
 
-    /// Does something with the database where it may block.
+    /// Runs a database operation on the blocking thread pool.
     async fn with_db<T: Send + 'static>(
         &self,
         act: impl FnOnce(&Db) -> Result<T, DbError> + Send + 'static,
@@ -121,7 +120,7 @@ impl LogStore {
     }
 }
 
-impl Memory {
+impl Cache {
     /// The entries of the range, if the last append wrote all of them.
     fn recent(&self, range: &impl RangeBounds<u64>) -> Option<Vec<RaftEntry>> {
         let start = match range.start_bound() {
@@ -151,7 +150,7 @@ impl RaftLogReader<Types> for LogStore {
         self.read(range, usize::MAX).await
     }
 
-    /// What a follower is sent: never more than one append can carry.
+    /// The entries to replicate, limited to what one append can carry.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
@@ -162,13 +161,14 @@ impl RaftLogReader<Types> for LogStore {
 }
 
 impl LogStore {
-    /// The entries of the range; of those on the disk only the first `bytes_max`, and at least one.
+    /// The entries of the range. A read from disk stops after `bytes_max`, but returns at least
+    /// one.
     async fn read<RB: RangeBounds<u64>>(
         &self,
         range: RB,
         bytes_max: usize,
     ) -> Result<Vec<RaftEntry>, StorageError> {
-        if let Some(recent) = self.memory().recent(&range) {
+        if let Some(recent) = self.cache().recent(&range) {
             return Ok(recent);
         }
         let bounds = (range.start_bound().cloned(), range.end_bound().cloned());
@@ -198,7 +198,7 @@ impl RaftLogStorage<Types> for LogStore {
         let row = vote_to_pb(vote);
         let saved = self.with_db(move |db| db.write(|batch| batch.put(record::VOTE, &row))).await;
         saved.map_err(StorageIOError::write_vote)?;
-        self.memory().vote = *vote;
+        self.cache().vote = *vote;
         Ok(())
     }
 
@@ -208,12 +208,12 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.memory().committed = committed;
+        self.cache().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        Ok(self.memory().committed)
+        Ok(self.cache().committed)
     }
 
     async fn append<I>(
@@ -226,31 +226,31 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<RaftEntry> = entries.into_iter().collect();
-        let beside = {
-            let mut memory = self.memory();
-            let committed = memory.committed.as_ref().map(log_id_to_pb);
-            Beside { committed, remembered: memory.remembered.take() }
+        let extra = {
+            let mut cache = self.cache();
+            let committed = cache.committed.as_ref().map(log_id_to_pb);
+            ExtraRecords { committed, peer_progress: cache.peer_progress.take() }
         };
         let (entries, written) = {
             let db = self.db.clone();
             blocking(move || {
-                let written = append(&db, &entries, &beside);
+                let written = append(&db, &entries, &extra);
                 (entries, written)
             })
             .await
         };
         written.map_err(|e| StorageIOError::write_logs(AnyError::new(&e)))?;
         {
-            let mut memory = self.memory();
-            memory.last = entries.last().map(|entry| entry.log_id).or(memory.last);
-            memory.appended = entries;
+            let mut cache = self.cache();
+            cache.last = entries.last().map(|entry| entry.log_id).or(cache.last);
+            cache.appended = entries;
         }
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        self.memory().appended.clear();
+        self.cache().appended.clear();
         let cut = self.with_db(move |db| {
             db.write(|batch| batch.remove(since.index..))?;
             db.last_entry()
@@ -258,7 +258,7 @@ impl RaftLogStorage<Types> for LogStore {
         let last = cut.await.map_err(StorageIOError::write_logs)?;
         let last = last.and_then(|entry| entry.log_id).as_ref().map(log_id_from_pb);
         let purged = self.purged().map_err(|e| StorageIOError::read_logs(AnyError::new(&e)))?;
-        self.memory().last = last.or(purged);
+        self.cache().last = last.or(purged);
         Ok(())
     }
 
@@ -274,28 +274,27 @@ impl RaftLogStorage<Types> for LogStore {
             })
         });
         purged.await.map_err(StorageIOError::write_logs)?;
-        let mut memory = self.memory();
-        memory.last = memory.last.max(Some(upto));
+        let mut cache = self.cache();
+        cache.last = cache.last.max(Some(upto));
         Ok(())
     }
 }
 
-/// What is written together with entries.
-struct Beside {
+/// The records that are written together with entries.
+struct ExtraRecords {
     committed: Option<pb::LogId>,
-    remembered: Option<pb::RememberedAll>,
+    peer_progress: Option<pb::RememberedAll>,
 }
 
-/// One durable write, however many entries: what gathered while the last one was written goes
-/// together.
-fn append(db: &Db, entries: &[RaftEntry], beside: &Beside) -> Result<(), DbError> {
+/// Writes all entries with one sync. This batches whatever accumulated during the previous write.
+fn append(db: &Db, entries: &[RaftEntry], extra: &ExtraRecords) -> Result<(), DbError> {
     let rows: Vec<_> =
         entries.iter().map(|entry| (entry.log_id.index, log_entry_to_pb(entry))).collect();
     db.write(|batch| {
         batch.append(&rows)?;
-        if let Some(id) = &beside.committed {
+        if let Some(id) = &extra.committed {
             batch.put(record::COMMITTED, id)?;
         }
-        beside.remembered.as_ref().map_or(Ok(()), |all| batch.put(record::REMEMBERED, all))
+        extra.peer_progress.as_ref().map_or(Ok(()), |all| batch.put(record::REMEMBERED, all))
     })
 }

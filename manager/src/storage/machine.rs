@@ -1,7 +1,7 @@
-//! Raft's state machine: the core's store in memory, and the board where readers find its views.
+//! Raft's state machine: the core's store in memory, and the [`Board`] that publishes its views.
 //!
-//! Nothing of the store is on the disk but snapshots and the log: a start reads the snapshot, and
-//! raft applies the log behind it.
+//! Only snapshots and the log are on disk. A start loads the snapshot, and Raft applies the entries
+//! after it.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -26,62 +26,64 @@ use crate::clock::Clock;
 use crate::encode::{DecodeError, snapshot_from_pb, snapshot_to_pb};
 use crate::journal::Journal;
 
-/// What everybody on this manager reads of the store.
+/// This manager's read access to the replicated state.
 #[derive(Debug)]
 pub(crate) struct Board {
     /// Cluster time.
     pub(crate) clock: Clock,
-    /// What happened last.
+    /// The recent events.
     pub(crate) journal: Journal,
-    now: watch::Sender<Shown>,
-    // Held while the store is shown too: who looks sees at least what was marked.
+    now: watch::Sender<Published>,
+    // Also held while a view is published, so that a reader's view is never older than its dirty
+    // marks.
     dirty: Mutex<Marks>,
 }
 
-/// What the loop that decides has not looked at yet.
+/// The changes that the reconcilers have not processed yet.
 #[derive(Debug, Default)]
 struct Marks {
     dirty: Dirty,
-    /// Nobody decides here: whoever begins to starts with everything, and marks would only pile up.
-    resting: bool,
+    /// Set on a follower. Marks would only accumulate, because a new leader starts with everything
+    /// dirty.
+    is_follower: bool,
 }
 
 /// The store at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct Shown {
-    /// The last applied log index, raft's own entries included.
+pub(crate) struct Published {
+    /// The last applied log index, including Raft's own entries.
     pub(crate) index: u64,
-    /// What is stored.
+    /// The state at that index.
     pub(crate) view: View,
 }
 
 impl Board {
-    /// A board that shows an empty store, in cluster time that starts at `wall`.
+    /// Starts with an empty store, and with cluster time at `wall`.
     pub(crate) fn new(wall: Time) -> Self {
-        let shown = Shown { index: 0, view: Store::new().view() };
+        let published = Published { index: 0, view: Store::new().view() };
         Self {
             clock: Clock::start(Time::ZERO, wall),
             journal: Journal::default(),
-            now: watch::Sender::new(shown),
-            dirty: Mutex::new(Marks { dirty: Dirty::everything(), resting: false }),
+            now: watch::Sender::new(published),
+            dirty: Mutex::new(Marks { dirty: Dirty::everything(), is_follower: false }),
         }
     }
 
-    /// From now on somebody decides here, and begins with everything.
+    /// Starts tracking changes for the reconcilers, with everything dirty.
     pub(crate) fn wake(&self) {
-        *self.marks() = Marks { dirty: Dirty::everything(), resting: false };
+        *self.marks() = Marks { dirty: Dirty::everything(), is_follower: false };
     }
 
-    /// Nobody decides here from now on.
+    /// Stops tracking changes, because this manager is no longer the leader.
     pub(crate) fn rest(&self) {
-        *self.marks() = Marks { dirty: Dirty::new(), resting: true };
+        *self.marks() = Marks { dirty: Dirty::new(), is_follower: true };
     }
 
     fn marks(&self) -> MutexGuard<'_, Marks> {
         self.dirty.lock()
     }
 
-    /// What is stored now.
+    /// The current state.
     pub(crate) fn view(&self) -> View {
         self.now.borrow().view.clone()
     }
@@ -91,35 +93,35 @@ impl Board {
         self.now.borrow().index
     }
 
-    /// Tells whenever the store moved.
-    pub(crate) fn watch(&self) -> watch::Receiver<Shown> {
+    /// Notifies of each change of the state.
+    pub(crate) fn watch(&self) -> watch::Receiver<Published> {
         self.now.subscribe()
     }
 
-    /// What was marked since this was last asked, and what is stored now.
+    /// Takes the dirty marks, and returns them with the current state.
     pub(crate) fn look(&self) -> (Dirty, View) {
         let mut marks = self.marks();
         (std::mem::take(&mut marks.dirty), self.view())
     }
 
-    /// Entries between two snapshots.
+    /// The number of entries between two snapshots.
     pub(crate) fn snapshot_interval(&self) -> u64 {
         self.view().cluster().map_or(u64::MAX, |cluster| cluster.spec.snapshot_interval)
     }
 
-    fn show(&self, index: u64, view: View, mark: impl FnOnce(&mut Dirty)) {
+    fn publish(&self, index: u64, view: View, mark: impl FnOnce(&mut Dirty)) {
         self.clock.saw(view.time());
         let mut marks = self.marks();
-        if !marks.resting {
+        if !marks.is_follower {
             mark(&mut marks.dirty);
         }
-        self.now.send_replace(Shown { index, view });
+        self.now.send_replace(Published { index, view });
     }
 }
 
-/// What entries that were applied together did.
+/// The events of one batch of applied entries.
 #[derive(Default)]
-struct News {
+struct BatchEvents {
     events: Vec<Event>,
     told: Vec<Told>,
 }
@@ -135,7 +137,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// The state of the snapshot in `db`, or none.
+    /// Loads the snapshot in `db`, or starts empty.
     pub(crate) fn open(db: Arc<Db>, board: Arc<Board>) -> Result<Self, DbError> {
         let mut machine = Self {
             db: db.clone(),
@@ -148,7 +150,7 @@ impl Machine {
             let bad = |e: DecodeError| DbError::Snapshot(e.to_string());
             let meta = snapshot_meta_from_pb(meta).map_err(bad)?;
             machine.restore(&meta, &bytes).map_err(bad)?;
-            machine.show(|dirty| *dirty = Dirty::everything());
+            machine.publish(|dirty| *dirty = Dirty::everything());
         }
         Ok(machine)
     }
@@ -163,12 +165,12 @@ impl Machine {
         Ok(())
     }
 
-    fn show(&self, mark: impl FnOnce(&mut Dirty)) {
+    fn publish(&self, mark: impl FnOnce(&mut Dirty)) {
         let index = self.applied.map_or(0, |id| id.index);
-        self.board.show(index, self.store.view(), mark);
+        self.board.publish(index, self.store.view(), mark);
     }
 
-    fn apply_one(&mut self, entry: RaftEntry, news: &mut News) -> Applied {
+    fn apply_one(&mut self, entry: RaftEntry, batch: &mut BatchEvents) -> Applied {
         self.applied = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => Ok(()),
@@ -179,8 +181,8 @@ impl Machine {
             EntryPayload::Normal(changes) => {
                 let before = self.store.view();
                 let events = self.store.apply(entry.log_id.index, &changes)?;
-                news.told.extend(tell(&before, &self.store.view(), &events));
-                news.events.extend(events);
+                batch.told.extend(tell(&before, &self.store.view(), &events));
+                batch.events.extend(events);
                 Ok(())
             }
         }
@@ -205,13 +207,13 @@ impl RaftStateMachine<Types> for Machine {
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut news = News::default();
-        let answers = entries.into_iter().map(|entry| self.apply_one(entry, &mut news)).collect();
-        // Shown before it is answered: who wrote, reads what was written. Told after that: who
-        // hears of it, reads it too.
-        self.show(|dirty| news.events.iter().for_each(|event| dirty.mark(event)));
-        self.board.journal.add(news.told);
-        Ok(answers)
+        let mut batch = BatchEvents::default();
+        let results = entries.into_iter().map(|entry| self.apply_one(entry, &mut batch)).collect();
+        // Publish before responding, so that a writer reads its own write. Add the events after
+        // that, so that a subscriber can read the change too.
+        self.publish(|dirty| batch.events.iter().for_each(|event| dirty.mark(event)));
+        self.board.journal.add(batch.told);
+        Ok(results)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -239,7 +241,7 @@ impl RaftStateMachine<Types> for Machine {
         self.restore(meta, &bytes).map_err(|e| bad(&e))?;
         save(self.db.clone(), meta.clone(), bytes, Db::install_snapshot).await?;
         // Readers and metrics see the state only once it would survive a crash.
-        self.show(|dirty| *dirty = Dirty::everything());
+        self.publish(|dirty| *dirty = Dirty::everything());
         Ok(())
     }
 
@@ -254,7 +256,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Makes one snapshot, of the view that it holds.
+/// Builds a snapshot of one view.
 pub(crate) struct Builder {
     db: Arc<Db>,
     view: View,
@@ -270,7 +272,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
-/// Keeps the snapshot, in the place of the one before.
+/// Saves the snapshot, replacing the previous one.
 async fn save(
     db: Arc<Db>,
     meta: SnapshotMeta,

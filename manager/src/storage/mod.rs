@@ -1,7 +1,7 @@
-//! Raft's storage: the log in a database, the state in memory, rebuilt from snapshot and log.
+//! Raft's storage: the log in a database, and the state in memory, rebuilt from snapshot and log.
 //!
-//! Everything on the disk is protobuf, sealed before it is written. A log append and a vote are
-//! answered when they are there for good.
+//! Everything on disk is encrypted protobuf. Appends and votes are acknowledged only once they are
+//! durable.
 
 mod async_runtime;
 #[cfg(test)]
@@ -23,7 +23,7 @@ use openraft::BasicNode;
 use skep_manager_core::{ApplyError, Entry};
 
 pub(crate) use db::{DB_FILE, Db, DbError, record};
-pub(crate) use log::{APPEND_BYTES_MAX, Known, LogStore};
+pub(crate) use log::{APPEND_BYTES_MAX, LogPosition, LogStore};
 pub(crate) use machine::{Board, Machine};
 pub(crate) use raft_pb::{
     log_entry_from_pb, log_entry_to_pb, log_id_from_pb, log_id_to_pb, snapshot_meta_from_pb,
@@ -32,7 +32,7 @@ pub(crate) use raft_pb::{
 pub(crate) use space::Space;
 
 openraft::declare_raft_types!(
-    /// What raft carries.
+    /// openraft's type configuration.
     pub(crate) Types:
         D = Arc<Entry>,
         R = Applied,
@@ -42,7 +42,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = async_runtime::AbortingRuntime,
 );
 
-/// What became of one entry. Raft's own entries always succeed.
+/// The result of applying one entry. Raft's own entries always succeed.
 pub(crate) type Applied = Result<(), ApplyError>;
 
 pub(crate) type LogId = openraft::LogId<u64>;
@@ -54,13 +54,13 @@ pub(crate) type RaftEntry = openraft::Entry<Types>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type Raft = openraft::Raft<Types>;
 
-/// Runs what waits for a disk where it keeps nobody else waiting.
+/// Runs disk I/O on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(act).await {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime is being taken down, and this task with it.
+            // The runtime is shutting down and will drop this task.
             Err(_) => std::future::pending().await,
         },
     }

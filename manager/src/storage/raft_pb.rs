@@ -1,4 +1,4 @@
-//! Raft's own words as protobuf, and back.
+//! Converts openraft's types to and from protobuf.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Raft's own suite on our storage, snapshots against replay, and files that are not ours.
+//! openraft's storage suite, snapshots compared with replay, and files that must be rejected.
 
 mod fuzz;
 mod golden;
@@ -28,14 +28,14 @@ use super::{LogId, RaftEntry, StorageError, Types};
 use crate::keys::{KEY_FILE, KeyRing};
 
 fn create(dir: &Path) -> Arc<Db> {
-    let sealer = KeyRing::create(dir).expect("a key").sealer();
+    let cipher = KeyRing::create(dir).expect("a key").cipher();
     let member = pb::Member { id: 1, addr: "127.0.0.1:2377".to_owned() };
-    Arc::new(Db::create(&dir.join(DB_FILE), sealer, &member).expect("a database"))
+    Arc::new(Db::create(&dir.join(DB_FILE), cipher, &member).expect("a database"))
 }
 
 fn open(dir: &Path) -> Result<Arc<Db>, DbError> {
-    let sealer = KeyRing::load(dir, None).map_err(DbError::Key)?.sealer();
-    Db::open(&dir.join(DB_FILE), sealer).map(Arc::new)
+    let cipher = KeyRing::load(dir, None).map_err(DbError::Key)?.cipher();
+    Db::open(&dir.join(DB_FILE), cipher).map(Arc::new)
 }
 
 fn machine(db: &Arc<Db>) -> (Machine, Arc<Board>) {
@@ -86,7 +86,7 @@ fn task(id: u128, version: u64) -> Task {
     }
 }
 
-/// What a swarm begins with.
+/// The changes that create a swarm.
 fn founding() -> Vec<Change> {
     let meta = Meta::default;
     let cluster = Cluster { id: Id::from_u128(1), meta: meta(), spec: ClusterSpec::default() };
@@ -122,14 +122,14 @@ fn config() -> Config {
     Config { id: Id::from_u128(5), meta: Meta::default(), spec }
 }
 
-/// A service written again, by who read version 5.
+/// An update of the service, based on version 5.
 fn rewritten() -> Service {
     let labels = BTreeMap::from([("v".to_owned(), "2".to_owned())]);
     let spec = ServiceSpec { labels, ..named("web") };
     Service { previous: Some(Arc::new(named("web"))), ..service(spec, 5) }
 }
 
-/// All that can happen to tasks.
+/// Every kind of task change.
 fn task_changes() -> Vec<Change> {
     let status = TaskStatus {
         state: TaskState::Failed,
@@ -157,7 +157,7 @@ fn task_changes() -> Vec<Change> {
     ]
 }
 
-/// A swarm with an object of every kind, a spec that only a task keeps, things changed and gone.
+/// A history with every kind of object, a spec that only a task references, updates and removals.
 fn history() -> Vec<RaftEntry> {
     let create_task = |id, version| Change::Create(Object::Task(task(id, version)));
     vec![
@@ -169,7 +169,7 @@ fn history() -> Vec<RaftEntry> {
         entry(6, vec![create_task(20, 0), create_task(21, 0)]),
         entry(7, vec![Change::Update(Object::Service(rewritten()))]),
         entry(8, vec![Change::Remove(Key::Config(Id::from_u128(5)))]),
-        // Refused as a whole: nothing of it may come back from the log either.
+        // This entry is rejected as a whole, and a replay must not apply any of it either.
         entry(9, vec![create_task(22, 5), create_task(20, 0)]),
         entry(10, task_changes()),
     ]
@@ -219,7 +219,7 @@ async fn a_restored_snapshot_equals_the_replayed_log() {
 }
 
 #[tokio::test]
-async fn what_is_purged_and_cut_off_is_gone() {
+async fn purged_and_truncated_entries_are_gone() {
     let dir = tempfile::tempdir().expect("a folder");
     let db = create(dir.path());
     let mut log = LogStore::open(db.clone()).expect("a log");
@@ -254,7 +254,7 @@ async fn no_byte_of_a_secret_is_in_the_folder() {
     }
 }
 
-/// A folder with some history in it.
+/// A directory with some history.
 async fn folder() -> TempDir {
     let dir = tempfile::tempdir().expect("a folder");
     let db = create(dir.path());
@@ -266,7 +266,7 @@ async fn folder() -> TempDir {
     dir
 }
 
-/// Opens a folder that must be refused, and checks that nothing in it was touched.
+/// Opens a directory that must be rejected, and checks that it is unchanged.
 fn refused(dir: &Path) -> DbError {
     let read = || fs::read(dir.join(DB_FILE)).ok();
     let before = read();
@@ -305,7 +305,7 @@ async fn a_file_that_is_not_ours_is_refused_and_not_touched() {
     fs::remove_file(dir.path().join(KEY_FILE)).expect("removed");
     assert!(matches!(open(dir.path()), Err(DbError::Key(_))));
     KeyRing::create(dir.path()).expect("another key");
-    assert!(matches!(refused(dir.path()), DbError::Sealed(_)));
+    assert!(matches!(refused(dir.path()), DbError::Decrypt(_)));
 }
 
 #[tokio::test]
@@ -339,7 +339,7 @@ async fn a_damaged_file_is_refused_and_not_touched() {
         let mut bad = good.clone();
         bad[at] ^= 0x55;
         fs::write(&file, &bad).expect("written");
-        // What is not in use may change; what is read is what was written, or it is an error.
+        // Damage to unused pages is harmless. A read must return what was written, or fail.
         match open(dir.path()) {
             Ok(db) => {
                 let found =
@@ -358,11 +358,11 @@ async fn a_damaged_file_is_refused_and_not_touched() {
     assert!(refusals > 0, "some of the bytes matter");
 }
 
-/// Databases whose log, records and snapshot are sealed with a key that is being replaced.
+/// A database whose log, records and snapshot are encrypted with a key that is being replaced.
 fn changing(dir: &Path) -> (Arc<Db>, KeyRing) {
     let mut ring = KeyRing::create(dir).expect("a key");
     let member = pb::Member { id: 7, addr: "here".to_owned() };
-    let db = Db::create(&dir.join(DB_FILE), ring.sealer(), &member).expect("a database");
+    let db = Db::create(&dir.join(DB_FILE), ring.cipher(), &member).expect("a database");
     let entry = |n: u64| (n, pb::LogEntry::default());
     db.write(|batch| {
         batch.append(&(1..=20).map(entry).collect::<Vec<_>>())?;
@@ -371,24 +371,24 @@ fn changing(dir: &Path) -> (Arc<Db>, KeyRing) {
         batch.put_snapshot(&pb::SnapshotMeta::default(), &vec![7; 3 << 20])
     })
     .expect("written");
-    ring.renew(3, skep_api::SecretBytes::new(vec![1; 32])).expect("written");
+    ring.rotate(3, skep_api::SecretBytes::new(vec![1; 32])).expect("written");
     (Arc::new(db), ring)
 }
 
 #[test]
-fn what_is_sealed_anew_opens_with_the_new_key_alone() {
+fn a_reencrypted_database_needs_only_the_new_key() {
     let dir = tempfile::tempdir().expect("a folder");
-    let old = KeyRing::create(dir.path()).expect("a key").sealer();
+    let old = KeyRing::create(dir.path()).expect("a key").cipher();
     let (db, mut ring) = changing(dir.path());
-    db.seal_anew(ring.sealer()).expect("sealed");
+    db.reencrypt(ring.cipher()).expect("sealed");
     drop(db);
-    // Once more: of the keys in the file, none is the first one any longer.
+    // After another rotation, the file no longer holds the first key.
     let unlock_key = skep_api::SecretBytes::new(vec![1; 32]);
-    ring.renew(4, unlock_key.clone()).expect("written");
+    ring.rotate(4, unlock_key.clone()).expect("written");
     let file = dir.path().join(DB_FILE);
     assert!(Db::open(&file, old).is_err(), "the old key opens nothing");
     let ring = KeyRing::load(dir.path(), Some(&unlock_key)).expect("opens");
-    let db = Db::open(&file, ring.sealer()).expect("opens");
+    let db = Db::open(&file, ring.cipher()).expect("opens");
     assert_eq!(db.entries(..).expect("read").len(), 16);
     let (_, bytes) = db.snapshot().expect("read").expect("there");
     assert!(bytes.len() == 3 << 20 && bytes.iter().all(|byte| *byte == 7));
@@ -402,11 +402,11 @@ fn a_crash_between_the_key_file_and_the_database_loses_nothing() {
     drop(db);
     let unlock_key = skep_api::SecretBytes::new(vec![1; 32]);
     let ring = KeyRing::load(dir.path(), Some(&unlock_key)).expect("opens");
-    let db = Db::open(&dir.path().join(DB_FILE), ring.sealer()).expect("opens");
-    // Some of it is written with the new key before all of it is.
+    let db = Db::open(&dir.path().join(DB_FILE), ring.cipher()).expect("opens");
+    // Some records use the new key before the rest are re-encrypted.
     db.write(|batch| batch.append(&[(21, pb::LogEntry::default())])).expect("written");
     assert_eq!(db.entries(..).expect("read").len(), 17);
-    db.seal_anew(ring.sealer()).expect("sealed");
+    db.reencrypt(ring.cipher()).expect("sealed");
     assert_eq!(db.entries(..).expect("read").len(), 17);
     assert!(db.snapshot().expect("read").is_some());
 }

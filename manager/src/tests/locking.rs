@@ -30,9 +30,9 @@ impl World {
     }
 
     /// Waits until the key file follows what is stored.
-    async fn followed(&self) {
+    async fn applied(&self) {
         let wait =
-            crate::lock::wait_until_sealed(self.manager.followed(), self.manager.group.board());
+            crate::lock::wait_until_encrypted(self.manager.applied(), self.manager.group.board());
         wait.await.expect("followed");
     }
 
@@ -78,10 +78,10 @@ async fn behaviour_153_a_locked_manager_waits_for_its_key_and_has_all_it_had() {
 async fn a_rotated_unlock_key_takes_the_old_ones_place_and_a_dropped_one_unlocks() {
     let world = World::new().await;
     world.autolock(true).await;
-    world.followed().await;
+    world.applied().await;
     let first = world.unlock_key().await;
     world.control().rotate_unlock_key(pb::RotateUnlockKeyRequest {}).await.expect("rotated");
-    world.followed().await;
+    world.applied().await;
     let second = world.unlock_key().await;
     assert_ne!(first, second);
     world.manager.shutdown().await;
@@ -99,14 +99,14 @@ async fn a_rotated_unlock_key_takes_the_old_ones_place_and_a_dropped_one_unlocks
 async fn a_manager_that_starts_does_not_fall_back_to_what_it_goes_through_again() {
     let world = World::new().await;
     world.autolock(true).await;
-    world.followed().await;
+    world.applied().await;
     let key = world.unlock_key().await;
     let file = world.dir.path().join(KEY_FILE);
     world.manager.shutdown().await;
     let before = std::fs::read(&file).expect("read");
     // Its log is applied from its beginning, where there was no key yet.
     let manager = world.open(Some(&key)).await.expect("opens");
-    let wait = crate::lock::wait_until_sealed(manager.followed(), manager.group.board());
+    let wait = crate::lock::wait_until_encrypted(manager.applied(), manager.group.board());
     wait.await.expect("followed");
     assert_eq!(std::fs::read(&file).expect("read"), before);
     manager.shutdown().await;

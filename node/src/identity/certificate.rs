@@ -1,4 +1,4 @@
-//! What a certificate says.
+//! Parses node certificates.
 
 use std::time::Duration;
 
@@ -9,42 +9,42 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::AttributeTypeAndValue;
 
-/// From when to when a certificate is good.
+/// A certificate's validity period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Validity {
-    /// From when on. An hour before it was issued.
+    /// The start, which is an hour before it was issued.
     pub(crate) from: Time,
-    /// Until when.
+    /// The expiry.
     pub(crate) until: Time,
 }
 
-/// Whose certificate it is.
+/// The subject of a node certificate.
 pub(super) fn read_peer(certificate: &[u8]) -> Result<Peer> {
     let certificate = parse(certificate)?;
     let subject = certificate.subject();
-    let odd = || Error::invalid(format!("`{subject}` does not name a node of a swarm"));
+    let invalid = || Error::invalid(format!("`{subject}` does not name a node of a swarm"));
     let only = |mut values: std::vec::IntoIter<String>| match (values.next(), values.next()) {
         (Some(value), None) => Ok(value),
-        _ => Err(odd()),
+        _ => Err(invalid()),
     };
     let node = only(texts(subject.iter_common_name()))?;
     let cluster = only(texts(subject.iter_organization()))?;
     let unit = only(texts(subject.iter_organizational_unit()))?;
     let roles = [NodeRole::Manager, NodeRole::Worker];
-    let role = roles.into_iter().find(|role| role_name(*role) == unit).ok_or_else(odd)?;
-    let node: Id<_> = node.parse().map_err(|_| odd())?;
-    Ok(Peer { node, cluster: cluster.parse().map_err(|_| odd())?, role })
+    let role = roles.into_iter().find(|role| role_name(*role) == unit).ok_or_else(invalid)?;
+    let node: Id<_> = node.parse().map_err(|_| invalid())?;
+    Ok(Peer { node, cluster: cluster.parse().map_err(|_| invalid())?, role })
 }
 
 fn texts<'a>(
     attributes: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>,
 ) -> std::vec::IntoIter<String> {
-    // One that is no text counts as one that is not right.
+    // A value that is not text becomes empty, which the caller rejects.
     let text = |a: &AttributeTypeAndValue<'_>| a.as_str().unwrap_or_default().to_owned();
     attributes.map(text).collect::<Vec<_>>().into_iter()
 }
 
-/// From when to when it is good.
+/// A certificate's validity period.
 pub(super) fn validity_of(certificate: &[u8]) -> Result<Validity> {
     let certificate = parse(certificate)?;
     let moment = |seconds: i64| {
@@ -57,7 +57,7 @@ pub(super) fn validity_of(certificate: &[u8]) -> Result<Validity> {
     })
 }
 
-/// The digest of the root that signed it, if one of these did so itself.
+/// The digest of the root that directly signed the certificate, if it is among `roots`.
 pub(super) fn issuer_of(certificate: &[u8], roots: &[Vec<u8>]) -> Option<Digest> {
     let certificate = parse(certificate).ok()?;
     let signed = |root: &&Vec<u8>| {
@@ -67,7 +67,7 @@ pub(super) fn issuer_of(certificate: &[u8], roots: &[Vec<u8>]) -> Option<Digest>
     roots.iter().find(signed).map(|root| root_digest(root))
 }
 
-/// The key that it is about.
+/// The certificate's public key.
 #[cfg(any(test, not(feature = "compiler")))]
 pub(super) fn public_key_of(certificate: &[u8]) -> Result<Vec<u8>> {
     Ok(parse(certificate)?.public_key().subject_public_key.data.to_vec())
@@ -78,7 +78,7 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>> {
     parsed.map_err(|error| Error::invalid(format!("a certificate can't be read: {error}")))
 }
 
-/// What a certificate that is not named right is called in a handshake.
-pub(super) fn not_a_nodes() -> rustls::Error {
+/// The handshake error for a certificate whose subject is not a node of this swarm.
+pub(super) fn not_a_node() -> rustls::Error {
     rustls::Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
 }

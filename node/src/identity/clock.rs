@@ -1,4 +1,4 @@
-//! What time it is when certificates are judged.
+//! The clock for validating certificates.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,46 +8,46 @@ use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 use skep_api::Time;
 
-/// How much later it must be before the time is stored again: what a device without a clock may
-/// believe of a certificate that ran out.
+/// How far the time must advance before it is stored again. This bounds how long after its expiry a
+/// device without a clock may accept a certificate.
 const STORE_AFTER: Duration = Duration::from_secs(3600);
 
-/// Tells the later of the clock and the last time that others agreed to.
-pub(crate) struct JudgedClock {
+/// The later of the wall clock and the last time that a handshake confirmed.
+pub(crate) struct ValidationClock {
     wall: Box<dyn Fn() -> Time + Send + Sync>,
-    /// The last time that others agreed to, in nanoseconds since 1970.
+    /// The last confirmed time, in nanoseconds since 1970.
     seen: AtomicU64,
-    /// The same, as far as it was given out to be stored.
+    /// The last confirmed time that was returned for storing.
     stored: AtomicU64,
 }
 
-impl JudgedClock {
-    /// A clock that has seen `seen`.
+impl ValidationClock {
+    /// A clock whose last confirmed time is `seen`.
     pub(super) fn new(seen: Time) -> Self {
         Self::with(seen, || {
             Time::ZERO.after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
         })
     }
 
-    /// A clock on another wall.
+    /// The same, with a given wall clock.
     pub(super) fn with(seen: Time, wall: impl Fn() -> Time + Send + Sync + 'static) -> Self {
         let [seen, stored] = [(); 2].map(|()| AtomicU64::new(seen.as_nanos()));
         Self { wall: Box::new(wall), seen, stored }
     }
 
-    /// Now.
+    /// The current time.
     pub(super) fn now(&self) -> Time {
         (self.wall)().max(Time::from_nanos(self.seen.load(Ordering::Relaxed)))
     }
 
-    /// A certificate was found good just now, and ours by the other side: a clock that is far ahead
-    /// by mistake finds none good, and is not remembered. Answers the time if it is to be stored.
+    /// Confirms the current time after a mutual handshake. A clock that is far ahead fails every
+    /// handshake, so its time is never remembered. Returns the time if it is due to be stored.
     pub(super) fn confirm(&self) -> Option<Time> {
         let now = self.now();
         self.seen.fetch_max(now.as_nanos(), Ordering::Relaxed);
         let stored = self.stored.load(Ordering::Relaxed);
         let due = now >= Time::from_nanos(stored).after(STORE_AFTER);
-        // Of several at once, one stores it.
+        // Only one of several concurrent callers stores it.
         let mine = due
             && self
                 .stored
@@ -57,13 +57,13 @@ impl JudgedClock {
     }
 }
 
-impl fmt::Debug for JudgedClock {
+impl fmt::Debug for ValidationClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JudgedClock").field("seen", &self.seen).finish_non_exhaustive()
     }
 }
 
-impl TimeProvider for JudgedClock {
+impl TimeProvider for ValidationClock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(self.now().since(Time::ZERO)))
     }
@@ -76,11 +76,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_later_of_the_clock_and_what_was_seen() {
+    fn the_time_is_the_later_of_the_wall_clock_and_the_confirmed_time() {
         let wall = Arc::new(AtomicU64::new(1000));
         let at = wall.clone();
         let show = move || Time::from_secs(at.load(Ordering::Relaxed));
-        let clock = JudgedClock::with(Time::from_secs(5000), show);
+        let clock = ValidationClock::with(Time::from_secs(5000), show);
         assert_eq!(clock.now(), Time::from_secs(5000), "the clock is behind");
         assert_eq!(clock.confirm(), None, "that is stored already");
         wall.store(6000, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Who the node is to other nodes, for connections between tasks.
+//! The node's credentials for the mesh.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl Passport for Identity {
 
     fn node_of(&self, certificate: &[u8]) -> Option<Id<Node>> {
         let peer = read_peer(certificate).ok()?;
-        // Users may give one root to several swarms.
+        // Several swarms may share a user's root.
         (peer.cluster == self.current().peer.cluster).then_some(peer.node)
     }
 

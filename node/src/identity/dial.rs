@@ -1,4 +1,4 @@
-//! Connections between nodes, out and in.
+//! Outgoing and incoming TLS connections between nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use super::Identity;
 use super::certificate::read_peer;
 use crate::connection::{self, Connection};
 
-/// How long connecting and the handshake may take together. Nodes of a swarm are milliseconds away;
-/// who is farther than this would miss every heartbeat.
+/// The timeout for connecting and the handshake together. Nodes are normally milliseconds apart,
+/// and one slower than this would miss every heartbeat.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a connection may stay silent while answers are waited for, before it is asked whether it
-/// is alive, and how long that may take.
+/// How long a connection with pending requests may be silent before it is pinged, and the timeout
+/// of that ping.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// HTTP/2's maximum. A follower forwards many nodes' streams over the connection that also carries
 /// Raft, so stalled streams must not use up its window. Each stream has its own limit.
@@ -30,8 +30,8 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 const STREAM_WINDOW: u32 = 1 << 20;
 
 impl Identity {
-    /// A channel to the manager at `addr`, `192.0.2.1:2377`. It connects when it is first used, and
-    /// again when it has to, with the certificate that the node has then.
+    /// A channel to the manager at `addr`, such as `192.0.2.1:2377`. It connects on first use and
+    /// reconnects as needed, each time with the node's current certificate.
     pub(crate) fn channel(self: &Arc<Self>, addr: &str) -> Channel {
         self.dial(addr, role_name(NodeRole::Manager).to_owned())
     }
@@ -41,7 +41,7 @@ impl Identity {
         self.connect_to(addr, role_name(NodeRole::Manager)).await
     }
 
-    /// A connection to who can prove to be `name`.
+    /// A connection to a server whose certificate is valid for `name`.
     async fn connect_to(&self, addr: &str, name: &str) -> io::Result<client::TlsStream<TcpStream>> {
         let config = self.current().client.clone();
         let stream = connect(addr, name, config).await?;
@@ -49,7 +49,7 @@ impl Identity {
         Ok(stream)
     }
 
-    /// A channel to who can prove to be `name`.
+    /// A channel to a server whose certificate is valid for `name`.
     pub(super) fn dial(self: &Arc<Self>, addr: &str, name: String) -> Channel {
         let (identity, addr) = (self.clone(), addr.to_owned());
         let endpoint = Endpoint::from_static("http://swarm")
@@ -60,7 +60,8 @@ impl Identity {
         connection::channel(endpoint, move || {
             let (identity, addr, name) = (identity.clone(), addr.clone(), name.clone());
             async move {
-                // It goes on when whoever asked gives up: the next one finds it made.
+                // The attempt continues if its request is cancelled, so the next request finds the
+                // connection ready.
                 let connecting =
                     tokio::spawn(async move { identity.connect_to(&addr, &name).await });
                 Ok(Box::new(connecting.await.map_err(io::Error::other)??) as Connection)
@@ -68,23 +69,23 @@ impl Identity {
         })
     }
 
-    /// Takes a connection on the swarm's port: the handshake, and who it is by their certificate.
-    /// How long it may take is for the caller to bound.
+    /// Performs the handshake on the swarm's port, and identifies the client by its certificate.
+    /// The caller must apply a timeout.
     pub(crate) async fn accept<S>(&self, stream: S) -> io::Result<(server::TlsStream<S>, Caller)>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let acceptor = TlsAcceptor::from(self.current().server.clone());
         let stream = acceptor.accept(stream).await?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let Some(certificate) = shown else { return Ok((stream, Caller::Stranger)) };
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let Some(certificate) = presented else { return Ok((stream, Caller::Stranger)) };
         let peer = read_peer(certificate).map_err(io::Error::other)?;
         self.confirm_time();
         Ok((stream, Caller::Node(peer)))
     }
 }
 
-/// Connects and shakes hands with who can prove to be `name`.
+/// Opens a TLS connection to a server whose certificate is valid for `name`.
 pub(super) async fn connect(
     addr: &str,
     name: &str,

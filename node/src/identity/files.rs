@@ -1,12 +1,12 @@
-//! Where the node keeps who it is: three files in a folder of their own, each written whole.
+//! The node's identity on disk: a directory of three files, each replaced atomically.
 //!
 //! ```text
-//! node.pem    the certificate, what leads from it to a root, and the key (sealed under autolock)
-//! roots.pem   the roots to trust
-//! seen        the last time that others agreed to, in seconds since 1970
+//! node.pem    the certificate chain and the key (encrypted under autolock)
+//! roots.pem   the trusted roots
+//! seen        the last time that a handshake confirmed, in seconds since 1970
 //! ```
 //!
-//! Certificate and key are one file, since one is worth nothing without the other.
+//! The certificate and key share a file, because each is useless without the other.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read};
@@ -25,29 +25,29 @@ use super::key::NodeKey;
 const NODE: &str = "node.pem";
 const ROOTS: &str = "roots.pem";
 const SEEN: &str = "seen";
-/// How the files begin. Their form changes with a new line here, never silently.
+/// The files' headers. Every change of format gets a new one.
 const NODE_HEADER: &str = "skep node 1\n";
 const ROOTS_HEADER: &str = "skep roots 1\n";
 const SEEN_HEADER: &str = "skep time 1\n";
 
 const CERTIFICATE: &str = "CERTIFICATE";
 const KEY: &str = "PRIVATE KEY";
-const SEALED_KEY: &str = "SKEP SEALED KEY";
+const ENCRYPTED_KEY: &str = "SKEP SEALED KEY";
 /// The largest file that is read; a real one has a few kilobytes.
 const FILE_BYTES_MAX: u64 = 256 << 10;
 
-/// What is stored.
+/// The stored identity.
 #[derive(Debug)]
 pub(super) struct Stored {
     pub(super) key: NodeKey,
     pub(super) chain: Vec<Vec<u8>>,
     pub(super) roots: Vec<Vec<u8>>,
-    /// What seals the key.
+    /// The cipher that encrypts the key on disk.
     pub(super) seal: Option<NodeSeal>,
 }
 
 impl Stored {
-    /// What is stored of the credentials in use.
+    /// The stored form of the credentials in use.
     pub(super) fn of(credentials: &Credentials, seal: Option<NodeSeal>) -> Self {
         Self {
             key: credentials.key.clone(),
@@ -58,7 +58,7 @@ impl Stored {
     }
 }
 
-/// The folder.
+/// The identity's directory.
 #[derive(Debug, Clone)]
 pub(super) struct Files(PathBuf);
 
@@ -67,7 +67,7 @@ impl Files {
         Self(dir.to_owned())
     }
 
-    /// What is stored, if anything is. A sealed key is opened with one of `seals`.
+    /// Loads the identity, if there is one. An encrypted key is decrypted with one of `seals`.
     pub(super) fn load(&self, seals: &[NodeSeal]) -> Result<Option<Stored>> {
         let Some(node) = self.read(NODE, NODE_HEADER)? else { return Ok(None) };
         let roots =
@@ -79,7 +79,7 @@ impl Files {
             match block.tag() {
                 CERTIFICATE => chain.push(block.into_contents()),
                 KEY => key = Some(NodeKey::from_pkcs8(block.into_contents())),
-                SEALED_KEY => {
+                ENCRYPTED_KEY => {
                     let opened = seals.iter().find_map(|s| Some((s, s.open(block.contents())?)));
                     let (by, opened) = opened.ok_or_else(skep_manager::locked)?;
                     key = Some(NodeKey::from_pkcs8(opened.to_vec()));
@@ -92,11 +92,12 @@ impl Files {
         Ok(Some(Stored { key, chain, roots, seal }))
     }
 
-    /// Stores it, durably. Roots first: they are trusted as soon as a certificate may need them.
+    /// Saves the identity durably. The roots come first, because the new certificate may depend on
+    /// them.
     pub(super) fn save(&self, stored: &Stored) -> Result<()> {
         let key = match &stored.seal {
             None => Pem::new(KEY, stored.key.pkcs8()),
-            Some(seal) => Pem::new(SEALED_KEY, seal.seal(stored.key.pkcs8())?),
+            Some(seal) => Pem::new(ENCRYPTED_KEY, seal.seal(stored.key.pkcs8())?),
         };
         let certificates = |ders: &[Vec<u8>]| -> String {
             ders.iter().map(|der| text(&Pem::new(CERTIFICATE, der.as_slice()))).collect()
@@ -109,14 +110,14 @@ impl Files {
         self.write(NODE, node.as_bytes())
     }
 
-    /// The last time that others agreed to. None that can be read is as good as none: certificates
-    /// are then judged by the clock alone.
+    /// The last confirmed time. If the file is unreadable, certificates are validated by the wall
+    /// clock alone.
     pub(super) fn seen(&self) -> Time {
         let read = || self.read(SEEN, SEEN_HEADER).ok()??.trim().parse().ok();
         Time::ZERO.after(Duration::from_secs(read().unwrap_or_default()))
     }
 
-    /// Stores that time.
+    /// Saves the last confirmed time.
     pub(super) fn save_seen(&self, seen: Time) {
         let seconds = seen.since(Time::ZERO).as_secs();
         if let Err(error) = self.write(SEEN, format!("{SEEN_HEADER}{seconds}\n").as_bytes()) {
@@ -124,7 +125,7 @@ impl Files {
         }
     }
 
-    /// A file without its header, if it is there.
+    /// A file's content after its header, if the file exists.
     fn read(&self, name: &str, header: &str) -> Result<Option<Zeroizing<String>>> {
         let mut text = Zeroizing::new(String::new());
         let read = File::open(self.0.join(name))

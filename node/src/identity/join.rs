@@ -1,5 +1,5 @@
-//! How a machine becomes a node: it asks for the root, compares it with its token, and asks for a
-//! certificate of whoever can prove to be a manager under that root.
+//! Joins a swarm: downloads the root, checks it against the join token, and requests a certificate
+//! from a server that authenticates as a manager under that root.
 
 use std::io;
 use std::sync::Arc;
@@ -14,32 +14,32 @@ use skep_wire::{from_status, pb};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::clock::JudgedClock;
+use super::clock::ValidationClock;
 use super::dial::{CONNECT_TIMEOUT, connect};
 use super::key::NodeKey;
 use super::renewal::ISSUE_TIMEOUT;
-use super::tls::{Trusted, stranger_config, unverified_config};
+use super::tls::{Trusted, anonymous_config, unverified_config};
 use crate::connection::{self, Connection};
 
-/// The port that managers are reached at unless another is named; Swarm's.
+/// The managers' default port, as in Swarm.
 const SWARM_PORT: u16 = 2377;
-/// How long the manager may take to say its root. With the connection before it, all of it takes no
-/// longer than ten seconds.
+/// The timeout for downloading the root. Together with connecting, it stays below ten seconds.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(4);
 const _: () = assert!(CONNECT_TIMEOUT.as_secs() + ROOT_TIMEOUT.as_secs() < 10);
-/// The largest answer that is read from somebody who may be anybody.
+/// The largest response that is accepted from the server while it is unauthenticated.
 const ROOT_BYTES_MAX: usize = 64 << 10;
 
-/// What a machine has once it is a node.
+/// The result of a join.
 #[derive(Debug)]
 pub(crate) struct Joined {
-    /// Its key.
+    /// The node's key.
     pub(crate) key: NodeKey,
-    /// What it was issued.
+    /// Its certificates and IDs.
     pub(crate) issued: pb::IssueResponse,
 }
 
-/// An address to join at, with its port: `192.0.2.1`, `192.0.2.1:2377`, `manager.example`, `[::1]`.
+/// Normalises an address to `HOST:PORT`. It accepts `192.0.2.1`, `192.0.2.1:2377`,
+/// `manager.example` and `[::1]`.
 pub(crate) fn remote_address(text: &str) -> Result<String> {
     let bad = || {
         Error::invalid(format!("`{text}` is not the address of a manager"))
@@ -63,15 +63,16 @@ pub(crate) fn remote_address(text: &str) -> Result<String> {
     Ok(format!("{host}:{port}"))
 }
 
-/// Asks the manager at `addr` for the root, which nobody can fake: the token says what it is.
+/// Downloads the root from the manager at `addr`. It cannot be forged, because the token contains
+/// its digest.
 pub(crate) async fn download_root(addr: &str, token: &JoinToken) -> Result<Vec<u8>> {
-    let clock = Arc::new(JudgedClock::new(Time::ZERO));
+    let clock = Arc::new(ValidationClock::new(Time::ZERO));
     let channel = open(addr, unverified_config(&clock)?).await?;
     let mut client = CaClient::new(channel).max_decoding_message_size(ROOT_BYTES_MAX);
-    let answer = tokio::time::timeout(ROOT_TIMEOUT, client.get_root(pb::GetRootRequest {})).await;
-    let answer =
-        answer.map_err(|_| not_a_manager(addr, &"it accepts connections but does not respond"))?;
-    let root = answer.map_err(|status| refused_root(addr, &status))?.into_inner().root;
+    let response = tokio::time::timeout(ROOT_TIMEOUT, client.get_root(pb::GetRootRequest {})).await;
+    let response = response
+        .map_err(|_| not_a_manager(addr, &"it accepts connections but does not respond"))?;
+    let root = response.map_err(|status| refused_root(addr, &status))?.into_inner().root;
     if root_digest(&root) != token.root {
         let message =
             format!("remote CA does not match fingerprint. Expected: {}", token.root.hex());
@@ -83,34 +84,34 @@ pub(crate) async fn download_root(addr: &str, token: &JoinToken) -> Result<Vec<u
     Ok(root)
 }
 
-/// Asks for a certificate, which makes the machine a node of the token's role.
+/// Requests a certificate, which creates a node with the token's role.
 pub(crate) async fn request_certificate(
     addr: &str,
     root: Vec<u8>,
     token: &JoinToken,
     availability: Availability,
 ) -> Result<Joined> {
-    let clock = Arc::new(JudgedClock::new(Time::ZERO));
+    let clock = Arc::new(ValidationClock::new(Time::ZERO));
     let trusted = Trusted::new(&[CertificateDer::from(root)], None)?;
-    let channel = open(addr, stranger_config(&trusted, &clock)?).await?;
+    let channel = open(addr, anonymous_config(&trusted, &clock)?).await?;
     let key = NodeKey::generate()?;
     let request = pb::IssueRequest {
         csr: key.request()?,
         token: token.reveal(),
         availability: pb::Availability::from(availability).into(),
     };
-    let answer = tokio::time::timeout(ISSUE_TIMEOUT, CaClient::new(channel).issue(request)).await;
-    let answer = answer.map_err(|_| {
+    let response = tokio::time::timeout(ISSUE_TIMEOUT, CaClient::new(channel).issue(request)).await;
+    let response = response.map_err(|_| {
         let seconds = ISSUE_TIMEOUT.as_secs();
         let message = format!("the manager at {addr} issued no certificate within {seconds} s");
         Error::new(ErrorKind::Unavailable, message)
             .hint("check that the swarm has a leader: `skep node ls` on a manager")
     })?;
-    let issued = answer.map_err(|status| from_status(&status))?.into_inner();
+    let issued = response.map_err(|status| from_status(&status))?.into_inner();
     Ok(Joined { key, issued })
 }
 
-/// One connection, made now, so that what goes wrong with it can be told.
+/// Opens one connection eagerly, so that its failure can be reported precisely.
 pub(super) async fn open(addr: &str, config: Arc<ClientConfig>) -> Result<Channel> {
     let name = role_name(NodeRole::Manager);
     let stream = connect(addr, name, config).await.map_err(|error| unreachable(addr, &error))?;
@@ -123,13 +124,13 @@ pub(super) async fn open(addr: &str, config: Arc<ClientConfig>) -> Result<Channe
     channel.map_err(|error| not_a_manager(addr, &error))
 }
 
-/// Why an address can't be joined at: what is wrong, where, and what to open.
+/// Explains a failure to connect, and which port to open.
 fn unreachable(addr: &str, error: &io::Error) -> Error {
     let (host, port) = addr.rsplit_once(':').unwrap_or((addr, "2377"));
     let open = format!("open {port}/tcp on {host} and in any firewall in between");
     let (why, hint) = match error.kind() {
         _ if error.get_ref().is_some_and(|e| e.is::<rustls::Error>()) => {
-            return distrusted(addr, error);
+            return handshake_failed(addr, error);
         }
         io::ErrorKind::ConnectionRefused => (
             "nothing is listening on that port".to_owned(),
@@ -152,8 +153,8 @@ fn unreachable(addr: &str, error: &io::Error) -> Error {
     Error::new(ErrorKind::Unavailable, message).hint(hint)
 }
 
-/// The handshake failed.
-fn distrusted(addr: &str, error: &io::Error) -> Error {
+/// Explains a failed TLS handshake.
+fn handshake_failed(addr: &str, error: &io::Error) -> Error {
     let cause = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
     match cause {
         Some(rustls::Error::InvalidCertificate(
@@ -178,7 +179,7 @@ fn distrusted(addr: &str, error: &io::Error) -> Error {
 
 fn refused_root(addr: &str, status: &Status) -> Error {
     match status.code() {
-        // What a manager says by itself.
+        // These errors come from the manager itself.
         Code::FailedPrecondition | Code::PermissionDenied => from_status(status),
         Code::Unavailable if !status.message().contains("transport error") => from_status(status),
         _ => not_a_manager(addr, &status.message()),

@@ -1,4 +1,4 @@
-//! The node's key. It is made on the node and never leaves it.
+//! The node's private key, which is generated on the node and never leaves it.
 
 use std::fmt;
 
@@ -6,12 +6,12 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use skep_api::{Error, Result, SecretBytes};
 
-/// An ECDSA key of P-256.
+/// An ECDSA P-256 key.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct NodeKey(SecretBytes);
 
 impl NodeKey {
-    /// A new one.
+    /// Generates a key.
     pub(crate) fn generate() -> Result<Self> {
         let made = KeyPair::generate();
         let made =
@@ -19,7 +19,7 @@ impl NodeKey {
         Ok(Self::from_pkcs8(made.serialize_der()))
     }
 
-    /// One that was stored, PKCS #8 DER. Whether it is any good shows when it is used.
+    /// Wraps a stored key in PKCS #8 DER. It is validated only when it is used.
     pub(super) fn from_pkcs8(der: Vec<u8>) -> Self {
         Self(SecretBytes::new(der))
     }
@@ -29,7 +29,7 @@ impl NodeKey {
         self.0.expose()
     }
 
-    /// A request for a certificate, PKCS #10 DER. It names nobody: that is for the CA to say.
+    /// A CSR in PKCS #10 DER. Its subject is empty, because the CA sets that.
     pub(crate) fn request(&self) -> Result<Vec<u8>> {
         let unusable = |error| Error::internal(format!("can't use the node's key: {error}"));
         let key = KeyPair::try_from(self.pkcs8()).map_err(unusable)?;
@@ -38,7 +38,7 @@ impl NodeKey {
         Ok(params.serialize_request(&key).map_err(unusable)?.der().to_vec())
     }
 
-    /// The key for TLS, which takes a copy.
+    /// A copy of the key for rustls.
     pub(super) fn for_tls(&self) -> PrivateKeyDer<'static> {
         PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.pkcs8().to_vec()))
     }

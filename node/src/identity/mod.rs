@@ -1,12 +1,12 @@
-//! Who the node is, and how it proves it: its key, its certificates, and TLS with them.
+//! The node's identity: its key, its certificates and the TLS configurations that use them.
 //!
-//! A node gets its first certificate from the manager it founds a swarm with, or for a join token; it
-//! renews the one it has before that runs out, when its role changes, and when the root does. What is
-//! in use can be exchanged at any time: connections made from then on use the new one.
+//! A node gets its first certificate when it creates a swarm or presents a join token. It renews
+//! before expiry, when its role changes and when the root is rotated. The credentials can be
+//! replaced at any time, and new connections use the new ones.
 //!
-//! Only TLS 1.3 is spoken between nodes. Certificates are judged at the later of the clock and the
-//! last time that the node saw others agree to, which it keeps beside its certificates: a device that
-//! wakes in 1970 does not believe a certificate that ran out.
+//! Nodes use only TLS 1.3. Certificates are validated at the later of the wall clock and the last
+//! time that a handshake confirmed, which is stored with them. A device that boots in 1970
+//! therefore still rejects expired certificates.
 
 mod certificate;
 mod clock;
@@ -39,22 +39,22 @@ use zeroize::Zeroizing;
 
 pub(crate) use self::certificate::Validity;
 use self::certificate::{issuer_of, read_peer, validity_of};
-use self::clock::JudgedClock;
+use self::clock::ValidationClock;
 use self::files::{Files, Stored};
 pub(crate) use self::join::{download_root, remote_address, request_certificate};
 pub(crate) use self::key::NodeKey;
-pub(crate) use self::renewal::{Told, keep_renewed};
+pub(crate) use self::renewal::{DesiredCertificate, keep_renewed};
 
-/// What the node proves who it is with, at one time.
+/// One version of the node's credentials.
 #[derive(Debug, Clone)]
 pub(crate) struct Credentials {
-    /// Who it is.
+    /// The certificate's subject.
     pub(crate) peer: Peer,
-    /// From when to when its certificate is good.
+    /// The certificate's validity period.
     pub(crate) validity: Validity,
-    /// The digest of the root that its certificate comes from, as managers are told.
+    /// The digest of the root that issued the certificate, which the node reports to managers.
     pub(crate) issuer: Option<Digest>,
-    /// All certificates to trust, X.509 DER; the last one is the newest.
+    /// The trusted roots in X.509 DER, with the newest last.
     pub(crate) roots: Vec<Vec<u8>>,
     chain: Vec<Vec<u8>>,
     key: NodeKey,
@@ -64,46 +64,46 @@ pub(crate) struct Credentials {
     mesh_client: Arc<ClientConfig>,
 }
 
-/// Who the node is. Shared by all that connects or is connected to.
+/// The node's identity, shared by all its clients and servers.
 pub(crate) struct Identity {
     files: Files,
-    clock: Arc<JudgedClock>,
+    clock: Arc<ValidationClock>,
     current: watch::Sender<Arc<Credentials>>,
     /// Held while files are written.
     stored: Mutex<OnDisk>,
 }
 
-/// How the key is on the disk.
+/// The state of the key on disk.
 struct OnDisk {
-    /// What seals it, while managers are autolocked.
+    /// The cipher that encrypts it while the swarm is autolocked.
     seal: Option<NodeSeal>,
-    /// Whether what is current is there. The key of a node that becomes a manager is not, until it is
-    /// known what seals it: a start before that finds the worker that it was, which asks again.
+    /// Whether the current credentials are on disk. A promoted node's key is not saved until its
+    /// cipher is known. If the node restarts before that, it starts as a worker and renews again.
     current: bool,
 }
 
 impl Identity {
-    /// Who the node was, by the files in `dir`; none if there are none. `seals` is what may open the
-    /// key if it is sealed.
+    /// Loads the identity in `dir`, if there is one. `seals` are the ciphers to try on an encrypted
+    /// key.
     pub(crate) fn load(dir: &Path, seals: &[NodeSeal]) -> Result<Option<Self>> {
         let files = Files::new(dir);
         let Some(stored) = files.load(seals)? else { return Ok(None) };
-        let clock = Arc::new(JudgedClock::new(files.seen()));
+        let clock = Arc::new(ValidationClock::new(files.seen()));
         Self::start(files, clock, stored).map(Some)
     }
 
-    /// Who the node is from now on: what it was issued for its first request. It is on the disk once
-    /// [`Self::seal`] was told what seals the key.
+    /// Creates an identity from the node's first certificate. It is saved once [`Self::seal`]
+    /// supplies the key's cipher.
     pub(crate) fn found(dir: &Path, key: NodeKey, issued: pb::IssueResponse) -> Result<Self> {
         let files = Files::new(dir);
-        let clock = Arc::new(JudgedClock::new(files.seen()));
+        let clock = Arc::new(ValidationClock::new(files.seen()));
         let stored = Stored { key, chain: issued.chain, roots: issued.roots, seal: None };
-        let mut founded = Self::start(files, clock, stored)?;
-        founded.stored = Mutex::new(OnDisk { seal: None, current: false });
-        Ok(founded)
+        let mut identity = Self::start(files, clock, stored)?;
+        identity.stored = Mutex::new(OnDisk { seal: None, current: false });
+        Ok(identity)
     }
 
-    fn start(files: Files, clock: Arc<JudgedClock>, stored: Stored) -> Result<Self> {
+    fn start(files: Files, clock: Arc<ValidationClock>, stored: Stored) -> Result<Self> {
         let Stored { key, chain, roots, seal } = stored;
         let first = credentials(key, chain, roots, &clock)?;
         let current = watch::Sender::new(Arc::new(first));
@@ -111,22 +111,22 @@ impl Identity {
         Ok(Self { files, clock, current, stored })
     }
 
-    /// What the node proves who it is with now.
+    /// The current credentials.
     pub(crate) fn current(&self) -> Arc<Credentials> {
         self.current.borrow().clone()
     }
 
-    /// Tells whenever that becomes another.
+    /// Notifies whenever the credentials are replaced.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Credentials>> {
         self.current.subscribe()
     }
 
-    /// What time it is, as certificates are judged.
+    /// The time at which certificates are validated.
     pub(crate) fn now(&self) -> Time {
         self.clock.now()
     }
 
-    /// Fails if the certificate has expired (behaviour 152).
+    /// Fails with Swarm's message if the certificate has expired.
     pub(crate) fn check_expiry(&self) -> Result<()> {
         if self.now() < self.current().validity.until {
             return Ok(());
@@ -138,8 +138,8 @@ impl Identity {
              machine's clock is ahead, set it", self.current().peer.node)))
     }
 
-    /// Exchanges key and certificates, on the disk first; but those of a worker that becomes a manager
-    /// are stored by [`Self::seal`].
+    /// Replaces the key and certificates, on disk first. Those of a promoted worker are saved
+    /// later, by [`Self::seal`].
     pub(crate) fn replace(&self, key: NodeKey, issued: pb::IssueResponse) -> Result<()> {
         let mut stored = self.stored();
         let next = credentials(key, issued.chain, issued.roots, &self.clock)?;
@@ -156,8 +156,8 @@ impl Identity {
         self.write(&next, &stored)
     }
 
-    /// Trusts these roots, and no others. Refused if the node's own certificate leads to none of
-    /// them: it has to be renewed first.
+    /// Replaces the trusted roots. Fails if the node's own certificate chains to none of them; it
+    /// must be renewed first.
     pub(crate) fn trust(&self, roots: &[Vec<u8>]) -> Result<()> {
         let stored = self.stored();
         let current = self.current();
@@ -169,7 +169,7 @@ impl Identity {
         self.write(&next, &stored)
     }
 
-    /// Seals the key on the disk with `seal` from now on, or with none.
+    /// Saves the key encrypted with `seal`, or in plaintext for `None`, and keeps it so.
     pub(crate) fn seal(&self, seal: Option<NodeSeal>) -> Result<()> {
         let mut stored = self.stored();
         if stored.current && stored.seal == seal {
@@ -180,16 +180,17 @@ impl Identity {
         Ok(())
     }
 
-    /// Has the key on the disk as that of a node that is about to be a manager: under autolock it is
-    /// sealed before the node has anything of the swarm's. Answers the unlock key, which a manager tells.
+    /// Saves the key of a joining manager. Under autolock, it is encrypted before the node receives
+    /// any swarm state. Returns the unlock key, which it fetches from a manager.
     pub(crate) async fn seal_to_join(&self, manager: Channel) -> Result<Option<SecretBytes>> {
         let mut control = ControlClient::new(manager);
-        let told = control.get_unlock_key(pb::GetUnlockKeyRequest {});
-        let told = tokio::time::timeout(renewal::ISSUE_TIMEOUT, told).await.map_err(|_| {
-            let message = "timed out asking the managers whether the swarm is autolocked";
-            Error::new(ErrorKind::Unavailable, message)
-        })?;
-        let key = Zeroizing::new(told.map_err(|status| from_status(&status))?.into_inner().key);
+        let response = control.get_unlock_key(pb::GetUnlockKeyRequest {});
+        let response =
+            tokio::time::timeout(renewal::ISSUE_TIMEOUT, response).await.map_err(|_| {
+                let message = "timed out asking the managers whether the swarm is autolocked";
+                Error::new(ErrorKind::Unavailable, message)
+            })?;
+        let key = Zeroizing::new(response.map_err(|status| from_status(&status))?.into_inner().key);
         let key = if key.is_empty() { None } else { Some(parse_unlock_key(&key)?) };
         self.seal(key.as_ref().and_then(NodeSeal::by_unlock_key))?;
         Ok(key)
@@ -207,23 +208,23 @@ impl Identity {
         Ok(())
     }
 
-    /// Asks a manager for another certificate under another key, and takes it.
+    /// Requests and installs a certificate for a new key.
     pub(crate) async fn renew(&self, manager: Channel) -> Result<()> {
         let key = NodeKey::generate()?;
         let request = pb::IssueRequest { csr: key.request()?, ..Default::default() };
         let mut client = CaClient::new(manager);
-        let answer = tokio::time::timeout(renewal::ISSUE_TIMEOUT, client.issue(request));
-        let answer = answer.await.map_err(|_| {
+        let response = tokio::time::timeout(renewal::ISSUE_TIMEOUT, client.issue(request));
+        let response = response.await.map_err(|_| {
             Error::new(ErrorKind::Unavailable, "no manager responded to the certificate request")
         })?;
-        self.replace(key, answer.map_err(|status| from_status(&status))?.into_inner())
+        self.replace(key, response.map_err(|status| from_status(&status))?.into_inner())
     }
 
-    /// Others agreed to the time that it is: it is never earlier again.
+    /// Records that a handshake confirmed the current time, which becomes the clock's lower bound.
     fn confirm_time(&self) {
         if let Some(seen) = self.clock.confirm() {
             let files = self.files.clone();
-            // Once an hour. A failure costs nothing that the next one does not make good.
+            // This happens once an hour, and the next write makes up for a failure.
             tokio::task::spawn_blocking(move || files.save_seen(seen));
         }
     }
@@ -233,7 +234,7 @@ fn credentials(
     key: NodeKey,
     chain: Vec<Vec<u8>>,
     roots: Vec<Vec<u8>>,
-    clock: &Arc<JudgedClock>,
+    clock: &Arc<ValidationClock>,
 ) -> Result<Credentials> {
     let leaf = chain.first().ok_or_else(|| Error::internal("a node's certificate is missing"))?;
     let (peer, validity) = (read_peer(leaf)?, validity_of(leaf)?);

@@ -6,7 +6,7 @@ use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::{from_status, pb};
 
 use super::renewal::ISSUE_TIMEOUT;
-use super::tls::{Trusted, stranger_config};
+use super::tls::{Trusted, anonymous_config};
 use super::{Identity, NodeKey, der, join};
 
 impl Identity {
@@ -15,9 +15,9 @@ impl Identity {
         let (current, csr) = (self.current(), key.request()?);
         let pb::CodeProof { signature, chain } = current.sign(&readmission_challenge(&csr))?;
         let certificate = chain.into_iter().next().unwrap_or_default();
-        // The handshake would fail with the expired certificate, so it shows none.
+        // The handshake would fail with the expired certificate, so the node presents none.
         let trusted = Trusted::new(&der(&current.roots), Some(current.peer.cluster))?;
-        let channel = join::open(addr, stranger_config(&trusted, &self.clock)?).await?;
+        let channel = join::open(addr, anonymous_config(&trusted, &self.clock)?).await?;
         let mut client = ReadmissionClient::new(channel);
         let response = client.reissue(pb::ReissueRequest { csr, certificate, signature });
         let response = tokio::time::timeout(ISSUE_TIMEOUT, response).await.map_err(|_| {

@@ -1,4 +1,4 @@
-//! When a node renews its certificate, and the loop that does.
+//! Decides when a node renews its certificate, and runs the renewal loop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,69 +11,71 @@ use tonic::transport::Channel;
 
 use super::{Credentials, Identity, Validity};
 
-/// How long a request for a certificate may take: a leader may have to be found first.
+/// The timeout of a certificate request, which may have to wait for a leader.
 pub(super) const ISSUE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much earlier than it was issued a certificate begins.
+/// How far the CA backdates certificates.
 const BACKDATE: Duration = Duration::from_secs(3600);
-/// The wait after a renewal that failed, and how much longer each next one is; Swarm's numbers.
+/// The delay after a failed renewal, and its increase with each failure; Swarm's numbers.
 const RETRY_STEP: Duration = Duration::from_secs(5);
-/// The longest of these waits, as Swarm's.
+/// The longest such delay, as in Swarm.
 const RETRY_MAX: Duration = Duration::from_secs(3600);
-/// The clock is looked at this often: it may have been set, and the machine asleep.
-const LOOK_MAX: Duration = Duration::from_secs(60);
+/// The longest sleep, because the clock may be set or the machine suspended.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-/// What the node was told about itself by a manager.
+/// What the managers want the node's certificate to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Told {
-    /// What its certificate is to say.
+pub(crate) struct DesiredCertificate {
+    /// The role that the certificate must name.
     pub(crate) role: NodeRole,
-    /// The roots to trust, X.509 DER; the last one signs. None if nothing was said about them.
+    /// The roots to trust, in X.509 DER; the last one signs. Empty if the manager sent none.
     pub(crate) roots: Vec<Vec<u8>>,
-    /// Whether it is to renew because the root is rotated.
+    /// Whether the node must renew for a root rotation.
     pub(crate) renew: bool,
 }
 
-/// Renews the certificate whenever it must be, until `stop`: some time before it runs out, when the
-/// role is another, when the root is rotated. `told` is none until a manager was heard; `manager` gives
-/// a channel to one, if any is known.
+/// Renews the certificate until `stop`: before it expires, when the role changes and when the root
+/// is rotated. `desired` is `None` until a manager has responded. `manager` returns a channel to a
+/// manager, if one is known.
 pub(crate) async fn keep_renewed(
     identity: Arc<Identity>,
-    mut told: watch::Receiver<Option<Told>>,
+    mut desired: watch::Receiver<Option<DesiredCertificate>>,
     manager: impl Fn() -> Option<Channel> + Send + Sync,
     stop: CancellationToken,
 ) {
     let (mut failures, mut point) = (0, random());
-    // Once nobody tells any more, only time matters.
-    let mut heard = true;
+    // After the sender is dropped, only expiry causes a renewal.
+    let mut is_subscribed = true;
     loop {
-        let latest = told.borrow_and_update().clone();
+        let latest = desired.borrow_and_update().clone();
         trust(&identity, latest.as_ref());
-        let due = |now| why_now(&identity.current(), latest.as_ref(), now, point);
+        let due = |now| renewal_reason(&identity.current(), latest.as_ref(), now, point);
         let wait = match due(identity.now()) {
             None => {
                 failures = 0;
                 let at = renewal_at(identity.current().validity, point);
-                at.since(identity.now()).min(LOOK_MAX)
+                at.since(identity.now()).min(SLEEP_MAX)
             }
-            Some(why) => {
+            Some(reason) => {
                 let renewed = renew(&identity, manager()).await;
                 let still = due(identity.now());
                 match &renewed {
-                    Ok(()) => tracing::info!(why, "renewed the certificate"),
-                    Err(error) => tracing::warn!(why, %error, "the certificate was not renewed"),
+                    Ok(()) => tracing::info!(why = reason, "renewed the certificate"),
+                    Err(error) => {
+                        tracing::warn!(why = reason, %error, "the certificate was not renewed")
+                    }
                 }
                 if renewed.is_ok() && still.is_none() {
                     (failures, point) = (0, random());
                     continue;
                 }
-                // What managers tell and what they certify may differ for a moment.
+                // The session and the CA may briefly disagree.
                 failures += 1;
                 retry_after(failures)
             }
         };
         tokio::select! {
             () = stop.cancelled() => return,
-            changed = told.changed(), if heard => heard = changed.is_ok(),
+            changed = desired.changed(), if is_subscribed => is_subscribed = changed.is_ok(),
             () = tokio::time::sleep(wait) => {}
         }
     }
@@ -86,38 +88,38 @@ async fn renew(identity: &Identity, manager: Option<Channel>) -> skep_api::Resul
     identity.renew(manager).await
 }
 
-/// Follows the roots that managers tell, unless its own certificate does not lead there yet.
-fn trust(identity: &Identity, told: Option<&Told>) {
-    if let Some(Err(error)) = told.map(|told| identity.trust(&told.roots)) {
+/// Adopts the managers' roots, unless the node's certificate does not chain to them yet.
+fn trust(identity: &Identity, desired: Option<&DesiredCertificate>) {
+    if let Some(Err(error)) = desired.map(|desired| identity.trust(&desired.roots)) {
         tracing::warn!(%error, "the swarm's root certificates changed; renewing first");
     }
 }
 
-/// Why the certificate is to be renewed now, if it is.
-pub(super) fn why_now(
+/// The reason to renew now, if there is one.
+pub(super) fn renewal_reason(
     current: &Credentials,
-    told: Option<&Told>,
+    desired: Option<&DesiredCertificate>,
     now: Time,
     point: u16,
 ) -> Option<&'static str> {
-    if let Some(told) = told {
-        if told.role != current.peer.role {
+    if let Some(desired) = desired {
+        if desired.role != current.peer.role {
             return Some("the node's role changed");
         }
-        // Told until the managers have heard that it is done.
-        let signing = told.roots.last().map(|root| root_digest(root));
-        if told.renew && signing != current.issuer {
+        // `renew` stays set until the managers learn of the renewal.
+        let signing = desired.roots.last().map(|root| root_digest(root));
+        if desired.renew && signing != current.issuer {
             return Some("the root is rotated");
         }
-        if !told.roots.is_empty() && told.roots != current.roots {
+        if !desired.roots.is_empty() && desired.roots != current.roots {
             return Some("the root certificates changed");
         }
     }
     (now >= renewal_at(current.validity, point)).then_some("it expires soon")
 }
 
-/// When a certificate is renewed: between 50 and 80 % of its life (semantics part 9), at a `point`
-/// that chance chose, so that nodes that joined together do not all ask together.
+/// When to renew: at a random `point` between 50 and 80 % of the lifetime, so that nodes that
+/// joined together do not renew together.
 pub(super) fn renewal_at(validity: Validity, point: u16) -> Time {
     let issued = validity.from.after(BACKDATE).min(validity.until);
     let life = validity.until.since(issued);
@@ -130,7 +132,7 @@ fn retry_after(failures: u32) -> Duration {
 
 fn random() -> u16 {
     let mut bytes = [0; 2];
-    // Without random numbers all nodes renew at half time: that is early enough.
+    // Without random numbers, all nodes renew at half the lifetime, which is early enough.
     let _ = getrandom::fill(&mut bytes);
     u16::from_le_bytes(bytes)
 }

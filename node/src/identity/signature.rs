@@ -1,4 +1,4 @@
-//! What the node signs beside its connections, and whose signatures it believes.
+//! Creates and verifies signatures outside TLS.
 
 use skep_api::{Error, Result};
 use skep_wire::pb;
@@ -6,7 +6,7 @@ use skep_wire::pb;
 use super::Credentials;
 
 impl Credentials {
-    /// Signs these bytes with the node's key, and adds the certificates that show whose it is.
+    /// Signs `bytes` with the node's key, and attaches its certificate chain.
     pub(crate) fn sign(&self, bytes: &[u8]) -> Result<pb::CodeProof> {
         use rustls::SignatureScheme;
         use rustls::crypto::ring::sign::any_ecdsa_type;
@@ -21,8 +21,8 @@ impl Credentials {
         Ok(pb::CodeProof { signature, chain: self.chain.clone() })
     }
 
-    /// Refuses a signature unless a manager of this swarm made it over these bytes. When is all the same:
-    /// its certificate may have run out since.
+    /// Verifies that a manager of this swarm signed `bytes`. Its certificate may have expired
+    /// since.
     #[cfg(any(test, not(feature = "compiler")))]
     pub(crate) fn check_manager(&self, bytes: &[u8], proof: &pb::CodeProof) -> Result<()> {
         use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};

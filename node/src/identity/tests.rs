@@ -52,12 +52,12 @@ fn store(dir: &std::path::Path) -> ImageStore {
     ImageStore::open(&dir.join("images"), config).expect("a store")
 }
 
-/// The first node. Not a small number: a name of digits alone is none in TLS.
+/// The first node's ID. It is large, because TLS rejects a name that has only digits.
 fn founder() -> Id<skep_api::Node> {
     Id::from_u128(u128::MAX / 3)
 }
 
-/// A swarm with a real manager, and folders for its nodes.
+/// A swarm with a real manager, and directories for its nodes.
 struct Swarm {
     dir: TempDir,
     manager: Manager,
@@ -117,7 +117,7 @@ impl Swarm {
         self.stored(name, key, issued)
     }
 
-    /// What a machine gets for a token.
+    /// The key and certificate that a join token yields.
     async fn issued(&self, role: NodeRole) -> (NodeKey, pb::IssueResponse) {
         let key = NodeKey::generate().expect("a key");
         let request = pb::IssueRequest {
@@ -129,7 +129,7 @@ impl Swarm {
         (key, answer.expect("issued").into_inner())
     }
 
-    /// An identity that is on the disk, in clear.
+    /// An identity that is saved in plaintext.
     fn stored(&self, name: &str, key: NodeKey, issued: pb::IssueResponse) -> Arc<Identity> {
         let identity = Identity::found(&self.folder(name), key, issued).expect("an identity");
         identity.seal(None).expect("stored");
@@ -146,7 +146,7 @@ impl Swarm {
     }
 }
 
-/// Services, to somebody whom the transport has proved to be that caller.
+/// Serves `services` as if the transport had authenticated `caller`.
 fn as_from(caller: Caller, services: tonic::service::Routes) -> axum::Router {
     services.into_axum_router().layer(axum::middleware::from_fn(
         move |mut request: axum::extract::Request, next: axum::middleware::Next| {
@@ -156,8 +156,8 @@ fn as_from(caller: Caller, services: tonic::service::Routes) -> axum::Router {
     ))
 }
 
-/// What came of a handshake over a pipe, on both sides: whom the server saw, or why there is no
-/// connection.
+/// The outcome of a handshake over a pipe on both sides: the caller that the server saw, or the
+/// error.
 async fn shake(
     client: &Arc<Identity>,
     server: &Identity,
@@ -176,7 +176,7 @@ async fn shake_with(
     let name = rustls::pki_types::ServerName::try_from(name.to_owned()).expect("a name");
     let connecting = async {
         let mut stream = tokio_rustls::TlsConnector::from(config).connect(name, near).await?;
-        // In TLS 1.3 a client learns only by reading that it was not let in.
+        // In TLS 1.3, a client learns of its rejection only when it reads.
         stream.write_all(b"ping").await?;
         let mut answer = [0; 4];
         stream.read_exact(&mut answer).await?;

@@ -1,4 +1,5 @@
-//! TLS between nodes: 1.3 only, both sides by the swarm's roots, no sessions that are resumed.
+//! TLS between nodes: version 1.3 only, mutual authentication against the swarm's roots, and no
+//! session resumption.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +17,13 @@ use rustls::{
 use skep_api::{Cluster, Error, Id, Result, Time};
 use skep_worker::MESH_ALPN;
 
-use super::certificate::{Validity, not_a_nodes, read_peer, validity_of};
-use super::clock::JudgedClock;
+use super::certificate::{Validity, not_a_node, read_peer, validity_of};
+use super::clock::ValidationClock;
 use super::key::NodeKey;
 
-/// What is spoken with managers: HTTP/2.
+/// The protocol for managers: HTTP/2.
 const ALPN: &[u8] = b"h2";
-/// Roots that are trusted at once: one, and one that follows it.
+/// The roots that are trusted at once. A rotation needs two.
 const ROOTS_MAX: usize = 4;
 
 type Certificate = CertificateDer<'static>;
@@ -32,15 +33,15 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(skep_tls::provider())
 }
 
-/// The roots, as both sides of a connection use them.
+/// The verifiers for both sides of a connection.
 pub(super) struct Trusted {
-    servers: Arc<Managers>,
-    clients: Arc<Nodes>,
-    members: Arc<Nodes>,
+    servers: Arc<ServerVerifier>,
+    clients: Arc<ClientVerifier>,
+    members: Arc<ClientVerifier>,
 }
 
 impl Trusted {
-    /// Trusts these roots; and of what they signed, once it is known, this swarm's alone.
+    /// Trusts these roots. Once `cluster` is known, servers must also belong to it.
     pub(super) fn new(roots: &[Certificate], cluster: Option<Id<Cluster>>) -> Result<Self> {
         let unusable =
             |why: &dyn std::fmt::Display| Error::invalid(format!("a root can't be used: {why}"));
@@ -62,18 +63,19 @@ impl Trusted {
         let members = clients().build().map_err(|e| unusable(&e))?;
         let clients = clients().allow_unauthenticated().build().map_err(|e| unusable(&e))?;
         Ok(Self {
-            servers: Arc::new(Managers { inner: servers, cluster }),
-            clients: Arc::new(Nodes { inner: clients }),
-            members: Arc::new(Nodes { inner: members }),
+            servers: Arc::new(ServerVerifier { inner: servers, cluster }),
+            clients: Arc::new(ClientVerifier { inner: clients }),
+            members: Arc::new(ClientVerifier { inner: members }),
         })
     }
 
-    /// Refuses a certificate of our own that others, who trust the same, would not believe.
+    /// Rejects the node's own certificate if peers with the same roots would reject it.
     pub(super) fn check_own(&self, chain: &[Certificate], validity: Validity) -> Result<()> {
-        let (leaf, above) = chain.split_first().ok_or_else(|| Error::internal("no certificate"))?;
-        // Whether it ran out is another question.
+        let (leaf, intermediates) =
+            chain.split_first().ok_or_else(|| Error::internal("no certificate"))?;
+        // Expiry is checked elsewhere.
         let at = UnixTime::since_unix_epoch(validity.from.since(Time::ZERO));
-        let checked = self.clients.verify_client_cert(leaf, above, at).map(drop);
+        let checked = self.clients.verify_client_cert(leaf, intermediates, at).map(drop);
         checked.map_err(|error| {
             Error::invalid(format!(
                 "the node's certificate does not chain to a trusted root: {error}"
@@ -84,65 +86,67 @@ impl Trusted {
 
 #[cfg(any(test, not(feature = "compiler")))]
 impl Trusted {
-    /// Refuses certificates that are no manager's of this swarm, or were none when they were issued.
+    /// Rejects a chain unless it was valid for a manager of this swarm when it was issued.
     pub(super) fn check_manager(&self, chain: &[Certificate]) -> Result<()> {
-        let nobody = || Error::invalid("no certificate was presented");
-        let (leaf, above) = chain.split_first().ok_or_else(nobody)?;
+        let missing = || Error::invalid("no certificate was presented");
+        let (leaf, intermediates) = chain.split_first().ok_or_else(missing)?;
         let name = skep_manager::role_name(skep_api::NodeRole::Manager);
         let name = ServerName::try_from(name).map_err(|e| Error::internal(e.to_string()))?;
         let issued = UnixTime::since_unix_epoch(Duration::ZERO);
-        let checked = self.servers.verify_server_cert(leaf, above, &name, &[], issued);
+        let checked = self.servers.verify_server_cert(leaf, intermediates, &name, &[], issued);
         checked
             .map(drop)
             .map_err(|e| Error::invalid(format!("it is not a manager's certificate: {e}")))
     }
 }
 
-/// How others are let in by a manager: strangers may ask how to become a node.
+/// The configuration of a manager's port. Clients without a certificate are accepted, so that they
+/// can join.
 pub(super) fn server_config(
     trusted: &Trusted,
     chain: Vec<Certificate>,
     key: &NodeKey,
-    clock: &Arc<JudgedClock>,
+    clock: &Arc<ValidationClock>,
 ) -> Result<Arc<ServerConfig>> {
     server(trusted.clients.clone(), ALPN, chain, key, clock)
 }
 
-/// How other nodes are let in for their tasks.
+/// The server configuration of the mesh.
 pub(super) fn mesh_server_config(
     trusted: &Trusted,
     chain: Vec<Certificate>,
     key: &NodeKey,
-    clock: &Arc<JudgedClock>,
+    clock: &Arc<ValidationClock>,
 ) -> Result<Arc<ServerConfig>> {
     server(trusted.members.clone(), MESH_ALPN, chain, key, clock)
 }
 
 fn server(
-    who: Arc<Nodes>,
+    verifier: Arc<ClientVerifier>,
     protocol: &[u8],
     chain: Vec<Certificate>,
     key: &NodeKey,
-    clock: &Arc<JudgedClock>,
+    clock: &Arc<ValidationClock>,
 ) -> Result<Arc<ServerConfig>> {
     let mut config = ServerConfig::builder_with_details(provider(), clock.clone())
         .with_protocol_versions(&[&version::TLS13])
         .map_err(|e| unusable(&e))?
-        .with_client_cert_verifier(who)
+        .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key.for_tls())
         .map_err(|e| unusable(&e))?;
     config.alpn_protocols = vec![protocol.to_vec()];
-    // Who comes back shows its certificate again: it may have been renewed, or the roots be others.
+    // A returning client must present its certificate again, because it or the roots may have
+    // changed.
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-/// How the node shows itself to others.
+/// The client configuration for connections to managers.
 pub(super) fn client_config(
     trusted: &Trusted,
     chain: Vec<Certificate>,
     key: &NodeKey,
-    clock: &Arc<JudgedClock>,
+    clock: &Arc<ValidationClock>,
 ) -> Result<Arc<ClientConfig>> {
     let config = client(trusted.servers.clone(), clock.clone())?
         .with_client_auth_cert(chain, key.for_tls())
@@ -150,29 +154,30 @@ pub(super) fn client_config(
     Ok(finish(config))
 }
 
-/// How the node shows itself to others for its tasks.
+/// The client configuration of the mesh.
 pub(super) fn mesh_client_config(manager: &Arc<ClientConfig>) -> Arc<ClientConfig> {
     let mut config = ClientConfig::clone(manager);
     config.alpn_protocols = vec![MESH_ALPN.to_vec()];
     Arc::new(config)
 }
 
-/// How a stranger asks a manager whose root it knows.
-pub(super) fn stranger_config(
+/// The configuration of a client without a certificate that knows the swarm's root.
+pub(super) fn anonymous_config(
     trusted: &Trusted,
-    clock: &Arc<JudgedClock>,
+    clock: &Arc<ValidationClock>,
 ) -> Result<Arc<ClientConfig>> {
     Ok(finish(client(trusted.servers.clone(), clock.clone())?.with_no_client_auth()))
 }
 
-/// How the root is asked for, before anything is trusted: what comes is compared with a token.
-pub(super) fn unverified_config(clock: &Arc<JudgedClock>) -> Result<Arc<ClientConfig>> {
-    Ok(finish(client(Arc::new(Anybody), clock.clone())?.with_no_client_auth()))
+/// The configuration for downloading the root, before anything is trusted. The caller checks the
+/// root against a join token.
+pub(super) fn unverified_config(clock: &Arc<ValidationClock>) -> Result<Arc<ClientConfig>> {
+    Ok(finish(client(Arc::new(AcceptAnyServer), clock.clone())?.with_no_client_auth()))
 }
 
 fn client(
     verifier: Arc<dyn ServerCertVerifier>,
-    clock: Arc<JudgedClock>,
+    clock: Arc<ValidationClock>,
 ) -> Result<rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>> {
     Ok(ClientConfig::builder_with_details(provider(), clock)
         .with_protocol_versions(&[&version::TLS13])
@@ -191,38 +196,42 @@ fn unusable(error: &rustls::Error) -> Error {
     Error::invalid(format!("the node's certificate and key can't be used: {error}"))
 }
 
-/// When a chain is judged: never before it was issued. A root that we trust never issues for the
-/// future, so that one "not valid yet" says that our own clock is behind; whether it ran out is still
-/// judged by the clock.
-fn judged_at(leaf: &CertificateDer<'_>, above: &[CertificateDer<'_>], now: UnixTime) -> UnixTime {
+/// The time at which to validate a chain: never before it was issued. A trusted root issues nothing
+/// for the future, so "not valid yet" only means that the local clock is behind. Expiry is still
+/// checked against the clock.
+fn validation_time(
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> UnixTime {
     let begins = |der: &CertificateDer<'_>| validity_of(der).map_or(Time::ZERO, |v| v.from);
-    let latest = std::iter::once(leaf).chain(above).map(begins).max().unwrap_or_default();
+    let latest = std::iter::once(leaf).chain(intermediates).map(begins).max().unwrap_or_default();
     let latest: Duration = latest.since(Time::ZERO);
     UnixTime::since_unix_epoch(latest.max(Duration::from_secs(now.as_secs())))
 }
 
-/// Believes servers that are this swarm's.
+/// Accepts servers that belong to this swarm.
 #[derive(Debug)]
-struct Managers {
+struct ServerVerifier {
     inner: Arc<WebPkiServerVerifier>,
     cluster: Option<Id<Cluster>>,
 }
 
-impl ServerCertVerifier for Managers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        above: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Verified<ServerCertVerified> {
-        let at = judged_at(leaf, above, now);
-        let verified = self.inner.verify_server_cert(leaf, above, name, ocsp, at)?;
-        let peer = read_peer(leaf).map_err(|_| not_a_nodes())?;
-        // Users may give one root to several swarms.
+        let at = validation_time(leaf, intermediates, now);
+        let verified = self.inner.verify_server_cert(leaf, intermediates, name, ocsp, at)?;
+        let peer = read_peer(leaf).map_err(|_| not_a_node())?;
+        // Several swarms may share a user's root.
         match self.cluster {
-            Some(cluster) if cluster != peer.cluster => Err(not_a_nodes()),
+            Some(cluster) if cluster != peer.cluster => Err(not_a_node()),
             _ => Ok(verified),
         }
     }
@@ -250,13 +259,14 @@ impl ServerCertVerifier for Managers {
     }
 }
 
-/// Believes clients that show a certificate of a root, and takes those that show none for strangers.
+/// Accepts clients with a node certificate under a trusted root. `inner` decides whether clients
+/// without a certificate are accepted.
 #[derive(Debug)]
-struct Nodes {
+struct ClientVerifier {
     inner: Arc<dyn ClientCertVerifier>,
 }
 
-impl ClientCertVerifier for Nodes {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.inner.client_auth_mandatory()
     }
@@ -268,11 +278,15 @@ impl ClientCertVerifier for Nodes {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        above: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Verified<ClientCertVerified> {
-        let verified = self.inner.verify_client_cert(leaf, above, judged_at(leaf, above, now))?;
-        read_peer(leaf).map_err(|_| not_a_nodes())?;
+        let verified = self.inner.verify_client_cert(
+            leaf,
+            intermediates,
+            validation_time(leaf, intermediates, now),
+        )?;
+        read_peer(leaf).map_err(|_| not_a_node())?;
         Ok(verified)
     }
 
@@ -299,11 +313,11 @@ impl ClientCertVerifier for Nodes {
     }
 }
 
-/// Believes anybody who has the key to what they show.
+/// Accepts any server that has the key of its certificate.
 #[derive(Debug)]
-struct Anybody;
+struct AcceptAnyServer;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -1,5 +1,5 @@
-//! The house keeps its shape: which crate may know which, what may be depended on, and that every
-//! guest has a test.
+//! The workspace's structure: the dependencies between crates, the allowed third-party crates, and
+//! a test for every guest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,8 +8,7 @@ use anyhow::{Context, Result, ensure};
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 use skep_tests::repository;
 
-/// Which crate of ours may depend on which. Arrows point down only; for tests of its own a crate may
-/// not look up either.
+/// The workspace crates that each crate may depend on, also in its tests.
 const ARROWS: &[(&str, &[&str])] = &[
     ("skep-api", &[]),
     ("skep-tls", &[]),
@@ -71,7 +70,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "skep-tls",
         ],
     ),
-    // The cores alone: what the simulator shows must not lean on any shell.
+    // Only the cores: the simulator's results must not depend on any shell.
     ("sim", &["skep-api", "skep-manager-core", "skep-worker-core"]),
     // The demo and the measurements drive the same processes as the tests.
     ("xtask", &["skep-tests"]),

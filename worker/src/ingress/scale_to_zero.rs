@@ -1,11 +1,11 @@
-//! Services that have no task while nobody uses them: what managers are to be told of their use.
+//! Reports the use of services that scale to zero.
 //!
-//! A service is used while something is open with one of its tasks or waits for one, and by every datagram.
-//! Managers are told so again and again: when they hear nothing for long enough, it sleeps. Who finds no
-//! task has them told at once, and waits ([`Patience`]).
+//! A service is in use while a connection or request is open or waits for a task, and with every
+//! datagram. Use is reported repeatedly, and the managers scale the service to zero after enough
+//! silence. A client that finds no task triggers an immediate report, and waits ([`Patience`]).
 //!
-//! Services that autoscale report their load in the same way. On a node with a long heartbeat period,
-//! [`ReportFilter`] drops the repeats.
+//! Services that autoscale report their load in the same way. On a node with a long heartbeat
+//! period, [`ReportFilter`] drops the repeats.
 
 mod report_filter;
 
@@ -22,16 +22,16 @@ use tokio::time::{Instant, sleep_until};
 
 pub(crate) use self::report_filter::ReportFilter;
 
-/// How often use is sampled in the time after which a service sleeps.
+/// How often use is sampled per idle period.
 const TELLS: u32 = 8;
 /// The longest pause between two samples: a lost report must be sent again while a client waits.
 const TELL_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How soon tasks that all refused are asked again, if nothing is heard meanwhile: one may be about to
-/// listen. Each further time it takes twice as long, up to the most.
+/// The first delay before retrying tasks that all refused, since one may be about to listen. It
+/// doubles up to the maximum, and a table change ends it early.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// The services that sleep while nobody uses them, as far as something here leads to them.
+/// The services that scale to zero and that this node routes to.
 #[derive(Debug, Default)]
 pub(crate) struct Sleepers {
     known: Mutex<BTreeMap<Id<Service>, Weak<Sleeper>>>,
@@ -40,18 +40,18 @@ pub(crate) struct Sleepers {
     news: Arc<Notify>,
 }
 
-/// One of them.
+/// One such service.
 #[derive(Debug)]
 pub(crate) struct Sleeper {
     sleeps: Mutex<Sleeps>,
-    /// What is open with its tasks, or waits for one.
+    /// The connections and requests that are open or waiting for a task.
     open: AtomicU64,
-    /// How often it was used since managers were told.
+    /// Its uses since the last report.
     uses: AtomicU64,
     news: Arc<Notify>,
 }
 
-/// Something that is open with a service, or waits for a task of it, until it is dropped.
+/// Counts as one open connection or request until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Using(Arc<Sleeper>);
 
@@ -62,7 +62,7 @@ impl Drop for Using {
 }
 
 impl Sleepers {
-    /// A service that sleeps in this way from now on.
+    /// Registers a service, or updates its settings.
     pub(crate) fn of(&self, service: Id<Service>, sleeps: Sleeps) -> Arc<Sleeper> {
         let mut known = self.known.lock();
         if let Some(sleeper) = known.get(&service).and_then(Weak::upgrade) {
@@ -73,12 +73,12 @@ impl Sleepers {
         let (open, uses, news) = (AtomicU64::new(0), AtomicU64::new(0), self.news.clone());
         let sleeper = Arc::new(Sleeper { sleeps: Mutex::new(sleeps), open, uses, news });
         known.insert(service, Arc::downgrade(&sleeper));
-        // Managers may have to be told more often than before.
+        // The report interval may have become shorter.
         self.news.notify_one();
         sleeper
     }
 
-    /// Waits until managers are to be told of services that are used, and how much is open with each.
+    /// Waits until a report is due. Returns the services in use, with their open counts.
     pub(crate) async fn next(&self) -> Vec<(Id<Service>, u64)> {
         loop {
             let pause = self.all().map(|(_, sleeper)| sleeper.sleeps.lock().idle / TELLS).min();
@@ -113,7 +113,7 @@ impl Sleepers {
         std::mem::take(&mut *self.cpu.lock())
     }
 
-    /// What was used since this was asked last.
+    /// The services that were used since the last call.
     fn used(&self) -> Vec<(Id<Service>, u64)> {
         self.all().filter_map(|(service, sleeper)| Some((service, sleeper.take()?))).collect()
     }
@@ -125,31 +125,31 @@ impl Sleepers {
 }
 
 impl Sleeper {
-    /// Something is open with it as long as the answer is kept.
+    /// Counts an open use until the result is dropped.
     pub(crate) fn enter(self: &Arc<Self>) -> Using {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.touch();
         Using(self.clone())
     }
 
-    /// It was used, which is over already.
+    /// Counts a use that is already over.
     pub(crate) fn touch(&self) {
         self.uses.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Somebody found no task, and waits for one as long as the answer is kept.
+    /// Counts a client that waits for a task until the result is dropped, and reports it at once.
     pub(crate) fn wake(self: &Arc<Self>) -> Using {
         let using = self.enter();
         self.news.notify_one();
         using
     }
 
-    /// How long who calls it waits for a task.
+    /// How long a client waits for a task.
     pub(crate) fn wait(&self) -> Duration {
         self.sleeps.lock().wait
     }
 
-    /// How much is open with it; none if it was not used since this was asked last.
+    /// Its open count, or `None` if it was unused since the last call.
     fn take(&self) -> Option<u64> {
         let (open, uses) =
             (self.open.load(Ordering::Relaxed), self.uses.swap(0, Ordering::Relaxed));
@@ -157,7 +157,7 @@ impl Sleeper {
     }
 }
 
-/// Somebody's wait for a task that takes what they have.
+/// A client's wait for a task that accepts it.
 pub(crate) struct Patience {
     until: Instant,
     pause: Duration,
@@ -166,16 +166,16 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
-    /// It begins now. The service is woken if it sleeps.
+    /// Starts the wait. Its first retry wakes a service that is scaled to zero.
     pub(crate) fn new(wait: Duration, sleeper: Option<Arc<Sleeper>>) -> Self {
         let now = Instant::now();
-        // So long a wait has no end that matters.
+        // A wait that overflows is effectively endless.
         let until = now.checked_add(wait).unwrap_or(now + Duration::from_secs(86_400));
         Self { until, pause: PAUSE_MIN, sleeper, using: None }
     }
 
-    /// Waits until it may be worth another try: something is told, or a little time passed. None once
-    /// it was long enough, or nothing will be told any more.
+    /// Waits for `news` or a backoff. Returns `None` after the deadline, or when the sender of
+    /// `news` is gone.
     pub(crate) async fn next(
         &mut self,
         news: impl Future<Output = Result<(), RecvError>>,
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!([sleepers.next().await, sleepers.next().await], [[(web, 1)], [(web, 1)]]);
         drop(patience);
         assert!(sleepers.used().is_empty());
-        // Who may not wait wakes the service all the same, for the next.
+        // A client that cannot wait still wakes the service for the next one.
         let mut hasty = Patience::new(Duration::ZERO, Some(sleeper.clone()));
         assert_eq!(hasty.next(std::future::pending()).await, None);
         drop(hasty);

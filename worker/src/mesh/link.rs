@@ -18,16 +18,16 @@ use super::stream::LinkStream;
 use super::tcp_fallback::Lifeline;
 use super::transport::LONG_PACKETS_MAX;
 
-/// Why a link was closed, as the other side is told.
+/// Why a link was closed, which is sent to the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Closed {
     /// No task used it for some time.
     Idle,
-    /// The node stops.
+    /// This node is shutting down.
     Stops,
-    /// The other node is none of the swarm any more.
+    /// The peer was removed from the swarm.
     Removed,
-    /// The other node opened too many.
+    /// The peer opened too many links.
     TooMany,
     /// The other node does not respond.
     Silent,
@@ -56,18 +56,18 @@ pub(super) struct Link {
     pub(super) bulk_received: AtomicU64,
     /// Shared with each open stream.
     held: Arc<()>,
-    /// Whether it was used since somebody asked.
+    /// Whether it was used since the last idle check.
     used: AtomicBool,
-    /// Long datagrams that are under way.
+    /// Limits the long datagrams in flight.
     long: Arc<Semaphore>,
 }
 
-/// Why a call came to nothing.
+/// Why a call failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallError {
-    /// The link is gone, and the call with it.
+    /// The link closed during the call.
     Lost,
-    /// No task took it.
+    /// No task accepted the call.
     Refused,
 }
 
@@ -163,18 +163,18 @@ impl Link {
         Arc::strong_count(&self.held) > 1
     }
 
-    /// Whether it was used since this was asked last.
+    /// Whether it was used since the last idle check.
     pub(super) fn was_used(&self) -> bool {
         self.is_held() || self.used.swap(false, Ordering::Relaxed)
     }
 
-    /// Where two nodes connected to each other at once, both go on with the one that the node of the
-    /// lower id opened; the other falls idle.
+    /// If two nodes connect to each other at once, both use the link that the lower ID opened. The
+    /// other link becomes idle.
     pub(super) fn is_first(&self, own: Id<Node>) -> bool {
         (self.connection.side() == Side::Client) == (own < self.node)
     }
 
-    /// Ends it; all its streams are reset.
+    /// Closes the link and resets all its streams.
     pub(super) fn close(&self, why: Closed) {
         tracing::debug!(parent: &self.span, ?why, "closing the link to a node");
         self.connection.close((why as u32).into(), b"");

@@ -1,14 +1,14 @@
-//! The links to all other nodes: who they are, where they are, and how one is made.
+//! The links to other nodes, and how they are created.
 //!
 //! | situation | outcome |
 //! |---|---|
-//! | a task calls one of a node that there is no link to | one is made; others wait for the same |
-//! | the other node connects meanwhile | both links work; in the end the lower id's is used |
-//! | it answers over TCP alone | UDP is blocked: its tasks are reached over TCP ([`fallback`]) |
+//! | a task calls a node without a link | a link is created, and concurrent calls wait for it |
+//! | the peer connects meanwhile | both links work, and the lower ID's is preferred |
+//! | it responds only over TCP | UDP is blocked, so its tasks are reached over TCP ([`fallback`]) |
 //! | it accepts no connections | it connects back, or a manager relays ([`relay`]) |
-//! | a node does not answer | calls to it fail at once for a moment, so that others are tried |
-//! | a link was not used for a minute | it is closed |
-//! | a node was removed | its links are closed, and it gets no other |
+//! | a node does not respond | calls to it fail fast for a moment, so that other tasks are tried |
+//! | a link is unused for a minute | it is closed |
+//! | a node was removed | its links are closed, and new ones are rejected |
 
 mod fallback;
 mod load;
@@ -55,21 +55,20 @@ use crate::tasks::engine::Stream;
 
 /// How long connecting to a node may take, with the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a call may take: a link may have to be made, and the other node may wait two seconds for a
-/// table.
+/// The timeout of a call. It may need a new link, and the peer may wait two seconds for a table.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a node that did not answer is not asked again. Others of a service's tasks are tried.
+/// How long an unresponsive node is skipped in favour of the service's other tasks.
 const REST: Duration = Duration::from_secs(2);
-/// How long the caller may take to say what it wants.
+/// How long a caller may take to send its call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes that are under way at once; each costs some ten KB and a signature.
+/// The concurrent handshakes. Each costs about ten KB and a signature.
 const HANDSHAKES_MAX: usize = 128;
-/// From how many on strangers have to prove that they are where they say.
+/// Above this many handshakes, a client must first validate its address.
 const HANDSHAKES_TRUSTED: usize = HANDSHAKES_MAX / 4;
-/// Links of one node at once: one, another if both sides connected, and those of a process before it
-/// that is not known to be dead yet.
+/// The links to one node: one, a second if both sides connected, and those of a previous process
+/// whose death is not yet detected.
 const LINKS_MAX: usize = 4;
-/// Datagrams that wait for a link that is being made, of all nodes.
+/// The datagrams that may wait for new links, across all nodes.
 const WAITING_MAX: usize = 256;
 /// How long to wait for the last bytes when the node stops.
 const PARTING_MAX: Duration = Duration::from_secs(1);
@@ -89,7 +88,7 @@ struct Inner {
     endpoint: Endpoint,
     passport: Arc<dyn Passport>,
     hear_of: Arc<dyn Fn(SocketAddr) + Send + Sync>,
-    /// What takes the calls of others.
+    /// Receives the calls of other nodes.
     fabric: OnceLock<Weak<Fabric>>,
     stores: OnceLock<Weak<Home>>,
     nodes: Mutex<BTreeMap<Id<Node>, Other>>,
@@ -99,7 +98,7 @@ struct Inner {
     linked: Notify,
     keep_alive_secs: AtomicU32,
     waiting: Arc<Semaphore>,
-    /// Where others come who can't make a link.
+    /// The TCP listener for nodes that cannot use UDP.
     listener: Mutex<Option<TcpListener>>,
     stop: CancellationToken,
 }
@@ -111,22 +110,22 @@ struct Other {
     links: Vec<Arc<Link>>,
     /// The path of the newest link.
     last_path: Option<Path>,
-    /// Held by who connects.
+    /// Held while connecting.
     dialing: Arc<tokio::sync::Mutex<()>>,
-    /// It did not answer.
+    /// Until when it is skipped for not responding.
     rests_until: Option<Instant>,
-    /// Its tasks are reached over TCP.
+    /// Until when its tasks are reached over TCP.
     around_until: Option<Instant>,
-    /// What goes over TCP hangs on it.
+    /// Breaks its TCP connections when it is cut.
     line: Lifeline,
     carrier: Option<mpsc::Sender<Bytes>>,
-    /// Calls that its tasks may not make.
+    /// How many of its calls were denied.
     denied: u64,
     counted: Counted,
 }
 
 impl Links {
-    /// Opens the port; nobody is let in yet. Must be called inside a tokio runtime.
+    /// Opens the port without accepting yet. Must be called inside a tokio runtime.
     pub(crate) fn open(node: Id<Node>, config: MeshConfig) -> io::Result<Self> {
         let endpoint = transport::open(&config)?;
         Ok(Self(Arc::new(Inner {
@@ -152,7 +151,7 @@ impl Links {
         self.0.endpoint.local_addr().map_or(0, |addr| addr.port())
     }
 
-    /// Leads what others want to `fabric` from now on.
+    /// Starts accepting calls and passing them to `fabric`.
     pub(crate) fn serve(&self, fabric: &Arc<Fabric>) {
         if self.0.fabric.set(Arc::downgrade(fabric)).is_ok() {
             tokio::spawn(skep_api::abort_on_panic(self.clone().accept()));
@@ -163,7 +162,7 @@ impl Links {
         }
     }
 
-    /// Ends all links, when the last bytes of the tasks have arrived.
+    /// Closes all links once the tasks' last bytes are delivered.
     pub(crate) async fn close(&self) {
         let parting = async {
             while self.0.nodes().values().any(Other::is_held) {
@@ -174,7 +173,7 @@ impl Links {
         self.0.stop.cancel();
         self.0.nodes().values().for_each(|other| other.line.cut());
         self.0.endpoint.close((Closed::Stops as u32).into(), b"");
-        // The others are told, if they can be.
+        // Gives the close frames time to reach the peers.
         let _ = tokio::time::timeout(PARTING_MAX, self.0.endpoint.wait_idle()).await;
     }
 
@@ -199,7 +198,7 @@ impl Links {
         while let Some(incoming) = self.0.endpoint.accept().await {
             let under_way = HANDSHAKES_MAX - handshakes.available_permits();
             if under_way >= HANDSHAKES_TRUSTED && !incoming.remote_address_validated() {
-                // It may be asked: nothing was answered yet.
+                // A retry is allowed, because nothing has been sent yet.
                 let _ = incoming.retry();
                 continue;
             }
@@ -228,14 +227,14 @@ impl Links {
         self.add(node, connection, Path::Direct)
     }
 
-    /// A link to a node: the one there is, or another.
+    /// Returns a link to a node, creating one if needed.
     async fn link(&self, node: Id<Node>) -> Result<Arc<Link>, NetworkError> {
         if let Some(link) = self.0.best(node)? {
             return Ok(link);
         }
         let dialing = self.0.nodes().get(&node).ok_or(NetworkError::Unreachable)?.dialing.clone();
         let _turn = dialing.lock().await;
-        // Whoever held it may have made one, or found that there is no way.
+        // The previous holder may have created a link, or found the node unreachable.
         if let Some(link) = self.0.best(node)? {
             return Ok(link);
         }
@@ -274,7 +273,7 @@ impl Links {
         Ok(link)
     }
 
-    /// Keeps a link, and serves what comes over it.
+    /// Registers a link and serves it.
     fn add(&self, node: Id<Node>, connection: Connection, path: Path) -> io::Result<Arc<Link>> {
         let link = Link::new(node, connection, path, self.0.bulk.clone());
         let mut nodes = self.0.nodes();
@@ -313,7 +312,7 @@ impl Links {
                     return self.call_around((node, addr), (call, purpose)).await;
                 }
             };
-            // The link may have been closed in this very moment, as an idle one. Another is made once.
+            // The link may have just been closed as idle, so retry once with a new one.
             let opened = match first {
                 Err(CallError::Lost) => self.link(node).await?.call(call, purpose).await,
                 answered => answered,
@@ -326,7 +325,7 @@ impl Links {
         })
     }
 
-    /// A connection that a task of another node wants.
+    /// Serves one stream from another node.
     async fn answer(self, node: Id<Node>, mut stream: impl Called) {
         let read = message::read_asked(&mut stream);
         let Ok(Ok(asked)) = tokio::time::timeout(CALL_TIMEOUT, read).await else { return };
@@ -364,7 +363,7 @@ impl Links {
                 if stream.write_u8(TAKEN).await.is_err() || stream.flush().await.is_err() {
                     tracing::debug!(%node, "the caller disconnected");
                 }
-                // The task has it to do until it is over.
+                // The connection counts as the task's load until it ends.
                 let _turn = match taken {
                     Taken::Http { visit, peer, turn } => {
                         visit.serve(Box::new(stream), peer).await;
@@ -422,7 +421,7 @@ impl Mesh for Links {
             Ok(None) => {
                 self.0.address(node)?;
             }
-            // It does not answer at the moment: lost.
+            // The node is unresponsive, so the datagram is dropped.
             Err(_) => return Ok(()),
         }
         if let Some(addr) = self.way_around(node) {
@@ -465,7 +464,7 @@ impl Other {
         self.line.is_held() || self.links.iter().any(|link| link.is_held())
     }
 
-    /// Whether there is anything to know of it.
+    /// Whether the entry is still needed.
     fn is_known(&self) -> bool {
         self.place.is_some() || !self.links.is_empty() || self.line.is_held()
     }
@@ -480,7 +479,7 @@ impl Inner {
         self.fabric.get()?.upgrade()
     }
 
-    /// Who the other side of a new connection is.
+    /// The node that a new connection's certificate names.
     fn name(&self, connection: &Connection) -> io::Result<Id<Node>> {
         let shown = connection.peer_identity();
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -491,8 +490,7 @@ impl Inner {
         })
     }
 
-    /// The link that calls to a node go over, if there is one. An error if the node did not answer a
-    /// moment ago.
+    /// The preferred link to a node, if there is one. Fails if the node was recently unresponsive.
     fn best(&self, node: Id<Node>) -> Result<Option<Arc<Link>>, NetworkError> {
         let nodes = self.nodes();
         let Some(other) = nodes.get(&node) else { return Ok(None) };
@@ -500,7 +498,7 @@ impl Inner {
             return Err(NetworkError::Unreachable);
         }
         let open = other.links.iter().filter(|link| link.is_open());
-        // Of several of one kind the last: one before it may be of a process that is no more.
+        // Among equals the newest wins, because an older link may belong to a dead process.
         Ok(open.max_by_key(|link| (link.path, link.is_first(self.node))).cloned())
     }
 
@@ -508,7 +506,7 @@ impl Inner {
         self.nodes().get(&node).is_some_and(|other| other.last_path == Some(Path::Relayed))
     }
 
-    /// Where a node is.
+    /// A node's address.
     fn address(&self, node: Id<Node>) -> Result<SocketAddr, NetworkError> {
         match self.nodes().get(&node).and_then(|other| other.place) {
             Some(PeerPlace::At(addr)) => Ok(addr),
@@ -533,18 +531,18 @@ impl Inner {
         }
     }
 
-    /// A node called where its task may not.
+    /// Counts a call that the node's tasks are not allowed to make.
     fn deny(&self, node: Id<Node>, call: &Call) {
         let mut nodes = self.nodes();
         let other = nodes.entry(node).or_default();
         other.denied += 1;
-        // Whoever tries once tries again: the log has the first.
+        // Such calls tend to repeat, so only the first is logged.
         if other.denied == 1 {
             tracing::warn!(%node, ?call, "denied a call that the node's tasks are not allowed to make");
         }
     }
 
-    /// A datagram of another node.
+    /// Delivers a datagram from another node.
     fn take(&self, node: Id<Node>, packet: &[u8]) {
         let (Some(fabric), Ok(packet)) = (self.fabric(), message::read_packet(packet)) else {
             return;

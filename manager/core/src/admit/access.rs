@@ -1,4 +1,5 @@
-//! Who else may use the swarm (docs/security-model.md). Swarm has no such thing.
+//! Admits the creation and removal of credentials (docs/security-model.md). Swarm has no
+//! equivalent.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use super::{Admitted, name};
 use crate::change::{Change, Key, Object};
 use crate::store::{View, not_found};
 
-/// How many accesses a swarm keeps: each call looks through them.
+/// The credentials of a swarm. Each call searches them linearly.
 const ACCESSES_MAX: usize = 1000;
 
-/// Admits that somebody may use the swarm.
+/// Admits a new credential.
 pub fn admit_create_access(
     view: &View,
     spec: AccessSpec,
@@ -37,9 +38,10 @@ pub fn admit_create_access(
         return Err(Error::new(ErrorKind::AlreadyExists, message)
             .hint(format!("remove it first: skep access rm {}", spec.name)));
     }
-    // What ran out makes room, so that nobody has to tidy up.
-    let over = view.accesses().filter(|access| !access.is_good_at(now));
-    let mut changes: Vec<_> = over.map(|access| Change::Remove(Key::Access(access.id))).collect();
+    // Expired credentials are removed here, so that no manual clean-up is needed.
+    let expired = view.accesses().filter(|access| !access.is_good_at(now));
+    let mut changes: Vec<_> =
+        expired.map(|access| Change::Remove(Key::Access(access.id))).collect();
     if view.accesses().count() - changes.len() >= ACCESSES_MAX {
         let message = format!("the swarm has reached its limit of {ACCESSES_MAX} credentials");
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
@@ -51,16 +53,16 @@ pub fn admit_create_access(
     Ok(Admitted { id, changes })
 }
 
-/// Gives a stack what carries its label and is none's yet: it was made by a version that knew no owners.
-/// Who could write that label then, could do everything.
+/// Assigns to a stack the objects that carry its label and have no owner. They come from a version
+/// without owners, in which only users with full access could set that label.
 pub(crate) fn adopted(view: &View, stack: &str) -> Vec<Change> {
-    let is_free = |meta: &Meta, labels: &BTreeMap<String, String>| {
+    let is_unowned = |meta: &Meta, labels: &BTreeMap<String, String>| {
         meta.stack.is_empty() && labels.get(STACK_LABEL).is_some_and(|label| label == stack)
     };
-    let services = view.services().filter(|o| is_free(&o.meta, &o.spec.labels));
-    let networks = view.networks().filter(|o| is_free(&o.meta, &o.spec.labels));
-    let secrets = view.secrets().filter(|o| is_free(&o.meta, &o.spec.labels));
-    let configs = view.configs().filter(|o| is_free(&o.meta, &o.spec.labels));
+    let services = view.services().filter(|o| is_unowned(&o.meta, &o.spec.labels));
+    let networks = view.networks().filter(|o| is_unowned(&o.meta, &o.spec.labels));
+    let secrets = view.secrets().filter(|o| is_unowned(&o.meta, &o.spec.labels));
+    let configs = view.configs().filter(|o| is_unowned(&o.meta, &o.spec.labels));
     let all = (services.cloned().map(Object::Service))
         .chain(networks.cloned().map(Object::Network))
         .chain(secrets.cloned().map(Object::Secret))
@@ -72,7 +74,7 @@ pub(crate) fn adopted(view: &View, stack: &str) -> Vec<Change> {
     own.collect()
 }
 
-/// Admits that somebody may not use the swarm any more.
+/// Admits the revocation of a credential.
 pub fn admit_remove_access(view: &View, id: Id<Access>) -> Result<Vec<Change>> {
     let access = view.accesses().find(|access| access.id == id);
     access.ok_or_else(|| not_found("access", &id.to_string()))?;
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_proofs_are_unique_and_what_ran_out_makes_room() {
+    fn names_and_digests_are_unique_and_expired_credentials_are_removed() {
         let mut swarm = cluster("");
         let now = Time::from_secs(100);
         for (spec, expected) in [

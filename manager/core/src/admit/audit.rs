@@ -1,5 +1,5 @@
-//! The audit log: what users changed, kept with the changes themselves, so that neither is there without
-//! the other.
+//! The audit log. Each entry is committed together with the changes that it describes, so neither
+//! exists without the other.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,19 @@ use skep_api::{Author, Deed, IdGen, Meta};
 use crate::change::{Change, Key, Object};
 use crate::store::View;
 
-/// How many lines the log has: months of people, or days of a script that deploys every few minutes.
-const DEEDS_MAX: usize = 1000;
+/// The entries of the swarm's log: months of manual use, or days of a script that deploys every few
+/// minutes.
+const ENTRIES_MAX: usize = 1000;
 /// The entries that each tenant has in addition: a day's work, and 20,000 for 200 tenants.
-const TENANT_DEEDS_MAX: usize = 100;
+const TENANT_ENTRIES_MAX: usize = 100;
 /// The entries of one log that a write removes, so that it still fits into one Raft entry.
 const TRIMMED_MAX: usize = 8;
-/// How many changes one line names; a stack seldom has more. With the longest names a log of such lines
-/// takes some 5 MB.
+/// The changes that one entry lists; a stack seldom has more. With the longest names, a full log
+/// takes about 5 MB.
 const NAMED_MAX: usize = 64;
 
-/// Notes in the log what the changes do. They become part of the same entry, and the oldest line goes
-/// when the log is full. A swarm with older managers has no log yet.
+/// Adds an audit entry that describes `changes` to them, and removes the oldest entry of a full
+/// log. A swarm below feature level 2 has no log.
 pub fn note_deed(view: &View, by: Author, ids: &mut IdGen, changes: &mut Vec<Change>) {
     note_scoped_deed(view, None, by, ids, changes);
 }
@@ -33,23 +34,24 @@ pub fn note_scoped_deed(
     ids: &mut IdGen,
     changes: &mut Vec<Change>,
 ) {
-    let mut told: Vec<_> = changes.iter().filter_map(|change| tell(view, change)).collect();
-    if view.level() < 2 || told.is_empty() {
+    let mut descriptions: Vec<_> =
+        changes.iter().filter_map(|change| describe(view, change)).collect();
+    if view.level() < 2 || descriptions.is_empty() {
         return;
     }
-    if told.len() > NAMED_MAX {
-        let rest = told.len() - NAMED_MAX;
-        told.truncate(NAMED_MAX);
-        told.push(format!("and {rest} more"));
+    if descriptions.len() > NAMED_MAX {
+        let rest = descriptions.len() - NAMED_MAX;
+        descriptions.truncate(NAMED_MAX);
+        descriptions.push(format!("and {rest} more"));
     }
     let tenant = stack.and_then(|stack| view.tenant_of_stack(stack));
-    let (log, limit) = tenant.map_or(("", DEEDS_MAX), |of| (of.id.as_str(), TENANT_DEEDS_MAX));
+    let (log, limit) = tenant.map_or(("", ENTRIES_MAX), |of| (of.id.as_str(), TENANT_ENTRIES_MAX));
     let live: BTreeSet<_> = view.tenants().map(|of| of.id.as_str()).chain([""]).collect();
-    let gone =
-        trim(view, limit - 1, |of| of == log).chain(trim(view, DEEDS_MAX, |of| !live.contains(of)));
+    let gone = trim(view, limit - 1, |of| of == log)
+        .chain(trim(view, ENTRIES_MAX, |of| !live.contains(of)));
     let meta = Meta { stack: log.to_owned(), ..Meta::default() };
-    let deed = Deed { id: ids.next::<Deed>(), meta, by, changes: told };
-    // First, so that what is too much for one entry is in the log when it begins.
+    let deed = Deed { id: ids.next::<Deed>(), meta, by, changes: descriptions };
+    // At the front, so that changes that span several Raft entries are logged by the first.
     changes.splice(0..0, gone.chain([Change::Create(Object::Deed(deed))]));
 }
 
@@ -62,8 +64,8 @@ fn trim(view: &View, kept: usize, select: impl Fn(&str) -> bool) -> impl Iterato
     oldest.into_iter().map(|(_, id)| Change::Remove(Key::Deed(id)))
 }
 
-/// What a change does, if it is one that users ask for.
-fn tell(view: &View, change: &Change) -> Option<String> {
+/// Describes a change, if it is of a kind that users request.
+fn describe(view: &View, change: &Change) -> Option<String> {
     let (verb, key, name) = match change {
         Change::Create(object) => ("create", object.key(), object.name().to_owned()),
         Change::Update(object) => ("update", object.key(), object.name().to_owned()),
@@ -99,20 +101,20 @@ mod tests {
         let by = |name: &str| Author { name: name.to_owned(), ..Author::default() };
         note_deed(&view, by("ann"), &mut swarm.ids, &mut changes);
         swarm.apply(changes);
-        let told: Vec<_> = swarm.view().deeds().map(|deed| deed.changes.clone()).collect();
-        assert_eq!(told, [["remove secret key", "update service web"]]);
+        let descriptions: Vec<_> = swarm.view().deeds().map(|deed| deed.changes.clone()).collect();
+        assert_eq!(descriptions, [["remove secret key", "update service web"]]);
 
         let mut same = Vec::new();
         note_deed(&swarm.view(), by("ann"), &mut swarm.ids, &mut same);
         assert_eq!(same, [], "nothing was done");
-        for _ in 0..DEEDS_MAX {
+        for _ in 0..ENTRIES_MAX {
             let web = swarm.view().service_named("web").expect("there").clone();
             let mut changes = vec![Change::Update(Object::Service(web))];
             note_deed(&swarm.view(), by("bob"), &mut swarm.ids, &mut changes);
             swarm.apply(changes);
         }
         let view = swarm.view();
-        assert_eq!(view.deeds().count(), DEEDS_MAX);
+        assert_eq!(view.deeds().count(), ENTRIES_MAX);
         assert!(view.deeds().all(|deed| deed.by.name == "bob"));
     }
 }

@@ -1,4 +1,4 @@
-//! Who may become a node, and what the certificate authority becomes (semantics part 9).
+//! Admits joins, and changes to the certificate authority.
 
 use std::time::Duration;
 
@@ -11,25 +11,25 @@ use super::Admitted;
 use crate::change::{Change, Object};
 use crate::store::View;
 
-/// How long a removed node is remembered when its certificate can't be good any more; Swarm's number.
+/// How long a removed node stays listed after its certificate must have expired; Swarm's number.
 const REMOVED_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How long a new root must be good for at least, as in Swarm.
+/// The minimum remaining lifetime of a new root, as in Swarm.
 const ROOT_LIFE_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A root that is to follow, and what was found out about it.
+/// A candidate for the next root, and the results of inspecting it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextRoot {
     /// The root.
     pub root: RootCa,
-    /// Until when its certificate is good.
+    /// When its certificate expires.
     pub good_until: Time,
     /// Whether it has the same key as the root that nodes trust now.
     pub same_key: bool,
-    /// Its key under a certificate signed by the root that nodes trust now, X.509 DER.
+    /// Its key, certified by the root that nodes trust now, in X.509 DER.
     pub cross_signed: Vec<u8>,
 }
 
-/// Admits a machine that showed the join token of that role.
+/// Admits a node that presented the join token of `role`.
 pub fn admit_join(
     role: NodeRole,
     availability: Availability,
@@ -39,7 +39,7 @@ pub fn admit_join(
         id: ids.next(),
         meta: Meta::default(),
         spec: NodeSpec { role, availability, ..NodeSpec::default() },
-        // It says what it is when it opens its session.
+        // The node describes itself when it opens a session.
         description: NodeDescription::default(),
         status: NodeStatus::default(),
         role,
@@ -48,7 +48,7 @@ pub fn admit_join(
     Ok(Admitted { id: node.id, changes: vec![Change::Create(Object::Node(node))] })
 }
 
-/// Admits another join token for a role. `secret` is fresh: 16 random bytes.
+/// Admits the rotation of a role's join token. `secret` is 16 new random bytes.
 pub fn admit_rotate_join_token(
     view: &View,
     role: NodeRole,
@@ -62,8 +62,8 @@ pub fn admit_rotate_join_token(
     Ok(vec![Change::Update(Object::Authority(authority))])
 }
 
-/// Admits another unlock key. `key` is fresh: 32 random bytes. Nothing changes in a swarm that is
-/// not autolocked, as in Swarm (behaviour 110).
+/// Admits the rotation of the unlock key. `key` is 32 new random bytes. As in Swarm, nothing
+/// changes unless the swarm is autolocked.
 pub fn admit_rotate_unlock_key(view: &View, key: SecretBytes) -> Result<Vec<Change>> {
     let authority = authority(view)?;
     if authority.unlock_key.is_none() {
@@ -73,8 +73,8 @@ pub fn admit_rotate_unlock_key(view: &View, key: SecretBytes) -> Result<Vec<Chan
     Ok(vec![Change::Update(Object::Authority(next))])
 }
 
-/// Admits that another root follows. While one is followed already, the new one takes its place;
-/// asking for the root there is ends a rotation.
+/// Admits a root rotation, which replaces any rotation in progress. Requesting the current root
+/// cancels the rotation.
 pub fn admit_rotate_root(view: &View, next: NextRoot, now: Time) -> Result<Vec<Change>> {
     let authority = authority(view)?;
     let rotation = if next.root.cert == authority.root.cert {
@@ -108,8 +108,8 @@ fn check_next(next: &NextRoot, now: Time) -> Result<()> {
     Ok(())
 }
 
-/// What remembers that a node was removed, for as long as its certificate may be good; what need not
-/// be remembered any more is let go.
+/// Lists a node as removed for as long as its certificate may be valid, and drops expired entries
+/// from that list.
 pub(super) fn remember_removed(view: &View, node: Id<Node>) -> Option<Change> {
     let (mut authority, now) = (view.authority()?.clone(), view.time());
     let spec = view.cluster().map(|cluster| &cluster.spec);

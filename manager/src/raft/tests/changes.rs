@@ -1,4 +1,4 @@
-//! Members that come and go.
+//! Membership changes.
 
 use super::*;
 
@@ -13,8 +13,8 @@ async fn one_three_and_five_members_have_a_leader_and_one_state() {
     swarm.write(1, "one").await.expect("written");
     for n in 2..=5 {
         swarm.introduce(n).await;
-        // By way of the newest: followers pass the request on.
-        // And again, as nodes do, if the lead changes just now.
+        // Join through the newest member, which forwards the request. Retry as nodes do if the
+        // leader changes meanwhile.
         while let Err(error) = swarm.join(n, n - 1).await {
             assert_eq!(error.kind, ErrorKind::Unavailable, "{error}");
         }
@@ -33,7 +33,7 @@ async fn one_three_and_five_members_have_a_leader_and_one_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_alone_asks_nobody() {
+async fn a_single_member_dials_no_peer() {
     let mut swarm = Swarm::of(1).await;
     for name in names("c", 0..20) {
         swarm.write(1, &name).await.expect("written");
@@ -81,7 +81,7 @@ async fn a_node_that_lost_its_disk_joins_again_in_its_own_place() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_can_t_be_reached_at_its_address_is_not_taken_in() {
+async fn a_manager_that_is_unreachable_at_its_address_cannot_join() {
     let swarm = Swarm::of(1).await;
     swarm.introduce(2).await;
     let dir = tempfile::tempdir().expect("a folder");
@@ -98,7 +98,7 @@ async fn who_can_t_be_reached_at_its_address_is_not_taken_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_and_leaders_are_taken_out() {
+async fn followers_and_leaders_can_be_removed() {
     let swarm = Swarm::of(3).await;
     let first = swarm.leader_number().await;
     let follower = (1..=3).find(|n| *n != first).expect("another");
@@ -106,7 +106,7 @@ async fn followers_and_leaders_are_taken_out() {
     swarm.one(first).remove_member(gone).await.expect("taken out");
     assert_eq!(swarm.one(first).group.members().len(), 2);
 
-    // The leader hands over, and the next one takes it out.
+    // The leader transfers leadership, and its successor removes it.
     let error = swarm.one(first).remove_member(swarm.one(first).raft_id()).await;
     let error = error.expect_err("not itself");
     assert!(error.message.contains("leadership transfer"), "{error}");
@@ -122,13 +122,13 @@ async fn followers_and_leaders_are_taken_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_joins_an_autolocked_swarm_never_has_its_keys_in_clear() {
+async fn a_manager_that_joins_an_autolocked_swarm_never_stores_plaintext_keys() {
     let swarm = Swarm::with(1, ClusterSpec { autolock: true, ..ClusterSpec::default() }).await;
     swarm.introduce(2).await;
     let dir = tempfile::tempdir().expect("a folder");
     let unlock_key = swarm.one(1).unlock_key();
     let config = ManagerConfig { unlock_key, ..config(&swarm.links, dir.path(), 2) };
-    // What it leaves is what a power cut finds while it joins.
+    // A failed join leaves the same files as a power loss during the join.
     let refused = Manager::join(config, "192.0.2.99:2377", &addr(1), drop).await;
     assert!(refused.is_err(), "nobody reaches it there");
     let key = crate::keys::KeyRing::load(dir.path(), None).map(drop);
@@ -137,7 +137,7 @@ async fn who_joins_an_autolocked_swarm_never_has_its_keys_in_clear() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_taken_out_while_it_was_away_is_told_so() {
+async fn a_manager_that_was_removed_while_offline_learns_of_it() {
     let mut swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     let away = leader % 3 + 1;
@@ -152,7 +152,7 @@ async fn who_was_taken_out_while_it_was_away_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_is_taken_out_whom_the_majority_needs() {
+async fn a_removal_that_would_lose_the_quorum_is_rejected() {
     let mut swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     let (dead, needed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -172,7 +172,7 @@ async fn nobody_is_taken_out_whom_the_majority_needs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_steps_aside_is_followed_at_once_and_nothing_is_lost() {
+async fn a_leadership_transfer_is_immediate_and_loses_nothing() {
     let swarm = Swarm::of(3).await;
     let mut written = Vec::new();
     for round in 0..3 {
@@ -192,7 +192,7 @@ async fn a_leader_that_steps_aside_is_followed_at_once_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_manager_goes_on_alone_with_all_that_it_has() {
+async fn force_new_cluster_keeps_the_managers_state() {
     let mut swarm = Swarm::of(3).await;
     let written = names("c", 0..5);
     for name in &written {
@@ -217,7 +217,7 @@ async fn one_manager_goes_on_alone_with_all_that_it_has() {
     let seated = |n: u8| view.node(node(n)).and_then(|node| node.seat.as_ref()).is_some();
     assert_eq!([1, 2, 3].map(seated), [false, true, false]);
 
-    // Those who were lost come back, and change nothing.
+    // The lost managers return, and have no effect.
     swarm.start(1).await;
     swarm.start(3).await;
     swarm.write_surely(2, "alone").await;
@@ -229,11 +229,11 @@ async fn one_manager_goes_on_alone_with_all_that_it_has() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_goes_on_alone_keeps_also_what_nobody_acknowledged() {
+async fn force_new_cluster_keeps_uncommitted_entries() {
     let mut swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     swarm.write_surely(leader, "before").await;
-    // It writes to its own log, and nobody answers.
+    // The leader appends to its own log, but no peer responds.
     swarm.links.cut_off(leader, &[1, 2, 3], true);
     let last = skep_api::Config {
         id: Id::from_u128(4711),

@@ -1,4 +1,4 @@
-//! Managers that die, and links that are cut.
+//! Crashes and partitions.
 
 use std::sync::atomic::Ordering;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::raft::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_leader_is_followed_and_nothing_acknowledged_is_lost() {
+async fn a_crashed_leader_is_replaced_and_no_acknowledged_write_is_lost() {
     let mut swarm = Swarm::of(3).await;
     let mut written = Vec::new();
     for round in 0..3 {
@@ -30,7 +30,7 @@ async fn a_dead_leader_is_followed_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_managers_may_die_at_once_and_come_back_with_all() {
+async fn all_managers_can_crash_at_once_without_losing_state() {
     let mut swarm = Swarm::of(3).await;
     let names: Vec<String> = (0..10).map(|n| format!("c{n}")).collect();
     for name in &names {
@@ -50,7 +50,7 @@ async fn all_managers_may_die_at_once_and_come_back_with_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_was_cut_off_changes_no_leader_when_it_is_back() {
+async fn a_partitioned_follower_does_not_depose_the_leader_on_its_return() {
     let swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     let term = swarm.one(leader).group.standing().leads;
@@ -75,7 +75,7 @@ async fn a_follower_that_was_cut_off_changes_no_leader_when_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_hears_or_that_hears_nobody_is_replaced() {
+async fn a_leader_that_is_partitioned_in_either_direction_is_replaced() {
     for one_way in [None, Some(true), Some(false)] {
         let swarm = Swarm::of(3).await;
         let before = swarm.leader_number().await;
@@ -127,7 +127,8 @@ async fn a_write_that_loses_its_majority_under_way_is_unknown() {
     let swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     swarm.links.cut_off(leader, &[1, 2, 3], true);
-    // The leader does not know yet, and writes; users' calls ask a majority before.
+    // The leader has not noticed the partition and appends. A user's call would confirm the quorum
+    // first.
     let changes = vec![create("between")];
     let error = swarm.one(leader).group.propose(changes).await.expect_err("no majority");
     assert!(matches!(error, ProposeError::Unknown | ProposeError::NoLeader), "{error}");
@@ -152,7 +153,7 @@ fn create(name: &str) -> Change {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_was_set_back_is_refused() {
+async fn a_rolled_back_disk_is_rejected() {
     let mut swarm = Swarm::of(3).await;
     let victim = swarm.leader_number().await % 3 + 1;
     swarm.kill(victim).await;
@@ -164,12 +165,12 @@ async fn a_disk_that_was_set_back_is_refused() {
         swarm.write_surely(other, &format!("c{n}")).await;
     }
     swarm.wait_to_have(victim, &["c4".to_owned()]).await;
-    // So that somebody has seen it there.
+    // Wait until a peer has observed this progress.
     let id = swarm.one(victim).raft_id();
     let far = swarm.one(victim).group.member.progress();
     let seen = || {
         let seen = swarm.up().filter(|(n, _)| *n != victim);
-        let mut seen = seen.filter_map(|(_, m)| m.group.member.circle.seen(id));
+        let mut seen = seen.filter_map(|(_, m)| m.group.member.peers.progress_of(id));
         seen.any(|seen| !seen.is_behind(&far))
     };
     wait_for("witness", seen).await;
@@ -201,7 +202,8 @@ async fn heartbeats_follow_a_slow_link() {
     let swarm = Swarm::of(3).await;
     swarm.leader_number().await;
     swarm.links.slow(&[1, 2, 3], Duration::from_millis(60));
-    let slow = || swarm.up().all(|(_, m)| m.group.member.circle.awaited().as_millis() >= 480);
+    let slow =
+        || swarm.up().all(|(_, m)| m.group.member.peers.expected_interval().as_millis() >= 480);
     wait_for("slower pace", slow).await;
     swarm.write_surely(1, "slowly").await;
     for n in 1..=3 {

@@ -1,11 +1,11 @@
-//! Calls to managers that do not lead.
+//! Calls to followers.
 
 use skep_wire::pb::dispatcher_client::DispatcherClient;
 
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_pass_calls_and_streams_on_and_read_what_was_written() {
+async fn followers_forward_calls_and_streams_and_reads_are_linearizable() {
     let swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     let (one, two) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -30,7 +30,7 @@ async fn followers_pass_calls_and_streams_on_and_read_what_was_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_was_passed_on_ends_when_another_one_leads() {
+async fn a_forwarded_stream_ends_when_the_leader_changes() {
     let mut swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     let watched = swarm.control(leader % 3 + 1).watch(pb::WatchRequest {}).await.expect("watched");
@@ -43,11 +43,11 @@ async fn a_stream_that_was_passed_on_ends_when_another_one_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_is_passed_on_once() {
+async fn a_call_is_forwarded_only_once() {
     let swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     let (one, two) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    // As if `one` took `two` for the leader.
+    // As if `one` mistook `two` for the leader.
     let mut wrong = ControlClient::new(swarm.links.channel(one, &addr(two)));
     let mut request = tonic::Request::new(pb::GetClusterRequest {});
     request.metadata_mut().insert("skep-caller", "local".parse().expect("a value"));
@@ -57,11 +57,11 @@ async fn a_call_is_passed_on_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_s_session_is_the_leader_s_whoever_it_talks_to() {
+async fn a_session_through_a_follower_belongs_to_the_leader() {
     let mut swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
     let follower = leader % 3 + 1;
-    // Node 9 is no manager of the group; its calls come from its own node.
+    // Node 9 is not a member of the group, and calls as itself.
     swarm.introduce(9).await;
     let session = async |swarm: &Swarm| {
         let mut client = DispatcherClient::new(swarm.links.channel(9, &addr(follower)));

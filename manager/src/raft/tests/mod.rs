@@ -1,5 +1,5 @@
-//! Groups of several managers in one process: real databases in folders of their own, and links
-//! between them that can be cut, slowed and healed.
+//! Groups of managers in one process, with real databases and with links that can be cut, slowed
+//! and healed.
 
 mod changes;
 mod faults;
@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 use self::network::{Switchboard, USER};
 use crate::{Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage};
 
-/// How long anything may take that is to happen. The machine may have other things to do.
+/// A generous limit for anything that must happen, because the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
 
 struct NoImages;
@@ -100,7 +100,7 @@ impl Swarm {
         self.leader().await.group.propose(vec![change]).await.expect("introduced");
     }
 
-    /// Has a manager join in a new folder, by way of another one.
+    /// Joins a manager with a new directory through another manager.
     async fn join(&mut self, n: u8, by: u8) -> Result<()> {
         let dir = tempfile::tempdir().expect("a folder");
         let config = config(&self.links, dir.path(), n);
@@ -119,7 +119,7 @@ impl Swarm {
         self.ones[&n].manager.as_ref().expect("it is up")
     }
 
-    /// Takes a manager away as a crash does: nobody is told.
+    /// Removes a manager without notice, as a crash does.
     async fn kill(&mut self, n: u8) {
         self.links.unplug(n);
         let manager = self.ones.get_mut(&n).expect("known").manager.take().expect("it is up");
@@ -134,13 +134,13 @@ impl Swarm {
         one.manager = Some(manager);
     }
 
-    /// Waits for a manager that leads, and that all who are up follow.
+    /// Waits for a leader that all running managers follow.
     async fn leader_number(&self) -> u8 {
         let numbers: Vec<u8> = self.up().map(|(n, _)| n).collect();
         self.leader_among(&numbers).await
     }
 
-    /// Waits for a manager that leads, and that all of these follow.
+    /// Waits for a leader that all these managers follow.
     async fn leader_among(&self, numbers: &[u8]) -> u8 {
         let found = || {
             let leads = |n: &&u8| self.one(**n).leads();
@@ -174,7 +174,8 @@ impl Swarm {
         created.map(drop).map_err(|status| from_status(&status))
     }
 
-    /// Writes until it is acknowledged. What is answered by "unknown" may be there already.
+    /// Retries a write until it is acknowledged. An attempt with an unknown outcome may have
+    /// committed.
     async fn write_surely(&self, n: u8, name: &str) {
         let work = async {
             loop {

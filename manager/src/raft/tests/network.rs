@@ -16,7 +16,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use super::addr;
 use crate::Dial;
 
-/// Who is no manager: a user at a manager's socket.
+/// The number of a user at a manager's socket.
 pub(super) const USER: u8 = 0;
 
 /// All links. Cheap to copy.
@@ -26,10 +26,10 @@ pub(super) struct Switchboard(Arc<Mutex<Switches>>);
 #[derive(Default)]
 struct Switches {
     cluster: Option<Id<Cluster>>,
-    /// How often managers asked for a way to others.
+    /// How many channels the managers have created.
     dialled: u32,
     ports: BTreeMap<String, Port>,
-    /// What the links between two are like, by who sends to whom.
+    /// The state of each link, by sender and receiver.
     lines: BTreeMap<(u8, u8), watch::Sender<Line>>,
 }
 
@@ -49,7 +49,7 @@ struct Line {
     delay: Duration,
 }
 
-/// One manager's way to the others.
+/// One manager's dialler.
 pub(super) struct From(Switchboard, u8);
 
 impl Dial for From {
@@ -98,7 +98,7 @@ impl Switchboard {
         }
     }
 
-    /// Makes all links between these that slow, each way.
+    /// Delays all links between these managers, in both directions.
     pub(super) fn slow(&self, all: &[u8], delay: Duration) {
         for (from, to) in all.iter().flat_map(|from| all.iter().map(move |to| (*from, *to))) {
             self.line(from, to).send_modify(|line| line.delay = delay);
@@ -165,12 +165,12 @@ async fn serve(
     let server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new()).http2_only();
     tokio::select! {
         _ = server.serve_connection(TokioIo::new(stream), service) => {}
-        // An error is what is waited for: it was unplugged.
+        // The sender is dropped when the manager is unplugged.
         _ = plugged.changed() => {}
     }
 }
 
-/// Passes bytes on both ways, as the lines allow.
+/// Copies bytes in both directions, as the lines allow.
 async fn wire(
     near: DuplexStream,
     far: DuplexStream,

@@ -53,8 +53,8 @@ impl Db {
         bytes: &[u8],
     ) -> Result<(), DbError> {
         let records = batch.txn.open_table(RECORDS).map_err(failed)?;
-        if let Some(sealed) = records.get(record::SNAPSHOT).map_err(failed)? {
-            let stored = self.decode(Place::Named(record::SNAPSHOT), sealed.value())?;
+        if let Some(ciphertext) = records.get(record::SNAPSHOT).map_err(failed)? {
+            let stored = self.decode(Place::Named(record::SNAPSHOT), ciphertext.value())?;
             if last_index(&stored) > last_index(meta) {
                 return Ok(());
             }
@@ -116,8 +116,8 @@ impl Db {
         let log = txn.open_table(LOG).map_err(failed)?;
         let mut bytes = 0;
         for row in log.range(..=index).map_err(failed)?.rev() {
-            let (index, sealed) = row.map_err(failed)?;
-            bytes += sealed.value().len() as u64;
+            let (index, ciphertext) = row.map_err(failed)?;
+            bytes += ciphertext.value().len() as u64;
             if bytes > kept_bytes {
                 return Ok(Some(index.value()));
             }

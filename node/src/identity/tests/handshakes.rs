@@ -26,19 +26,19 @@ async fn nodes_of_a_swarm_know_each_other_and_what_each_may_be_asked() {
 }
 
 #[tokio::test]
-async fn who_has_no_certificate_is_a_stranger_and_who_has_a_foreign_one_is_nobody() {
+async fn a_client_without_a_certificate_is_anonymous_and_a_foreign_one_is_rejected() {
     let (swarm, other) = (Swarm::new().await, Swarm::new().await);
     let manager = swarm.first();
     let roots: Vec<_> = swarm.roots().into_iter().map(CertificateDer::from).collect();
     let trusted = tls::Trusted::new(&roots, None).expect("trusted");
-    let clock = Arc::new(JudgedClock::new(Time::ZERO));
-    let stranger = tls::stranger_config(&trusted, &clock).expect("a config");
+    let clock = Arc::new(ValidationClock::new(Time::ZERO));
+    let stranger = tls::anonymous_config(&trusted, &clock).expect("a config");
     assert_eq!(shake_with(stranger, &manager, "swarm-manager").await, Ok(Caller::Stranger));
 
     let foreign = other.joined("foreign", NodeRole::Manager).await;
     let (client, _) = shake(&foreign, &manager, "swarm-manager").await.expect_err("refused");
     assert!(client.contains("invalid peer certificate"), "{client}");
-    // It trusts this swarm's root, and shows a certificate of another's.
+    // It trusts this swarm's root, but presents another swarm's certificate.
     let chain = foreign.current().chain.iter().cloned().map(CertificateDer::from).collect();
     let key = foreign.current().key.clone();
     let intruder = tls::client_config(&trusted, chain, &key, &clock).expect("a config");
@@ -64,7 +64,7 @@ async fn a_certificate_without_its_key_is_worth_nothing() {
 }
 
 #[tokio::test]
-async fn nobody_speaks_an_older_tls_or_says_anything_else() {
+async fn older_tls_versions_and_other_protocols_are_rejected() {
     let swarm = Swarm::new().await;
     let manager = swarm.first();
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 512], b"\x16\x03\x01\x02\x00garbage", b""]
@@ -89,22 +89,22 @@ async fn nobody_speaks_an_older_tls_or_says_anything_else() {
 }
 
 /// A clock that a test sets.
-fn set_clock(seen: Time) -> (Arc<AtomicU64>, Arc<JudgedClock>) {
+fn set_clock(seen: Time) -> (Arc<AtomicU64>, Arc<ValidationClock>) {
     let wall = Arc::new(AtomicU64::new(0));
     let shown = wall.clone();
     let show = move || Time::from_secs(shown.load(Ordering::Relaxed));
-    (wall, Arc::new(JudgedClock::with(seen, show)))
+    (wall, Arc::new(ValidationClock::with(seen, show)))
 }
 
 #[tokio::test]
-async fn certificates_are_judged_by_the_time_that_was_seen_and_by_no_clock_that_is_behind() {
+async fn validation_uses_the_confirmed_time_when_the_clock_is_behind() {
     let hour = Duration::from_secs(3600);
     let cluster = ClusterSpec { node_cert_expiry: hour, ..ClusterSpec::default() };
     let swarm = Swarm::with(Genesis { cluster, ..Genesis::default() }).await;
     let (manager, worker) = (swarm.first(), swarm.joined("worker", NodeRole::Worker).await);
     let until = worker.current().validity.until;
     let roots: Vec<_> = swarm.roots().into_iter().map(CertificateDer::from).collect();
-    let config = |clock: &Arc<JudgedClock>| {
+    let config = |clock: &Arc<ValidationClock>| {
         let trusted = tls::Trusted::new(&roots, None).expect("trusted");
         let chain = worker.current().chain.iter().cloned().map(CertificateDer::from).collect();
         tls::client_config(&trusted, chain, &worker.current().key, clock).expect("a config")
@@ -132,13 +132,13 @@ async fn behaviour_155_while_the_root_is_rotated_old_and_new_certificates_meet()
     let old_root = swarm.roots();
     swarm.rotate().await;
     let name = "swarm-manager";
-    // Has joined since, by a token for the old root, and knows both.
+    // This node joined during the rotation with a token for the old root, and trusts both roots.
     let new = swarm.joined("new", NodeRole::Manager).await;
     assert_eq!(new.current().issuer, Some(skep_manager::root_digest(&swarm.roots()[1])));
     assert_eq!(old.current().issuer, Some(skep_manager::root_digest(&old_root[0])));
     assert!(shake(&old, &new, name).await.is_ok() && shake(&new, &old, name).await.is_ok());
 
-    // One has heard of it and renewed, the other has not heard: as at any time on the way.
+    // Midway through a rotation, one node has renewed and the other does not know of it.
     let caller = Caller::Node(old.current().peer);
     old.renew(swarm.ca(caller)).await.expect("renewed");
     assert_eq!(old.current().roots, swarm.roots());
@@ -150,7 +150,7 @@ async fn behaviour_155_while_the_root_is_rotated_old_and_new_certificates_meet()
     assert_eq!(late_old.issuer, None, "but comes from one that it does not know");
     assert!(shake_with(late_old.client, &old, name).await.is_ok());
 
-    // Over: only the new root is trusted, and an old certificate no longer is.
+    // After the rotation, only the new root is trusted, so an old certificate is rejected.
     let next = swarm.roots()[1..].to_vec();
     old.trust(&next).expect("its certificate comes from there");
     new.trust(&next).expect("its certificate comes from there");
@@ -177,8 +177,8 @@ async fn a_root_that_two_swarms_share_does_not_make_them_one() {
     let manager = swarm.first();
     let roots: Vec<_> = swarm.roots().into_iter().map(CertificateDer::from).collect();
     let elsewhere = tls::Trusted::new(&roots, Some(Id::from_u128(4711))).expect("trusted");
-    let clock = Arc::new(JudgedClock::new(Time::ZERO));
-    let config = tls::stranger_config(&elsewhere, &clock).expect("a config");
+    let clock = Arc::new(ValidationClock::new(Time::ZERO));
+    let config = tls::anonymous_config(&elsewhere, &clock).expect("a config");
     let (client, _) = shake_with(config, &manager, "swarm-manager").await.expect_err("refused");
     assert!(client.contains("ApplicationVerificationFailure"), "{client}");
     swarm.manager.shutdown().await;

@@ -34,7 +34,7 @@ impl Port {
                     let io = hyper_util::rt::TokioIo::new(stream);
                     let executor = hyper_util::rt::TokioExecutor::new();
                     let server = hyper::server::conn::http2::Builder::new(executor);
-                    // How a connection ends is its client's matter.
+                    // The client checks how the connection ends.
                     let _ = server.serve_connection(io, service).await;
                 });
             }
@@ -66,7 +66,7 @@ async fn behaviour_149_a_machine_joins_over_the_port_and_renews_what_it_got() {
     assert!(after.chain != before.chain && after.key != before.key);
     let stored = Identity::load(&dir, &[]).expect("read").expect("there");
     assert_eq!(stored.current().chain, after.chain, "it is on the disk");
-    // Where one node is meant, no other will do.
+    // A connection to a specific node accepts no other.
     let wrong =
         node.renew(node.dial(&port.addr, peer.node.to_string())).await.expect_err("refused");
     assert_eq!(wrong.kind, ErrorKind::Unavailable, "{wrong:?}");
@@ -84,7 +84,7 @@ async fn behaviour_151_a_root_that_is_not_the_tokens_is_refused() {
     let expected = format!("remote CA does not match fingerprint. Expected: {}", token.root.hex());
     assert_eq!(error.message, expected);
     assert!(error.hint.is_some_and(|hint| hint.contains(&port.addr)));
-    // The right digest, but a manager that can't prove it: somebody in between.
+    // A man in the middle serves the right root, but has no certificate under it.
     let root = other.roots().remove(0);
     let error = request_certificate(&port.addr, root, &token, Availability::Active).await;
     let error = error.expect_err("refused");
@@ -111,8 +111,8 @@ async fn behaviour_149_a_token_that_was_rotated_is_told_so() {
     swarm.manager.shutdown().await;
 }
 
-/// What joining at `addr` says; a join ends within ten seconds, which is asserted with room for a
-/// machine that is slow.
+/// The error of joining at `addr`. A join fails within ten seconds; the assertion allows for a slow
+/// machine.
 async fn said(addr: &str) -> Error {
     let token =
         "SWMTKN-1-164muye7bhggf4jwi5wgi8ys87acqjg5eiqfgi5nao7rn9d0x8-alcin225g06dxobbd9vt5f6m0";
@@ -134,7 +134,7 @@ async fn an_address_that_is_closed_or_wrong_is_named_with_what_to_open() {
     assert!(closed.message.ends_with("nothing is listening on that port"), "{closed}");
     assert!(closed.hint.is_some_and(|hint| hint.contains("/tcp on 127.0.0.1")));
 
-    // One that speaks something else, one that hangs up, one that says nothing at all.
+    // Servers that speak another protocol, disconnect, and stay silent.
     for answer in [Some(&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..]), Some(b""), None] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let addr = listener.local_addr().expect("an address").to_string();

@@ -45,7 +45,7 @@ async fn damaged_foreign_and_newer_files_are_named_and_not_touched() {
 }
 
 #[tokio::test]
-async fn the_time_that_others_agreed_to_is_kept() {
+async fn the_confirmed_time_is_stored() {
     let swarm = Swarm::new().await;
     let (manager, worker) = (swarm.first(), swarm.joined("worker", NodeRole::Worker).await);
     let connected = shake(&worker, &manager, "swarm-manager").await.expect("connected");
@@ -64,8 +64,8 @@ async fn the_time_that_others_agreed_to_is_kept() {
     swarm.manager.shutdown().await;
 }
 
-fn told(swarm: &Swarm, role: NodeRole, renew: bool) -> Option<Told> {
-    Some(Told { role, roots: swarm.roots(), renew })
+fn told(swarm: &Swarm, role: NodeRole, renew: bool) -> Option<DesiredCertificate> {
+    Some(DesiredCertificate { role, roots: swarm.roots(), renew })
 }
 
 /// Waits until the identity is as it should be.
@@ -105,11 +105,13 @@ async fn a_node_renews_when_the_root_is_rotated_and_then_trusts_the_next_one_alo
 }
 
 #[tokio::test]
-async fn there_are_reasons_to_renew_and_telling_twice_is_none() {
+async fn each_reason_to_renew_applies_once() {
     let swarm = Swarm::new().await;
     let node = swarm.joined("node", NodeRole::Worker).await;
     let (now, half) = (node.now(), renewal::renewal_at(node.current().validity, 0));
-    let why = |told: Option<Told>, now| renewal::why_now(&node.current(), told.as_ref(), now, 0);
+    let why = |told: Option<DesiredCertificate>, now| {
+        renewal::renewal_reason(&node.current(), told.as_ref(), now, 0)
+    };
     assert_eq!(why(None, now), None, "no manager was heard");
     assert_eq!(why(None, half), Some("it expires soon"));
     assert_eq!(why(told(&swarm, NodeRole::Worker, false), now), None);
@@ -127,7 +129,7 @@ async fn there_are_reasons_to_renew_and_telling_twice_is_none() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_told_what_its_certificates_never_say_does_not_ask_all_the_time() {
+async fn renewals_back_off_if_they_never_yield_the_desired_certificate() {
     let swarm = Swarm::new().await;
     let node = swarm.joined("node", NodeRole::Worker).await;
     let ca = swarm.ca(Caller::Node(node.current().peer));
@@ -144,7 +146,7 @@ async fn a_node_that_is_told_what_its_certificates_never_say_does_not_ask_all_th
     renewed.mark_unchanged();
     let keeping = tokio::spawn(keep_renewed(node.clone(), told, manager, stop.clone()));
     tokio::time::timeout(LIMIT, renewed.changed()).await.expect("in time").expect("there");
-    // As long as it would take to ask ten times more.
+    // Long enough for ten more requests.
     for _ in 0..10 {
         swarm.joined("other", NodeRole::Worker).await;
     }
@@ -168,7 +170,7 @@ async fn behaviour_153_a_managers_key_is_sealed_while_the_swarm_is_autolocked() 
     first.seal(seal).expect("sealed");
     let sealed = || {
         let text = std::fs::read_to_string(dir.join("node.pem")).expect("read");
-        // The files' own form of the key, a line of it.
+        // One line of the key as the file encodes it.
         let key = pem::encode(&pem::Pem::new("PRIVATE KEY", first.current().key.pkcs8()));
         let line = key.lines().nth(1).expect("a line").to_owned();
         text.contains("SKEP SEALED KEY") && !text.contains(&line) && !text.contains("PRIVATE KEY")
@@ -185,7 +187,7 @@ async fn behaviour_153_a_managers_key_is_sealed_while_the_swarm_is_autolocked() 
     let opened = skep_manager::node_seals(&folder, Some(&unlock_key)).expect("unlocked");
     let again = Identity::load(&dir, &opened).expect("read").expect("there");
     assert!(again.current().key == first.current().key);
-    // Another manager's keys open nothing.
+    // Another manager's keys cannot decrypt it.
     let other = Swarm::with(Genesis::default()).await;
     let foreign = skep_manager::node_seals(&other.folder("manager"), None).expect("read");
     assert!(Identity::load(&dir, &foreign).is_err());
@@ -196,11 +198,11 @@ async fn behaviour_153_a_managers_key_is_sealed_while_the_swarm_is_autolocked() 
 }
 
 #[tokio::test]
-async fn a_promoted_nodes_key_is_on_no_disk_before_it_is_known_what_seals_it() {
+async fn a_promoted_nodes_key_is_not_saved_before_its_cipher_is_known() {
     let swarm = Swarm::new().await;
     let node = swarm.joined("node", NodeRole::Worker).await;
     let peer = node.current().peer;
-    // Only who is there is promoted.
+    // Only a connected node is promoted.
     let dispatcher = tonic::service::Routes::new(swarm.manager.dispatcher_server());
     let dispatcher = memory::channel(as_from(Caller::Node(peer), dispatcher));
     let request = pb::SessionRequest {
@@ -260,7 +262,7 @@ async fn behaviour_152_a_certificate_that_ran_out_is_told_with_the_way_out() {
     let (dir, first) = (swarm.folder("first"), swarm.first());
     first.check_expiry().expect("it is new");
     let files = files::Files::new(&dir);
-    let late = Arc::new(JudgedClock::new(first.current().validity.until));
+    let late = Arc::new(ValidationClock::new(first.current().validity.until));
     let stored = files.load(&[]).expect("read").expect("there");
     let again = Identity::start(files, late, stored).expect("it is who it was");
     let error = again.check_expiry().expect_err("refused");
@@ -268,7 +270,7 @@ async fn behaviour_152_a_certificate_that_ran_out_is_told_with_the_way_out() {
         error.message,
         "Swarm certificates have expired. To replace them, leave the swarm and join again."
     );
-    // Its own manager gives it another without being shown one.
+    // Its own manager issues a new certificate without requiring the old one.
     let key = NodeKey::generate().expect("a key");
     let issued = swarm.manager.issue_own(&key.request().expect("a request")).expect("issued");
     again.replace(key, issued).expect("replaced");

@@ -17,7 +17,7 @@ async fn what_a_manager_signed_is_believed_and_nobody_elses() {
         let theirs = who.current().sign(b"made").expect("signed");
         let told = refused(b"made", &theirs);
         assert!(told.contains(why), "{told}");
-        // Whoever shows a manager's certificate lacks its key.
+        // The forger has a manager's certificate, but not its key.
         let stolen = pb::CodeProof { chain: proof.chain.clone(), ..theirs };
         assert_eq!(refused(b"made", &stolen), "the signature does not match");
     }
