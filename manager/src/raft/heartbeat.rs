@@ -14,7 +14,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -22,6 +22,7 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, LogIdOptionExt, ServerState};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::peer_rpc::{PingKind, PingOutcome, removed};
 use super::peer_state::request_timeout;
@@ -375,7 +376,7 @@ fn jitter() -> u32 {
 
 async fn until(wake: Option<Instant>) {
     match wake {
-        Some(at) => tokio::time::sleep_until(at.into()).await,
+        Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
     }
 }

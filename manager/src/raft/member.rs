@@ -1,10 +1,11 @@
 //! This member's identity, and the state that it needs to talk to its peers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_api::{Error, Id, Node};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::addresses::Addresses;
 use super::links::Links;

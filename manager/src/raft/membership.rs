@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, LogIdOptionExt, RaftMetrics};
@@ -13,6 +13,7 @@ use skep_api::{Caller, Error, ErrorKind, Id, Node, NodeRole, RaftSeat, Result};
 use skep_manager_core::{Change, Object};
 use skep_wire::pb::raft_client::RaftClient;
 use skep_wire::{pb, to_status};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::timing::{HEARTBEAT, majority};

@@ -143,7 +143,7 @@ impl Group {
             return BTreeSet::new();
         }
         let peers = &self.member.peers;
-        let now = std::time::Instant::now();
+        let now = tokio::time::Instant::now();
         let since = now.checked_sub(lease(peers.expected_interval())).unwrap_or(now);
         let mut heard = peers.responded_since(since);
         heard.insert(self.member.id);

@@ -5,7 +5,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::error::{
     Fatal, InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError,
@@ -20,6 +20,7 @@ use openraft::{AnyError, BasicNode, OptionalSend, Snapshot};
 use prost::Message;
 use skep_wire::pb;
 use skep_wire::pb::raft_client::RaftClient;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 

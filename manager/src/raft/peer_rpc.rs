@@ -1,11 +1,12 @@
 //! The ping between members, which serves as heartbeat, latency probe and pre-vote.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use skep_api::{Error, ErrorKind};
 use skep_wire::pb;
 use skep_wire::pb::raft_client::RaftClient;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::Group;

@@ -2,10 +2,11 @@
 //! by the number of members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use skep_wire::pb;
+use tokio::time::Instant;
 
 use super::rollback_detection::{ObservedProgress, Progress};
 use super::timing::{HeartbeatPacer, RttEstimator, heartbeat_interval, majority};

@@ -5,12 +5,13 @@
 //! never as failed.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::error::{ClientWriteError, Fatal};
 use prost::Message;
 use skep_api::{Error, ErrorKind};
 use skep_manager_core::{ApplyError, Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, Object};
+use tokio::time::Instant;
 
 use super::Group;
 use super::timing::majority;

@@ -5,7 +5,9 @@
 //! generous timeouts, and the heartbeat interval follows the slowest link between two voters.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The heartbeat interval on a LAN, which is also the minimum.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(150);

@@ -5,6 +5,7 @@ mod changes;
 mod faults;
 mod forwarding;
 mod network;
+mod timeouts;
 
 use std::collections::BTreeMap;
 use std::path::Path;
