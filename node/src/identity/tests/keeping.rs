@@ -128,31 +128,23 @@ async fn each_reason_to_renew_applies_once() {
     swarm.manager.shutdown().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn renewals_back_off_if_they_never_yield_the_desired_certificate() {
     let swarm = Swarm::new().await;
     let node = swarm.joined("node", NodeRole::Worker).await;
     let ca = swarm.ca(Caller::Node(node.current().peer));
     let (_tell, told) = watch::channel(told(&swarm, NodeRole::Manager, false));
-    let asked = Arc::new(std::sync::atomic::AtomicUsize::new(0));
-    let counted = asked.clone();
+    let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
+    let start = tokio::time::Instant::now();
     let manager = move || {
-        counted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        sender.send(start.elapsed().as_secs()).expect("the test listens");
         Some(ca.clone())
     };
     let stop = CancellationToken::new();
-    let began = std::time::Instant::now();
-    let mut renewed = node.watch();
-    renewed.mark_unchanged();
     let keeping = tokio::spawn(keep_renewed(node.clone(), told, manager, stop.clone()));
-    tokio::time::timeout(LIMIT, renewed.changed()).await.expect("in time").expect("there");
-    // Long enough for ten more requests.
-    for _ in 0..10 {
-        swarm.joined("other", NodeRole::Worker).await;
+    for second in [0, 5, 15, 30, 50] {
+        assert_eq!(requests.recv().await, Some(second));
     }
-    let asked = asked.load(std::sync::atomic::Ordering::Relaxed) as u64;
-    let turns = 1 + began.elapsed().as_secs() / 5;
-    assert!((1..=turns).contains(&asked), "asked {asked} times");
     stop.cancel();
     keeping.await.expect("it ends");
     swarm.manager.shutdown().await;
