@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use zeroize::ZeroizeOnDrop;
 
-use crate::{Error, Id, Record, Result, Secret, Time};
+use crate::{Error, Record, Result, Time};
 
 /// Where a certificate came from.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -66,22 +66,6 @@ pub struct RouteCertificate {
 
 impl Record for RouteCertificate {
     const KIND: &'static str = "certificate";
-}
-
-impl RouteCertificate {
-    /// Nodes receive the certificates as JSON arrays in this many secret items. One item would be
-    /// sent again for each renewal, and an item per host would lock a memory page for each.
-    pub const SHARDS: usize = 64;
-
-    /// The shard that carries the certificate of `host`. Managers and workers must agree on it.
-    pub fn shard(host: &str) -> usize {
-        host.bytes().fold(0, |sum, byte| (sum * 37 + usize::from(byte)) % Self::SHARDS)
-    }
-
-    /// The id of the secret item that carries a shard.
-    pub fn shard_id(shard: usize) -> Id<Secret> {
-        Id::from_u128(u128::from_be_bytes(*b"\0\0\0certificates\0") + shard as u128)
-    }
 }
 
 /// The state of a host's certificate, for display.

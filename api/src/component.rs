@@ -88,9 +88,6 @@ impl fmt::Display for WorkloadKind {
 impl Workload {
     /// The platform of components that use WASI 0.3.
     pub const PLATFORM_0_3: &str = "wasip3";
-    /// Appended to the platform of an image that needs more than one component with plain WASI
-    /// imports. Nodes that cannot run such images do not advertise it, so they get no such tasks.
-    pub const PLATFORM_APPS: &str = "+apps";
 
     /// Whether the image uses WASI 0.3.
     pub fn uses_wasi_0_3(&self) -> bool {

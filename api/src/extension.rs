@@ -1,16 +1,14 @@
 //! Additions to a task's grant and to a node's assignments.
 //!
-//! [`Grant`](crate::Grant) is a released type that programs build field by field, and released
-//! workers reject assignment items that they do not know. Additions therefore travel as JSON in a
-//! config item with the task's own id, which those workers accept and never read.
+//! [`Grant`](crate::Grant) is a released type that programs build field by field, so additions are
+//! [items](crate::Item) of their own. Their JSON is sent and cached: give new fields a default.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AssignmentItem, Config, Error, HealthRequest, Id, Protocol, Result, StoreSpec, Task};
+use crate::{HealthRequest, Protocol, StoreSpec};
 
 /// The part of a task's grant that [`Grant`](crate::Grant) has no field for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -46,24 +44,6 @@ pub struct GrantExtension {
     pub exposed_files: Vec<crate::FileExposure>,
 }
 
-impl GrantExtension {
-    /// The id of the config item that carries the extension of `task`.
-    pub fn id(task: Id<Task>) -> Id<Config> {
-        Id::from_u128(task.as_u128())
-    }
-
-    /// The item that carries this extension. The default extension needs none.
-    pub fn to_item(&self, task: Id<Task>) -> Option<AssignmentItem> {
-        encode(Self::id(task), self)
-    }
-
-    /// Decodes the content of an item made by [`Self::to_item`].
-    pub fn decode(content: &[u8]) -> Result<Self> {
-        serde_json::from_slice(content)
-            .map_err(|error| Error::internal(format!("invalid grant extension: {error}")))
-    }
-}
-
 /// The files of a task that its node renders as Go templates.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FileTemplates {
@@ -96,27 +76,4 @@ pub struct PortAddress {
     pub protocol: Protocol,
     /// The address and the published port.
     pub at: SocketAddr,
-}
-
-impl NodeExtension {
-    /// The id of the config item that carries it.
-    pub const ID: Id<Config> = Id::from_u128(u128::from_be_bytes(*b"\0\0node extension"));
-
-    /// The item that carries this extension. The default extension needs none.
-    pub fn to_item(&self) -> Option<AssignmentItem> {
-        encode(Self::ID, self)
-    }
-
-    /// Decodes the content of an item made by [`Self::to_item`].
-    pub fn decode(content: &[u8]) -> Result<Self> {
-        serde_json::from_slice(content)
-            .map_err(|error| Error::internal(format!("invalid node extension: {error}")))
-    }
-}
-
-fn encode<T: Serialize + Default + PartialEq>(id: Id<Config>, value: &T) -> Option<AssignmentItem> {
-    (*value != T::default()).then(|| {
-        let json = serde_json::to_vec(value).expect("all map keys are strings");
-        AssignmentItem::Config(id, Arc::new(json))
-    })
 }

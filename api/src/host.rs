@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::{Error, PortConfig, Result};
+use crate::{Error, Result};
 
 /// The name under which a task reaches the ports that `skep daemon --allow-host-port` opens.
 pub const HOST_GATEWAY_NAME: &str = "host.docker.internal";
@@ -33,30 +33,6 @@ pub fn parse_extra_hosts(text: &str) -> Result<Vec<(String, IpAddr)>> {
     entries.map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
 }
 
-impl PortConfig {
-    /// The only address on which nodes open this port, if it has one.
-    ///
-    /// It is stored as the suffix `@ADDRESS` of the port's name. Docker's API has no field for it,
-    /// and the name survives a client that reads a spec and writes it back.
-    pub fn host_ip(&self) -> Option<IpAddr> {
-        self.name.rsplit_once('@')?.1.parse().ok()
-    }
-
-    /// The port's name without its host address.
-    pub fn plain_name(&self) -> &str {
-        let split = self.host_ip().and(self.name.rsplit_once('@'));
-        split.map_or(&self.name, |(name, _)| name)
-    }
-
-    /// Sets [`Self::host_ip`]. `0.0.0.0` and `::` mean the node's ingress address, as no address does.
-    pub fn set_host_ip(&mut self, addr: IpAddr) {
-        self.name = match addr.is_unspecified() {
-            true => self.plain_name().to_owned(),
-            false => format!("{}@{addr}", self.plain_name()),
-        };
-    }
-}
-
 /// Whether `HOST[:PORT]` is `localhost` or a loopback address. Names are not resolved.
 pub fn is_loopback_host(host: &str) -> bool {
     if let Ok(address) = host.parse::<std::net::SocketAddr>() {
@@ -82,16 +58,6 @@ mod tests {
         assert_eq!(hosts, ["db 192.0.2.7", "v6 ::1", "b 2001:db8::1", "h 169.254.1.2"]);
         for bad in ["db", "=192.0.2.7", "db=example.com", "a b=192.0.2.7"] {
             assert!(parse_extra_hosts(bad).unwrap_err().message.contains(bad));
-        }
-    }
-
-    #[test]
-    fn a_host_address_leaves_the_name_of_a_port_intact() {
-        let mut port = PortConfig { name: "a@b".to_owned(), ..PortConfig::default() };
-        for (addr, kept) in [("127.0.0.1", true), ("::1", true), ("0.0.0.0", false)] {
-            let addr = addr.parse().unwrap();
-            port.set_host_ip(addr);
-            assert_eq!((port.plain_name(), port.host_ip()), ("a@b", kept.then_some(addr)));
         }
     }
 

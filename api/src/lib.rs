@@ -14,7 +14,9 @@ mod assignment;
 mod authority;
 mod autoscale;
 mod caller;
+pub mod capability;
 mod certificate;
+mod codec;
 mod component;
 mod demand;
 mod depends;
@@ -30,6 +32,7 @@ mod grant;
 mod health;
 mod host;
 mod id;
+mod item;
 mod logging;
 mod object;
 mod option_fields;
@@ -68,6 +71,7 @@ pub use caller::{Caller, Peer, Remote};
 pub use certificate::{
     AcmeSettings, CertificateSource, CertificateStatus, KeyText, RouteCertificate,
 };
+pub use codec::ItemDecoder;
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use demand::{Demand, ScaleToZero};
 pub use depends::{Dependency, DependencyCondition};
@@ -87,6 +91,7 @@ pub use host::{
     EXTRA_HOSTS_LABEL, HOST_GATEWAY, HOST_GATEWAY_NAME, is_loopback_host, parse_extra_hosts,
 };
 pub use id::{Id, IdGen, IdParseError};
+pub use item::{Item, ItemKey, ItemUpdate};
 pub use logging::{LogFiles, LogGrant};
 pub use object::{
     Availability, Cluster, ClusterSpec, Compat, Config, ConfigSpec, DefaultEgress, Endpoint,

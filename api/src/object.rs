@@ -415,7 +415,7 @@ pub struct JobStatus {
 pub struct Workload {
     /// What runs.
     pub kind: WorkloadKind,
-    /// What it runs on, the `os` of its image: `wasip2`.
+    /// The `os` of its image, such as `wasip2`, with suffixes; see [`Self::capabilities`].
     pub platform: String,
     /// What it may want of the world around it.
     pub needs: Vec<Need>,

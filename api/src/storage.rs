@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Config, Id, Quota, Record, StoreRecord, Tenant};
+use crate::{Id, Quota, Record, StoreRecord, Tenant};
 
 /// How a node stores the image and the volumes of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -74,8 +74,6 @@ pub struct Tombstone {
 impl Tombstones {
     /// The key of the swarm's one record.
     pub const KEY: &'static str = "tenants";
-    /// The id of the config item that carries the record's JSON to nodes.
-    pub const ID: Id<Config> = Id::from_u128(u128::from_be_bytes(*b"\0\0\0\0\0\0tombstones"));
 }
 
 impl Record for Tombstones {

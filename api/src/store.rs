@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{Bytes, Config, Error, Id, Node, Record, Result, Service};
+use crate::{Bytes, Error, Id, Node, Record, Result, Service};
 
 /// How many stores one stack or lone service has: each keeps files open on its home node.
 pub const STORES_MAX: usize = 64;
@@ -165,11 +165,6 @@ pub struct StoreTable {
     pub hosted: BTreeMap<Id<StoreRecord>, HostedStore>,
     /// The owners of the hosted stores that belong to tenants.
     pub quotas: BTreeMap<Id<StoreRecord>, crate::TenantStorage>,
-}
-
-impl StoreTable {
-    /// The id of the config item that carries the table as JSON.
-    pub const ID: Id<Config> = Id::from_u128(u128::from_be_bytes(*b"\0\0\0\0\0store table"));
 }
 
 /// How a task finds a store.

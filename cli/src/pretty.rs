@@ -43,6 +43,10 @@ pub(crate) fn node(value: &Value) -> String {
     page.line(&format!(" Memory:\t\t{}", Bytes(memory)));
     page.line(&format!("Engine Version:\t\t{}", text(value, "/Description/Engine/EngineVersion")));
     page.bullets("Engine Labels:", &value["Description"]["Engine"]["Labels"]);
+    if let Some(names) = value["Description"]["Engine"]["SkepCapabilities"].as_array() {
+        page.line("Capabilities:");
+        names.iter().for_each(|name| page.line(&format!(" - {}", text(name, ""))));
+    }
     let tls = &value["Description"]["TLSInfo"];
     if tls.as_object().is_some_and(|tls| !tls.is_empty()) {
         page.line("TLS Info:");

@@ -1,5 +1,6 @@
 //! Nodes in Docker's JSON.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
@@ -212,6 +213,9 @@ struct Engine {
     #[serde(skip_serializing_if = "Map::is_empty")]
     labels: Map,
     plugins: [Plugin; 3],
+    /// Skep's addition: the names of what the node can do.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    skep_capabilities: BTreeSet<String>,
 }
 
 /// What a driver can be; dashboards offer these for networks and volumes.
@@ -282,8 +286,12 @@ impl Node {
                 },
                 engine: Engine {
                     engine_version: description.engine_version.clone(),
-                    labels: description.engine_labels.clone(),
+                    labels: description
+                        .plain_engine_labels()
+                        .map(|(key, value)| (key.clone(), value.clone()))
+                        .collect(),
                     plugins: PLUGINS,
+                    skep_capabilities: description.capabilities().map(str::to_owned).collect(),
                 },
                 tls_info: root.map(|root| root.of_node(description.issuer)).unwrap_or_default(),
             },

@@ -124,10 +124,10 @@ impl Resolver {
     /// Sets the platform that the image's imports and layout require of a node.
     fn with_platform(&self, image: &str, mut workload: Workload) -> Workload {
         if let Some(required) = self.images.requirements(image) {
-            let platform = &mut workload.platform;
-            *platform = skep_runtime::required_platform(platform, &required.imports);
-            if required.needs_new_node && !platform.ends_with(Workload::PLATFORM_APPS) {
-                platform.push_str(Workload::PLATFORM_APPS);
+            workload.platform =
+                skep_runtime::required_platform(&workload.platform, &required.imports);
+            if required.needs_new_node {
+                workload.require_apps();
             }
         }
         workload
@@ -159,8 +159,11 @@ impl ResolveImage for Resolver {
     }
 
     fn missing_imports(&self, image: &str) -> Vec<String> {
-        let imports = self.images.requirements(image).into_iter().flat_map(|found| found.imports);
-        imports.filter(|import| !skep_runtime::host_offers(import)).collect()
+        self.imports(image).into_iter().filter(|name| !skep_runtime::host_offers(name)).collect()
+    }
+
+    fn imports(&self, image: &str) -> Vec<String> {
+        self.images.requirements(image).map(|found| found.imports).unwrap_or_default()
     }
 
     fn loaded(&self, image: &str) -> Option<(String, ImageInfo)> {

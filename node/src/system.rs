@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::CapabilitySet;
-use skep_api::{Bytes, NanoCpus, NodeDescription, Workload};
+use skep_api::{Bytes, NanoCpus, NodeDescription};
 use skep_runtime::ProcessLimits;
 
 use crate::config::NodeConfig;
@@ -24,14 +24,14 @@ const PLATFORMS: &[&str] = if cfg!(feature = "wasi-0-3") {
     &["wasip1", "wasip2"]
 };
 
-/// What the node says of itself. What it has compiled is said with every session.
+/// The node's description. The agent adds the compiled images for each session.
 pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
     let name = config.node_name.as_deref();
     let uname = rustix::system::uname();
     let text = |value: &std::ffi::CStr| value.to_string_lossy().into_owned();
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
     let limits = process_limits(config);
-    NodeDescription {
+    let mut description = NodeDescription {
         hostname: name.map_or_else(|| text(uname.nodename()), str::to_owned),
         os: "linux".to_owned(),
         arch: text(uname.machine()),
@@ -50,14 +50,17 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
         ]),
         lowest_port: lowest_port(),
         generic: config.generic_resources.clone(),
-        platforms: PLATFORMS
-            .iter()
-            .flat_map(|name| ["", Workload::PLATFORM_APPS].map(|suffix| format!("{name}{suffix}")))
-            .collect(),
+        platforms: Default::default(),
         compiled: Default::default(),
         issuer: None,
         level: config.feature_level,
-    }
+    };
+    description.advertise(
+        PLATFORMS,
+        &skep_runtime::trigger_names(),
+        &skep_runtime::interface_names(),
+    );
+    description
 }
 
 /// What tasks can take of this process, whose own limits are set by then.

@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use skep_api::{CertificateSource, RouteCertificate, SecretBytes};
+use skep_api::{CertificateSource, RouteCertificate};
 use skep_worker_core::WantedSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -32,13 +32,15 @@ pub(crate) struct Certificates {
 
 #[derive(Debug, Default)]
 struct Shard {
-    encoded: Option<SecretBytes>,
+    assigned: Option<Arc<[RouteCertificate]>>,
     hosts: HashMap<String, Arc<Entry>>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    certificate: RouteCertificate,
+    /// The entry's shard and its position there. Sharing the list avoids another copy of the key.
+    shard: Arc<[RouteCertificate]>,
+    index: usize,
     key: OnceLock<Option<Arc<CertifiedKey>>>,
 }
 
@@ -50,21 +52,16 @@ impl Default for Certificates {
 }
 
 impl Certificates {
-    /// Decodes the shards that changed.
+    /// Indexes the shards that changed.
     pub(crate) fn update(&self, wanted: &WantedSet) {
-        let address = |bytes: &SecretBytes| bytes.expose().as_ptr();
         for (index, shard) in self.shards.iter().enumerate() {
-            let encoded = wanted.secret(RouteCertificate::shard_id(index));
+            let assigned = wanted.certificates(index);
             let mut shard = shard.write();
-            if shard.encoded.as_ref().map(address) == encoded.map(address) {
-                continue;
-            }
-            shard.encoded = encoded.cloned();
-            let json = encoded.map_or(&b"[]"[..], SecretBytes::expose);
-            match serde_json::from_slice::<Vec<RouteCertificate>>(json) {
-                Ok(all) => shard.hosts = all.into_iter().map(Entry::keyed).collect(),
-                // The error may quote a key.
-                Err(_) => tracing::error!("cannot decode route certificates; keeping the old ones"),
+            if shard.assigned.as_ref().map(|list| list.as_ptr())
+                != assigned.map(|list| list.as_ptr())
+            {
+                shard.assigned = assigned.cloned();
+                shard.hosts = assigned.map(Entry::by_host).unwrap_or_default();
             }
         }
         if !wanted.is_recalled() {
@@ -95,7 +92,7 @@ impl Certificates {
     pub(crate) fn key(&self, host: &str) -> Option<Arc<CertifiedKey>> {
         let entry = self.find(host)?;
         let key = entry.key.get_or_init(|| {
-            parse(entry.certificate.pem.0.as_bytes())
+            parse(entry.certificate().pem.0.as_bytes())
                 .inspect_err(|error| tracing::error!(host, %error, "invalid route certificate"))
                 .ok()
         });
@@ -104,13 +101,13 @@ impl Certificates {
 
     /// Whether clients can be expected to trust the certificate of `host`.
     pub(crate) fn redirects(&self, host: &str) -> bool {
-        self.find(host).is_some_and(|entry| entry.certificate.source != CertificateSource::Local)
+        self.find(host).is_some_and(|entry| entry.certificate().source != CertificateSource::Local)
     }
 
     /// The response body, if `path` asks for the pending challenge of `host`.
     pub(crate) fn challenge(&self, host: &str, path: &str) -> Option<String> {
         let token = path.strip_prefix(CHALLENGE_PATH)?;
-        let response = self.exact(host)?.certificate.challenge.clone()?;
+        let response = self.exact(host)?.certificate().challenge.clone()?;
         (response.split_once('.')?.0 == token).then_some(response)
     }
 
@@ -131,8 +128,13 @@ impl ResolvesServerCert for Certificates {
 }
 
 impl Entry {
-    fn keyed(certificate: RouteCertificate) -> (String, Arc<Self>) {
-        (certificate.host.clone(), Arc::new(Self { certificate, key: OnceLock::new() }))
+    fn by_host(shard: &Arc<[RouteCertificate]>) -> HashMap<String, Arc<Self>> {
+        let entry = |index| Arc::new(Self { shard: shard.clone(), index, key: OnceLock::new() });
+        shard.iter().enumerate().map(|(index, one)| (one.host.clone(), entry(index))).collect()
+    }
+
+    fn certificate(&self) -> &RouteCertificate {
+        &self.shard[self.index]
     }
 }
 
@@ -144,7 +146,7 @@ fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, Box<dyn std::error::Error>> {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{AssignmentItem, Assignments, AssignmentsKind};
+    use skep_api::{Assignments, AssignmentsKind, Item};
 
     use super::*;
 
@@ -156,8 +158,7 @@ mod tests {
             (certificate.host, certificate.source) = (host.to_owned(), source);
             certificate.pem.0 = made.cert.pem() + &made.signing_key.serialize_pem();
             certificate.challenge = Some("token.thumbprint".to_owned());
-            let json = SecretBytes::new(serde_json::to_vec(&[certificate]).unwrap());
-            AssignmentItem::Secret(RouteCertificate::shard_id(RouteCertificate::shard(host)), json)
+            Item::certificates([certificate]).remove(0).encode()
         };
         let (certificates, mut wanted) = (Certificates::default(), WantedSet::default());
         let mut assign = |set| {

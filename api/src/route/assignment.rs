@@ -1,24 +1,16 @@
-//! How routes reach nodes: two config items per service, the same for every node.
+//! How routes reach nodes: two items per service, the same for every node.
 //!
 //! [`ServiceRoutes`] changes with the service's label and [`RouteBackend`] with its tasks, so a task
-//! change neither resends nor rebuilds any route. The lower half of an item's id, by which ids sort,
-//! is a tag, so a node finds the items by range.
+//! change neither resends nor rebuilds any route.
 
-use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::RouteSpec;
 use crate::{
-    AssignmentItem, Balance, Config, Id, Node, PortRoute, Protocol, RoutedTask, Service, Sleeps,
-    Task, WorkloadKind,
+    Balance, Id, Node, PortRoute, Protocol, RoutedTask, Service, Sleeps, Task, WorkloadKind,
 };
-
-/// Generated ids have the top bit of their lower half clear.
-const ROUTES_TAG: u64 = u64::from_be_bytes(*b"\xffroutes\0");
-const BACKEND_TAG: u64 = u64::from_be_bytes(*b"\xffbackend");
 
 /// The routes of one service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,37 +37,16 @@ pub struct RouteBackend {
 }
 
 impl ServiceRoutes {
-    /// The ids of all such items.
-    pub const IDS: RangeInclusive<Id<Config>> = ids(ROUTES_TAG);
-
     /// The `routes` of `service`.
     pub fn new(service: Id<Service>, routes: Vec<RouteSpec>) -> Self {
         Self { service, routes }
     }
-
-    /// The id of the item for `service`.
-    pub fn id(service: Id<Service>) -> Id<Config> {
-        tagged(service, ROUTES_TAG)
-    }
-
-    /// The item that carries this as JSON.
-    pub fn to_item(&self) -> AssignmentItem {
-        item(Self::id(self.service), self)
-    }
 }
 
 impl RouteBackend {
-    /// The ids of all such items.
-    pub const IDS: RangeInclusive<Id<Config>> = ids(BACKEND_TAG);
-
-    /// The id of the item for `service`.
-    pub fn id(service: Id<Service>) -> Id<Config> {
-        tagged(service, BACKEND_TAG)
-    }
-
-    /// The item that carries this as JSON.
-    pub fn to_item(&self) -> AssignmentItem {
-        item(Self::id(self.service), self)
+    /// The service.
+    pub fn service(&self) -> Id<Service> {
+        self.service
     }
 
     /// The node of each task.
@@ -118,17 +89,4 @@ impl From<RouteBackend> for PortRoute {
             tasks: tasks.into_iter().map(|(task, node)| RoutedTask { task, node }).collect(),
         }
     }
-}
-
-const fn ids(tag: u64) -> RangeInclusive<Id<Config>> {
-    Id::from_u128(tag as u128)..=Id::from_u128((u128::MAX << 64) | tag as u128)
-}
-
-fn tagged(service: Id<Service>, tag: u64) -> Id<Config> {
-    let folded = service.as_u128() ^ (service.as_u128() >> 64);
-    Id::from_u128((folded << 64) | u128::from(tag))
-}
-
-fn item(id: Id<Config>, value: &impl Serialize) -> AssignmentItem {
-    AssignmentItem::Config(id, Arc::new(serde_json::to_vec(value).expect("there are no maps")))
 }

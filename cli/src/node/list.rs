@@ -194,11 +194,7 @@ impl About {
 /// What a node can run.
 pub(super) fn more(node: &Node) -> Map<String, Value> {
     let description = &node.description;
-    let plain = description
-        .platforms
-        .iter()
-        .filter(|name| !name.ends_with(skep_api::Workload::PLATFORM_APPS));
-    let wasi = plain.map(|platform| wasi(platform)).collect::<Vec<_>>();
+    let wasi = description.wasi_platforms().map(wasi).collect::<Vec<_>>();
     row([
         ("CPUs", description.cpus.to_string().into()),
         ("Memory", description.memory.to_string().into()),

@@ -5,6 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::json;
+use skep_api::{FileTemplates, ServiceSpec, Task};
+
+use crate::store::View;
+
 /// Why a text can't be expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ExpandError {
@@ -26,6 +31,44 @@ pub(crate) struct Context<'a> {
     pub(crate) task_id: String,
     pub(crate) task_name: String,
     pub(crate) task_slot: String,
+}
+
+impl<'a> Context<'a> {
+    /// The values for `task`, which has this spec. Those of its node are empty while it has none.
+    pub(crate) fn of(view: &'a View, task: &Task, spec: &'a ServiceSpec) -> Self {
+        let node = task.node.and_then(|node| view.node(node)).map(|node| &node.description);
+        Self {
+            service_id: task.service.to_string(),
+            service_name: &spec.name,
+            service_labels: &spec.labels,
+            node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
+            node_hostname: node.map_or("", |node| &node.hostname),
+            node_os: node.map_or("", |node| &node.os),
+            node_arch: node.map_or("", |node| &node.arch),
+            task_id: task.id.to_string(),
+            task_name: task.name(&spec.name),
+            // The slot of a global service is a node's ID.
+            task_slot: task.slot.to_string(),
+        }
+    }
+
+    /// The templated files at `paths`, with these values as the data that a node renders them with.
+    pub(crate) fn for_files(&self, paths: Vec<String>) -> FileTemplates {
+        let context = json!({
+            "Service": {
+                "ID": self.service_id,
+                "Name": self.service_name,
+                "Labels": self.service_labels,
+            },
+            "Node": {
+                "ID": self.node_id,
+                "Hostname": self.node_hostname,
+                "Platform": {"OS": self.node_os, "Architecture": self.node_arch},
+            },
+            "Task": {"ID": self.task_id, "Name": self.task_name, "Slot": self.task_slot},
+        });
+        FileTemplates { paths, context }
+    }
 }
 
 /// Whether a text can be expanded for any task.

@@ -25,6 +25,7 @@
 
 mod admit;
 mod assign;
+mod capabilities;
 pub mod certificates;
 mod change;
 mod cron;
@@ -64,6 +65,7 @@ pub use assign::{
     Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
     mesh_places,
 };
+pub use capabilities::note_interfaces;
 pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVEL, Key, Object};
 pub use cron::zoned_time;
 pub use decide::{

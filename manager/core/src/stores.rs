@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_api::{
-    AssignmentItem, Error, ErrorKind, HostedStore, Id, Node, Result, STACK_LABEL, STORES_MAX,
-    Service, ServiceSpec, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
+    Error, ErrorKind, HostedStore, Id, Item, Node, Result, STACK_LABEL, STORES_MAX, Service,
+    ServiceSpec, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
 };
 
 use crate::change::Change;
@@ -90,8 +90,8 @@ impl StoreName {
         replaced: Option<StoreRecord>,
     ) -> Result<Change> {
         let refused = |message: String| Error::new(ErrorKind::FailedPrecondition, message);
-        let home_level = view.node(record.home).map_or(0, |node| node.description.level);
-        if view.level().min(home_level) < RECORDS_LEVEL {
+        let can_host = |node: &Node| node.description.has(skep_api::capability::STORES);
+        if view.level() < RECORDS_LEVEL || !view.node(record.home).is_some_and(can_host) {
             let message = "stores need this release of Skep on all managers and on the home node";
             return Err(refused(message.to_owned()).hint("`skep node ls` shows the versions"));
         }
@@ -148,7 +148,7 @@ pub(crate) fn check_passwords(spec: &ServiceSpec) -> Result<()> {
 }
 
 /// The store table of `node` and the addresses of the home nodes in it; nothing if it is empty.
-pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
+pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<Item> {
     let table = table(view, node);
     if table == StoreTable::default() {
         return Vec::new();
@@ -156,8 +156,7 @@ pub(crate) fn assignments(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
     let locations = table.locations.values().flat_map(BTreeMap::values);
     let homes: BTreeSet<_> = locations.map(|location| location.record.home).collect();
     let mut items = crate::assign::places(view, homes.into_iter().filter(|home| *home != node));
-    let json = serde_json::to_vec(&table).expect("all map keys are strings");
-    items.push(AssignmentItem::Config(StoreTable::ID, Arc::new(json)));
+    items.push(Item::Stores(Arc::new(table)));
     items
 }
 

@@ -43,6 +43,11 @@ pub trait ResolveImage: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// All imports of a held or just resolved image; none if they are not known.
+    fn imports(&self, _image: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The whole name and the image, if it was loaded here and no registry has it.
     fn loaded(&self, image: &str) -> Option<(String, ImageInfo)>;
 
@@ -174,6 +179,7 @@ impl Found {
         changes: &mut Vec<Change>,
     ) -> Result<()> {
         self.note(view, images, changes)?;
+        skep_manager_core::note_interfaces(view, changes, |image| images.imports(image));
         for (name, info) in &self.loaded {
             changes.extend(admit_put_image(view, name, info.clone(), ids)?);
         }
@@ -218,7 +224,9 @@ pub(crate) fn check_imports(
         };
         let image = &service.spec.task.component.image;
         let is_same = |stored: &Service| {
-            stored.spec.task.component.image == *image && stored.workload == service.workload
+            let [old, new] = [stored, service]
+                .map(|one| one.workload.as_ref().map(Workload::without_interfaces));
+            stored.spec.task.component.image == *image && old == new
         };
         if !view.service(service.id).is_some_and(is_same) {
             admit_imports(&view.settings(), stack, service, &images.missing_imports(image))?;

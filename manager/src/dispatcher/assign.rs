@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use skep_api::AssignmentItem;
+use skep_api::{AssignmentItem, capability};
 use skep_manager_core::{AssignedItem, AssignmentSet};
 use skep_wire::{SecretSealer, SharedItem, pb, to_status};
 use tokio::sync::watch;
@@ -14,9 +14,6 @@ use tonic::{Request, Status};
 use super::feed::{Encoding, Latest};
 use super::{Inner, Talk, ended, removed};
 use crate::response::Messages;
-
-/// The feature level from which nodes read packed items.
-const PACKED_LEVEL: u32 = 4;
 
 struct Sender {
     inner: Arc<Inner>,
@@ -37,10 +34,11 @@ pub(super) fn messages(
 ) -> skep_api::Result<Messages<Vec<Bytes>>> {
     let talk = inner.talk(request, &request.get_ref().session_id)?;
     let secrets = SecretSealer::new(&request.get_ref().secrets_key)?;
-    let level = inner.group.board().view().node(talk.node).map(|node| node.description.level);
-    // Until the registration is stored, the level may be that of another binary.
+    let view = inner.group.board().view();
+    // Until the registration is stored, the capabilities may be those of another binary.
     let reads_packed =
-        level >= Some(PACKED_LEVEL) && !inner.sessions().is_registration_deferred(talk.node);
+        view.node(talk.node).is_some_and(|node| node.description.has(capability::PACKED_ITEMS))
+            && !inner.sessions().is_registration_deferred(talk.node);
     let (latest, inner) = (inner.feed.assignments(talk.node), inner.clone());
     let sender = Sender { inner, talk, secrets, reads_packed, latest, sent: None, sequence: 0 };
     let messages = stream::try_unfold(sender, |mut sender| async move {

@@ -5,6 +5,7 @@ mod archives;
 mod automation;
 mod bodies;
 mod build;
+mod capabilities;
 mod certificates;
 mod churn;
 mod client;

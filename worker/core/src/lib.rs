@@ -3,9 +3,8 @@
 //!
 //! Nothing here does anything. [`step`] looks at what managers want of a task and at what was seen
 //! of it, and names the one thing to do next; the shell does it, writes down what it saw, and asks
-//! again until the answer is [`Step::Wait`]. [`WantedSet`] keeps what the managers said last and
-//! names the tasks to look at; what is kept of it on the disk is what a node starts by while no manager
-//! is in reach.
+//! again until the answer is [`Step::Wait`]. [`WantedSet`] holds the node's assignments as typed
+//! items and reports which tasks a message affects. A node caches it for starts without a manager.
 //!
 //! Invariants:
 //! - a task's reported state only rises, and a task that ended is never started again;

@@ -1,90 +1,103 @@
-//! What the managers said last: the tasks to run and what they need.
+//! A node's current assignments: the tasks to run and the items that they need.
 //!
-//! A complete message replaces all; an incremental one adds to it. What a message does not list any
-//! more, secrets and configs above all, is dropped at once (semantics part 8). A node that starts while
-//! no manager is in reach goes by what it kept of their last word.
+//! A complete message replaces all items, and an incremental one changes some. An item that is no
+//! longer listed is dropped at once, which matters most for secrets (semantics part 8). A node that
+//! starts while no manager is reachable uses its cached assignments.
 
 mod assignment_cache;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use skep_api::{
-    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Config,
-    GrantExtension, Id, NameTable, Network, Node, NodeExtension, PeerNode, PortRoute, Protocol,
-    Secret, SecretBytes, Task, Time,
+    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Config, Error,
+    GrantExtension, Id, Item, ItemDecoder, ItemKey, NameTable, Network, Node, NodeExtension,
+    PeerNode, PortRoute, Protocol, Result, RouteBackend, RouteCertificate, Secret, SecretBytes,
+    Service, ServiceRoutes, StoreTable, Task, Time, Tombstones,
 };
 
 pub use self::assignment_cache::{Kept, RECALL_AFTER, Withheld};
 use crate::Wanted;
 
-/// What the managers said last.
+/// A node's current assignments. An item in an [`Arc`] keeps its address until it is sent again.
 #[derive(Debug, Default)]
 pub struct WantedSet {
+    /// Also holds the content of configs.
+    decoder: ItemDecoder,
     /// In boxes, because a tree reserves space for about twice its values.
     tasks: BTreeMap<Id<Task>, Box<Assignment>>,
+    grants: BTreeMap<Id<Task>, Arc<GrantExtension>>,
     secrets: BTreeMap<Id<Secret>, SecretBytes>,
-    configs: BTreeMap<Id<Config>, Arc<Vec<u8>>>,
     names: BTreeMap<Id<Network>, NameTable>,
     ports: BTreeMap<(Protocol, u16), PortRoute>,
     peers: BTreeMap<Id<Node>, PeerNode>,
-    /// When managers were last heard, if this is what the node kept of their word.
+    node: Option<Arc<NodeExtension>>,
+    routes: BTreeMap<Id<Service>, Arc<ServiceRoutes>>,
+    backends: BTreeMap<Id<Service>, Arc<RouteBackend>>,
+    stores: Option<Arc<StoreTable>>,
+    tombstones: Option<Arc<Tombstones>>,
+    certificates: BTreeMap<usize, Arc<[RouteCertificate]>>,
+    /// The time of the last contact with managers, if these assignments come from the cache.
     recalled: Option<Time>,
 }
 
-/// What a message changed, for the shell to look at again.
+/// The changes of one message that the shell must act on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Affected {
-    /// Tasks that are new, changed or listed no more.
+    /// Tasks that are new, changed or no longer listed.
     pub tasks: BTreeSet<Id<Task>>,
     /// Networks whose names are new, changed or gone.
     pub names: BTreeSet<Id<Network>>,
-    /// Whether some published port changed.
+    /// Whether a published port changed.
     pub ports: bool,
-    /// Whether something changed about other nodes.
+    /// Whether the list of other nodes changed.
     pub peers: bool,
 }
 
 impl WantedSet {
-    /// Takes a message in, and says what it changed.
+    /// Applies a message and returns its changes.
     pub fn apply(&mut self, message: Assignments) -> Affected {
-        let before = match message.kind {
-            AssignmentsKind::Complete => std::mem::take(self),
-            AssignmentsKind::Incremental => Self::default(),
-        };
+        let node_before = self.node_extension();
+        let update = self.decoder.read(message);
+        let before = (update.kind == AssignmentsKind::Complete).then(|| {
+            let decoder = std::mem::take(&mut self.decoder);
+            std::mem::replace(self, Self { decoder, ..Self::default() })
+        });
         let mut affected = Affected::default();
-        let mut extended = Vec::new();
-        for item in message.set {
-            if let AssignmentItem::Config(id, data) = &item
-                && before.configs.get(id) != Some(data)
-            {
-                extended.push(Id::from_u128(id.as_u128()));
+        let mut regranted = BTreeSet::new();
+        let keys = update.set.iter().map(Item::key).chain(update.remove.iter().copied());
+        for key in keys {
+            match key {
+                ItemKey::Task(id) => drop(affected.tasks.insert(id)),
+                ItemKey::Grant(id) => drop(regranted.insert(id)),
+                ItemKey::Names(id) => drop(affected.names.insert(id)),
+                ItemKey::Port(..) => affected.ports = true,
+                ItemKey::Peer(_) => affected.peers = true,
+                // Secrets and configs never change, and the shell compares the other items itself.
+                _ => {}
             }
-            affected.note(&item.key());
-            self.insert(item);
         }
-        for key in message.remove {
-            affected.note(&key);
-            self.remove(key);
-        }
-        // A complete message also touches what it leaves out, and nothing that it repeats.
-        if message.kind == AssignmentsKind::Complete {
+        update.set.into_iter().for_each(|item| self.insert(item));
+        update.remove.into_iter().for_each(|key| self.remove(key));
+        // A complete message affects the items that it omits, but not those that it repeats.
+        if let Some(before) = before {
             match before.recalled {
-                None => note_before(&before.tasks, &self.tasks, &mut affected.tasks),
-                // What is wanted of them is the same, what holds them back is not.
+                None => keep_changed(&before.tasks, &self.tasks, &mut affected.tasks),
+                // An unchanged task may have been withheld until now.
                 Some(_) => affected.tasks.extend(before.tasks.keys()),
             }
-            note_before(&before.names, &self.names, &mut affected.names);
-            affected.ports = before.ports != self.ports
-                || before.config(NodeExtension::ID) != self.config(NodeExtension::ID);
+            keep_changed(&before.grants, &self.grants, &mut regranted);
+            keep_changed(&before.names, &self.names, &mut affected.names);
+            affected.ports = before.ports != self.ports;
             affected.peers = before.peers != self.peers;
         }
-        // A config with the id of a task is the extension of its grant, which can change.
-        affected.tasks.extend(extended.into_iter().filter(|id| self.tasks.contains_key(id)));
+        affected.ports |= node_before != self.node_extension();
+        affected.tasks.extend(regranted.into_iter().filter(|id| self.tasks.contains_key(id)));
         affected
     }
 
-    /// What is wanted of a task. `now` is the time that secrets are judged by.
+    /// The desired state of a task. `now` decides whether its offline secrets have expired.
     pub fn wanted(&self, task: Id<Task>, now: Time) -> Wanted<'_> {
         let Some(task) = self.tasks.get(&task) else { return Wanted::Unlisted };
         match self.withheld(task, now) {
@@ -93,47 +106,53 @@ impl WantedSet {
         }
     }
 
-    /// A task as it was listed last.
+    /// A listed task.
     pub fn task(&self, task: Id<Task>) -> Option<&Assignment> {
         self.tasks.get(&task).map(Box::as_ref)
     }
 
-    /// All tasks listed.
+    /// All listed tasks.
     pub fn tasks(&self) -> impl Iterator<Item = &Assignment> {
         self.tasks.values().map(Box::as_ref)
     }
 
-    /// A secret's content.
+    /// The content of a secret item.
     pub fn secret(&self, id: Id<Secret>) -> Option<&SecretBytes> {
-        self.secrets.get(&id)
+        let key = AssignmentKey::Secret(id);
+        self.secrets.get(&id).or_else(|| match self.decoder.encoded(key..=key).next()? {
+            AssignmentItem::Secret(_, content) => Some(content),
+            _ => None,
+        })
     }
 
-    /// A config's content.
+    /// The content of a config item.
     pub fn config(&self, id: Id<Config>) -> Option<&Arc<Vec<u8>>> {
-        self.configs.get(&id)
+        self.configs_in(id..=id).next().map(|(_, content)| content)
     }
 
-    /// The configs whose ids are in a range.
+    /// The config items whose ids are in a range.
     pub fn configs_in(
         &self,
-        ids: std::ops::RangeInclusive<Id<Config>>,
+        ids: RangeInclusive<Id<Config>>,
     ) -> impl Iterator<Item = (Id<Config>, &Arc<Vec<u8>>)> {
-        self.configs.range(ids).map(|(id, content)| (*id, content))
+        let keys = AssignmentKey::Config(*ids.start())..=AssignmentKey::Config(*ids.end());
+        self.decoder.encoded(keys).filter_map(|item| match item {
+            AssignmentItem::Config(id, content) => Some((*id, content)),
+            _ => None,
+        })
     }
 
-    /// The extension of a task's grant.
-    pub fn extension(&self, task: Id<Task>) -> skep_api::Result<GrantExtension> {
-        let content = self.config(GrantExtension::id(task));
-        content.map_or_else(|| Ok(GrantExtension::default()), |json| GrantExtension::decode(json))
+    /// The extension of a task's grant. One that did not decode is an error, never the default.
+    pub fn extension(&self, task: Id<Task>) -> Result<GrantExtension> {
+        self.or_default(ItemKey::Grant(task), self.grants.get(&task))
     }
 
     /// The assignments that concern the node as a whole.
-    pub fn node_extension(&self) -> skep_api::Result<NodeExtension> {
-        let content = self.config(NodeExtension::ID);
-        content.map_or_else(|| Ok(NodeExtension::default()), |json| NodeExtension::decode(json))
+    pub fn node_extension(&self) -> Result<NodeExtension> {
+        self.or_default(ItemKey::Node, self.node.as_ref())
     }
 
-    /// The names of a network that tasks here are on.
+    /// The names of a network that a task of this node is on.
     pub fn names(&self, network: Id<Network>) -> Option<&NameTable> {
         self.names.get(&network)
     }
@@ -143,52 +162,88 @@ impl WantedSet {
         self.ports.values()
     }
 
-    /// The other nodes that tasks here have to do with.
+    /// The other nodes that this node communicates with.
     pub fn peers(&self) -> impl Iterator<Item = &PeerNode> {
         self.peers.values()
     }
 
-    fn insert(&mut self, item: AssignmentItem) {
+    /// The routes of each service that has some.
+    pub fn routes(&self) -> &BTreeMap<Id<Service>, Arc<ServiceRoutes>> {
+        &self.routes
+    }
+
+    /// The tasks behind the routes of a service.
+    pub fn backend(&self, service: Id<Service>) -> Option<&Arc<RouteBackend>> {
+        self.backends.get(&service)
+    }
+
+    /// The stores that the node uses or hosts.
+    pub fn stores(&self) -> Option<&Arc<StoreTable>> {
+        self.stores.as_ref()
+    }
+
+    /// The removed tenants.
+    pub fn tombstones(&self) -> Option<&Arc<Tombstones>> {
+        self.tombstones.as_ref()
+    }
+
+    /// The route certificates of one shard.
+    pub fn certificates(&self, shard: usize) -> Option<&Arc<[RouteCertificate]>> {
+        self.certificates.get(&shard)
+    }
+
+    /// The errors of the items that did not decode. Their previous versions stay in force.
+    pub fn errors(&self) -> impl Iterator<Item = &Error> {
+        self.decoder.errors()
+    }
+
+    fn or_default<T: Clone + Default>(&self, key: ItemKey, value: Option<&Arc<T>>) -> Result<T> {
+        match self.decoder.error(key) {
+            Some(error) => Err(error.clone()),
+            None => Ok(value.map(|value| T::clone(value)).unwrap_or_default()),
+        }
+    }
+
+    fn insert(&mut self, item: Item) {
         match item {
-            AssignmentItem::Task(task) => drop(self.tasks.insert(task.task, task)),
-            AssignmentItem::Secret(id, data) => drop(self.secrets.insert(id, data)),
-            AssignmentItem::Config(id, data) => drop(self.configs.insert(id, data)),
-            AssignmentItem::Names(table) => drop(self.names.insert(table.network, table)),
-            AssignmentItem::Port(route) => {
-                drop(self.ports.insert((route.protocol, route.published), route));
-            }
-            AssignmentItem::Peer(peer) => drop(self.peers.insert(peer.node, peer)),
+            Item::Task(task) => drop(self.tasks.insert(task.task, task)),
+            Item::Grant(task, extension) => drop(self.grants.insert(task, extension)),
+            Item::Secret(id, content) => drop(self.secrets.insert(id, content)),
+            Item::Names(table) => drop(self.names.insert(table.network, table)),
+            Item::Port(route) => drop(self.ports.insert((route.protocol, route.published), route)),
+            Item::Peer(peer) => drop(self.peers.insert(peer.node, peer)),
+            Item::Node(extension) => self.node = Some(extension),
+            Item::Routes(routes) => drop(self.routes.insert(routes.service, routes)),
+            Item::Backend(backend) => drop(self.backends.insert(backend.service(), backend)),
+            Item::Stores(table) => self.stores = Some(table),
+            Item::Tombstones(tombstones) => self.tombstones = Some(tombstones),
+            Item::Certificates(shard, list) => drop(self.certificates.insert(shard, list)),
+            // The decoder holds configs.
+            _ => {}
         }
     }
 
-    fn remove(&mut self, key: AssignmentKey) {
+    fn remove(&mut self, key: ItemKey) {
         match key {
-            AssignmentKey::Task(id) => drop(self.tasks.remove(&id)),
-            AssignmentKey::Secret(id) => drop(self.secrets.remove(&id)),
-            AssignmentKey::Config(id) => drop(self.configs.remove(&id)),
-            AssignmentKey::Names(id) => drop(self.names.remove(&id)),
-            AssignmentKey::Port(protocol, port) => drop(self.ports.remove(&(protocol, port))),
-            AssignmentKey::Peer(id) => drop(self.peers.remove(&id)),
+            ItemKey::Task(id) => drop(self.tasks.remove(&id)),
+            ItemKey::Grant(task) => drop(self.grants.remove(&task)),
+            ItemKey::Secret(id) => drop(self.secrets.remove(&id)),
+            ItemKey::Names(id) => drop(self.names.remove(&id)),
+            ItemKey::Port(protocol, port) => drop(self.ports.remove(&(protocol, port))),
+            ItemKey::Peer(id) => drop(self.peers.remove(&id)),
+            ItemKey::Node => self.node = None,
+            ItemKey::Routes(service) => drop(self.routes.remove(&service)),
+            ItemKey::Backend(service) => drop(self.backends.remove(&service)),
+            ItemKey::Stores => self.stores = None,
+            ItemKey::Tombstones => self.tombstones = None,
+            ItemKey::Certificates(shard) => drop(self.certificates.remove(&shard)),
+            _ => {}
         }
     }
 }
 
-impl Affected {
-    fn note(&mut self, key: &AssignmentKey) {
-        match key {
-            AssignmentKey::Task(id) => drop(self.tasks.insert(*id)),
-            AssignmentKey::Names(id) => drop(self.names.insert(*id)),
-            AssignmentKey::Port(..) => self.ports = true,
-            AssignmentKey::Peer(_) => self.peers = true,
-            AssignmentKey::Config(id) if *id == NodeExtension::ID => self.ports = true,
-            // Content never changes under its id, and a task that needs it is listed with it.
-            AssignmentKey::Secret(_) | AssignmentKey::Config(_) => {}
-        }
-    }
-}
-
-/// Takes out what is as it was before, and puts in what is not or is gone.
-fn note_before<K: Ord + Copy, V: Eq>(
+/// Removes the unchanged keys from `affected`, and adds the changed and removed ones.
+fn keep_changed<K: Ord + Copy, V: Eq>(
     before: &BTreeMap<K, V>,
     after: &BTreeMap<K, V>,
     affected: &mut BTreeSet<K>,
@@ -206,7 +261,7 @@ fn note_before<K: Ord + Copy, V: Eq>(
 mod tests {
     use std::time::Duration;
 
-    use skep_api::{Balance, Grant, PeerPlace, Service, TaskState, TaskStatus};
+    use skep_api::{Balance, Grant, PeerPlace, TaskState, TaskStatus};
 
     use super::*;
 
@@ -357,5 +412,66 @@ mod tests {
         let got = set.apply(incremental(vec![port(80, 9090), names(7)], Vec::new()));
         assert_eq!(got, affected(&[], &[7], true));
         assert_eq!(set.ports().map(|r| r.target).collect::<Vec<_>>(), [9090]);
+    }
+
+    fn grant(task: u128, reserved_memory_bytes: u64) -> AssignmentItem {
+        let mut extension = GrantExtension::default();
+        extension.reserved_memory_bytes = reserved_memory_bytes;
+        Item::Grant(Id::from_u128(task), Arc::new(extension)).encode()
+    }
+
+    fn damaged(key: ItemKey) -> AssignmentItem {
+        let AssignmentKey::Config(id) = key.encode() else { panic!("{key:?} is a secret") };
+        config(id.as_u128())
+    }
+
+    #[test]
+    fn a_grant_extension_affects_its_task_in_any_order() {
+        let mut set = WantedSet::default();
+        let reserved = |set: &WantedSet| {
+            set.extension(Id::from_u128(1)).map(|extension| extension.reserved_memory_bytes)
+        };
+        let running = || task(1, TaskState::Running);
+        for (message, tasks, expected) in [
+            (complete(vec![grant(1, 5)]), &[][..], 0),
+            (incremental(vec![running()], Vec::new()), &[1], 5),
+            (complete(vec![grant(1, 5), running()]), &[], 5),
+            (complete(vec![running(), grant(1, 6)]), &[1], 6),
+            (incremental(vec![grant(1, 7)], Vec::new()), &[1], 7),
+            (incremental(Vec::new(), vec![grant(1, 7).key()]), &[1], 0),
+        ] {
+            assert_eq!(set.apply(message), affected(tasks, &[], false));
+            assert_eq!(reserved(&set), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn a_damaged_item_is_reported_and_never_read_as_absent() {
+        let mut set = WantedSet::default();
+        set.apply(complete(vec![Item::Stores(Arc::default()).encode()]));
+        let id = Id::from_u128(1);
+        let keys = [ItemKey::Grant(id), ItemKey::Node, ItemKey::Stores];
+        let mut items = Vec::from(keys.map(damaged));
+        items.push(task(1, TaskState::Running));
+        set.apply(complete(items));
+        assert!(set.extension(id).is_err() && set.node_extension().is_err());
+        assert!(set.stores().is_some(), "the previous table stays");
+        assert_eq!(set.errors().count(), 3);
+
+        let changes = set.apply(incremental(Vec::new(), keys.map(ItemKey::encode).into()));
+        assert!(changes.ports && set.extension(id).is_ok() && set.stores().is_none());
+        assert_eq!(set.errors().count(), 0);
+    }
+
+    #[test]
+    fn the_cache_gets_extensions_as_they_were_received_but_no_certificates() {
+        let json = Arc::new(br#"{"from_a_later_release":1}"#.to_vec());
+        let table = AssignmentItem::Config(StoreTable::ID, json);
+        let certificates = Item::Certificates(3, [RouteCertificate::default()].into()).encode();
+        let mut set = WantedSet::default();
+        set.apply(complete(vec![table.clone(), certificates]));
+        assert!(set.stores().is_some() && set.certificates(3).is_some());
+        assert!(set.secret(RouteCertificate::shard_id(3)).is_some());
+        assert_eq!(set.keep(Time::ZERO, Time::ZERO, |_| None).items, [table]);
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use chacha20poly1305::{AeadInOut, KeyInit, Tag, XChaCha20Poly1305, XNonce};
 use prost::Message;
-use skep_api::{AssignmentItem, AssignmentKey, GrantExtension, NodeExtension, SecretBytes, Time};
+use skep_api::{AssignmentItem, SecretBytes, Time};
 use skep_runtime::lock_secret;
 use skep_wire::pb;
 use skep_worker_core::Kept;
@@ -103,7 +103,8 @@ impl Keep {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let there = self.names()?;
         let (mut named, mut room, mut items) = (BTreeSet::new(), CONTENTS_BYTES_MAX, Vec::new());
-        let extensions = extension_keys(kept);
+        // Extensions change, so they are stored with the assignments and not in files of their own.
+        let extensions = AssignmentItem::extension_keys(&kept.items);
         for item in &kept.items {
             let content = named_content(item).filter(|_| !extensions.contains(&item.key()));
             let Some((name, content)) = content else {
@@ -197,17 +198,6 @@ impl Keep {
     }
 }
 
-/// Extensions change under their id, so they are stored with the assignments and not as configs.
-fn extension_keys(kept: &Kept) -> BTreeSet<AssignmentKey> {
-    let ids = kept.items.iter().filter_map(|item| match item {
-        AssignmentItem::Task(task) => Some(GrantExtension::id(task.task)),
-        AssignmentItem::Config(id, _) if skep_api::RouteBackend::IDS.contains(id) => Some(*id),
-        AssignmentItem::Config(id, _) if skep_api::ServiceRoutes::IDS.contains(id) => Some(*id),
-        _ => None,
-    });
-    ids.chain([NodeExtension::ID, skep_api::StoreTable::ID]).map(AssignmentKey::Config).collect()
-}
-
 /// The file of a secret or config, and what is in it.
 fn named_content(item: &AssignmentItem) -> Option<(String, &[u8])> {
     match item {
@@ -226,7 +216,7 @@ fn remove(path: PathBuf) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use skep_api::{Id, NameTable};
+    use skep_api::{Id, Item, NameTable, Tombstone, Tombstones};
 
     use super::*;
 
@@ -276,6 +266,18 @@ mod tests {
         let fewer = kept(all()[..1].to_vec());
         keep.write(&fewer).expect("written");
         assert_eq!((keep.read(), files(&keep.dir).len()), (Some(fewer), 1));
+    }
+
+    #[test]
+    fn a_longer_list_of_removed_tenants_replaces_the_cached_one() {
+        let root = tempfile::tempdir().expect("a directory");
+        let mut keep = Keep::new(root.path().to_owned(), key(1));
+        for count in [1, 2] {
+            let tombstones = Arc::new(Tombstones(vec![Tombstone::default(); count]));
+            let cached = kept(vec![Item::Tombstones(tombstones).encode()]);
+            keep.write(&cached).expect("written");
+            assert_eq!(keep.read(), Some(cached));
+        }
     }
 
     #[test]

@@ -76,8 +76,8 @@ pub(crate) struct NodeStores {
     home: Arc<Home>,
     links: Option<Links>,
     managers: StoreBrokerClient<Channel>,
-    /// The JSON of the current table.
-    assigned: Mutex<Option<Arc<Vec<u8>>>>,
+    /// The table that was applied last.
+    assigned: Mutex<Option<Arc<StoreTable>>>,
 }
 
 impl NodeStores {
@@ -97,17 +97,12 @@ impl NodeStores {
 
     /// Follows the node's assignments.
     pub(crate) fn update(&self, wanted: &WantedSet, volumes: &crate::Volumes) {
-        let (json, mut assigned) = (wanted.config(StoreTable::ID), self.assigned.lock());
-        if json != assigned.as_ref() {
-            *assigned = json.cloned();
-            match json.map(|json| serde_json::from_slice(json)).transpose() {
-                Ok(table) => {
-                    let table: StoreTable = table.unwrap_or_default();
-                    self.home.set_quotas(&table, volumes);
-                    self.home.set_table(table);
-                }
-                Err(error) => tracing::error!(%error, "invalid store table"),
-            }
+        let mut assigned = self.assigned.lock();
+        if wanted.stores() != assigned.as_ref() {
+            *assigned = wanted.stores().cloned();
+            let table = assigned.as_deref().cloned().unwrap_or_default();
+            self.home.set_quotas(&table, volumes);
+            self.home.set_table(table);
         }
     }
 }

@@ -81,8 +81,8 @@ pub(crate) struct Supervisor<E> {
     tasks: BTreeMap<Id<Task>, Box<Entry>>,
     outbox: BTreeMap<Id<Task>, TaskReport>,
     preparing: Arc<Preparing>,
-    /// The JSON of the tombstones that were acted on.
-    tombstones: Arc<Vec<u8>>,
+    /// The tombstones that were acted on.
+    tombstones: Arc<skep_api::Tombstones>,
     /// Tasks to look at again at some time: few, and mostly none.
     wakes: BTreeMap<Id<Task>, Time>,
     port_retry: Option<Time>,
@@ -200,6 +200,9 @@ impl<E: Engine> Supervisor<E> {
 
     /// Does what follows from another set of what is wanted.
     async fn look_at(&mut self, affected: Affected) {
+        for error in self.wanted.errors() {
+            tracing::error!(%error, "an item of the assignments is ignored");
+        }
         if affected.peers {
             // Before the names that lead there.
             self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());

@@ -1,5 +1,6 @@
 //! What is sent is what arrives, and nothing that arrives makes the reader panic.
 
+mod codec;
 mod packed;
 mod words;
 

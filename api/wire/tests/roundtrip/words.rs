@@ -14,11 +14,13 @@ use skep_api::*;
 mod access;
 mod grant;
 mod image;
+mod item;
 mod swarm;
 
 pub(crate) use self::access::{access, deed};
 use self::grant::grant;
 pub(crate) use self::image::{image, loaded_image};
+pub(crate) use self::item::typed_items;
 pub(crate) use self::swarm::{authority, cluster, node};
 
 fn text() -> impl Strategy<Value = String> {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Error, ErrorKind, FileTemplates, Result, TEMPLATE_DRIVER_LABEL};
+use skep_api::{Error, ErrorKind, FileTemplates, Result, TEMPLATE_DRIVER_LABEL, capability};
 use skep_template::{Template, TemplateError};
 
-use crate::store::{RECORDS_LEVEL, View};
+use crate::store::View;
 
 type Labels = BTreeMap<String, String>;
 
@@ -30,7 +30,8 @@ pub(super) fn check_new(
     check_syntax(&content)
         .map_err(|why| Error::invalid(format!("`{name}` is not a valid template: {why}")))?;
     // Level 0 is a node that has not described itself yet.
-    let old = view.nodes().find(|node| (1..RECORDS_LEVEL).contains(&node.description.level));
+    let mut described = view.nodes().filter(|node| node.description.level != 0);
+    let old = described.find(|node| !node.description.has(capability::TEMPLATES));
     let Some(old) = old else { return Ok(()) };
     let message = format!("node {} cannot render templates", old.description.hostname);
     Err(Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade or remove that node"))

@@ -1,12 +1,14 @@
 //! The extension of a task's grant.
 
-use skep_api::{EXTRA_HOSTS_LABEL, FileExposure, GrantExtension, Task, parse_extra_hosts};
+use std::sync::Arc;
+
+use skep_api::{EXTRA_HOSTS_LABEL, FileExposure, GrantExtension, Item, Task, parse_extra_hosts};
 
 use crate::admit::denies_wasi_0_3;
 use crate::store::View;
 
-/// The extension for `task`, or `None` if its spec is gone.
-pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
+/// The extension for `task`, unless it is the default or the task's spec is gone.
+pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     let spec = view.spec_of(task)?;
     let mut extension = GrantExtension::default();
     extension.reserved_memory_bytes = spec.task.reservations.memory.0;
@@ -30,5 +32,5 @@ pub(super) fn extension(view: &View, task: &Task) -> Option<GrantExtension> {
     let policy = view.service(task.service).and_then(|service| service.spec.autoscale());
     let on_cpu = policy.filter(|policy| policy.metric == skep_api::LoadMetric::Cpu);
     extension.autoscale_nano_cpus = on_cpu.map(|policy| policy.target);
-    Some(extension)
+    (extension != GrantExtension::default()).then(|| Item::Grant(task.id, Arc::new(extension)))
 }

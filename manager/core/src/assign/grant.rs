@@ -217,23 +217,7 @@ impl Expander<'_> {
         if !text.contains("{{") {
             return text.to_owned();
         }
-        let Self { view, task, spec } = self;
-        let node = task.node.and_then(|node| view.node(node));
-        let description = node.map(|node| &node.description);
-        let node_id = task.node.map(|node| node.to_string()).unwrap_or_default();
-        let context = Context {
-            service_id: task.service.to_string(),
-            service_name: &spec.name,
-            service_labels: &spec.labels,
-            node_hostname: description.map_or("", |d| &d.hostname),
-            node_os: description.map_or("", |d| &d.os),
-            node_arch: description.map_or("", |d| &d.arch),
-            task_id: task.id.to_string(),
-            task_name: task.name(&spec.name),
-            // A global service has a node where others have a number.
-            task_slot: task.slot.to_string(),
-            node_id,
-        };
+        let context = Context::of(self.view, self.task, self.spec);
         expand(text, &context).unwrap_or_else(|_| text.to_owned())
     }
 }

@@ -1,8 +1,10 @@
-//! What a node is to be told: its tasks with their grants, and what these need.
+//! A node's assignments: its tasks with their grants, and the items that these need.
 //!
-//! A node learns nothing else. A secret or config is in a node's assignments only while a task
-//! there, placed and not yet ended or told to stop, names it (semantics part 8); where another node
-//! is, only while a name or a published port leads there, or a task there may call one here.
+//! A node learns nothing else. It has a secret or config only while an active task on it uses that
+//! (semantics part 8). It has another node's address only while a name or a published port leads
+//! there, or a task there may call one of its own.
+//!
+//! The parts compute typed [`Item`]s. The codec of `skep_api` encodes them when they leave this module.
 
 mod egress;
 mod extension;
@@ -22,7 +24,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Id, Node, Task,
+    Assignment, AssignmentItem, AssignmentKey, Assignments, AssignmentsKind, Id, Item, Node, Task,
 };
 
 pub(crate) use self::egress::egress;
@@ -33,7 +35,7 @@ pub use self::peer::mesh_places;
 pub(crate) use self::peer::places;
 use crate::store::View;
 
-/// All that a node is to know now.
+/// The complete assignments of a node, encoded.
 pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, AssignmentItem> {
     let own = parts::own(view, node, &port_address::of_ingress(view));
     let mut items = own.items;
@@ -46,28 +48,30 @@ pub fn assignments(view: &View, node: Id<Node>) -> BTreeMap<AssignmentKey, Assig
     if own.is_called {
         items.extend(peer::removed(view));
     }
-    let mut items: BTreeMap<_, _> = items.into_iter().map(|item| (item.key(), item)).collect();
+    let encoded = items.into_iter().map(Item::encode);
+    let mut items: BTreeMap<_, _> = encoded.map(|item| (item.key(), item)).collect();
     items.remove(&AssignmentKey::Peer(node));
     items
 }
 
-/// What to send to a node that was told `old` and is to know `new`. A task's status alone is not
-/// sent back to the node that it came from.
+/// The message that changes a node's assignments from `old` to `new`. A change of only a task's status
+/// is not sent back to the node that reported it.
 pub fn diff(
     old: &BTreeMap<AssignmentKey, AssignmentItem>,
     new: &BTreeMap<AssignmentKey, AssignmentItem>,
 ) -> Assignments {
-    let is_news = |(key, item): &(&AssignmentKey, &AssignmentItem)| {
-        !old.get(key).is_some_and(|before| says_the_same(before, item))
+    let is_changed = |(key, item): &(&AssignmentKey, &AssignmentItem)| {
+        !old.get(key).is_some_and(|before| is_equivalent(before, item))
     };
     Assignments {
         kind: AssignmentsKind::Incremental,
-        set: new.iter().filter(is_news).map(|(_, item)| item.clone()).collect(),
+        set: new.iter().filter(is_changed).map(|(_, item)| item.clone()).collect(),
         remove: old.keys().filter(|key| !new.contains_key(key)).copied().collect(),
     }
 }
 
-fn says_the_same(before: &AssignmentItem, item: &AssignmentItem) -> bool {
+/// Whether two versions of an item are equal, apart from what a task's node reports itself.
+fn is_equivalent(before: &AssignmentItem, item: &AssignmentItem) -> bool {
     let (AssignmentItem::Task(before), AssignmentItem::Task(item)) = (before, item) else {
         return before == item;
     };
@@ -89,7 +93,7 @@ fn says_the_same(before: &AssignmentItem, item: &AssignmentItem) -> bool {
         && (restart, kill) == (&item.restart, &item.kill)
 }
 
-/// A task as its node is to know it.
+/// The assignment of a task, unless its spec is gone.
 fn assignment(view: &View, task: &Task) -> Option<Assignment> {
     let spec = view.spec_of(task)?;
     // Without its service, a task's tenant is unknown, and the task would start unconfined.
@@ -109,13 +113,13 @@ fn assignment(view: &View, task: &Task) -> Option<Assignment> {
     })
 }
 
-/// The secrets and configs that a task reads. One that is gone does not hold the task back.
-fn contents(view: &View, task: &Task) -> Vec<AssignmentItem> {
+/// The secrets and configs that a task reads. A removed one is omitted.
+fn contents(view: &View, task: &Task) -> Vec<Item> {
     let Some(spec) = view.spec_of(task) else { return Vec::new() };
     let component = &spec.task.component;
     let secrets = component.secrets.iter().filter_map(|reference| view.secret(reference.id));
-    let secrets = secrets.map(|s| AssignmentItem::Secret(s.id, s.spec.data.clone()));
+    let secrets = secrets.map(|s| Item::Secret(s.id, s.spec.data.clone()));
     let configs = component.configs.iter().filter_map(|reference| view.config(reference.id));
-    let configs = configs.map(|c| AssignmentItem::Config(c.id, c.spec.data.clone()));
+    let configs = configs.map(|c| Item::Config(c.id, c.spec.data.clone()));
     secrets.chain(configs).collect()
 }

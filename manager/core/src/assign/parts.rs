@@ -5,16 +5,19 @@
 //! networks, secrets and configs. Parts that produce the same key must produce the same item.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use skep_api::{AssignmentItem, Id, Network, Node, NodeExtension, PortAddress, Service, TaskState};
+use skep_api::{
+    Id, Item, Network, Node, NodeExtension, PortAddress, Service, TaskState, capability,
+};
 
 use super::{assignment, contents, extension, peer, port_address, route};
-use crate::store::{RECORDS_LEVEL, View};
+use crate::store::View;
 
 /// The items for one node alone, and the shared parts that concern it.
 #[derive(Default)]
 pub(super) struct Own {
-    pub(super) items: Vec<AssignmentItem>,
+    pub(super) items: Vec<Item>,
     /// The networks of its tasks.
     pub(super) networks: BTreeSet<Id<Network>>,
     /// Whether other nodes may call its tasks.
@@ -25,7 +28,7 @@ pub(super) struct Own {
 
 /// A service's items for every node that reads extensions. Inputs: the service, its tasks and their
 /// nodes.
-pub(super) fn of_service(view: &View, service: &Service) -> Vec<AssignmentItem> {
+pub(super) fn of_service(view: &View, service: &Service) -> Vec<Item> {
     let mut items = super::http_routes::items(view, service);
     // A node of an earlier release would open these ports on every address.
     items.extend(route::ingress_routes(view, service, |port| port.host_ip().is_some()));
@@ -33,45 +36,46 @@ pub(super) fn of_service(view: &View, service: &Service) -> Vec<AssignmentItem> 
 }
 
 /// The swarm's items for every node that reads extensions. It reads no service, task or node.
-pub(super) fn of_swarm(view: &View) -> Vec<AssignmentItem> {
+pub(super) fn of_swarm(view: &View) -> Vec<Item> {
     let mut items = crate::certificates::assignments(view);
     items.extend(super::storage::tombstones(view));
     items
 }
 
 /// A node's items that belong to no single task. Inputs: those of [`own`].
-fn of_node(view: &View, node: Id<Node>) -> Vec<AssignmentItem> {
+fn of_node(view: &View, node: Id<Node>) -> Vec<Item> {
     crate::stores::assignments(view, node)
 }
 
-/// Inputs: those of [`own`].
-fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> NodeExtension {
+/// The node's settings, unless they are the default. Inputs: those of [`own`].
+fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Option<Item> {
     let mut extension = NodeExtension::default();
     extension.trusted_proxies = view.settings().trusted_proxies;
     extension.port_addresses = ingress.to_vec();
     extension.port_addresses.extend(port_address::of_host(view, node));
-    extension
+    (extension != NodeExtension::default()).then(|| Item::Node(Arc::new(extension)))
 }
 
 /// A service's ports for nodes of every release. Inputs: the service, its tasks and their nodes.
-pub(super) fn ports(view: &View, service: &Service) -> Vec<AssignmentItem> {
+pub(super) fn ports(view: &View, service: &Service) -> Vec<Item> {
     let routes = route::ingress_routes(view, service, |port| port.host_ip().is_none());
     peer::with_places(view, routes.collect())
 }
 
 /// The items for the nodes with a task on a network. Inputs: the services that are on it or leaving
 /// it, their tasks and their nodes.
-pub(super) fn of_network(view: &View, network: Id<Network>) -> Vec<AssignmentItem> {
+pub(super) fn of_network(view: &View, network: Id<Network>) -> Vec<Item> {
     peer::with_places(view, Vec::from_iter(route::names(view, network)))
 }
 
 /// Inputs: the node, its tasks, the other tasks of their slots, their services, and the home nodes of
 /// stores. A home node also reads all services, tasks and nodes.
 pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
-    let is_extended = view.node(node).is_some_and(|node| node.description.level >= RECORDS_LEVEL);
+    let is_extended =
+        view.node(node).is_some_and(|node| node.description.has(capability::EXTENSIONS));
     let mut own = Own { is_extended, ..Own::default() };
     for task in view.tasks_on(node).filter(|task| task.status.state >= TaskState::Assigned) {
-        own.items.extend(assignment(view, task).map(|task| AssignmentItem::Task(Box::new(task))));
+        own.items.extend(assignment(view, task).map(|task| Item::Task(Box::new(task))));
         if !task.status.state.is_terminal() {
             own.networks.extend(task.addresses.iter().map(|address| address.network));
             own.is_called |= !(task.addresses.is_empty() && task.ports.is_empty());
@@ -80,7 +84,7 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
         // A task that was told to stop needs no more files.
         if task.is_active() {
             own.items.extend(contents(view, task));
-            own.items.extend(extension::extension(view, task).unwrap_or_default().to_item(task.id));
+            own.items.extend(extension::item(view, task));
         }
     }
     // Of two tasks with the same host port, the serving one comes last and so gets the port.
@@ -90,7 +94,7 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
     own.items.extend(active.into_iter().flat_map(|task| route::host_routes(view, task)));
     own.items.extend(of_node(view, node));
     if is_extended {
-        own.items.extend(node_extension(view, node, ingress).to_item());
+        own.items.extend(node_extension(view, node, ingress));
     } else {
         port_address::withhold(view, node, &mut own.items);
     }

@@ -1,28 +1,28 @@
-//! The other nodes that a node has to do with, and where they are.
+//! The addresses of the other nodes that a node communicates with.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use skep_api::{AssignmentItem, Id, Node, PeerNode, PeerPlace};
+use skep_api::{Id, Item, Node, PeerNode, PeerPlace};
 
 use crate::store::View;
 
-/// Where each node takes connections between tasks.
+/// The mesh address of each node.
 pub fn mesh_places(view: &View) -> impl Iterator<Item = PeerNode> {
     view.nodes().filter_map(place)
 }
 
 /// Adds the addresses of the nodes that the name tables and ports in `items` refer to.
-pub(super) fn with_places(view: &View, mut items: Vec<AssignmentItem>) -> Vec<AssignmentItem> {
+pub(super) fn with_places(view: &View, mut items: Vec<Item>) -> Vec<Item> {
     let mut nodes = BTreeSet::new();
     for item in &items {
         match item {
-            AssignmentItem::Names(table) => {
+            Item::Names(table) => {
                 let named = table.services.iter().flat_map(|service| &service.tasks);
                 nodes.extend(named.map(|task| task.node));
                 nodes.extend(table.callers.iter().map(|task| task.node));
             }
-            AssignmentItem::Port(route) => nodes.extend(route.tasks.iter().map(|task| task.node)),
+            Item::Port(route) => nodes.extend(route.tasks.iter().map(|task| task.node)),
             _ => {}
         }
     }
@@ -31,22 +31,19 @@ pub(super) fn with_places(view: &View, mut items: Vec<AssignmentItem>) -> Vec<As
 }
 
 /// The addresses of `nodes`.
-pub(crate) fn places(
-    view: &View,
-    nodes: impl IntoIterator<Item = Id<Node>>,
-) -> Vec<AssignmentItem> {
+pub(crate) fn places(view: &View, nodes: impl IntoIterator<Item = Id<Node>>) -> Vec<Item> {
     let places = nodes.into_iter().filter_map(|node| place(view.node(node)?));
-    places.map(AssignmentItem::Peer).collect()
+    places.map(Item::Peer).collect()
 }
 
-/// The nodes that were removed while their certificates are still good. Any node may call a published
-/// port's tasks, which is why those that may not are told instead of those that may.
-pub(super) fn removed(view: &View) -> impl Iterator<Item = AssignmentItem> {
+/// The removed nodes whose certificates are still valid. Any node may call a published port's tasks,
+/// so nodes get a deny list instead of an allow list.
+pub(super) fn removed(view: &View) -> impl Iterator<Item = Item> {
     let removed = view.authority().into_iter().flat_map(|authority| authority.removed.keys());
-    removed.map(|node| AssignmentItem::Peer(PeerNode { node: *node, place: PeerPlace::Removed }))
+    removed.map(|node| Item::Peer(PeerNode { node: *node, place: PeerPlace::Removed }))
 }
 
-/// None if the node takes none, or did not say where it is.
+/// The node's mesh address, unless it has no mesh port or reported no address.
 fn place(node: &Node) -> Option<PeerNode> {
     let ip: IpAddr = node.status.addr.parse().ok()?;
     let port = Some(node.status.mesh_port).filter(|port| *port != 0)?;

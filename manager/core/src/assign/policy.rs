@@ -1,18 +1,16 @@
-//! How a node may start a failed task again by itself while it is cut off.
+//! The restart policy that a node applies itself while it is partitioned from the managers.
 //!
-//! Ours: Swarm's agent leaves a failed task alone until managers are back (semantics part 8), so
-//! under `--compat=swarm` nothing is sent. A restart by the node counts as an attempt of the policy
-//! like one by managers, so it is told only what its slot has left.
-
-use std::time::Duration;
+//! Swarm's agent leaves a failed task alone until managers are back (semantics part 8), so
+//! `--compat=swarm` sends no policy. A node's restart counts as an attempt like a manager's, so the
+//! node gets only the attempts that the slot has left.
 
 use skep_api::{Compat, Origin, RestartPolicy, Task};
 
 use crate::store::View;
 
-/// The policy for the node of a task, its attempts less those that were made before the task; none
-/// if there is nothing left. Attempts that a window would have forgotten since are still taken off:
-/// a node on its own restarts too little rather than too much.
+/// The policy for the node of a task, without the attempts made before the task; none if no attempt
+/// is left. Attempts that have left the window since still count, so a partitioned node restarts too
+/// seldom rather than too often.
 pub(super) fn own_restart(
     view: &View,
     task: &Task,
@@ -21,12 +19,8 @@ pub(super) fn own_restart(
     if view.compat() == Compat::Swarm {
         return None;
     }
-    let mut policy = policy.clone();
     let is_fixed = view.service(task.service).is_some_and(|service| !service.spec.backs_off());
-    if is_fixed && policy.has_default_delay() {
-        // A node backs off from exactly the default, and the released type has no field to say no.
-        policy.delay += Duration::from_nanos(1);
-    }
+    let policy = if is_fixed { policy.clone().without_backoff() } else { policy.clone() };
     if policy.max_attempts == 0 {
         return Some(policy);
     }
@@ -34,17 +28,17 @@ pub(super) fn own_restart(
     let recent = |other: &&Task| {
         policy.window.is_zero() || until.since(other.meta.created_at) < policy.window
     };
-    let made: u64 = view
+    let used: u64 = view
         .tasks_in(task.service, task.slot)
         .filter(|other| other.spec_version == task.spec_version)
         .filter(|other| other.meta.created_at <= until)
         .filter(|other| other.job_iteration == task.job_iteration)
         .filter(recent)
         .map(|other| {
-            let by_itself = if other.id == task.id { 0 } else { other.status.failures };
-            by_itself + u64::from(other.origin == Origin::Restart)
+            let by_node = if other.id == task.id { 0 } else { other.status.failures };
+            by_node + u64::from(other.origin == Origin::Restart)
         })
         .sum();
-    let left = policy.max_attempts.saturating_sub(made);
+    let left = policy.max_attempts.saturating_sub(used);
     (left > 0).then_some(RestartPolicy { max_attempts: left, ..policy })
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use skep_api::{AssignmentItem, AssignmentKey, Id, Node, PortAddress, PortConfig, PublishMode};
+use skep_api::{Id, Item, ItemKey, Node, PortAddress, PortConfig, PublishMode};
 
 use crate::store::View;
 
@@ -19,9 +19,9 @@ pub(super) fn of_host(view: &View, node: Id<Node>) -> impl Iterator<Item = PortA
 }
 
 /// Removes the ports of [`of_host`], which a node of an earlier release would open on every address.
-pub(super) fn withhold(view: &View, node: Id<Node>, items: &mut Vec<AssignmentItem>) {
+pub(super) fn withhold(view: &View, node: Id<Node>, items: &mut Vec<Item>) {
     for port in of_host(view, node) {
-        items.retain(|item| item.key() != AssignmentKey::Port(port.protocol, port.at.port()));
+        items.retain(|item| item.key() != ItemKey::Port(port.protocol, port.at.port()));
     }
 }
 

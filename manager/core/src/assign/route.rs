@@ -1,7 +1,7 @@
 //! Where names and published ports lead: to running tasks that are wanted, on nodes that are up.
 
 use skep_api::{
-    AssignmentItem, Balance, CallingTask, Compat, Id, NameTable, NamedService, NamedTask, Network,
+    Balance, CallingTask, Compat, Id, Item, NameTable, NamedService, NamedTask, Network,
     PortConfig, PortRoute, PublishMode, RoutedTask, STACK_LABEL, Service, ServiceOptions, Sleeps,
     Task, TaskState,
 };
@@ -9,11 +9,11 @@ use skep_api::{
 use crate::store::View;
 
 /// The names of a network; none if it is gone.
-pub(super) fn names(view: &View, network: Id<Network>) -> Option<AssignmentItem> {
+pub(super) fn names(view: &View, network: Id<Network>) -> Option<Item> {
     view.network(network)?;
     let services = view.services_on(network).map(|service| named_service(view, service, network));
     let (balance, services, callers) = (balance(view), services.collect(), callers(view, network));
-    Some(AssignmentItem::Names(NameTable { network, balance, services, callers }))
+    Some(Item::Names(NameTable { network, balance, services, callers }))
 }
 
 /// The tasks on a network that no name leads to. Those of lost nodes are among them: a node that sees
@@ -38,7 +38,7 @@ pub(super) fn ingress_routes(
     view: &View,
     service: &Service,
     is_selected: fn(&PortConfig) -> bool,
-) -> impl Iterator<Item = AssignmentItem> {
+) -> impl Iterator<Item = Item> {
     let ports = service.endpoint.ports.iter();
     let ports = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
     ports.filter(move |port| is_selected(port)).map(move |port| {
@@ -47,17 +47,17 @@ pub(super) fn ingress_routes(
             .filter(|task| task.ports.contains(port))
             .filter_map(routed)
             .collect();
-        AssignmentItem::Port(port_route(view, service, port, tasks))
+        Item::Port(port_route(view, service, port, tasks))
     })
 }
 
 /// The ports that a task holds on its own node.
-pub(super) fn host_routes(view: &View, task: &Task) -> Vec<AssignmentItem> {
+pub(super) fn host_routes(view: &View, task: &Task) -> Vec<Item> {
     let Some(service) = view.service(task.service) else { return Vec::new() };
     let ports = task.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let tasks: Vec<_> =
         Some(task).filter(|task| serves(view, task)).and_then(routed).into_iter().collect();
-    let route = |port| AssignmentItem::Port(port_route(view, service, port, tasks.clone()));
+    let route = |port| Item::Port(port_route(view, service, port, tasks.clone()));
     ports.map(route).collect()
 }
 

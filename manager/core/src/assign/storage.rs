@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_api::{AssignmentItem, ServiceSpec, StorageGrant, Task, Tenant, Tombstones};
+use skep_api::{Item, ServiceSpec, StorageGrant, Task, Tenant, Tombstones};
 
 use crate::store::View;
 use crate::tenant_data::{image_history, pinned_digest};
@@ -23,7 +23,6 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
     grant
 }
 
-pub(super) fn tombstones(view: &View) -> Option<AssignmentItem> {
-    let json = serde_json::to_vec(&view.record::<Tombstones>(Tombstones::KEY)?).ok()?;
-    Some(AssignmentItem::Config(Tombstones::ID, Arc::new(json)))
+pub(super) fn tombstones(view: &View) -> Option<Item> {
+    Some(Item::Tombstones(Arc::new(view.record::<Tombstones>(Tombstones::KEY)?)))
 }

@@ -1,8 +1,8 @@
 //! The templated configs and secrets of a task, and the data that they can refer to.
 
-use serde_json::json;
 use skep_api::{FileTemplates, ServiceSpec, TEMPLATE_DRIVER_LABEL, Task};
 
+use crate::expand::Context;
 use crate::path::{self, CONFIGS_DIR, SECRETS_DIR};
 use crate::store::View;
 
@@ -25,20 +25,6 @@ pub(super) fn templates(view: &View, task: &Task, spec: &ServiceSpec) -> Option<
     if paths.is_empty() {
         return None;
     }
-    let node = view.node(task.node?)?;
-    let machine = &node.description;
-    let context = json!({
-        "Service": {"ID": task.service.to_string(), "Name": spec.name, "Labels": spec.labels},
-        "Node": {
-            "ID": node.id.to_string(),
-            "Hostname": machine.hostname,
-            "Platform": {"OS": machine.os, "Architecture": machine.arch},
-        },
-        "Task": {
-            "ID": task.id.to_string(),
-            "Name": task.name(&spec.name),
-            "Slot": task.slot.to_string(),
-        },
-    });
-    Some(FileTemplates { paths, context })
+    view.node(task.node?)?;
+    Some(Context::of(view, task, spec).for_files(paths))
 }

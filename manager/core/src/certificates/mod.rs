@@ -12,8 +12,7 @@ mod wanted;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    AssignmentItem, CertificateSource, CertificateStatus, Config, Id, Record, RouteCertificate,
-    SecretBytes, Time,
+    CertificateSource, CertificateStatus, Config, Id, Item, Record, RouteCertificate, Time,
 };
 
 pub use self::plan::{Plan, inputs, plan};
@@ -44,18 +43,8 @@ pub fn status(view: &View, host: &str) -> CertificateStatus {
 }
 
 /// The items that carry all certificates and challenges to a node.
-pub(crate) fn assignments(view: &View) -> Vec<AssignmentItem> {
-    let mut shards = BTreeMap::<usize, Vec<&[u8]>>::new();
-    for (host, stored) in view.encoded_records::<RouteCertificate>() {
-        let parts = shards.entry(RouteCertificate::shard(host)).or_default();
-        let separator: &[u8] = if parts.is_empty() { b"[" } else { b"," };
-        parts.extend([separator, stored.spec.data.as_slice()]);
-    }
-    let item = |(shard, mut parts): (usize, Vec<&[u8]>)| {
-        parts.push(b"]");
-        AssignmentItem::Secret(RouteCertificate::shard_id(shard), SecretBytes::new(parts.concat()))
-    };
-    shards.into_iter().map(item).collect()
+pub(crate) fn assignments(view: &View) -> Vec<Item> {
+    Item::certificates(view.records::<RouteCertificate>().map(|(_, certificate)| certificate))
 }
 
 /// The event for a written record: its kind, action, host and attributes.

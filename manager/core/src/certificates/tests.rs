@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use skep_api::{KeyText, Secret};
+use skep_api::{KeyText, Secret, SecretBytes};
 
 use super::records::Retired;
 use super::*;

@@ -1,35 +1,53 @@
-//! What a node can fail at, in Swarm's order and words (semantics part 6.2).
+//! The scheduler's filters, in Swarm's order and with its messages (semantics part 6.2).
 //!
-//! Swarm's plugin filter has no object here: networks are names, volumes are folders, and log
-//! drivers are built in. Nor has its filter for cluster volumes: there are none, and
-//! admission refuses them. That a node's user may not open every port is a matter of ours: Swarm's runs
-//! as root.
+//! Swarm's filters for plugins and cluster volumes have no equivalent: drivers are built in, and
+//! admission refuses cluster volumes. Its platform filter becomes a comparison of capabilities. The
+//! filters for tenants and low ports are Skep's own; Swarm's daemon runs as root.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Availability, Compat, Node, NodeState, PortConfig, Protocol, Service, ServiceSpec, Task,
+    Availability, Compat, LoadMetric, Node, NodeState, PortConfig, Protocol, Service, ServiceSpec,
+    Task, Workload, capability,
 };
 
 use super::candidate::Seats;
 use super::constraint::Constraint;
 use crate::store::{View, host_ports};
 
-/// What a node can fail at, in the order in which it is asked.
+/// A reason to reject a node, in the order of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Filter {
     Ready,
     Tenant,
     Resources,
     Constraints,
-    Platform,
+    Capabilities,
     LowPorts,
     HostPorts,
     MaxReplicas,
 }
 
+/// Every build of Skep runs these. A node without them is a foreign platform in Swarm's sense, and
+/// gets Swarm's exact message.
+const BASIC_PLATFORMS: [&str; 2] = ["wasip1", "wasip2"];
+
 impl Filter {
-    /// Swarm's words for so many nodes that failed here.
+    /// The capabilities that a task with this spec needs of its node.
+    pub(crate) fn needs<'a>(view: &'a View, spec: &ServiceSpec, task: &Task) -> Vec<&'a str> {
+        let workload = view.service(task.service).and_then(|service| service.workload.as_ref());
+        let mut needs = workload.map(Workload::capabilities).unwrap_or_default();
+        let scales_on_cpu = spec.autoscale().is_some_and(|it| it.metric == LoadMetric::Cpu);
+        let features = [
+            (capability::ROUTES, !view.routes_of(task.service).is_empty()),
+            (capability::TENANTS, view.tenant_of_service(task.service).is_some()),
+            (capability::CPU_LOAD, scales_on_cpu),
+        ];
+        needs.extend(features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name));
+        needs
+    }
+
+    /// Swarm's message for this many rejected nodes.
     pub(super) fn explain(self, nodes: usize) -> String {
         let on = match nodes {
             1 => "1 node".to_owned(),
@@ -40,7 +58,7 @@ impl Filter {
             Self::Tenant => format!("tenant policy not satisfied on {on}"),
             Self::Resources => format!("insufficient resources on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
-            Self::Platform => format!("unsupported platform on {on}"),
+            Self::Capabilities => format!("unsupported platform on {on}"),
             Self::LowPorts => format!("host-mode port too low for {on}"),
             Self::HostPorts => format!("host-mode port already in use on {on}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
@@ -48,21 +66,19 @@ impl Filter {
     }
 }
 
-/// What the tasks of a service and spec version want of a node.
+/// The requirements that the tasks of one service and spec version have for a node.
 pub(super) struct Want<'a> {
     pub(super) spec: &'a ServiceSpec,
     pub(super) constraints: Vec<Constraint<'a>>,
-    /// What the component runs on; none if nobody knows yet, then any node will do.
-    pub(super) platform: Option<&'a str>,
+    /// The capabilities that a node must have.
+    pub(super) needs: Vec<&'a str>,
     pub(super) ports: Vec<(Protocol, u16)>,
     pub(super) tenant: Option<&'a skep_api::Tenant>,
-    /// The lowest feature level of a node. Older nodes get no routed requests and report no CPU load.
-    level: u32,
     compat: Compat,
 }
 
 impl<'a> Want<'a> {
-    /// What a task wants, and all others of its service and spec version.
+    /// The requirements of `task`, which the other tasks of its spec version share.
     pub(super) fn new(
         view: &'a View,
         spec: &'a ServiceSpec,
@@ -70,30 +86,24 @@ impl<'a> Want<'a> {
         ports: &[PortConfig],
     ) -> Self {
         let constraints = spec.task.placement.constraints.iter();
-        let workload = view.service(task.service).and_then(|service| service.workload.as_ref());
-        let platform = workload.map(|workload| workload.platform.as_str());
-        let scales_on_cpu =
-            spec.autoscale().is_some_and(|it| it.metric == skep_api::LoadMetric::Cpu);
-        let is_routed = !view.routes_of(task.service).is_empty();
         Self {
             spec,
-            level: if is_routed || scales_on_cpu { crate::RECORDS_LEVEL } else { 0 },
-            // One that can't be read is none: admission refuses it.
+            needs: Filter::needs(view, spec, task),
+            // Admission refuses a constraint that does not parse.
             constraints: constraints.filter_map(|text| Constraint::parse(text).ok()).collect(),
-            platform: platform.filter(|platform| !platform.is_empty()),
             ports: host_ports(ports).collect(),
             tenant: view.tenant_of_service(task.service),
             compat: view.compat(),
         }
     }
 
-    /// What the node fails at first. `heir_of` is a task that the one to be placed replaces there: a
-    /// host port that it holds is passed on (not in Swarm).
+    /// The first filter that rejects the node. `predecessor` is a task that the new one replaces
+    /// there; unlike in Swarm, the new task inherits its host ports.
     pub(super) fn first_failure(
         &self,
         seats: &mut Seats<'_>,
         seat: usize,
-        heir_of: Option<&Task>,
+        predecessor: Option<&Task>,
     ) -> Option<Filter> {
         let node = seats.room(seat).node.as_ref();
         if !is_ready(node) {
@@ -104,37 +114,51 @@ impl<'a> Want<'a> {
             Some(Filter::Resources)
         } else if !self.constraints.iter().all(|one| one.holds(node)) {
             Some(Filter::Constraints)
-        } else if !self.runs_on(node) {
-            Some(Filter::Platform)
+        } else if self.missing(node).next().is_some() {
+            Some(Filter::Capabilities)
         } else {
-            self.first_change(seats, seat, heir_of)
+            self.port_or_replica_failure(seats, seat, predecessor)
         }
     }
 
-    /// The same for a node that is known to pass what no placement changes.
+    /// The same for a node that [suits](Self::suits) the tasks.
     pub(super) fn next_failure(&self, seats: &mut Seats<'_>, seat: usize) -> Option<Filter> {
         if !self.has_room(seats, seat) {
             return Some(Filter::Resources);
         }
-        self.first_change(seats, seat, None)
+        self.port_or_replica_failure(seats, seat, None)
     }
 
-    /// Whether the node passes what no placement changes.
+    /// Whether the node passes the filters that do not depend on its tasks.
     pub(super) fn suits(&self, node: &Node) -> bool {
         is_ready(node)
             && self.is_allowed(node)
             && self.constraints.iter().all(|one| one.holds(node))
-            && self.runs_on(node)
+            && self.missing(node).next().is_none()
     }
 
     fn is_allowed(&self, node: &Node) -> bool {
-        self.tenant.is_none_or(|tenant| crate::tenancy::tasks::allows_node(tenant, node))
+        self.tenant.is_none_or(|tenant| crate::tenancy::tasks::policy_allows(tenant, node))
     }
 
-    /// A node that says nothing of what it runs takes nothing that asks for it.
-    fn runs_on(&self, node: &Node) -> bool {
-        node.description.level >= self.level
-            && self.platform.is_none_or(|platform| node.description.platforms.contains(platform))
+    /// The needed capabilities that `node` lacks.
+    fn missing(&self, node: &Node) -> impl Iterator<Item = &'a str> {
+        self.needs.iter().copied().filter(|name| !node.description.has(name))
+    }
+
+    /// The message for the `nodes` that `filter` rejected, with the capabilities that they lack.
+    pub(super) fn explain(&self, filter: Filter, nodes: &[&Node]) -> String {
+        let message = filter.explain(nodes.len());
+        let mut missing = BTreeSet::new();
+        for node in nodes.iter().filter(|_| filter == Filter::Capabilities) {
+            if self.missing(node).all(|name| !BASIC_PLATFORMS.contains(&name)) {
+                missing.extend(self.missing(node));
+            }
+        }
+        if missing.is_empty() {
+            return message;
+        }
+        format!("{message}: missing {}", Vec::from_iter(missing).join(", "))
     }
 
     fn has_room(&self, seats: &mut Seats<'_>, seat: usize) -> bool {
@@ -146,18 +170,19 @@ impl<'a> Want<'a> {
             && (reserves_nothing(&reserved.generic) || seats.offer(seat).covers(&reserved.generic))
     }
 
-    fn first_change(
+    fn port_or_replica_failure(
         &self,
         seats: &Seats<'_>,
         seat: usize,
-        heir_of: Option<&Task>,
+        predecessor: Option<&Task>,
     ) -> Option<Filter> {
         let (room, at) = (seats.room(seat), seats.seat(seat));
         if self.ports.iter().any(|(_, port)| *port < room.lowest_port) {
             return Some(Filter::LowPorts);
         }
-        let heir_of = heir_of.filter(|task| task.node == Some(room.id));
-        if self.ports.iter().any(|port| seats.holders(seat, *port) > inherited(heir_of, *port)) {
+        let predecessor = predecessor.filter(|task| task.node == Some(room.id));
+        if self.ports.iter().any(|port| seats.holders(seat, *port) > inherited(predecessor, *port))
+        {
             return Some(Filter::HostPorts);
         }
         // Swarm counts tasks that an update is about to stop too, so that start-first updates wait
@@ -168,9 +193,9 @@ impl<'a> Want<'a> {
         full.then_some(Filter::MaxReplicas)
     }
 
-    /// The task that holds, on its node, host ports that `task` is to have after it: an older one in
-    /// its slot that is wanted until the new one runs. Not in Swarm: there, a service with a host
-    /// port and as many replicas as nodes can't be updated start-first.
+    /// The older task in the slot of `task` whose host ports it takes over, and which runs until the
+    /// new one does. Swarm has no such rule, so it cannot update a service start-first that has a
+    /// host port and as many replicas as nodes.
     pub(super) fn predecessor(&self, view: &'a View, task: &Task) -> Option<&'a Task> {
         if self.ports.is_empty() || self.compat == Compat::Swarm {
             return None;
@@ -186,7 +211,7 @@ impl<'a> Want<'a> {
     }
 }
 
-/// Whether a node takes tasks at all.
+/// Whether a node accepts new tasks.
 pub(super) fn is_ready(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
 }
@@ -195,13 +220,13 @@ fn reserves_nothing(generic: &BTreeMap<String, u64>) -> bool {
     generic.values().all(|amount| *amount == 0)
 }
 
-/// How many holders of a port a task may overlook.
-fn inherited(heir_of: Option<&Task>, port: (Protocol, u16)) -> u64 {
-    heir_of.map_or(0, |task| u64::from(host_ports(&task.ports).any(|held| held == port)))
+/// How many holders of `port` a task may ignore because it replaces them.
+fn inherited(predecessor: Option<&Task>, port: (Protocol, u16)) -> u64 {
+    predecessor.map_or(0, |task| u64::from(host_ports(&task.ports).any(|held| held == port)))
 }
 
-/// Whether a task was tried in vain and its service has moved on: Swarm forgets it then, and so do
-/// we under its name. Otherwise a label-only update leaves no task behind.
+/// Whether a task found no node and its service was updated since. Swarm never retries such a task,
+/// and neither does `--compat=swarm`.
 pub(super) fn is_stranded(view: &View, task: &Task) -> bool {
     let moved_on = |service: &Service| service.spec_version > task.spec_version;
     !task.status.err.is_empty()

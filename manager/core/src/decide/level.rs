@@ -1,20 +1,19 @@
-//! When the swarm's feature level rises: what its managers may write (design: versions).
+//! Raises the swarm's feature level, which decides what its managers may write.
 //!
 //! | situation | change |
 //! |---|---|
-//! | all managers say that they know a later level | the lowest of theirs is the swarm's |
-//! | one of them knows less, or has not said yet | none |
+//! | all managers report a higher level | the swarm gets the lowest of them |
+//! | a manager reports no higher level, or none yet | none |
 //!
-//! It never goes back: what was written by it stays in the log.
+//! The level never falls, because entries that need it stay in the log.
 
+use crate::capabilities::attainable_level;
 use crate::change::Change;
 use crate::store::View;
 
-/// The level that the swarm is to have, if it is another.
+/// The change to a higher level, if all managers support one.
 pub(super) fn raise(view: &View) -> Option<Change> {
-    let managers = view.nodes().filter(|node| node.seat.is_some());
-    let known = managers.map(|node| node.description.level).min()?;
-    (known > view.level()).then_some(Change::Level(known))
+    attainable_level(view).map(Change::Level)
 }
 
 #[cfg(test)]
@@ -22,7 +21,7 @@ mod tests {
     use crate::change::{Change, Object};
     use crate::testing::{Cluster, cluster};
 
-    /// The node says that its version knows that level.
+    /// Makes a node report that it supports `level`.
     fn announce(swarm: &mut Cluster, name: &str, level: u32) {
         let view = swarm.view();
         let node = view.nodes().find(|node| node.description.hostname == name).expect(name);

@@ -143,7 +143,10 @@ impl<'a> Pass<'a, '_> {
             let heir_of = want.predecessor(self.view, waiting.task);
             match want.first_failure(self.seats, at, heir_of) {
                 None => self.assign(waiting, at, &want, CONFIRMED),
-                Some(filter) => self.wait(waiting, filter.explain(1)),
+                Some(filter) => {
+                    let node = self.seats.room(at).node.as_ref();
+                    self.wait(waiting, want.explain(filter, &[node]));
+                }
             }
         }
     }
@@ -197,15 +200,16 @@ impl<'a> Pass<'a, '_> {
     /// Says why no node takes these tasks: what most nodes failed at comes first.
     fn explain(&mut self, tasks: Vec<Waiting<'a>>) {
         let Some(want) = self.begin(&tasks) else { return };
-        let mut failures: BTreeMap<Filter, usize> = BTreeMap::new();
+        let mut failures: BTreeMap<Filter, Vec<&Node>> = BTreeMap::new();
         for at in 0..self.seats.rooms().len() {
             if let Some(filter) = want.first_failure(self.seats, at, None) {
-                *failures.entry(filter).or_default() += 1;
+                failures.entry(filter).or_default().push(&self.seats.room(at).node);
             }
         }
         let mut failures: Vec<_> = failures.into_iter().collect();
-        failures.sort_by_key(|(_, nodes)| Reverse(*nodes));
-        let parts: Vec<_> = failures.into_iter().map(|(filter, n)| filter.explain(n)).collect();
+        failures.sort_by_key(|(_, nodes)| Reverse(nodes.len()));
+        let parts: Vec<_> =
+            failures.iter().map(|(filter, nodes)| want.explain(*filter, nodes)).collect();
         let err = match parts.as_slice() {
             [] => "no suitable node".to_owned(),
             parts => format!("no suitable node ({})", parts.join("; ")),

@@ -36,7 +36,8 @@ pub(super) fn field(seats: &Seats<'_>, view: &View, want: &Want<'_>) -> Arc<Fiel
     let labels = labels(want.spec).map(str::to_owned).collect();
     let constraints = want.spec.task.placement.constraints.clone();
     let tenant = want.tenant.map(|of| [of.policy.nodes.clone(), of.policy.constraints.clone()]);
-    let key = FieldKey { constraints, tenant, platform: want.platform.map(str::to_owned), labels };
+    let needs = want.needs.iter().map(|&name| name.to_owned()).collect();
+    let key = FieldKey { constraints, tenant, needs, labels };
     view.field(key, |key| {
         let rooms = seats.rooms();
         let mut field =

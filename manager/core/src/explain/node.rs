@@ -88,14 +88,11 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
                 texts.filter(|text| Constraint::parse(text).is_ok_and(|one| !one.holds(node)));
             format!("does not meet {}", failing.next().map_or("a constraint", String::as_str))
         }
-        Filter::Tenant if node.description.level < crate::RECORDS_LEVEL => {
-            "needs an upgrade to run the tasks of tenants".to_owned()
-        }
         Filter::Tenant => "is not allowed by the tenant's policy".to_owned(),
-        Filter::Platform => {
-            let workload = view.service(task.service).and_then(|service| service.workload.as_ref());
-            let platform = workload.map_or("this component", |workload| &workload.platform);
-            format!("does not run {platform}")
+        Filter::Capabilities => {
+            let mut missing = Filter::needs(view, spec, task);
+            missing.retain(|name| !node.description.has(name));
+            format!("lacks {}", missing.join(", "))
         }
         Filter::LowPorts => {
             let lowest = node.description.lowest_port;

@@ -181,7 +181,8 @@ impl Outcome<'_> {
     }
 
     fn route_ports(&self) -> BTreeSet<(u16, &'static str)> {
-        let nodes = self.view.nodes().filter(|node| node.description.level >= RECORDS_LEVEL);
+        let nodes =
+            self.view.nodes().filter(|node| node.description.has(skep_api::capability::ROUTES));
         nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
     }
 

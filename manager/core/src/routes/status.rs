@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Node, NodeState, RoutePorts, RouteSpec, Service, ServiceSpec};
+use skep_api::{Node, NodeState, RoutePorts, RouteSpec, Service, ServiceSpec, capability};
 
 use super::conflict;
 use crate::admit::open_port;
 use crate::assign::routed_tasks;
 use crate::explain::name_some;
-use crate::store::{RECORDS_LEVEL, View};
+use crate::store::View;
 
 /// Nodes write these errors, and every route repeats them.
 const NODE_ERRORS_MAX: usize = 4;
@@ -77,10 +77,10 @@ pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
 }
 
 fn reported_error(node: &Node) -> Option<String> {
-    if node.description.level < RECORDS_LEVEL {
+    if !node.description.has(capability::ROUTES) {
         return Some("this version of Skep has no routes; upgrade it".to_owned());
     }
-    let error = node.description.engine_labels.get(RoutePorts::ERROR_LABEL)?;
+    let error = RoutePorts::error(&node.description)?;
     Some(error.chars().take(NODE_ERROR_CHARS_MAX).collect())
 }
 

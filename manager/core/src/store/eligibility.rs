@@ -19,7 +19,8 @@ const FIELDS_MAX: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FieldKey {
     pub(crate) constraints: Vec<String>,
-    pub(crate) platform: Option<String>,
+    /// The capabilities that the tasks need.
+    pub(crate) needs: Vec<String>,
     /// The nodes and constraints of the policy, for a tenant's tasks.
     pub(crate) tenant: Option<[Vec<String>; 2]>,
     /// The labels whose values make the branches.

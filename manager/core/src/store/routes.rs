@@ -1,15 +1,15 @@
-//! The index of HTTP routes. A service's label is parsed and encoded once per write of the service.
+//! The index of HTTP routes. A service's label is parsed once per write of the service.
 
 use std::sync::Arc;
 
-use skep_api::{AssignmentItem, Id, RouteSpec, Service, ServiceRoutes};
+use skep_api::{Id, RouteSpec, Service, ServiceRoutes};
 
 use super::View;
 use super::map::{Map, Set};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RouteIndex {
-    services: Map<Id<Service>, Arc<(Vec<RouteSpec>, AssignmentItem)>>,
+    services: Map<Id<Service>, Arc<ServiceRoutes>>,
     /// Each route's host, service and position in the service's list.
     hosts: Set<(Arc<str>, Id<Service>, usize)>,
 }
@@ -23,13 +23,12 @@ impl RouteIndex {
         for (index, route) in declared.routes.iter().enumerate() {
             self.hosts.add((route.host.as_str().into(), service.id, index));
         }
-        let item = declared.to_item();
-        self.services.insert(service.id, Arc::new((declared.routes, item)));
+        self.services.insert(service.id, Arc::new(declared));
     }
 
     pub(super) fn take(&mut self, service: &Service) {
         let Some(declared) = self.services.remove(&service.id) else { return };
-        for (index, route) in declared.0.iter().enumerate() {
+        for (index, route) in declared.routes.iter().enumerate() {
             self.hosts.take(&(route.host.as_str().into(), service.id, index));
         }
     }
@@ -43,7 +42,7 @@ impl View {
 
     /// The routes of a service.
     pub fn routes_of(&self, service: Id<Service>) -> &[RouteSpec] {
-        self.tables().index.routes.services.get(&service).map_or(&[], |entry| entry.0.as_slice())
+        self.routes_item(service).map_or(&[], |declared| declared.routes.as_slice())
     }
 
     /// All routes, sorted by host.
@@ -56,9 +55,9 @@ impl View {
         self.routes_from(host).take_while(move |(_, route)| route.host == host)
     }
 
-    /// The encoded routes of a service. Clones share the bytes and compare by pointer.
-    pub(crate) fn routes_item(&self, service: Id<Service>) -> Option<&AssignmentItem> {
-        self.tables().index.routes.services.get(&service).map(|declared| &declared.1)
+    /// The routes of a service as nodes receive them. Clones compare by pointer.
+    pub(crate) fn routes_item(&self, service: Id<Service>) -> Option<&Arc<ServiceRoutes>> {
+        self.tables().index.routes.services.get(&service)
     }
 
     fn routes_from(&self, host: &str) -> impl Iterator<Item = (&Service, &RouteSpec)> {

@@ -18,14 +18,18 @@ use super::quota::{QuotaUse, add, check_growth, task_cost};
 use crate::change::{Change, Object};
 use crate::decide::constraint::Constraint;
 use crate::decide::restart::may_run;
-use crate::store::{RECORDS_LEVEL, View};
+use crate::store::View;
 
 /// Whether `node` may run tasks of `tenant`. Older nodes would run them unconfined.
 pub(crate) fn allows_node(tenant: &Tenant, node: &Node) -> bool {
+    node.description.has(skep_api::capability::TENANTS) && policy_allows(tenant, node)
+}
+
+/// Whether the tenant's policy allows `node`, whatever its capabilities.
+pub(crate) fn policy_allows(tenant: &Tenant, node: &Node) -> bool {
     let policy = &tenant.policy;
     let holds = |text: &String| Constraint::parse(text).is_ok_and(|one| one.holds(node));
-    node.description.level >= RECORDS_LEVEL
-        && (policy.nodes.is_empty() || policy.nodes.iter().any(|name| is_named(node, name)))
+    (policy.nodes.is_empty() || policy.nodes.iter().any(|name| is_named(node, name)))
         && policy.constraints.iter().all(holds)
 }
 

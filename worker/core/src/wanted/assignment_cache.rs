@@ -1,13 +1,13 @@
-//! What a node keeps on its own disk of the managers' last word, to start by when none is in reach.
+//! The assignments that a node caches on disk, to start its tasks while no manager is reachable.
 //!
-//! | a task of that word | when its node starts without managers |
+//! | a cached task | when its node starts without managers |
 //! |---|---|
-//! | names no secret | runs |
-//! | names one, and its service keeps them in memory only | waits, and says so |
-//! | names one, and its service lends them to the node for a time | runs until that is over |
+//! | has no secret | runs |
+//! | has secrets that stay in memory | waits, and reports why |
+//! | has offline secrets | runs until they expire |
 //!
-//! The time counts from when managers were last heard. What is kept holds no credentials of a
-//! registry, and of secrets those alone that a task may still use.
+//! Offline secrets expire a set time after the last contact with managers. The cache holds no
+//! registry credentials, no certificates, and only the secrets that a task may still use.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,22 +20,22 @@ use skep_api::{
 
 use super::{Affected, WantedSet};
 
-/// How long a node that starts waits for the managers' word before it goes by what it kept: managers
-/// that start with it have elected a leader by then, and users wait five seconds at most.
+/// How long a starting node waits for assignments before it uses its cache. Managers that start with
+/// it have elected a leader by then, and users wait five seconds at most.
 pub const RECALL_AFTER: Duration = Duration::from_secs(2);
-/// How often the time is written down while nothing else is, at least and at most: a tenth of the
-/// shortest time that secrets are lent for.
+/// The bounds of the period at which an unchanged cache gets a new timestamp. The period is a tenth
+/// of the shortest lifetime of an offline secret.
 const STAMP_MIN: Duration = Duration::from_secs(1);
 const STAMP_MAX: Duration = Duration::from_secs(600);
 
-/// The managers' last word, as a node keeps it.
+/// A node's cached assignments.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Kept {
-    /// When managers were last heard.
+    /// The time of the last contact with managers.
     pub heard_at: Time,
     /// When this was written.
     pub stored_at: Time,
-    /// Tasks with their newest status, names, ports, configs, and the secrets that were lent.
+    /// Tasks with their newest status, names, ports, configs, and offline secrets.
     pub items: Vec<AssignmentItem>,
 }
 
@@ -44,7 +44,7 @@ pub struct Kept {
 pub enum Withheld {
     /// Its secrets were in memory only.
     InMemory,
-    /// They were lent for so long, which is over.
+    /// Its offline secrets had this lifetime and have expired.
     Over(Duration),
     /// Some of its secrets or configs are not on the disk, or can't be read.
     Lost,
@@ -64,8 +64,8 @@ impl fmt::Display for Withheld {
 }
 
 impl WantedSet {
-    /// What is to be kept of it now, where managers were last heard at `heard_at`. `newest` has what
-    /// was seen of a task since it was assigned.
+    /// The assignments to cache. `heard_at` is the last contact with managers, and `newest` returns
+    /// the status that the node has observed for a task.
     pub fn keep(
         &self,
         heard_at: Time,
@@ -78,32 +78,32 @@ impl WantedSet {
             Assignment { status, registry_auth: None, ..task.clone() }
         });
         let tasks: Vec<Assignment> = tasks.collect();
-        let lent = lent(&tasks, now.since(heard_at));
-        let mut items = Vec::with_capacity(tasks.len() + self.configs.len());
+        let offline = offline_secrets(&tasks, now.since(heard_at));
+        let mut items = Vec::with_capacity(tasks.len());
         items.extend(tasks.into_iter().map(|task| AssignmentItem::Task(Box::new(task))));
-        let secrets = self.secrets.iter().filter(|(id, _)| lent.contains(id));
+        let secrets = self.secrets.iter().filter(|(id, _)| offline.contains(id));
         items.extend(secrets.map(|(id, data)| AssignmentItem::Secret(*id, data.clone())));
-        let configs = self.configs.iter();
-        items.extend(configs.map(|(id, data)| AssignmentItem::Config(*id, data.clone())));
+        let encoded = self.decoder.encoded(..);
+        items.extend(encoded.filter(|item| matches!(item, AssignmentItem::Config(..))).cloned());
         items.extend(self.names.values().cloned().map(AssignmentItem::Names));
         items.extend(self.ports.values().cloned().map(AssignmentItem::Port));
         items.extend(self.peers.values().copied().map(AssignmentItem::Peer));
         Kept { heard_at, stored_at: now, items }
     }
 
-    /// Goes by what `node` kept, until managers say otherwise.
+    /// Applies the cached assignments of `node`, until managers send new ones.
     pub fn recall(&mut self, kept: Kept, node: Id<Node>) -> Affected {
         let Kept { heard_at, items: set, .. } = kept;
         let all = Assignments { kind: AssignmentsKind::Complete, set, remove: Vec::new() };
         let affected = self.apply(all);
         self.recalled = Some(heard_at);
-        self.lead_to_own(node);
+        self.route_to_own_tasks(node);
         affected
     }
 
-    /// Has ports and names lead to all tasks of this node. Managers lead to those that run, and which do
-    /// nobody tells them: one may not have run just when they were heard last.
-    fn lead_to_own(&mut self, node: Id<Node>) {
+    /// Adds all tasks of this node to their ports and names. Managers list only running tasks, and a
+    /// task may not have been running at the last contact.
+    fn route_to_own_tasks(&mut self, node: Id<Node>) {
         for task in self.tasks.values().filter(|task| task.desired < TaskState::Shutdown) {
             let id = task.task;
             for route in self.ports.values_mut().filter(|route| route.service == task.service) {
@@ -124,21 +124,20 @@ impl WantedSet {
         }
     }
 
-    /// Lets go of the secrets that were lent to the node for a time which is over.
+    /// Drops the offline secrets that have expired.
     pub fn return_secrets(&mut self, now: Time) {
         if let Some(heard_at) = self.recalled {
-            let lent = lent(self.tasks(), now.since(heard_at));
-            self.secrets.retain(|id, _| lent.contains(id));
+            let offline = offline_secrets(self.tasks(), now.since(heard_at));
+            self.secrets.retain(|id, _| offline.contains(id));
         }
     }
 
-    /// Whether this is what the node kept, and not what managers said to this process.
+    /// Whether these assignments come from the cache.
     pub fn is_recalled(&self) -> bool {
         self.recalled.is_some()
     }
 
-    /// How long a task may still go on with secrets that were lent to the node; none: as long as it is
-    /// wanted.
+    /// The time until a task's offline secrets expire, if it depends on any.
     pub fn lent_for(&self, task: Id<Task>, now: Time) -> Option<Duration> {
         let heard_at = self.recalled?;
         let task = self.tasks.get(&task).filter(|task| secrets(task).next().is_some())?;
@@ -146,11 +145,10 @@ impl WantedSet {
         (!left.is_zero()).then_some(left)
     }
 
-    /// How often the time is to be written down at least: by it is judged for how long secrets were
-    /// lent. None if none are.
+    /// How often the cache needs a new timestamp, if it holds offline secrets.
     pub fn stamp_every(&self) -> Option<Duration> {
-        let lends = self.tasks().filter(|task| secrets(task).next().is_some());
-        let least = lends.filter_map(|task| task.grant.offline_secrets).min()?;
+        let with_secrets = self.tasks().filter(|task| secrets(task).next().is_some());
+        let least = with_secrets.filter_map(|task| task.grant.offline_secrets).min()?;
         Some((least / 10).clamp(STAMP_MIN, STAMP_MAX))
     }
 
@@ -166,22 +164,23 @@ impl WantedSet {
         }
         let is_here = |source: FileSource| match source {
             FileSource::Secret(id) => self.secrets.contains_key(&id),
-            FileSource::Config(id) => self.configs.contains_key(&id),
+            FileSource::Config(id) => self.config(id).is_some(),
         };
         let all_here = task.grant.files.iter().all(|file| is_here(file.source));
         (!all_here).then_some(Withheld::Lost)
     }
 }
 
-/// The secrets that a node may keep for its tasks, when managers were heard so long ago.
-fn lent<'a>(
+/// The secrets that a node may cache, `silence` after the last contact with managers.
+fn offline_secrets<'a>(
     tasks: impl IntoIterator<Item = &'a Assignment>,
     silence: Duration,
 ) -> BTreeSet<Id<Secret>> {
-    let goes_on =
+    let is_active =
         |task: &&Assignment| task.desired < TaskState::Shutdown && !task.status.state.is_terminal();
-    let lent = |task: &&Assignment| task.grant.offline_secrets.is_some_and(|age| silence < age);
-    tasks.into_iter().filter(goes_on).filter(lent).flat_map(secrets).collect()
+    let is_unexpired =
+        |task: &&Assignment| task.grant.offline_secrets.is_some_and(|age| silence < age);
+    tasks.into_iter().filter(is_active).filter(is_unexpired).flat_map(secrets).collect()
 }
 
 fn secrets(task: &Assignment) -> impl Iterator<Item = Id<Secret>> {

@@ -135,9 +135,6 @@ impl Listeners {
 
 fn labelled(node: &NodeDescription, ports: RoutePorts, error: &str) -> NodeDescription {
     let mut node = node.clone();
-    node.engine_labels.extend(ports.labels());
-    if !error.is_empty() {
-        node.engine_labels.insert(RoutePorts::ERROR_LABEL.to_owned(), error.to_owned());
-    }
+    ports.report(&mut node, Some(error).filter(|error| !error.is_empty()));
     node
 }

@@ -15,10 +15,9 @@ mod tests;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
 use skep_api::{
-    Config, Id, Node, PortRoute, RouteBackend, RoutePorts, RouteSpec, RoutedTask, Service,
-    ServiceRoutes, TaskState,
+    Id, Node, PortRoute, RouteBackend, RoutePorts, RouteSpec, RoutedTask, Service, ServiceRoutes,
+    TaskState,
 };
 use skep_worker_core::WantedSet;
 use tokio::sync::watch;
@@ -34,21 +33,18 @@ use super::http::Requests;
 use super::route::Route;
 use crate::telemetry::traffic::Meters;
 
-/// The content of an assignment item. It keeps its address until managers send the item again.
-type Item = Arc<Vec<u8>>;
-
 pub(super) struct Routes {
     pub(super) router: Arc<Router>,
     pub(super) listeners: Listeners,
     entrance: Entrance,
-    /// By the id of their [`ServiceRoutes`] item.
-    services: BTreeMap<Id<Config>, RoutedService>,
+    services: BTreeMap<Id<Service>, RoutedService>,
 }
 
 struct RoutedService {
     id: Id<Service>,
-    routes_item: Item,
-    backend_item: Item,
+    /// The items that were applied last, which are compared by address.
+    routes_item: Arc<ServiceRoutes>,
+    backend_item: Arc<RouteBackend>,
     tasks: watch::Sender<Arc<Route>>,
     backend: Arc<Requests>,
     entries: Vec<Arc<Entry>>,
@@ -68,26 +64,25 @@ impl Routes {
     }
 
     pub(super) fn has(&self, service: Id<Service>) -> bool {
-        self.services.contains_key(&ServiceRoutes::id(service))
+        self.services.contains_key(&service)
     }
 
     /// Applies the assignments of `node`. Returns whether any route changed.
     pub(super) fn update(&mut self, wanted: &WantedSet, node: Id<Node>) -> bool {
         self.router.certificates.update(wanted);
-        let is_changed = |(id, item): &(Id<Config>, &Item)| {
-            self.services.get(id).is_none_or(|known| !Arc::ptr_eq(&known.routes_item, item))
+        let is_changed = |item: &&Arc<ServiceRoutes>| {
+            let known = self.services.get(&item.service);
+            known.is_none_or(|known| !Arc::ptr_eq(&known.routes_item, item))
         };
-        let changed = wanted.configs_in(ServiceRoutes::IDS).filter(is_changed);
-        let changed: Vec<_> = changed.filter_map(|(_, item)| Some((decode(item)?, item))).collect();
+        let changed: Vec<_> = wanted.routes().values().filter(is_changed).collect();
         let removed: Vec<_> =
-            self.services.extract_if(.., |id, _| wanted.config(*id).is_none()).collect();
+            self.services.extract_if(.., |id, _| !wanted.routes().contains_key(id)).collect();
         for service in self.services.values_mut() {
-            if let Some(item) = wanted.config(RouteBackend::id(service.id))
+            if let Some(item) = wanted.backend(service.id)
                 && !Arc::ptr_eq(item, &service.backend_item)
-                && let Some(tasks) = backend(&self.entrance, item, wanted, node)
             {
                 service.backend_item = item.clone();
-                service.tasks.send_replace(tasks);
+                service.tasks.send_replace(backend(&self.entrance, item, wanted, node));
             }
         }
         if changed.is_empty() && removed.is_empty() {
@@ -99,14 +94,14 @@ impl Routes {
         for (_, mut service) in removed {
             service.set_routes(Vec::new(), &mut table, &self.entrance);
         }
-        for (ServiceRoutes { service: id, routes, .. }, item) in changed {
-            let known = self.services.remove(&ServiceRoutes::id(id));
-            let Some(mut service) = known.or_else(|| self.new_service(id, wanted, node)) else {
+        for item in changed {
+            let known = self.services.remove(&item.service);
+            let Some(mut service) = known.or_else(|| self.new_service(item, wanted, node)) else {
                 continue;
             };
             service.routes_item = item.clone();
-            service.set_routes(routes, &mut table, &self.entrance);
-            self.services.insert(ServiceRoutes::id(id), service);
+            service.set_routes(item.routes.clone(), &mut table, &self.entrance);
+            self.services.insert(item.service, service);
         }
         drop(table);
         self.entrance.meters.retain_used();
@@ -116,17 +111,16 @@ impl Routes {
 
     fn new_service(
         &self,
-        id: Id<Service>,
+        routes: &Arc<ServiceRoutes>,
         wanted: &WantedSet,
         node: Id<Node>,
     ) -> Option<RoutedService> {
-        let backend_item = wanted.config(RouteBackend::id(id))?.clone();
-        let (tasks, changes) =
-            watch::channel(backend(&self.entrance, &backend_item, wanted, node)?);
+        let backend_item = wanted.backend(routes.service)?.clone();
+        let (tasks, changes) = watch::channel(backend(&self.entrance, &backend_item, wanted, node));
         let backend = Arc::new(Requests::new(&self.entrance, changes));
         Some(RoutedService {
-            id,
-            routes_item: Item::default(),
+            id: routes.service,
+            routes_item: routes.clone(),
             backend_item,
             tasks,
             backend,
@@ -165,12 +159,11 @@ impl RoutedService {
 
 fn backend(
     entrance: &Entrance,
-    item: &[u8],
+    item: &RouteBackend,
     wanted: &WantedSet,
     node: Id<Node>,
-) -> Option<Arc<Route>> {
-    let backend: RouteBackend = decode(item)?;
-    let (scales_to_zero, mut port) = (backend.scales_to_zero, PortRoute::from(backend));
+) -> Arc<Route> {
+    let mut port = PortRoute::from(item.clone());
     if wanted.is_recalled() {
         // Cached assignments may predate the start of this node's own tasks.
         let own = wanted
@@ -179,12 +172,5 @@ fn backend(
         port.tasks.retain(|task| task.node != node);
         port.tasks.extend(own.map(|task| RoutedTask { task: task.task, node }));
     }
-    Some(Arc::new(Route { scales_to_zero, ..Route::new(Arc::new(port), entrance) }))
-}
-
-fn decode<T: DeserializeOwned>(item: &[u8]) -> Option<T> {
-    let decoded = serde_json::from_slice(item);
-    decoded
-        .inspect_err(|error| tracing::error!(%error, "a service's routes are left unchanged"))
-        .ok()
+    Arc::new(Route { scales_to_zero: item.scales_to_zero, ..Route::new(Arc::new(port), entrance) })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use skep_api::{Id, Task, TaskState, Tombstones};
+use skep_api::{Id, Task, TaskState};
 use tokio::sync::mpsc;
 
 use super::{Entry, Event, Supervisor};
@@ -25,18 +25,14 @@ impl<E: Engine> Supervisor<E> {
         for extension in changed.iter().filter_map(|task| self.wanted.extension(*task).ok()) {
             extension.storage.tenant.iter().for_each(|tenant| self.parts.volumes.set_quota(tenant));
         }
-        let json = self.wanted.config(Tombstones::ID);
-        let Some(json) = json.filter(|json| **json != self.tombstones) else { return };
-        self.tombstones = json.clone();
-        match serde_json::from_slice(json) {
-            Ok(Tombstones(all)) => {
-                for tombstone in &all {
-                    self.parts.volumes.purge(tombstone);
-                    self.parts.stores.purge(&tombstone.stores);
-                    self.parts.engine.purge(&tombstone.tenant);
-                }
-            }
-            Err(error) => tracing::error!(%error, "invalid list of removed tenants"),
+        let Some(all) = self.wanted.tombstones().filter(|all| **all != self.tombstones) else {
+            return;
+        };
+        self.tombstones = all.clone();
+        for tombstone in &all.0 {
+            self.parts.volumes.purge(tombstone);
+            self.parts.stores.purge(&tombstone.stores);
+            self.parts.engine.purge(&tombstone.tenant);
         }
     }
 }

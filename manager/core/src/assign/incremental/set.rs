@@ -3,18 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_api::{AssignmentItem, AssignmentKey, Id, Network, Node, Service};
+use skep_api::{AssignmentItem, AssignmentKey, Id, Item, Network, Node, Service};
 
-use crate::assign::says_the_same;
+use crate::assign::is_equivalent;
 use crate::store::{Counts, Map};
 
 /// One version of an item.
 #[non_exhaustive]
 pub struct AssignedItem<C> {
-    /// The item.
+    /// The item, encoded.
     pub item: AssignmentItem,
     /// Present if many nodes may receive the item.
     pub cache: Option<C>,
+    /// The typed form of a shared extension, so that an unchanged one is not encoded again.
+    typed: Option<Box<Item>>,
 }
 
 /// An item that a node must add, replace or remove.
@@ -71,7 +73,7 @@ impl<C> AssignmentSet<C> {
             let [old, new] = sets.map(|set| set?.get(key));
             // A node keeps the base of a delta only if it received the item as a shared one.
             let is_same = old.zip(new).is_some_and(|(old, new)| {
-                old.cache.is_some() >= new.cache.is_some() && says_the_same(&old.item, &new.item)
+                old.cache.is_some() >= new.cache.is_some() && is_equivalent(&old.item, &new.item)
             });
             (!is_same).then_some(ItemChange { key, old, new })
         });
@@ -93,14 +95,14 @@ pub(super) struct Union<C> {
 
 impl<C: Default> Union<C> {
     /// Replaces the contribution of `service`. Returns whether the union changed.
-    pub(super) fn replace(&mut self, service: Id<Service>, items: Vec<AssignmentItem>) -> bool {
+    pub(super) fn replace(&mut self, service: Id<Service>, items: Vec<Item>) -> bool {
         let before = match items.is_empty() {
             true => self.keys.remove(&service),
-            false => self.keys.insert(service, items.iter().map(AssignmentItem::key).collect()),
+            false => self.keys.insert(service, items.iter().map(key_of).collect()),
         };
         let mut changed = false;
         for item in items {
-            self.contributors.add(item.key());
+            self.contributors.add(key_of(&item));
             changed |= put(&mut self.items, item, Sharing::Shared);
         }
         for key in before.unwrap_or_default() {
@@ -112,12 +114,8 @@ impl<C: Default> Union<C> {
 }
 
 /// Makes `items` hold `new`, and keeps the unchanged ones. Returns whether anything changed.
-pub(super) fn replace<C: Default>(
-    items: &mut Items<C>,
-    new: Vec<AssignmentItem>,
-    sharing: Sharing,
-) -> bool {
-    let new: BTreeMap<_, _> = new.into_iter().map(|item| (item.key(), item)).collect();
+pub(super) fn replace<C: Default>(items: &mut Items<C>, new: Vec<Item>, sharing: Sharing) -> bool {
+    let new: BTreeMap<_, _> = new.into_iter().map(|item| (key_of(&item), item)).collect();
     let keys = items.iter().map(|(key, _)| *key);
     let gone: Vec<_> = keys.filter(|key| !new.contains_key(key)).collect();
     for key in &gone {
@@ -126,12 +124,23 @@ pub(super) fn replace<C: Default>(
     new.into_values().fold(!gone.is_empty(), |changed, item| changed | put(items, item, sharing))
 }
 
-fn put<C: Default>(items: &mut Items<C>, item: AssignmentItem, sharing: Sharing) -> bool {
-    let key = item.key();
-    let is_new = !items.get(&key).is_some_and(|known| says_the_same(&known.item, &item));
+fn put<C: Default>(items: &mut Items<C>, item: Item, sharing: Sharing) -> bool {
+    let key = key_of(&item);
+    let known = items.get(&key);
+    if known.is_some_and(|known| known.typed.as_deref() == Some(&item)) {
+        return false;
+    }
+    let is_shared = sharing == Sharing::Shared;
+    let typed = (is_shared && item.is_extension()).then(|| Box::new(item.clone()));
+    let item = item.encode();
+    let is_new = !known.is_some_and(|known| is_equivalent(&known.item, &item));
     if is_new {
-        let cache = (sharing == Sharing::Shared).then(C::default);
-        items.insert(key, Arc::new(AssignedItem { item, cache }));
+        let cache = is_shared.then(C::default);
+        items.insert(key, Arc::new(AssignedItem { item, cache, typed }));
     }
     is_new
+}
+
+fn key_of(item: &Item) -> AssignmentKey {
+    item.key().encode()
 }

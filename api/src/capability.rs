@@ -1,0 +1,40 @@
+//! The names of what a node can do.
+//!
+//! A node advertises its [capabilities](crate::NodeDescription::capabilities), and a task runs only
+//! on a node that has all those it needs. Besides the features named here, these are capabilities:
+//!
+//! | Kind | Example |
+//! |---|---|
+//! | A version of core WASI | `wasip2` |
+//! | A trigger | `trigger:http` |
+//! | A host interface beyond core WASI, by its import name | `wasi:keyvalue/store@0.2.0-draft` |
+
+/// The node runs images with several components, with files, or with imports beyond core WASI.
+pub const APPS: &str = "apps";
+/// The node reports the CPU load of its tasks.
+pub const CPU_LOAD: &str = "cpu-load";
+/// The node reads the [items](crate::Item) that Skep 0.1.0 lacks, and so binds a published port to
+/// its host address.
+pub const EXTENSIONS: &str = "extensions";
+/// The node reads assignment items that are sent as compressed deltas.
+pub const PACKED_ITEMS: &str = "packed-items";
+/// The node serves routes and accepts routed requests.
+pub const ROUTES: &str = "routes";
+/// The node can be the home node of a store.
+pub const STORES: &str = "stores";
+/// The node renders templated configs and secrets.
+pub const TEMPLATES: &str = "templates";
+/// The node confines the tasks of tenants.
+pub const TENANTS: &str = "tenants";
+
+/// The features of this release, apart from [`APPS`], each with the feature level from which a
+/// daemon advertises it.
+pub(crate) const FEATURES: &[(&str, u32)] = &[
+    (EXTENSIONS, 4),
+    (ROUTES, 4),
+    (TENANTS, 4),
+    (STORES, 4),
+    (TEMPLATES, 4),
+    (CPU_LOAD, 4),
+    (PACKED_ITEMS, 4),
+];

@@ -1,0 +1,25 @@
+//! The compatibility codec: converts typed values to and from the forms that released nodes read.
+//!
+//! Released structs and messages cannot gain fields, and released workers reject unknown assignment
+//! items. Newer data therefore travels inside older carriers, and only this module knows how.
+//!
+//! | Data | Carrier | File |
+//! |---|---|---|
+//! | Grant and node extensions, routes, store tables, tombstones | JSON in a config item with a reserved ID | `items` |
+//! | Route certificates | JSON in a secret item with a reserved ID | `items` |
+//! | A node's capabilities | An engine label; for released nodes, their level and platforms | `capabilities` |
+//! | The capabilities that an image needs | Suffixes of its platform | `capabilities` |
+//! | A node's route ports and their error | Engine labels | `fields` |
+//! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
+//! | A restart delay without back-off | One more nanosecond | `fields` |
+//!
+//! These forms are also stored, in the replicated state and in each worker's assignment cache, so
+//! none of them may change. The public API consists of methods on the types concerned.
+
+mod capabilities;
+mod decoder;
+mod fields;
+mod items;
+mod released;
+
+pub use self::decoder::ItemDecoder;
