@@ -4,10 +4,11 @@
 //! has to see.
 
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use wasmtime::StoreContextMut;
@@ -28,14 +29,17 @@ pub(crate) struct Stops {
     /// It is over.
     pub(crate) cut: CancellationToken,
     /// When its grace period is over, once it was asked.
-    deadline: Arc<OnceLock<Instant>>,
+    deadline: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Stops {
-    /// Asks it to end by itself, within `grace`. Asked again, the first grace period counts.
+    /// Asks it to end by itself, within `grace`. Asked again, the earlier end counts.
     pub(crate) fn ask(&self, grace: Duration) {
         // So long a grace period has no end that matters.
-        let _ = Instant::now().checked_add(grace).map(|end| self.deadline.set(end));
+        if let Some(end) = Instant::now().checked_add(grace) {
+            let mut deadline = self.deadline.lock();
+            *deadline = Some(deadline.map_or(end, |before| before.min(end)));
+        }
         self.asked.cancel();
     }
 
@@ -43,7 +47,7 @@ impl Stops {
         if !self.asked.is_cancelled() {
             return None;
         }
-        let end = self.deadline.get()?;
+        let end = (*self.deadline.lock())?;
         Some(end.saturating_duration_since(Instant::now()))
     }
 }

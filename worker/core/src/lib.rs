@@ -20,5 +20,7 @@ mod wanted;
 
 pub use health::{Health, HealthState};
 pub use pressure::{Pressure, Usage};
-pub use step::{Cause, Contact, Ending, Observed, RETRY_DELAY, Run, Step, Wanted, step};
+pub use step::{
+    Cause, Contact, Ending, Observed, RETRY_DELAY, Run, Step, Wanted, shortened_grace, step,
+};
 pub use wanted::{Affected, Kept, RECALL_AFTER, WantedSet, Withheld};

@@ -307,6 +307,19 @@ pub fn step(wanted: Wanted<'_>, seen: &Observed, now: Time) -> Step {
     }
 }
 
+/// The new grace period of a stopping task that has `left` of its old one, if a later order gives it
+/// less. The shell then tells its sandbox to stop again.
+pub fn shortened_grace(wanted: Wanted<'_>, seen: &Observed, left: Duration) -> Option<Duration> {
+    let grace = match wanted {
+        _ if seen.run != Run::Stopping => None,
+        Wanted::Unlisted => Some(seen.stop_grace),
+        Wanted::Listed(task) | Wanted::Withheld(task, _) => {
+            task.kill.into_iter().chain(is_over(task).then_some(seen.stop_grace)).min()
+        }
+    };
+    grace.filter(|grace| *grace < left)
+}
+
 /// What becomes of a task that can't go on without managers. For them it stays what it was.
 fn withheld(why: Withheld, seen: &Observed, now: Time) -> Step {
     let why = why.to_string();

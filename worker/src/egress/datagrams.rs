@@ -71,6 +71,13 @@ impl Socket {
         self.shared.strong_count() > 0
     }
 
+    /// Stops passing on the datagrams of the peers that `is_allowed` refuses.
+    pub(super) fn retain_peers(&self, is_allowed: impl Fn(SocketAddr) -> bool) {
+        if let Some(shared) = self.shared.upgrade() {
+            shared.lock().peers.retain(|peer| is_allowed(*peer));
+        }
+    }
+
     /// Sends a datagram; false once it was idle for too long, and another socket is needed.
     pub(super) fn send(&self, to: SocketAddr, data: &Bytes) -> Result<bool, NetworkError> {
         let Some(shared) = self.shared.upgrade() else { return Ok(false) };

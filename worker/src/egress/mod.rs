@@ -7,6 +7,7 @@
 //! Invariants:
 //! - no spelling of an address and no answer of a name server leads to what is the node's own, except
 //!   published and allowed host ports, nor to the swarm's managers;
+//! - a socket stays open only while the grant lists its destination, unless its task is being removed;
 //! - a task has no more sockets out there than its grant says, and all tasks together stay within
 //!   their share of the node's file descriptors.
 
@@ -33,7 +34,7 @@ use parking_lot::{Mutex, RwLock};
 use rustix::process::{Resource, getrlimit};
 use skep_api::{
     DescriptorShares, Destination, Grant, HOST_GATEWAY, HOST_GATEWAY_NAME, Id, PeerNode, Protocol,
-    Task,
+    Task, TaskState,
 };
 use skep_runtime::{NetworkError, Output, OutputStream, Pipe};
 use tokio::net::{TcpSocket, TcpStream};
@@ -45,7 +46,7 @@ use self::address::{is_reserved, meant};
 use self::datagrams::Socket;
 use self::denials::Denials;
 use self::node::ThisNode;
-use self::rule::{Allowed, Refusal, judge};
+use self::rule::{Allowed, Refusal, is_listed, judge};
 use crate::agent::membership::Standing;
 use crate::clock;
 use crate::fabric::{Member, Table};
@@ -71,6 +72,10 @@ pub(crate) struct Exit {
     outside: Arc<Outside>,
     task: Id<Task>,
     allowed: RwLock<Allowed>,
+    /// Has open connections compare their destinations with a new egress list.
+    review: watch::Sender<Arc<[Destination]>>,
+    /// The number of networks that the task started with.
+    networks: usize,
     /// Which names led the task to an address.
     names: Mutex<Table<IpAddr, BTreeSet<Arc<str>>>>,
     sockets: Arc<Semaphore>,
@@ -129,6 +134,8 @@ impl Outside {
             outside: self.clone(),
             task,
             allowed: RwLock::new(allowed(grant)),
+            review: watch::Sender::default(),
+            networks: grant.networks.len(),
             names: Mutex::new(Table::new(NAMED_MAX)),
             sockets: Arc::new(Semaphore::new(sockets)),
             lookups: Arc::new(Semaphore::new(lookup::TASK_LOOKUPS_MAX)),
@@ -148,6 +155,21 @@ impl Outside {
     pub(crate) fn regrant(&self, task: Id<Task>, grant: &Grant) {
         if let Some(exit) = self.exits.lock().get(&task).and_then(Weak::upgrade) {
             *exit.allowed.write() = allowed(grant);
+        }
+    }
+
+    /// After [`Self::regrant`], resets the task's connections to destinations that `grant` does not
+    /// list, and stops passing on their datagrams.
+    pub(crate) fn close_denied(&self, task: Id<Task>, grant: &Grant, desired: TaskState) {
+        let Some(exit) = self.exits.lock().get(&task).and_then(Weak::upgrade) else { return };
+        // A task can lose its egress with its service or networks, which are removed just before it
+        // is told to stop. It has its grace period to finish on the connections that are open.
+        if desired == TaskState::Remove || grant.networks.len() < exit.networks {
+            return;
+        }
+        exit.review.send_replace(grant.egress.clone().into());
+        for socket in exit.datagrams.lock().values() {
+            socket.retain_peers(|to| is_listed(to, exit.names_of(to).as_ref(), &grant.egress));
         }
     }
 }
@@ -191,16 +213,18 @@ impl Exit {
             self.log_denial(name.to_owned(), Refusal::Reserved);
             return Err(NetworkError::NameUnknown);
         }
-        if *egress != [Destination::ANYWHERE] {
-            let name: Arc<str> = name.into();
-            addrs.iter().filter_map(|addr| meant(*addr)).for_each(|addr| self.led(&name, addr));
-        }
+        // Also if the grant allows everything, because a narrower one may list this name.
+        let name: Arc<str> = name.into();
+        addrs.iter().filter_map(|addr| meant(*addr)).for_each(|addr| self.led(&name, addr));
         Ok(addrs)
     }
 
     /// A connection to an address that no network of the task has.
     pub(crate) async fn connect(&self, to: SocketAddr) -> Result<Pipe, NetworkError> {
+        // Before the check, so that no change is missed while it connects.
+        let review = self.review.subscribe();
         let to = self.permitted(Protocol::Tcp, to)?;
+        let denied = until_denied(review, to, self.names_of(to));
         let permits = self.permits()?;
         let socket = match to.ip() {
             HOST_GATEWAY => self.connect_host(to.port()).await,
@@ -209,7 +233,7 @@ impl Exit {
         let socket = socket.map_err(|failed| error(&failed))?;
         let (near, far) = Pipe::pair();
         tokio::spawn(async move {
-            stream::carry(socket, far).await;
+            stream::carry(socket, far, denied).await;
             drop(permits);
         });
         Ok(near)
@@ -223,8 +247,9 @@ impl Exit {
         to: SocketAddr,
         data: &Bytes,
     ) -> Result<(), NetworkError> {
-        let to = self.permitted(Protocol::Udp, to)?;
+        // Before the check, so that `close_denied` sees every peer that an older grant allowed.
         let mut sockets = self.datagrams.lock();
+        let to = self.permitted(Protocol::Udp, to)?;
         if let Some(socket) = sockets.get(&from)
             && socket.send(to, data)?
         {
@@ -241,10 +266,7 @@ impl Exit {
 
     fn permitted(&self, protocol: Protocol, to: SocketAddr) -> Result<SocketAddr, NetworkError> {
         let allowed = self.allowed();
-        let names = match meant(to.ip()) {
-            Some(addr) => self.names.lock().recent(&addr, NAMED_IDLE).cloned(),
-            None => None,
-        };
+        let names = self.names_of(to);
         judge(protocol, to, names.as_ref(), &allowed, &self.outside.node).map_err(|why| {
             let to = match to.ip() {
                 HOST_GATEWAY => format!("{HOST_GATEWAY_NAME}:{}", to.port()),
@@ -276,6 +298,11 @@ impl Exit {
         self.allowed.read().clone()
     }
 
+    /// The names that led the task to an address.
+    fn names_of(&self, to: SocketAddr) -> Option<BTreeSet<Arc<str>>> {
+        self.names.lock().recent(&meant(to.ip())?, NAMED_IDLE).cloned()
+    }
+
     /// A name led the task to an address.
     fn led(&self, name: &Arc<str>, addr: IpAddr) {
         let mut table = self.names.lock();
@@ -300,6 +327,21 @@ impl Exit {
             _ => Err(NetworkError::LimitReached),
         }
     }
+}
+
+/// Completes when a new egress list has neither `to` nor one of the `names` that led there.
+async fn until_denied(
+    mut review: watch::Receiver<Arc<[Destination]>>,
+    to: SocketAddr,
+    names: Option<BTreeSet<Arc<str>>>,
+) {
+    while review.changed().await.is_ok() {
+        if !is_listed(to, names.as_ref(), &review.borrow_and_update()) {
+            return;
+        }
+    }
+    // The task has ended. What it wrote last is still delivered.
+    std::future::pending().await
 }
 
 async fn connect(to: SocketAddr) -> io::Result<TcpStream> {

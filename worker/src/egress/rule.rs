@@ -86,13 +86,23 @@ pub(super) fn judge(
     if node.is_swarms(at) {
         return Err(Refusal::Swarm);
     }
-    let allows = |destination: &Destination| {
-        destination.allows(is_gateway.then_some(HOST_GATEWAY_NAME), addr, to.port())
+    if is_listed(to, names, &task.egress) { Ok(to) } else { Err(Refusal::NotNamed) }
+}
+
+/// Whether `egress` lists an address that [`judge`] returned, or one of the `names` that led there.
+pub(super) fn is_listed(
+    to: SocketAddr,
+    names: Option<&BTreeSet<Arc<str>>>,
+    egress: &[Destination],
+) -> bool {
+    let Some(addr) = meant(to.ip()) else { return false };
+    let gateway = (to.ip() == HOST_GATEWAY).then_some(HOST_GATEWAY_NAME);
+    egress.iter().any(|destination| {
+        destination.allows(gateway, addr, to.port())
             || names.is_some_and(|names| {
                 names.iter().any(|name| destination.allows(Some(name), addr, to.port()))
             })
-    };
-    if task.egress.iter().any(allows) { Ok(to) } else { Err(Refusal::NotNamed) }
+    })
 }
 
 #[cfg(test)]

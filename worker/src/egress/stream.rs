@@ -2,28 +2,39 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::time::Duration;
 
 use bytes::BytesMut;
+use rustix::net::sockopt::set_socket_linger;
 use skep_runtime::{Pipe, PipeReader, PipeWriter};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 
 /// How many bytes are moved at once. The memory is held while there are some only.
 const PIECE_MAX: usize = 16 << 10;
 
 /// Carries both ways until both have ended, or the task has let go of its end; a connection that
-/// breaks on one side breaks on the other.
-pub(super) async fn carry(socket: TcpStream, mut pipe: Pipe) {
-    let (from, to) = socket.into_split();
+/// breaks on one side breaks on the other. When `denied` completes, both sides are reset.
+pub(super) async fn carry(mut socket: TcpStream, mut pipe: Pipe, denied: impl Future<Output = ()>) {
+    let (from, to) = socket.split();
     let (reader, writer) = pipe.halves();
-    if tokio::try_join!(out(reader, to), back(from, writer)).is_err() {
+    let ended = tokio::select! {
+        biased;
+        () = denied => None,
+        ended = async { tokio::try_join!(out(reader, to), back(from, writer)) } => Some(ended),
+    };
+    if ended.is_none() {
+        // Discards what the kernel has not sent. If this fails, the socket still closes.
+        let _ = set_socket_linger(&socket, Some(Duration::ZERO));
+    }
+    if !matches!(ended, Some(Ok(_))) {
         // Not the end of the stream: what is missing must not look like all there was.
         pipe.reset();
     }
 }
 
-async fn out(task: &mut PipeReader, mut to: OwnedWriteHalf) -> io::Result<()> {
+async fn out(task: &mut PipeReader, mut to: WriteHalf<'_>) -> io::Result<()> {
     loop {
         let bytes = poll_fn(|cx| task.poll_bytes(cx, PIECE_MAX)).await?;
         if bytes.is_empty() {
@@ -33,7 +44,7 @@ async fn out(task: &mut PipeReader, mut to: OwnedWriteHalf) -> io::Result<()> {
     }
 }
 
-async fn back(from: OwnedReadHalf, task: &mut PipeWriter) -> io::Result<()> {
+async fn back(from: ReadHalf<'_>, task: &mut PipeWriter) -> io::Result<()> {
     loop {
         // Nothing is taken from the socket before the task has room for it.
         if poll_fn(|cx| task.poll_room(cx)).await.is_err() {
@@ -67,7 +78,7 @@ async fn back(from: OwnedReadHalf, task: &mut PipeWriter) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::future::pending;
 
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
@@ -83,7 +94,7 @@ mod tests {
         let near = TcpStream::connect(listener.local_addr().expect("an address"));
         let (near, far) = tokio::join!(near, listener.accept());
         let (task, pipe) = Pipe::pair();
-        let carrying = tokio::spawn(carry(near.expect("connects"), pipe));
+        let carrying = tokio::spawn(carry(near.expect("connects"), pipe, pending()));
         (task, far.expect("a connection").0, carrying)
     }
 

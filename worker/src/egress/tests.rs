@@ -48,8 +48,64 @@ async fn a_task_reaches_its_node_at_published_ports_alone() {
     // A grant that changed counts for what comes next.
     fabric.outside().regrant(web.member().task, &grant("192.0.2.7:1"));
     assert_eq!(web.connect(at).await.expect_err("refused"), NetworkError::AccessDenied);
-    far.write_all(b"pong").await.expect("written");
-    near.pipe.read_exact(&mut got).await.expect("what is open stays open");
+}
+
+/// Gives the task `web` another egress, as the supervisor does.
+fn narrow(fabric: &Fabric, web: &TaskNetwork, egress: &str, desired: TaskState) {
+    let grant = Grant { networks: web.member().networks.clone(), ..grant(egress) };
+    fabric.outside().regrant(web.member().task, &grant);
+    fabric.outside().close_denied(web.member().task, &grant, desired);
+}
+
+#[tokio::test]
+async fn a_narrower_grant_resets_only_the_connections_that_it_denies() {
+    let addr = own_addr();
+    let listener = TcpListener::bind((addr, 0)).await.expect("listens");
+    let at = listener.local_addr().expect("an address");
+    for (egress, desired, stays) in [
+        (at.to_string(), TaskState::Running, true),
+        (format!("db.example:{}", at.port()), TaskState::Running, true),
+        (format!("{addr}:1"), TaskState::Running, false),
+        (String::new(), TaskState::Running, false),
+        (String::new(), TaskState::Shutdown, false),
+        (String::new(), TaskState::Remove, true),
+    ] {
+        let (fabric, web) = web("*:*");
+        fabric.outside().set_published([((Protocol::Tcp, at.port()), addr)].into());
+        web.exit().led(&"db.example".into(), addr);
+        let mut near = web.connect(at).await.expect("connects").pipe;
+        let (mut far, _) = listener.accept().await.expect("a connection");
+        narrow(&fabric, &web, &egress, desired);
+        near.write_u8(1).await.expect("written");
+        let received = far.read_u8().await.map_err(|error| error.kind());
+        if stays {
+            assert_eq!(received, Ok(1), "{egress} {desired:?}");
+        } else {
+            assert_eq!(received, Err(io::ErrorKind::ConnectionReset), "{egress} {desired:?}");
+            assert_eq!(near.read_u8().await.map_err(|error| error.kind()), received);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_narrower_grant_silences_only_the_datagram_peers_that_it_denies() {
+    let addr = own_addr();
+    let denied = UdpSocket::bind((addr, 0)).await.expect("binds");
+    let allowed = UdpSocket::bind((addr, 0)).await.expect("binds");
+    let ends = [&denied, &allowed].map(|server| server.local_addr().expect("an address"));
+    let (fabric, web) = web("*:*");
+    fabric.outside().set_published(ends.map(|at| ((Protocol::Udp, at.port()), addr)).into());
+    let mut inbox = web.receive_at(SocketAddr::from(([0, 0, 0, 0], 0))).expect("binds");
+    for at in ends {
+        web.send(inbox.addr(), at, "subscribe".into()).expect("sent");
+    }
+    narrow(&fabric, &web, &ends[1].to_string(), TaskState::Running);
+    for server in [&denied, &allowed] {
+        let (_, client) = server.recv_from(&mut [0; 64]).await.expect("a datagram");
+        server.send_to(b"news", client).await.expect("sent");
+    }
+    let first = poll_fn(|cx| inbox.poll_receive(cx)).await.expect("a datagram");
+    assert_eq!(first.peer, ends[1]);
 }
 
 #[tokio::test]
@@ -104,6 +160,8 @@ async fn names_lead_to_no_address_of_the_node_and_are_asked_for_only_if_granted(
         assert_eq!(web.resolve(name).await, Err(NetworkError::NameUnknown), "{name}");
     }
     assert_eq!(web.resolve("3221225991").await, Ok(vec![IpAddr::from([192, 0, 2, 7])]));
+    let names = web.exit().names_of(SocketAddr::from(([192, 0, 2, 7], 80)));
+    assert_eq!(names, Some(["3221225991".into()].into()), "kept for a narrower grant");
     let (_fabric, web) = self::web("192.0.2.7:80");
     assert_eq!(web.resolve("3221225991").await, Err(NetworkError::NameUnknown));
 }

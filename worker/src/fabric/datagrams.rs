@@ -167,6 +167,10 @@ impl<K: Ord + Clone, V> Table<K, V> {
         Some(value)
     }
 
+    pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool) {
+        self.entries.retain(|key, _| keep(key));
+    }
+
     fn find(&self, is_it: impl Fn(&V) -> bool) -> Option<K> {
         let found = self.entries.iter().find(|(_, (value, _))| is_it(value));
         found.map(|(key, _)| key.clone())

@@ -105,6 +105,8 @@ struct Entry {
     waiter: Option<AbortOnDropHandle<()>>,
     /// What asks for its health; dropped, it asks no more.
     checker: Option<AbortOnDropHandle<()>>,
+    /// When it was last told to stop, and the grace period that it got.
+    stopping: Option<(tokio::time::Instant, Duration)>,
     /// How often it was started: what was found out of an earlier run is no news.
     runs: u64,
     /// What holds the run back, as far as it was said.
@@ -218,9 +220,12 @@ impl<E: Engine> Supervisor<E> {
         for id in &affected.tasks {
             if let Some(task) = self.wanted.task(*id) {
                 let contact = self.contact();
-                self.tasks.entry(*id).or_insert_with(|| Box::new(Entry::new(task, contact)));
+                let entry =
+                    self.tasks.entry(*id).or_insert_with(|| Box::new(Entry::new(task, contact)));
+                entry.seen.stop_grace = task.grant.stop_grace;
                 self.parts.logs.know(*id, task.service);
                 self.parts.fabric.outside().regrant(*id, &task.grant);
+                self.parts.fabric.outside().close_denied(*id, &task.grant, task.desired);
                 if !task.status.state.is_terminal() {
                     self.parts.present.wanted(task);
                 }
@@ -382,7 +387,7 @@ impl<E: Engine> Supervisor<E> {
                 Step::Wait(until) => {
                     let until = until.into_iter().chain(self.secrets_return(id)).min();
                     self.wakes.extend(until.map(|at| (id, at)));
-                    return;
+                    return self.shorten_grace(id);
                 }
             }
         }
@@ -427,6 +432,7 @@ impl Entry {
             running: None,
             waiter: None,
             checker: None,
+            stopping: None,
             runs: 0,
             pressure: Pressure::default(),
             held: String::new(),

@@ -35,6 +35,8 @@ pub(crate) struct FakeRun {
     ails: Mutex<Option<&'static str>>,
     /// Whether its output is full.
     pub(crate) is_full: AtomicBool,
+    /// Whether it uses all of its grace period.
+    pub(crate) ignores_stop: AtomicBool,
     /// How often it was asked for its health.
     pub(crate) asked: watch::Sender<usize>,
     pub(crate) plan: Option<Plan>,
@@ -44,7 +46,8 @@ impl FakeRun {
     fn new(says: Option<&'static str>, plan: Option<Plan>) -> Arc<Self> {
         let (outcome, asked) = (watch::Sender::new(None), watch::Sender::new(0));
         let (busy, ails, is_full) = Default::default();
-        Arc::new(Self { says, outcome, busy, ails, is_full, asked, plan })
+        let ignores_stop = AtomicBool::new(false);
+        Arc::new(Self { says, outcome, busy, ails, is_full, ignores_stop, asked, plan })
     }
 
     /// Answers with what it is asked.
@@ -76,7 +79,10 @@ impl Running for FakeRun {
         outcome.clone().expect("just seen")
     }
 
-    async fn stop(&self, _grace: Duration) -> Outcome {
+    async fn stop(&self, grace: Duration) -> Outcome {
+        if self.ignores_stop.load(Ordering::SeqCst) {
+            tokio::time::sleep(grace).await;
+        }
         self.end(Outcome::Exited(0));
         self.wait().await
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use skep_api::{Id, Task, WorkloadKind};
 use skep_runtime::Plan;
-use skep_worker_core::{Pressure, Run};
+use skep_worker_core::{Pressure, Run, shortened_grace};
+use tokio::time::Instant;
 
 use super::storage::report_progress;
 use super::{Event, Prepared, Supervisor, check_health, health_of, prepare, refused, spawn};
@@ -123,6 +124,7 @@ impl<E: Engine> Supervisor<E> {
             return;
         };
         entry.seen.run = Run::Stopping;
+        entry.stopping = Some((Instant::now(), grace));
         entry.checker = None;
         // Nothing new is led to it: what is under way has the grace period to be finished.
         self.parts.fabric.leave(id);
@@ -132,6 +134,17 @@ impl<E: Engine> Supervisor<E> {
             drop(running);
             let _ = sender.send(Event::Stopped(id, outcome)).await;
         }));
+    }
+
+    /// Stops a stopping task again if it now has less time than it was given.
+    pub(super) fn shorten_grace(&mut self, id: Id<Task>) {
+        let Some(entry) = self.tasks.get(&id) else { return };
+        let Some((since, grace)) = entry.stopping else { return };
+        let wanted = self.wanted.wanted(id, self.keeper.now());
+        let left = grace.saturating_sub(since.elapsed());
+        if let Some(grace) = shortened_grace(wanted, &entry.seen, left) {
+            self.stop(id, grace);
+        }
     }
 
     /// A run is over: nothing reaches it any more, and it holds nothing.

@@ -1,6 +1,7 @@
 //! A worker with a fake engine and fake managers: what it does and what it tells.
 
 mod offline;
+mod stopping;
 mod timeouts;
 
 use std::net::{IpAddr, SocketAddr};

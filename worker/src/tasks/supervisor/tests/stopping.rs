@@ -1,0 +1,47 @@
+//! Orders that arrive while a task is already stopping.
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const MOMENT: Duration = Duration::from_millis(1);
+
+/// A swarm whose task 1 ignores the order `first`, and would have an hour to obey it.
+async fn stopping(first: Assignment) -> Swarm {
+    let swarm = Swarm::start();
+    swarm.assign(vec![item(task(TaskState::Running, HOUR, None))]);
+    swarm.reaches(1, TaskState::Running).await;
+    swarm.run(0).ignores_stop.store(true, Ordering::SeqCst);
+    // The second task's report shows that the order has arrived.
+    swarm.assign(vec![item(first), wanted(2)]);
+    swarm.reaches(2, TaskState::Running).await;
+    assert_eq!(swarm.worker.running(), 2);
+    swarm
+}
+
+fn task(desired: TaskState, stop_grace: Duration, kill: Option<Duration>) -> Assignment {
+    let mut task = Assignment { kill, ..assignment(1, desired) };
+    task.grant.stop_grace = stop_grace;
+    task
+}
+
+#[tokio::test]
+async fn a_later_order_shortens_the_grace_period() {
+    use TaskState::{Failed, Remove, Running, Shutdown};
+    for (first, second, end) in [
+        (task(Running, MOMENT, Some(HOUR)), task(Shutdown, MOMENT, Some(HOUR)), Shutdown),
+        (task(Running, HOUR, Some(HOUR)), task(Running, HOUR, Some(MOMENT)), Failed),
+        (task(Shutdown, HOUR, None), task(Remove, MOMENT, None), Shutdown),
+    ] {
+        let swarm = stopping(first).await;
+        swarm.assign(vec![item(second)]);
+        swarm.reaches(1, end).await;
+    }
+}
+
+#[tokio::test]
+async fn a_task_that_is_no_longer_listed_has_only_its_own_grace_period() {
+    let swarm = stopping(task(TaskState::Running, MOMENT, Some(HOUR))).await;
+    swarm.assign(Vec::new());
+    let ended = tokio::time::timeout(Duration::from_secs(60), swarm.run(0).wait()).await;
+    assert_eq!(ended.expect("it ends"), Outcome::Exited(0));
+}
