@@ -66,7 +66,8 @@ impl Tenants {
         Self(Arc::new(Node { runtime, code, tenants, governor, last_id }))
     }
 
-    /// The runtime of a tenant. Its quotas follow `grant` from now on.
+    /// The runtime of a tenant. Its quotas follow `grant` from now on, and its processes end if
+    /// `grant` requires a mechanism that this node lacks.
     pub fn get(&self, grant: &TenantGrant) -> TenantRuntime {
         let mut tenants = self.0.tenants.lock();
         if !tenants.contains_key(&grant.id) {
@@ -77,6 +78,8 @@ impl Tenants {
         let create = || Arc::new(Tenant::new(self.0.code.join(self.0.next_id().to_string())));
         let tenant = tenants.entry(grant.id.clone()).or_insert_with(create).clone();
         tenant.grant().clone_from(grant);
+        drop(tenants);
+        tenant.enforce_requirements(Confinement::available());
         TenantRuntime { node: self.0.clone(), tenant }
     }
 
@@ -121,6 +124,13 @@ impl TenantRuntime {
     }
 }
 
+impl Tenant {
+    fn enforce_requirements(&self, available: Confinement) {
+        let Err(error) = check_requirements(&self.grant(), available) else { return };
+        self.processes.lock().values().for_each(|process| process.kill(&error.message));
+    }
+}
+
 fn check_requirements(grant: &TenantGrant, available: Confinement) -> Result<(), Error> {
     let missing = match available {
         Confinement { landlock: None, .. } if grant.require_landlock => "Landlock",
@@ -139,6 +149,21 @@ fn cannot_start(error: io::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_new_requirement_ends_the_processes_that_do_not_meet_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let tenant = Tenant::new(directory.path().join("code"));
+        let process = Arc::new(process::Process::new());
+        tenant.processes.lock().insert((Vec::new(), 1), process.clone());
+        let available = Confinement { landlock: None, seccomp: true };
+        tenant.grant().require_seccomp = true;
+        tenant.enforce_requirements(available);
+        assert!(process.outcome.get().is_none());
+        tenant.grant().require_landlock = true;
+        tenant.enforce_requirements(available);
+        assert!(process.outcome.get().unwrap().to_string().contains("requires Landlock"));
+    }
 
     #[test]
     fn only_a_required_mechanism_is_missed() {

@@ -71,13 +71,7 @@ impl TenantRuntime {
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
         let socket = UnixStream::from_std(near)?;
-        let process = Arc::new(Process {
-            channel: Channel::new(Side::Daemon),
-            runs: Mutex::default(),
-            leases: Mutex::new((0, Instant::now())),
-            outcome: OnceLock::new(),
-            ended: CancellationToken::new(),
-        });
+        let process = Arc::new(Process::new());
         let quota = self.tenant.memory_quota();
         process.channel.open(&ToChild::Memory { quota, available: quota });
         let order = Order::Launch(self.tenant.clone(), process.clone(), far.into());
@@ -92,6 +86,16 @@ impl TenantRuntime {
 }
 
 impl Process {
+    pub(super) fn new() -> Self {
+        Self {
+            channel: Channel::new(Side::Daemon),
+            runs: Mutex::default(),
+            leases: Mutex::new((0, Instant::now())),
+            outcome: OnceLock::new(),
+            ended: CancellationToken::new(),
+        }
+    }
+
     async fn run(self: Arc<Self>, mut socket: UnixStream, setup: Setup) {
         let serve = async {
             let setup = encode(&setup);
