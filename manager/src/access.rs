@@ -186,14 +186,6 @@ pub(crate) fn rights_of(view: &View, now: Time, caller: Caller) -> Result<(Role,
     }
 }
 
-/// When the caller's credential expires, unless it is revoked earlier.
-pub(crate) fn end_of(view: &View, caller: Caller) -> Option<Time> {
-    match caller {
-        Caller::User(proof) => view.access_of(proof)?.spec.expires_at,
-        _ => None,
-    }
-}
-
 /// The stack to which a caller is limited, or `None` for swarm-wide access.
 pub(crate) fn stack_of(view: &View, now: Time, caller: Option<&Caller>) -> Result<Option<String>> {
     match caller {

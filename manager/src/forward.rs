@@ -5,6 +5,7 @@
 //! leader and is not says so. Nothing is queued; what is in flight is bounded by HTTP/2's windows.
 
 mod bodies;
+mod revocation;
 mod throttle;
 
 use std::sync::Arc;
@@ -23,10 +24,9 @@ use tower::ServiceExt;
 
 use self::bodies::{Ending, Unread};
 pub(crate) use self::throttle::Throttle;
-use crate::access::{authorize, end_of, expect_manager, is_managers, tenant_of};
+use crate::access::{authorize, expect_manager, is_managers, tenant_of};
 use crate::dispatcher::Heartbeats;
 use crate::raft::{Group, Leader, Standing, no_leader};
-use crate::storage::Board;
 
 /// Who a manager passes a call on for.
 const CALLER: HeaderName = HeaderName::from_static("skep-caller");
@@ -39,9 +39,6 @@ const TRY_AGAIN: Duration = Duration::from_millis(50);
 /// How long one that was passed on waits for the manager that got it to lead: it was elected, and
 /// is about to have all of its log applied.
 const PASSED_ON_LIMIT: Duration = Duration::from_millis(1000);
-
-/// Between two looks whether somebody may still follow what they follow.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the layers know.
 #[derive(Clone)]
@@ -81,37 +78,18 @@ pub(crate) async fn admit(
     if let Some(permit) = permit.as_ref().filter(|permit| !permit.delay.is_zero()) {
         tokio::time::sleep(permit.delay).await;
     }
-    let mut answer = next.run(request).await;
-    match caller {
-        Caller::Node(peer) if is_direct && path.starts_with("/skep.v1.Dispatcher/") => {
-            answer.extensions_mut().insert(Heartbeats { board, node: peer.node });
-            answer
-        }
-        // What is followed ends with the right to see it.
-        Caller::User(_) => answer.map(|body| {
-            let body = tonic::body::Body::new(body);
-            let end = let_no_more(board, caller, path).inspect(move |_| drop(permit));
-            Body::new(Ending::new(body, end))
-        }),
-        _ => answer,
+    if matches!(caller, Caller::User(_)) {
+        let check = move || authorize(&board.view(), board.clock.now(), caller, &path);
+        return revocation::serve(request, permit, check, |request| next.run(request)).await;
     }
-}
-
-/// Comes back once somebody may not make that call any more, with why.
-async fn let_no_more(board: Arc<Board>, caller: Caller, path: String) -> Error {
-    let mut store = board.watch();
-    loop {
-        let view = store.borrow_and_update().view.clone();
-        let now = board.clock.now();
-        if let Err(error) = authorize(&view, now, caller, &path) {
-            return error;
-        }
-        let left = end_of(&view, caller).map_or(Duration::MAX, |end| end.since(now));
-        // However much happens, nobody has to be asked more often.
-        tokio::time::sleep(left.min(LOOK_PAUSE)).await;
-        // What comes first is all the same: both are looked at.
-        let _ = tokio::time::timeout(left.saturating_sub(LOOK_PAUSE), store.changed()).await;
+    let mut response = next.run(request).await;
+    if let Caller::Node(peer) = caller
+        && is_direct
+        && path.starts_with("/skep.v1.Dispatcher/")
+    {
+        response.extensions_mut().insert(Heartbeats { board, node: peer.node });
     }
+    response
 }
 
 /// Serves the call where this manager leads, else passes it on to the leader.

@@ -61,15 +61,11 @@ impl Inner {
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<(Vec<Change>, T)> {
         let view = self.group.board().view();
+        // The credential may have been revoked, or its tenant suspended, since the request began.
+        crate::access::stack_of(&view, self.group.board().clock.now(), self.caller.as_ref())?;
         let (mut changes, outcome) = match &self.stack {
             None => admit(&view, &mut self.ids())?,
             Some(stack) => {
-                // Its tenant may have been removed or suspended since the request began.
-                crate::access::stack_of(
-                    &view,
-                    self.group.board().clock.now(),
-                    self.caller.as_ref(),
-                )?;
                 // These refusals come first, because they do not depend on what others own.
                 let (mut own, _) = admit(&view.of_stack(stack), &mut self.ids())?;
                 admit_owner(&view, Some(stack), &mut own)?;

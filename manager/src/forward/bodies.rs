@@ -118,7 +118,7 @@ impl Body for Ending {
     }
 }
 
-fn trailers(status: &Status) -> http::HeaderMap {
+pub(super) fn trailers(status: &Status) -> http::HeaderMap {
     let mut headers = http::HeaderMap::new();
     // Only a text that is no header value could fail, and ours are.
     let _ = status.add_header(&mut headers);
