@@ -1,6 +1,7 @@
 //! Tenants on a real daemon: lifecycle, quotas, and isolation on every API.
 
 mod grpc;
+mod revocation;
 mod routes;
 
 use std::fs;

@@ -18,6 +18,7 @@ pub fn admit_kill_task(view: &View, id: Id<Task>, grace: Duration) -> Result<Vec
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("see its state with `skep service ps`"));
     }
+    let grace = crate::tenancy::grant::stop_grace(view, task, grace);
     if task.kill.is_some_and(|before| before <= grace) {
         return Ok(Vec::new());
     }

@@ -3,6 +3,7 @@
 //! | situation | change |
 //! |---|---|
 //! | a service's endpoint is of another spec, or lacks an address on a network | it is written: ports and addresses it had are kept, the rest is chosen |
+//! | a tenant's policy no longer allows a port that was chosen for its service | another one is chosen |
 //! | a service in dnsrr mode | no virtual addresses |
 //! | a new task whose service has its endpoint | PENDING, with the service's ports and an address on each network |
 //! | a new task, but a port or an address can't be had, or another service was given the port | it stays NEW and says why; tried again in every pass |
@@ -23,6 +24,7 @@ use skep_api::{
 use super::subnet::given_out;
 use crate::change::{Change, Object};
 use crate::store::{View, networks};
+use crate::tenancy::policy::allows_port;
 
 /// The ports that are chosen from where a spec publishes 0, as Swarm's.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 30_000..=32_767;
@@ -103,7 +105,11 @@ fn plan(view: &View, service: &Service) -> Result<Option<Change>, Shortage> {
     };
     let endpoint = &service.endpoint;
     let has = endpoint.virtual_ips.iter().map(|vip| vip.network);
-    if endpoint.spec == service.spec.endpoint && has.eq(with_address.iter().copied()) {
+    let keeps_ports = endpoint.spec.ports.iter().zip(&endpoint.ports).all(|(stated, given)| {
+        stated.published == given.published || allows_port(view, service, given.published)
+    });
+    if endpoint.spec == service.spec.endpoint && keeps_ports && has.eq(with_address.iter().copied())
+    {
         return Ok(None);
     }
     let mut chooser = Chooser::new(view);
@@ -125,6 +131,7 @@ fn plan(view: &View, service: &Service) -> Result<Option<Change>, Shortage> {
 /// The ports of a spec with numbers. A port without one keeps the number it had.
 fn ports(service: &Service, chooser: &mut Chooser<'_>) -> Result<Vec<PortConfig>, Shortage> {
     let mut had = service.endpoint.ports.clone();
+    had.retain(|old| allows_port(chooser.view, service, old.published));
     let mut ports = Vec::with_capacity(service.spec.endpoint.ports.len());
     for port in &service.spec.endpoint.ports {
         let mut port = port.clone();

@@ -218,7 +218,11 @@ impl Pass<'_> {
         self.step(|view, now, _| tenancy::tasks::expire(view, now));
         let Dirty { records, nodes, services, .. } = &self.dirty;
         let affected = tenancy::tasks::affected(&self.draft.view(), records, nodes, services);
-        self.step(|view, _, _| tenancy::tasks::evict(view, &affected));
+        self.step(|view, now, ids| tenancy::tasks::evict(view, &affected, now, ids));
+        // A resumed tenant's slots have history to trim.
+        let view = self.draft.view();
+        let tasks = affected.iter().flat_map(|id| view.tasks_of(*id));
+        self.dirty.slots.extend(tasks.map(|task| (task.service, task.slot)));
         self.dirty.services.extend(affected);
     }
 

@@ -6,6 +6,7 @@
 //! | a task of a service that is gone ended or never had a node | removed |
 //! | a slot has more tasks than the history limit | the oldest that ended, or are unwanted and never had a node, are removed |
 //! | several tasks of a slot are live | none: the slot is in the middle of something |
+//! | a task of a suspended tenant had a node | none: its log is kept |
 //!
 //! The limit counts the live task too. A policy with a number of attempts overrides it, since
 //! attempts are counted from the tasks that are kept. Whatever the limit, these stay:
@@ -22,6 +23,7 @@ use skep_api::{Compat, Origin, Task, TaskState};
 use super::{SlotKey, restart};
 use crate::change::{Change, Key};
 use crate::store::View;
+use crate::tenancy::tasks::is_preserved;
 
 /// Swarm's default of `task-history-limit`, for a store without a swarm.
 const HISTORY_DEFAULT: i64 = 5;
@@ -36,9 +38,10 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
         return view.tasks_in(service, slot).filter(|task| has_gone(task)).map(remove).collect();
     };
     let mut tasks: Vec<_> = view.tasks_in(service.id, slot).collect();
+    let is_disposable = |task: &Task| has_gone(task) && !is_preserved(view, task);
     let mut changes = Vec::new();
     tasks.retain(|task| {
-        let gone = task.desired >= TaskState::Remove && has_gone(task);
+        let gone = task.desired >= TaskState::Remove && is_disposable(task);
         if gone {
             changes.push(remove(task));
         }
@@ -60,7 +63,7 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     old.retain(|task| {
         let stays = kept.counts(task) && counted < kept.counted_max;
         counted += usize::from(stays);
-        !stays && !kept.is_watched(task) && !task.is_wanted() && has_gone(task)
+        !stays && !kept.is_watched(task) && !task.is_wanted() && is_disposable(task)
     });
     changes.extend(old.into_iter().rev().take(surplus).map(remove));
     changes

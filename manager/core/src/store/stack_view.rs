@@ -58,6 +58,11 @@ impl View {
         Self::new(Arc::new(part))
     }
 
+    /// The id of the record that holds the swarm's settings.
+    pub(crate) fn settings_id() -> skep_api::Id<skep_api::Config> {
+        super::records::settings_id()
+    }
+
     /// Whether a credential for the stack `scope` covers `stack`. A tenant's covers all its stacks.
     pub fn is_in_scope(&self, scope: &str, stack: &str) -> bool {
         scope == stack || self.tenant_of_stack(scope).is_some_and(|of| of.stacks.contains(stack))

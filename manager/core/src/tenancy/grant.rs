@@ -1,6 +1,7 @@
 //! Narrows the grant of a tenant's task to the tenant's current policy.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use skep_api::{
     Bytes, Destination, Grant, LogFiles, LogGrant, Quota, ServiceOptions, Task, Tenant,
@@ -13,9 +14,12 @@ use crate::store::View;
 const LOG_PARTS: u64 = 128;
 /// The log files of one task. Each reader keeps all of them open.
 pub(super) const LOG_FILES_MAX: u32 = 5;
+/// The longest stop grace period, so that a suspension or removal takes effect soon.
+pub(super) const STOP_GRACE_MAX: Duration = Duration::from_secs(60);
 
 /// Applies the limits that the spec does not state.
 pub(crate) fn narrow(view: &View, task: &Task, mut grant: Grant) -> Grant {
+    grant.stop_grace = stop_grace(view, task, grant.stop_grace);
     match view.tenant_of_service(task.service) {
         Some(tenant) => {
             if let (LogGrant::Files(files), Some(limit)) = (&mut grant.log, log_bytes(tenant)) {
@@ -27,6 +31,12 @@ pub(crate) fn narrow(view: &View, task: &Task, mut grant: Grant) -> Grant {
         None => {}
     }
     grant
+}
+
+/// The part of the `requested` time that a task gets to stop.
+pub(crate) fn stop_grace(view: &View, task: &Task, requested: Duration) -> Duration {
+    let has_tenant = !task.meta.stack.is_empty() || view.tenant_of_service(task.service).is_some();
+    if has_tenant { requested.min(STOP_GRACE_MAX) } else { requested }
 }
 
 /// The tenant's egress ceiling, narrowed by a service's labels.

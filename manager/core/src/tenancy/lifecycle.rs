@@ -282,8 +282,7 @@ fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
             }
         }
         let services = view.services().filter(|o| tenant.stacks.contains(&o.meta.stack));
-        let errors = services.filter_map(|o| policy::check(view, tenant, &o.spec).err());
-        warnings.extend(errors.map(|error| format!("{error}; update or remove the service")));
+        warnings.extend(services.filter_map(|service| policy::warning(view, tenant, service)));
         let is_unknown = |name: &&String| !view.nodes().any(|node| tasks::is_named(node, name));
         let unknown = tenant.policy.nodes.iter().filter(is_unknown);
         warnings.extend(unknown.map(|node| format!("tenant {name}: node {node} not found")));

@@ -6,7 +6,7 @@
 mod conceal;
 pub(crate) mod grant;
 mod lifecycle;
-mod policy;
+pub(crate) mod policy;
 mod quota;
 pub(crate) mod tasks;
 #[cfg(test)]

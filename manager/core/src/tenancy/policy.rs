@@ -9,25 +9,25 @@
 //! | an extra host | it cannot redirect a name of the ceiling to an address outside it |
 //! | a bind mount | it is in one of the tenant's directories |
 //! | a log driver | it writes files of a bounded size, or nothing |
+//!
+//! The policy can become narrower after admission. A task may then run only while its ports, routes
+//! and bind mounts are allowed ([`check_task`]). Its grant follows the rest ([`super::grant`]).
 
 use std::path::{Component, Path};
-use std::time::Duration;
 
 use skep_api::{
-    Destination, EXTRA_HOSTS_LABEL, Error, ErrorKind, LogGrant, MountKind, PublishMode, Result,
-    RouteSpec, ServiceOptions, ServiceSpec, Tenant, excerpt, format_duration, parse_extra_hosts,
+    Destination, EXTRA_HOSTS_LABEL, Error, ErrorKind, LogGrant, MountKind, PortConfig, PublishMode,
+    Result, RouteSpec, Service, ServiceOptions, ServiceSpec, Task, TaskState, Tenant, excerpt,
+    format_duration, parse_extra_hosts,
 };
 
-use super::grant::{LOG_FILES_MAX, fit_log, log_bytes};
+use super::grant::{LOG_FILES_MAX, STOP_GRACE_MAX, fit_log, log_bytes};
 use crate::store::View;
-
-/// The longest stop grace period, so that a suspension or removal takes effect soon.
-const STOP_GRACE_MAX: Duration = Duration::from_secs(60);
 
 /// Checks one service of `tenant`.
 pub(super) fn check(view: &View, tenant: &Tenant, spec: &ServiceSpec) -> Result<()> {
     let check = Check { view, tenant, spec };
-    check.ports()?;
+    check.ports(&spec.endpoint.ports)?;
     check.routes()?;
     check.egress()?;
     check.mounts()?;
@@ -40,6 +40,44 @@ pub(super) fn check(view: &View, tenant: &Tenant, spec: &ServiceSpec) -> Result<
     }
 }
 
+/// Checks the ports, routes and bind mounts that a task of `tenant` has or is about to get.
+pub(super) fn check_task(view: &View, tenant: &Tenant, task: &Task) -> Result<()> {
+    let Some((service, spec)) = view.service(task.service).zip(view.spec_of(task)) else {
+        return Ok(());
+    };
+    let ports = match task.status.state {
+        TaskState::New => &service.endpoint.ports,
+        _ => &task.ports,
+    };
+    Check { view, tenant, spec }.resources(ports, view.routes_of(service.id))
+}
+
+/// The warning for a service that its tenant's policy no longer allows.
+pub(super) fn warning(view: &View, tenant: &Tenant, service: &Service) -> Option<String> {
+    let spec = &*service.spec;
+    match (Check { view, tenant, spec }).resources(&spec.endpoint.ports, view.routes_of(service.id))
+    {
+        Err(error) => Some(format!("{error}; it is stopped until it or the policy is updated")),
+        Ok(()) => {
+            let error = check(view, tenant, spec).err()?;
+            Some(format!("{error}; update or remove the service"))
+        }
+    }
+}
+
+/// Whether the policy of the service's tenant, if it has one, lets it publish the port `number`.
+pub(crate) fn allows_port(view: &View, service: &Service, number: u16) -> bool {
+    view.tenant_of_stack(&service.meta.stack).is_none_or(|of| of.policy.allows_port(number))
+}
+
+/// The length of the longest of `domains` that covers `host`.
+fn longest_match(domains: &[String], host: &str) -> Option<usize> {
+    let covers = |domain: &&String| {
+        host.strip_suffix(*domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    };
+    domains.iter().filter(covers).map(String::len).max()
+}
+
 struct Check<'a> {
     view: &'a View,
     tenant: &'a Tenant,
@@ -47,9 +85,23 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    fn ports(&self) -> Result<()> {
+    /// Other tenants' domains play no part here, so that a new tenant stops no service.
+    fn resources(&self, ports: &[PortConfig], routes: &[RouteSpec]) -> Result<()> {
+        self.ports(ports)?;
+        self.mounts()?;
+        if routes.is_empty() {
+            return Ok(());
+        }
+        let domains = self.tenant.domains(&self.view.settings().tenant_domain);
+        match routes.iter().find(|route| longest_match(&domains, &route.host).is_none()) {
+            Some(route) => Err(self.denied_route(&domains, &route.host)),
+            None => Ok(()),
+        }
+    }
+
+    fn ports(&self, ports: &[PortConfig]) -> Result<()> {
         let policy = &self.tenant.policy;
-        for port in &self.spec.endpoint.ports {
+        for port in ports {
             let number = port.published;
             if port.mode == PublishMode::Host && !policy.host_ports {
                 return Err(self.denied_by("host-ports", &format!("port {number} in host mode")));
@@ -67,12 +119,7 @@ impl Check<'_> {
     fn routes(&self) -> Result<()> {
         let shared = self.view.settings().tenant_domain;
         for RouteSpec { host, .. } in RouteSpec::declared(&self.spec.labels) {
-            let covers = |domain: &&String| {
-                host.strip_suffix(*domain)
-                    .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-            };
-            let best =
-                |of: &Tenant| of.domains(&shared).iter().filter(covers).map(String::len).max();
+            let best = |of: &Tenant| longest_match(&of.domains(&shared), &host);
             let own = best(self.tenant);
             let takes_from = |other: &Tenant| {
                 let matches = |domain: &String| {
@@ -83,8 +130,7 @@ impl Check<'_> {
                     || (other.id != self.tenant.id && other.domains(&shared).iter().any(matches))
             };
             if own.is_none() || self.view.tenants().any(takes_from) {
-                let domains = self.tenant.domains(&shared).join(",");
-                return Err(self.denied_with("domains", &domains, &format!("a route for {host}")));
+                return Err(self.denied_route(&self.tenant.domains(&shared), &host));
             }
         }
         Ok(())
@@ -140,6 +186,10 @@ impl Check<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    fn denied_route(&self, domains: &[String], host: &str) -> Error {
+        self.denied_with("domains", &domains.join(","), &format!("a route for {host}"))
     }
 
     fn denied_by(&self, setting: &str, what: &str) -> Error {

@@ -3,21 +3,25 @@
 //! | situation | change |
 //! |---|---|
 //! | a tenant's expiry time has passed | it is suspended |
-//! | a task's tenant is suspended, or may not use the task's node | the task is stopped and replaced |
-//! | a new task's tenant is suspended | the task stays NEW and says why |
+//! | a task's tenant is suspended, or may not use its node, ports, routes or bind mounts | the task is stopped, and replaced in its slot |
+//! | a new task's tenant is suspended, or may not use its ports, routes or bind mounts | the task stays NEW and says why |
 //! | a new task would exceed a quota, counting tasks that are still stopping | the same |
 //!
 //! Admission cannot foresee the last case: nodes join under a global service, updates overlap old
 //! and new tasks, and a rollback restores a larger spec.
+//!
+//! A stopped task stays in its slot's history, because a node deletes a task's log with the task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Config, Id, Node, Service, Task, TaskState, Tenant, Time};
+use skep_api::{Config, Id, IdGen, Node, Service, Task, TaskState, Tenant, Time};
 
+use super::policy::check_task;
 use super::quota::{QuotaUse, add, check_growth, task_cost};
 use crate::change::{Change, Object};
 use crate::decide::constraint::Constraint;
-use crate::decide::restart::may_run;
+use crate::decide::global;
+use crate::decide::restart::{may_run, shut};
 use crate::store::View;
 
 /// Whether `node` may run tasks of `tenant`. Older nodes would run them unconfined.
@@ -67,15 +71,51 @@ pub(crate) fn affected(
     let owned =
         changed.flat_map(|of| view.services().filter(|o| of.stacks.contains(&o.meta.stack)));
     let barred = nodes.iter().flat_map(|id| view.tasks_on(*id)).filter(|t| is_barred(view, t));
-    let written = services.iter().copied().filter(|id| view.tenant_of_service(*id).is_some());
+    // The settings have the domain under which each tenant gets a host name.
+    let routed = records.contains(&View::settings_id()).then(|| view.routed_services());
+    let routed = routed.into_iter().flatten().map(|service| service.id);
+    let written =
+        services.iter().copied().chain(routed).filter(|id| view.tenant_of_service(*id).is_some());
     owned.map(|o| o.id).chain(barred.map(|task| task.service)).chain(written).collect()
 }
 
-/// Stops the tasks of `services` that may no longer run. Their reconcilers replace them.
-pub(crate) fn evict(view: &View, services: &BTreeSet<Id<Service>>) -> Vec<Change> {
-    let tasks = services.iter().flat_map(|id| view.tasks_of(*id));
-    let stop = |task: &Task| Change::TaskDesired { task: task.id, desired: TaskState::Remove };
-    tasks.filter(|task| is_barred(view, task)).map(stop).collect()
+/// Stops the tasks of `services` that may no longer run, and gives their slots new ones.
+pub(crate) fn evict(
+    view: &View,
+    services: &BTreeSet<Id<Service>>,
+    now: Time,
+    ids: &mut IdGen,
+) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for service in services.iter().filter_map(|id| view.service(*id)) {
+        let wanted = Vec::from_iter(view.tasks_of(service.id).filter(|task| task.is_wanted()));
+        for tasks in wanted.chunk_by(|a, b| a.slot == b.slot) {
+            let barred = Vec::from_iter(tasks.iter().filter(|task| is_barred(view, task)));
+            changes.extend(barred.iter().map(|task| shut(task)));
+            // A replicated service would refill its lowest slots, and delete the history of the rest.
+            let slot = tasks[0].slot;
+            if barred.len() == tasks.len()
+                && service.job.is_none()
+                && global::is_open(view, service, slot)
+            {
+                changes.push(global::fill(view, service, slot, now, ids));
+            }
+        }
+    }
+    changes
+}
+
+/// Whether an ended task is kept whatever the history limit, so that its log survives a suspension.
+pub(crate) fn is_preserved(view: &View, task: &Task) -> bool {
+    task.node.is_some() && view.tenant_of_service(task.service).is_some_and(|of| of.suspended)
+}
+
+/// Why `task` may not run on any node now.
+fn check_runnable(view: &View, tenant: &Tenant, task: &Task) -> Result<(), String> {
+    if tenant.suspended {
+        return Err(format!("tenant {} is suspended", tenant.name));
+    }
+    check_task(view, tenant, task).map_err(|error| error.message)
 }
 
 fn is_barred(view: &View, task: &Task) -> bool {
@@ -85,7 +125,7 @@ fn is_barred(view: &View, task: &Task) -> bool {
     let is_unconfined = task.meta.stack.is_empty();
     task.is_active()
         && (is_unconfined
-            || (tenant.suspended && task.status.state > TaskState::New)
+            || (task.status.state > TaskState::New && check_runnable(view, tenant, task).is_err())
             || node.is_some_and(|node| !allows_node(tenant, node)))
 }
 
@@ -113,9 +153,7 @@ impl<'a> Budget<'a> {
     /// Charges a new task to its tenant, if it has one, or says why it must wait.
     pub(crate) fn charge(&mut self, view: &'a View, task: &Task) -> Result<(), String> {
         let Some(tenant) = view.tenant(&task.meta.stack) else { return Ok(()) };
-        if tenant.suspended {
-            return Err(format!("tenant {} is suspended", tenant.name));
-        }
+        check_runnable(view, tenant, task)?;
         let used = self.0.get_or_insert_with(|| held(view)).entry(&tenant.name).or_default();
         let mut wanted = used.clone();
         add(&mut wanted, view.spec_of(task).into_iter().flat_map(|spec| task_cost(spec)));

@@ -1,3 +1,5 @@
+mod revocation;
+
 use skep_api::{Author, Mount, MountKind, Quota, ServiceSpec, TaskState, UpdateState};
 
 use super::*;
@@ -174,6 +176,8 @@ fn a_stack_that_is_given_to_a_tenant_restarts_and_shares_its_quotas() {
     swarm.settle();
     let before = swarm.find("lab_web.1").id;
     assert!(put(&mut swarm, "ann", "stacks=lab").unwrap()[0].contains("port 80"));
+    assert!(running(&mut swarm).is_empty());
+    put(&mut swarm, "ann", "ports=80").unwrap();
     assert_eq!(running(&mut swarm).len(), 2);
     assert_ne!(swarm.find("lab_web.1").id, before);
     assert!(put(&mut swarm, "bob", "stacks=lab").is_err());
