@@ -20,6 +20,18 @@
 //! [`LOG_RATE_MAX`], [`REQUESTS_MAX`], [`REQUESTS_QUEUED_MAX`], [`PIPE_BUFFER_MAX`], [`BACKLOG_MAX`],
 //! [`INBOX_MAX`], [`LINE_MAX`], [`MEMORY_ENTRY_COST`], [`OPEN_FILES_MAX`], [`PATH_MAX`],
 //! [`CODE_CACHE_MAX`], and those of its grant.
+//!
+//! The modules are layers. Each imports only from those below it:
+//!
+//! | layer | job |
+//! |---|---|
+//! | `confined` | runs sandboxes in a tenant's child process |
+//! | `sandbox` | prepares components and runs tasks |
+//! | `trigger` | the ways of invoking a component |
+//! | `host` | the interfaces that a component imports, and the engines that link them |
+//! | `code` | compiles and caches code |
+//! | `limits` | accounts for CPU time, memory, descriptors and log lines |
+//! | `os` | the process's heap, its kernel confinement and its channel to the daemon |
 
 mod code;
 mod confined;
@@ -29,23 +41,27 @@ mod os;
 mod sandbox;
 mod trigger;
 
+pub use code::PREVIEW1;
 pub use code::cache::CODE_CACHE_MAX;
 pub use code::compiler::{CompileElsewhere, CompileLimit, Compiled};
 #[cfg(feature = "compiler")]
 pub use code::compiler::{CompileLimits, Compiler, compile_if_asked};
+pub use code::error::PrepareError;
 pub use code::released::let_go_of_code;
 pub use code::target::{compiler_architectures, engine_name};
 pub use confined::{
     ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
     Tenants, run_confined_if_asked,
 };
+pub use host::engine::capacity::ProcessLimits;
 pub use host::files::{
     DiskReserve, FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };
+pub use host::http::{HttpBody, HttpError};
 pub use host::interface_names;
 #[cfg(feature = "wasi-0-3")]
 pub use host::interfaces::HOST_INTERFACES_0_3;
-pub use host::interfaces::{HOST_INTERFACES, PREVIEW1, host_links, host_offers, required_platform};
+pub use host::interfaces::{HOST_INTERFACES, host_links, host_offers, required_platform};
 pub use host::network::datagram::{
     DATAGRAM_COST, DATAGRAM_MAX, Datagram, INBOX_MAX, Inbox, InboxHandle, inbox,
 };
@@ -54,7 +70,7 @@ pub use host::network::pipe::{PIPE_BUFFER_MAX, Pipe, PipeReader, PipeWriter};
 pub use host::network::{Answerer, Connection, Network, NetworkError, Server};
 pub use host::plan::{
     Answered, FileData, Output, OutputStream, Plan, PlanDir, PlanDirSource, PlanExtension,
-    PlanFile, TemplateInputs, Tracer,
+    PlanFile, StartError, TemplateInputs, Tracer,
 };
 pub use host::stdio::LINE_MAX;
 pub use host::stores::backend::{
@@ -63,7 +79,6 @@ pub use host::stores::backend::{
 pub use limits::descriptors::{FileShare, FileSlot};
 pub use limits::memory::{INSTANCE_COST, MEMORY_DEFAULT};
 pub use limits::outcome::Outcome;
-pub use limits::process::ProcessLimits;
 pub use limits::rate::{LOG_BURST_MAX, LOG_RATE_MAX};
 pub use limits::sql_memory::SqlMemory;
 pub use os::heap::{configure_heap, give_back_memory};
@@ -72,10 +87,10 @@ pub use os::resolver::use_built_in_resolvers;
 pub use os::secret::lock_secret;
 pub use sandbox::app::AppPart;
 pub use sandbox::runtime::{Load, Runtime, RuntimeConfig};
-pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats, StartError};
-pub use trigger::component::{Component, PrepareError};
+pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats};
+pub use trigger::component::Component;
 pub use trigger::http::{
-    Forwarded, HttpBody, HttpError, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError,
-    UploadWatch, Visit, http_server,
+    Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError, UploadWatch, Visit,
+    http_server,
 };
 pub use trigger::trigger_names;

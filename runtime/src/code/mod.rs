@@ -3,7 +3,12 @@
 pub(crate) mod cache;
 pub(crate) mod compiler;
 pub(crate) mod cpu;
+pub(crate) mod error;
 #[cfg(feature = "compiler")]
 pub(crate) mod preview1;
 pub(crate) mod released;
+pub(crate) mod settings;
 pub(crate) mod target;
+
+/// The module from which a WASI preview1 module imports all its functions.
+pub const PREVIEW1: &str = "wasi_snapshot_preview1";

@@ -51,7 +51,7 @@ pub(crate) struct Target {
     cpu_level: usize,
 }
 
-/// A version of the settings in [`crate::host::engine`]. A released generation never changes.
+/// A version of the settings in [`super::settings`]. A released generation never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Generation {
     /// Skep 0.1.0: no garbage collection, exceptions or atomics.

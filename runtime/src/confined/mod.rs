@@ -16,7 +16,6 @@ pub(crate) mod protocol;
 pub(crate) mod relay;
 
 pub use child::run_confined_if_asked;
-pub(crate) use child::{SpaceLease, is_child, memory_quota_exceeded, root_certificates};
 pub use daemon::{
     ConfinedImage, ConfinedPart, ConfinedRequestPermit, ConfinedSandbox, TenantLoad, TenantRuntime,
     Tenants,

@@ -5,6 +5,8 @@
 
 use skep_api::{Workload, WorkloadKind};
 
+use crate::PREVIEW1;
+
 /// The versions under which the linker defines core WASI.
 const WASI_0_2: &str = "0.2.12";
 pub(crate) const WASI_0_3: &str = "0.3.0";
@@ -89,9 +91,6 @@ pub const HOST_INTERFACES_0_3: &[&str] = &[
 ];
 #[cfg(not(feature = "wasi-0-3"))]
 const HOST_INTERFACES_0_3: &[&str] = &[];
-
-/// What modules, which are no components, import all their functions from.
-pub const PREVIEW1: &str = "wasi_snapshot_preview1";
 
 /// Whether the host has that import, `wasi:http/types@0.2.3`: versions of one line are compatible.
 /// Of a module it is [`PREVIEW1`], and nothing else.

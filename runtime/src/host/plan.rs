@@ -51,6 +51,29 @@ pub struct TemplateInputs {
     pub env: BTreeSet<usize>,
 }
 
+/// Why a plan can't be started.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StartError {
+    /// A path of the plan is not absolute, or leads upwards.
+    #[error("`{0}` is not an absolute path")]
+    Path(String),
+    /// Two things of the plan want the same place.
+    #[error("two files or directories have the target `{0}`")]
+    Conflict(String),
+    /// The threads that guests run on can't be had.
+    #[error("cannot start the threads for components: {0}")]
+    Threads(String),
+}
+
+impl From<StartError> for skep_api::Error {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Path(_) | StartError::Conflict(_) => Self::invalid(error.to_string()),
+            StartError::Threads(_) => Self::internal(error.to_string()),
+        }
+    }
+}
+
 /// A read-only file.
 #[derive(Debug, Clone)]
 pub struct PlanFile {

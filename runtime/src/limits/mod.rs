@@ -2,6 +2,7 @@
 
 pub(crate) mod descriptors;
 pub(crate) mod executor;
+pub(crate) mod instance;
 pub(crate) mod memory;
 pub(crate) mod outcome;
 pub(crate) mod process;

@@ -20,7 +20,7 @@ use crate::os::panic::PANICKED;
 use crate::trigger::command;
 use crate::trigger::component::Workload;
 use crate::trigger::http::{Handler, RequestCounts, ServeError, Visit};
-use crate::{Component, Outcome, Output, OutputStream, Plan, PlanExtension};
+use crate::{Component, Outcome, Output, OutputStream, Plan, PlanExtension, StartError};
 
 /// How much is kept of what a component wrote that was run again: Docker keeps as much of a check's
 /// output.
@@ -53,29 +53,6 @@ pub struct SandboxStats {
     pub requests: RequestCounts,
     /// See [`Sandbox::waits_to_write`].
     pub waits_to_write: bool,
-}
-
-/// Why a plan can't be started.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StartError {
-    /// A path of the plan is not absolute, or leads upwards.
-    #[error("`{0}` is not an absolute path")]
-    Path(String),
-    /// Two things of the plan want the same place.
-    #[error("two files or directories have the target `{0}`")]
-    Conflict(String),
-    /// The threads that guests run on can't be had.
-    #[error("cannot start the threads for components: {0}")]
-    Threads(String),
-}
-
-impl From<StartError> for skep_api::Error {
-    fn from(error: StartError) -> Self {
-        match error {
-            StartError::Path(_) | StartError::Conflict(_) => Self::invalid(error.to_string()),
-            StartError::Threads(_) => Self::internal(error.to_string()),
-        }
-    }
 }
 
 impl Sandbox {

@@ -20,14 +20,15 @@ use crate::code::cache::{CodeCache, Draft};
 use crate::code::compiler::{CompileElsewhere, CompileLimit, CompileQueue, compile_elsewhere};
 #[cfg(feature = "compiler")]
 use crate::code::compiler::{Compiled, Compiler, compile, compile_aside, read_component};
-use crate::code::target::{OWN, Target};
-use crate::host::engine::Engines;
+use crate::code::error::{PrepareError, blocking};
 #[cfg(feature = "compiler")]
-use crate::host::engine::compiling_engine;
-use crate::host::plan::{Plan, PlanExtension};
+use crate::code::settings::compiling_engine;
+use crate::code::target::{OWN, Target};
+use crate::host::engine::{Engines, GuestResources};
+use crate::host::plan::{Plan, PlanExtension, StartError};
 use crate::limits::memory::MEMORY_DEFAULT;
-use crate::sandbox::{Sandbox, StartError};
-use crate::trigger::component::{Component, PrepareError, Prepared, load_cached, load_compiled};
+use crate::sandbox::Sandbox;
+use crate::trigger::component::{Component, Prepared, load_cached, load_compiled};
 
 /// How many components are remembered that took too much to compile.
 const REFUSED_MAX: usize = 1000;
@@ -135,7 +136,9 @@ enum Found {
 impl Runtime {
     /// A runtime. Nothing is touched yet.
     pub fn new(config: RuntimeConfig) -> Self {
-        let engines = Arc::new(Engines::new(config.clone()));
+        let RuntimeConfig { threads, default_task_memory, guest_memory, .. } = config;
+        let resources = GuestResources { threads, default_task_memory, guest_memory };
+        let engines = Arc::new(Engines::new(resources));
         Self(Arc::new(Inner {
             config,
             engines,
@@ -459,12 +462,4 @@ impl Inner {
 
 fn not_kept(error: io::Error) -> PrepareError {
     PrepareError::Keep(error.to_string())
-}
-
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, PrepareError> + Send + 'static,
-) -> Result<T, PrepareError> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| PrepareError::Compile(error.to_string()))?
 }

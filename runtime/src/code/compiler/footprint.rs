@@ -13,7 +13,7 @@ use wasmtime_environ::component::{
 };
 use wasmtime_environ::{Module, ScopeVec, Tunables, VMOffsets};
 
-use crate::host::engine::{INSTANCE_METADATA_MAX, NESTED_STACKS_MAX};
+use crate::limits::instance::{INSTANCE_METADATA_MAX, NESTED_STACKS_MAX};
 
 const POINTER_SIZE: u8 = 8;
 const ELEMENT_SIZE: u64 = 16;
@@ -74,7 +74,7 @@ fn metadata_size(module: &Module) -> u64 {
 #[cfg(all(test, feature = "wasi-0-3"))]
 mod tests {
     use super::*;
-    use crate::host::engine::compiling_engine;
+    use crate::code::settings::compiling_engine;
 
     #[test]
     fn nested_components_that_can_block_need_a_memory_each() {

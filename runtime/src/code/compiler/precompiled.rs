@@ -6,9 +6,8 @@ use async_trait::async_trait;
 use skep_api::{Digest, Error};
 
 use crate::code::cache::{prove_entry, read_entry};
+use crate::code::error::{PrepareError, blocking};
 use crate::code::target::Target;
-use crate::sandbox::runtime::blocking;
-use crate::trigger::component::PrepareError;
 
 /// Who compiles for a node that can't.
 #[async_trait]

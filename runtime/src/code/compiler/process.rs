@@ -21,8 +21,8 @@ use tokio::process::{Child, Command};
 use super::{CompileLimit, CompileLimits, compile, read_component};
 use crate::PrepareError;
 use crate::code::cache::CODE_CACHE_MAX;
+use crate::code::settings::compiling_engine;
 use crate::code::target::Target;
-use crate::host::engine::compiling_engine;
 use crate::os::kernel::{Confinement, close_inherited_descriptors};
 
 /// What a process is asked by to compile, as its first argument.

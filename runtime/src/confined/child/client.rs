@@ -12,6 +12,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::{CHILD, Child};
 use crate::confined::protocol::{Blob, Call, RunId, ToDaemon};
+use crate::host::files::SpaceLease;
 use crate::os::channel::{Frame, Stream};
 
 /// Disk space that is requested ahead of need, so that most writes need no call.
@@ -25,7 +26,7 @@ pub(super) struct Client {
 
 /// Disk space of a mount that the daemon has granted. The daemon keeps the limit, because other
 /// processes may write to the same volume.
-pub(crate) struct SpaceLease {
+struct Lease {
     client: Client,
     space: usize,
     unused: Mutex<u64>,
@@ -40,14 +41,13 @@ impl Client {
         self.child.last_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(super) fn lease(self, space: usize) -> SpaceLease {
-        SpaceLease { client: self, space, unused: Mutex::default() }
+    pub(super) fn lease(self, space: usize) -> Box<dyn SpaceLease> {
+        Box::new(Lease { client: self, space, unused: Mutex::default() })
     }
 }
 
-impl SpaceLease {
-    /// Whether there was room. May block.
-    pub(crate) fn take(&self, bytes: u64) -> bool {
+impl SpaceLease for Lease {
+    fn take(&self, bytes: u64) -> bool {
         let mut unused = self.unused.lock();
         if let Some(missing @ 1..) = bytes.checked_sub(*unused) {
             let is_granted = |&bytes: &u64| {
@@ -63,14 +63,14 @@ impl SpaceLease {
     }
 }
 
-impl fmt::Debug for SpaceLease {
+impl fmt::Debug for Lease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a lease of {} bytes", self.unused.lock())
     }
 }
 
-/// In a tenant's process, the machine's certificate authorities. Blocks.
-pub(crate) fn root_certificates() -> Option<Vec<CertificateDer<'static>>> {
+/// The machine's certificate authorities, which only the daemon can read. Blocks.
+pub(super) fn root_certificates() -> Option<Vec<CertificateDer<'static>>> {
     let stream = CHILD.get()?.channel.open(&ToDaemon::RootCertificates);
     let encoded = block_on(async { read_exact(&stream, stream.receive().await?).await })?;
     let certificates: Vec<Blob> = postcard::from_bytes(&encoded).ok()?;

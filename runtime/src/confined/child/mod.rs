@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
 
 use parking_lot::Mutex;
@@ -23,16 +23,15 @@ use skep_api::{Bytes, Digest};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-pub(crate) use self::client::{SpaceLease, root_certificates};
 use super::protocol::{Command, Directory, RunId, Setup, ToChild, VERB};
 use super::relay;
-use crate::limits::memory::Charge;
-use crate::limits::outcome::spaced;
+use crate::host::engine::capacity::{MEMORY_SLOTS, use_small_pool};
+use crate::host::http::use_roots_from;
+use crate::limits::memory::{Charge, set_tenant_quota};
 use crate::os::channel::{Channel, Side, Stream};
-use crate::os::kernel;
-use crate::os::kernel::{Confinement, DirectoryAccess};
+use crate::os::kernel::{self, Confinement, DirectoryAccess};
 use crate::trigger::component::Prepared;
-use crate::{Connection, Outcome, Pipe, Runtime, RuntimeConfig};
+use crate::{Connection, Pipe, Runtime, RuntimeConfig};
 
 static CHILD: OnceLock<Child> = OnceLock::new();
 
@@ -44,7 +43,6 @@ struct Child {
     has_code_files: bool,
     components: Mutex<BTreeMap<Digest, Weak<Prepared>>>,
     listeners: Mutex<BTreeMap<u64, mpsc::UnboundedSender<Connection>>>,
-    memory_quota: AtomicU64,
     last_id: AtomicU64,
 }
 
@@ -77,19 +75,6 @@ pub fn run_confined_if_asked(service: fn(&Path, Pipe)) -> Option<ExitCode> {
     Some(ExitCode::FAILURE)
 }
 
-/// Whether this is a tenant's process.
-pub(crate) fn is_child() -> bool {
-    CHILD.get().is_some()
-}
-
-/// In a tenant's process, the outcome of a task that exceeds the limit of all tasks together.
-pub(crate) fn memory_quota_exceeded(node_limit: Bytes) -> Option<Outcome> {
-    let quota = Bytes(CHILD.get()?.memory_quota.load(Ordering::Relaxed));
-    let reason =
-        format!("out of memory: the tenant's memory quota of {} is exhausted", spaced(quota));
-    (quota < node_limit).then_some(Outcome::Failed(reason))
-}
-
 fn run(service: fn(&Path, Pipe)) -> io::Result<()> {
     kernel::close_inherited_descriptors()?;
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -98,7 +83,7 @@ fn run(service: fn(&Path, Pipe)) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     // These need files or system calls that are about to be denied.
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LazyLock::force(&crate::limits::process::MEMORY_SLOTS);
+    LazyLock::force(&MEMORY_SLOTS);
     rustix::param::page_size();
     // With a static glibc, the first call opens `/dev/urandom` and keeps it open.
     getrandom::fill(&mut [0]).map_err(|error| io::Error::other(error.to_string()))?;
@@ -116,9 +101,10 @@ fn run(service: fn(&Path, Pipe)) -> io::Result<()> {
         has_code_files: setup.code.is_some(),
         components: Mutex::default(),
         listeners: Mutex::default(),
-        memory_quota: u64::MAX.into(),
         last_id: AtomicU64::default(),
     });
+    use_small_pool();
+    use_roots_from(client::root_certificates);
     let runtime = Runtime::new(config);
     let all = Bytes(u64::MAX);
     let withheld = runtime.engines().memory(all, all, || ()).charge_node(0).ok();
@@ -191,7 +177,7 @@ impl Dispatcher {
                 }
             }
             ToChild::Memory { quota, available } => {
-                child.memory_quota.store(quota, Ordering::Relaxed);
+                set_tenant_quota(Bytes(quota));
                 let (used, limit) = self.runtime.engines().guest_memory();
                 if let Some(withheld) = &mut self.withheld
                     && withheld.resize(limit.0.saturating_sub(available)).is_err()

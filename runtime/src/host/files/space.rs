@@ -20,8 +20,6 @@ use rustix::io::Errno;
 use skep_api::Bytes;
 use tokio::sync::watch;
 
-use crate::confined::SpaceLease;
-
 /// What a name takes of its volume at least; an inode and a directory's entry.
 const ENTRY_COST: u64 = 512;
 /// What a new file, or a write that follows no other, takes besides its bytes: a block.
@@ -88,7 +86,7 @@ struct State {
     /// If this space is a quota: what it measures instead of its own directory.
     directories: Option<Vec<PathBuf>>,
     /// In a tenant's process, this decides instead.
-    lease: Option<SpaceLease>,
+    lease: Option<Box<dyn SpaceLease>>,
     /// What the folder holds, at most; none before it was measured.
     used: Option<u64>,
     /// Whether something was written or removed since.
@@ -118,6 +116,12 @@ enum Room {
     Unknown(Duration),
 }
 
+/// Disk space whose limit another process keeps.
+pub(crate) trait SpaceLease: std::fmt::Debug + Send {
+    /// Takes that many bytes, and returns whether there was room. May block.
+    fn take(&self, bytes: u64) -> bool;
+}
+
 impl Space {
     /// The space of a folder that may hold `limit`, on a disk that keeps `reserve` free. Nothing is
     /// measured before something is written.
@@ -140,7 +144,7 @@ impl Space {
     /// The space of a directory whose limits the daemon keeps.
     pub(crate) fn leased(
         directory: &cap_std::fs::Dir,
-        lease: SpaceLease,
+        lease: Box<dyn SpaceLease>,
     ) -> std::io::Result<Arc<Self>> {
         let space = Self::new(directory, None, DiskReserve::Bytes(Bytes(0)))?;
         space.lock().lease = Some(lease);

@@ -4,12 +4,12 @@
 //! `SSL_CERT_FILE` names), as for any program on it.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustls::client::Resumption;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -22,6 +22,16 @@ pub(crate) const ROOTS_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// The settings that are in use, and since when.
 static SETTINGS: Mutex<Option<(Instant, Arc<ClientConfig>)>> = Mutex::new(None);
+
+/// Returns the machine's root certificates. May block.
+type RootSource = fn() -> Option<Vec<CertificateDer<'static>>>;
+
+static ROOT_SOURCE: OnceLock<RootSource> = OnceLock::new();
+
+/// Sets where a process that cannot read the machine's root certificates gets them.
+pub(crate) fn use_roots_from(source: RootSource) {
+    ROOT_SOURCE.get_or_init(|| source);
+}
 
 /// Encrypts a connection to a host, which must prove that it is that.
 pub(super) async fn encrypt(pipe: Pipe, host: &str) -> Result<TlsStream<Pipe>, Error> {
@@ -40,7 +50,7 @@ fn settings() -> Result<Arc<ClientConfig>, Error> {
         return Ok(settings.clone());
     }
     let mut found = rustls_native_certs::CertificateResult::default();
-    match crate::confined::root_certificates() {
+    match ROOT_SOURCE.get().and_then(|source| source()) {
         Some(certificates) => found.certs = certificates,
         None => found = rustls_native_certs::load_native_certs(),
     }

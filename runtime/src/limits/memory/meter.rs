@@ -9,7 +9,7 @@ use std::sync::Arc;
 use wasmtime::ResourceLimiter;
 
 use super::{Charge, INSTANCE_COST, MemoryBudget, Refusal, Scope};
-use crate::host::engine::{GUEST_STACK_MAX, NESTED_STACKS_MAX};
+use crate::limits::instance::{GUEST_STACK_MAX, NESTED_STACKS_MAX};
 use crate::limits::slots::Slot;
 
 /// What one element of a table takes on the host, including its vector's spare capacity.
@@ -83,7 +83,10 @@ impl ResourceLimiter for MemoryMeter {
     ) -> wasmtime::Result<bool> {
         // Creating a memory looks like growing an empty one, so one that starts empty takes two slots.
         let slot = match (current == 0).then(|| self.guest.budget.memories.try_acquire()) {
-            Some(None) => return Ok(self.note(Err(Refusal::Memories))),
+            Some(None) => {
+                let (_, total) = self.guest.budget.node.memories.usage();
+                return Ok(self.note(Err(Refusal::Memories(total))));
+            }
             slot => slot.flatten(),
         };
         if slot.is_some() {
@@ -132,7 +135,7 @@ mod tests {
 
     #[test]
     fn stacks_count_against_the_node_but_not_against_the_task() {
-        let node = crate::limits::memory::NodeMemory::new(Bytes::mib(2));
+        let node = crate::limits::memory::NodeMemory::with_limit(Bytes::mib(2));
         let budget = node.budget(Bytes(2 * COST), Bytes(0), || ());
         let [mut first, mut second] = [(); 2].map(|()| MemoryMeter::new(budget.clone()));
         assert_eq!(first.charge_overhead(1 << 20), Ok(()));
@@ -179,7 +182,8 @@ mod tests {
 
     #[test]
     fn each_further_memory_costs_the_node_a_stack() {
-        let node = crate::limits::memory::NodeMemory::new(Bytes(COST + 2 * GUEST_STACK_MAX + 3));
+        let node =
+            crate::limits::memory::NodeMemory::with_limit(Bytes(COST + 2 * GUEST_STACK_MAX + 3));
         let mut meter = MemoryMeter::new(node.budget(Bytes::mib(1), Bytes(0), || ()));
         let created = (0..9).take_while(|_| meter.memory_growing(0, 1, None).unwrap());
         assert_eq!(created.count(), 3);

@@ -11,6 +11,7 @@ mod ledger;
 mod meter;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use skep_api::Bytes;
@@ -19,14 +20,17 @@ pub(crate) use self::handles::handle_bytes;
 use self::ledger::{AccountId, Ledger, Scope};
 pub(crate) use self::meter::MemoryMeter;
 use crate::Outcome;
-use crate::limits::process::MEMORY_SLOTS;
-use crate::limits::slots::SlotShare;
+use crate::limits::outcome::spaced;
+use crate::limits::slots::{SlotPool, SlotShare};
 
 /// The limit of a task that states none. Without one a single guest could take the machine.
 pub const MEMORY_DEFAULT: Bytes = Bytes::mib(256);
 /// What the host keeps for an instance besides its memory: its stack, its handles, the two lines it
 /// has begun, and what it is sending as an answer.
 pub const INSTANCE_COST: Bytes = Bytes::kib(128);
+
+/// In a tenant's process, the memory quota of the tenant.
+static TENANT_QUOTA: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Stops a task at once.
 type Evict = Box<dyn FnOnce() + Send>;
@@ -35,6 +39,8 @@ type Evict = Box<dyn FnOnce() + Send>;
 pub(crate) struct NodeMemory {
     limit: Bytes,
     ledger: Mutex<Ledger<Evict>>,
+    /// One slot for each linear memory that the process can map.
+    memories: Arc<SlotPool>,
 }
 
 /// The memory of one task.
@@ -59,28 +65,37 @@ pub(crate) enum Refusal {
     Task(Bytes),
     /// That of all tasks together.
     All(Bytes),
-    /// The task's share of the node's address space and mappings.
-    Memories,
+    /// The task's share of the node's address space and mappings, which hold this many memories.
+    Memories(usize),
 }
 
 impl From<Refusal> for Outcome {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Task(limit) => Self::OutOfMemory { limit },
-            Refusal::All(limit) => crate::confined::memory_quota_exceeded(limit)
-                .unwrap_or(Self::OutOfGuestMemory { limit }),
-            Refusal::Memories => Self::Failed(format!(
-                "out of address space: it needs more than its share of the {} linear memories \
-                 that this node can map",
-                MEMORY_SLOTS.usage().1
+            Refusal::All(limit) => match Bytes(TENANT_QUOTA.load(Ordering::Relaxed)) {
+                quota if quota < limit => Self::Failed(format!(
+                    "out of memory: the tenant's memory quota of {} is exhausted",
+                    spaced(quota)
+                )),
+                _ => Self::OutOfGuestMemory { limit },
+            },
+            Refusal::Memories(total) => Self::Failed(format!(
+                "out of address space: it needs more than its share of the {total} linear memories \
+                 that this node can map"
             )),
         }
     }
 }
 
+/// Names the tenant's quota as the reason when this process runs out of guest memory.
+pub(crate) fn set_tenant_quota(quota: Bytes) {
+    TENANT_QUOTA.store(quota.0, Ordering::Relaxed);
+}
+
 impl NodeMemory {
-    pub(crate) fn new(limit: Bytes) -> Arc<Self> {
-        Arc::new(Self { limit, ledger: Mutex::new(Ledger::new(limit.0)) })
+    pub(crate) fn new(limit: Bytes, memories: Arc<SlotPool>) -> Arc<Self> {
+        Arc::new(Self { limit, ledger: Mutex::new(Ledger::new(limit.0)), memories })
     }
 
     /// The budget of a new task. `evict` must stop the task without waiting.
@@ -95,7 +110,7 @@ impl NodeMemory {
             node: self.clone(),
             account,
             limit,
-            memories: MEMORY_SLOTS.share(),
+            memories: self.memories.share(),
         })
     }
 
@@ -178,9 +193,17 @@ impl Drop for Charge {
 }
 
 #[cfg(test)]
+impl NodeMemory {
+    /// A node that can map any number of memories.
+    pub(crate) fn with_limit(limit: Bytes) -> Arc<Self> {
+        Self::new(limit, SlotPool::new(usize::MAX, 0))
+    }
+}
+
+#[cfg(test)]
 impl MemoryBudget {
     /// The budget of a task that has a node to itself.
     pub(crate) fn standalone(limit: Bytes) -> Arc<Self> {
-        NodeMemory::new(Bytes(u64::MAX)).budget(limit, Bytes(0), || ())
+        NodeMemory::with_limit(Bytes(u64::MAX)).budget(limit, Bytes(0), || ())
     }
 }

@@ -23,7 +23,3 @@ pub(crate) use instance::Linked;
 pub use permit::Visit;
 pub use serve::http_server;
 pub use upload::UploadWatch;
-/// What can be wrong with a body.
-pub use wasmtime_wasi_http::Error as HttpError;
-/// The body of a request for a handler, or of its answer.
-pub use wasmtime_wasi_http::WasiBody as HttpBody;

@@ -11,13 +11,13 @@ use http_body_util::{BodyExt, Full};
 use tokio::sync::Semaphore;
 
 use super::handler::{Answer, Lane, plain};
-use super::{Handler, HttpBody, Linked};
-use crate::Answerer;
+use super::{Handler, Linked};
 use crate::host::scope::Internal;
 use crate::host::task::Task;
 use crate::sandbox::app::ResolvedApp;
 use crate::trigger::component::Component;
 use crate::trigger::http::router::{Destination, Match, Route};
+use crate::{Answerer, HttpBody};
 
 /// The path at which every Spin app reports that it is up.
 const HEALTH_PATH: &str = "/.well-known/spin/health";

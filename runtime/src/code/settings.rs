@@ -1,0 +1,134 @@
+//! The engine settings that compiled code depends on.
+
+use std::num::NonZeroUsize;
+
+#[cfg(any(feature = "compiler", test))]
+use wasmtime::Engine;
+use wasmtime::{Config, WasmBacktraceDetails, WasmFeatures};
+
+use super::target::{Generation, Target};
+use crate::limits::instance::{GUEST_STACK_MAX, STACK_SIZE};
+
+/// How many frames a trap records: enough to get past a language's panic handling.
+const BACKTRACE_FRAMES_MAX: usize = 64;
+
+/// An engine that only compiles for a target.
+#[cfg(feature = "compiler")]
+pub(crate) fn compiling_engine(target: &Target) -> Result<Engine, String> {
+    Engine::new(&config(target)).map_err(|error| format!("{error:#}"))
+}
+
+/// A setting that compiled code depends on must follow from `target`, and never from cargo features.
+pub(crate) fn config(target: &Target) -> Config {
+    let mut config = Config::new();
+    config
+        .epoch_interruption(true)
+        .memory_reservation(target.memory_reservation())
+        .memory_guard_size(target.memory_guard())
+        .concurrency_support(target.is_async)
+        .max_wasm_stack(GUEST_STACK_MAX as usize)
+        .async_stack_size(STACK_SIZE as usize)
+        // Off in wasmtime by default too: a shared memory grows without asking the limiter.
+        .shared_memory(false)
+        .wasm_backtrace_max_frames(NonZeroUsize::new(BACKTRACE_FRAMES_MAX))
+        // Names of functions are enough for a trap's text; line tables would double the code's size.
+        .wasm_backtrace_details(WasmBacktraceDetails::Disable)
+        .generate_address_map(false)
+        .native_unwind_info(false);
+    if target.generation == Generation::First {
+        // An engine rejects code that was compiled with a feature it lacks, used or not.
+        let later = WasmFeatures::GC_TYPES | WasmFeatures::EXCEPTIONS | WasmFeatures::THREADS;
+        config.wasm_features(later, false);
+    }
+    if target.generation != Generation::First && target.memories_can_move() {
+        config.memory_reservation_for_growth(target.memory_reservation());
+    }
+    #[cfg(feature = "compiler")]
+    for feature in target.cpu_levels().iter().flat_map(|level| level.features) {
+        // SAFETY: the flag only selects instructions. A node requests code for the level that it
+        // detected, and wasmtime checks each flag against the CPU again when it loads the code.
+        #[expect(unsafe_code, reason = "CPU features are Cranelift flags")]
+        unsafe {
+            config.cranelift_flag_enable(&format!("has_{}", feature.replace('.', "")));
+        }
+    }
+    if let Some(triple) = target.triple()
+        && let Err(error) = config.target(triple)
+    {
+        tracing::error!(%error, triple, "cannot compile for this architecture");
+    }
+    config
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::hash::{DefaultHasher, Hash, Hasher};
+
+    use super::*;
+
+    /// A hash of the settings that wasmtime checks when it loads code.
+    pub(crate) fn needs(engine: &Engine) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        engine.precompile_compatibility_hash().hash(&mut hasher);
+        hasher.finish()
+    }
+
+    fn target(name: &str) -> Target {
+        Target::of_engine(&format!("wasmtime-{}-{name}", wasmtime_environ::VERSION)).expect(name)
+    }
+
+    #[test]
+    fn the_first_generation_keeps_its_released_settings() {
+        let mut released = Config::new();
+        released
+            .target("pulley64")
+            .expect("a triple")
+            .epoch_interruption(true)
+            .memory_reservation(128 << 20)
+            .memory_guard_size(64 << 10)
+            .wasm_backtrace_details(WasmBacktraceDetails::Disable)
+            .generate_address_map(false)
+            .native_unwind_info(false)
+            // The defaults without the cargo features `gc`, `threads` and `component-model-async`.
+            .gc_support(false)
+            .wasm_exceptions(false)
+            .wasm_threads(false)
+            .concurrency_support(false);
+        let released = Engine::new(&released).expect("an engine");
+        let compiling = |name| compiling_engine(&target(name)).expect("an engine");
+        assert_eq!(needs(&compiling("1-pulley64")), needs(&released));
+        assert_ne!(needs(&compiling("2-pulley64")), needs(&released));
+    }
+
+    /// The one machine of another kind that is here is the interpreter's.
+    #[cfg(feature = "all-arch")]
+    #[test]
+    fn code_for_machines_of_other_kinds_is_compiled_here_and_runs_there() {
+        use wasmtime::component::{Component, Linker};
+
+        let wasm = wat::parse_str(
+            r#"(component
+                (core module $m (func (export "f") (result i32) i32.const 42))
+                (core instance $i (instantiate $m))
+                (func (export "f") (result u32) (canon lift (core func $i "f"))))"#,
+        );
+        let wasm = wasm.expect("a component");
+        let compiled = |name| {
+            let engine = compiling_engine(&target(name)).expect("an engine");
+            engine.precompile_component(&wasm).expect("compiled")
+        };
+        for name in ["1-aarch64", "2-aarch64+dotprod", "2c-x86_64+v4", "2-pulley32"] {
+            assert!(!compiled(name).is_empty());
+        }
+        let engine = Engine::new(&config(&target("2-pulley64"))).expect("an interpreter");
+        // SAFETY: the compiler has just made it.
+        #[expect(unsafe_code, reason = "compiled code is loaded")]
+        let code = unsafe { Component::deserialize(&engine, compiled("2-pulley64")) };
+        let mut store = wasmtime::Store::new(&engine, ());
+        store.set_epoch_deadline(1);
+        let linker = Linker::new(&engine);
+        let instance = linker.instantiate(&mut store, &code.expect("loaded")).expect("an instance");
+        let f = instance.get_typed_func::<(), (u32,)>(&mut store, "f").expect("it is there");
+        assert_eq!(f.call(&mut store, ()).expect("it returns"), (42,));
+    }
+}
