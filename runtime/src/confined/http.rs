@@ -10,8 +10,7 @@ use http_body::{Body, SizeHint};
 use http_body_util::{BodyExt, Empty};
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{Blob, bounded};
-use crate::os::channel::{Frame, Stream};
+use crate::os::channel::{Blob, Frame, Stream, bounded};
 use crate::{Forwarded, HttpBody, HttpError};
 
 #[derive(Default, Serialize, Deserialize)]

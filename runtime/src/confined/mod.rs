@@ -6,6 +6,8 @@
 //! | `daemon` | starts processes, serves their calls and enforces quotas, without trusting them |
 //! | `child` | a runtime whose network, stores and logs are calls to the daemon |
 //!
+//! An interface with a backend brings its own proxy and server: see [`crate::host::backends`].
+//!
 //! Landlock rules cannot be widened, so a tenant has one process for each set of host directories
 //! that its tasks use. Quotas apply to all of them together.
 

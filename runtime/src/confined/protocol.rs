@@ -3,23 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt;
-use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use serde::de::{Error as _, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use skep_api::{App, Bytes, Digest, Limits, NanoCpus};
 
 use super::http::RequestHead;
+use crate::host::backends::BackendCall;
+use crate::os::channel::{Blob, bounded};
 use crate::os::kernel::DirectoryAccess;
-use crate::{Outcome, OutputStream, SandboxStats, SqlRows, SqlValue, TemplateInputs};
+use crate::{Outcome, OutputStream, SandboxStats, TemplateInputs};
 
 /// The first argument of a confined process.
 pub(super) const VERB: &str = "run-tenant";
-/// The items of a list that the daemon decodes: more than SQLite accepts as parameters.
-pub(super) const ITEMS_MAX: usize = 1 << 15;
 /// The reason for a task's end, which the managers store.
 const REASON_BYTES_MAX: usize = 4096;
 /// A reported counter, so that sums cannot overflow. As microseconds, it is 35 years.
@@ -150,26 +147,8 @@ pub(crate) enum Call {
         space: usize,
         bytes: u64,
     },
-    KeyValue(String, KeyValueCall),
-    /// The connection lasts as long as the stream.
-    OpenSql(u64, String),
-    ExecuteSql(u64, String, #[serde(deserialize_with = "bounded")] Vec<SqlValue>),
+    Backend(BackendCall),
 }
-
-#[derive(Serialize, Deserialize)]
-pub(crate) enum KeyValueCall {
-    Open,
-    Exists(String),
-    List(Option<u64>),
-    Increment(String, i64),
-    Swap(String, Option<Blob>, Blob),
-    Get(#[serde(deserialize_with = "bounded")] Vec<String>),
-    Set(#[serde(deserialize_with = "bounded")] Vec<(String, Blob)>),
-    Delete(#[serde(deserialize_with = "bounded")] Vec<String>),
-}
-
-/// A statement's rows, the last row ID and the number of changes.
-pub(super) type Executed = (SqlRows, i64, u64);
 
 /// What a process reports about a task.
 #[derive(Serialize, Deserialize)]
@@ -191,21 +170,6 @@ pub(super) struct Status {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Ending(#[serde(with = "OutcomeDef")] Outcome);
-
-/// Bytes that are encoded as a block.
-pub(crate) struct Blob(pub(super) Vec<u8>);
-
-impl Call {
-    /// The length of its list.
-    pub(super) fn items(&self) -> usize {
-        match self {
-            Self::KeyValue(_, KeyValueCall::Get(keys) | KeyValueCall::Delete(keys)) => keys.len(),
-            Self::KeyValue(_, KeyValueCall::Set(entries)) => entries.len(),
-            Self::ExecuteSql(_, _, parameters) => parameters.len(),
-            _ => 0,
-        }
-    }
-}
 
 impl Status {
     pub(super) fn new(stats: &SandboxStats, idle_after: Option<u64>) -> Self {
@@ -258,43 +222,6 @@ impl Ending {
 
 pub(super) fn shorten(text: &str) -> String {
     text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
-}
-
-impl Serialize for Blob {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Blob {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <&[u8]>::deserialize(deserializer).map(|bytes| Self(bytes.to_vec()))
-    }
-}
-
-/// Decodes at most [`ITEMS_MAX`] items: an empty one takes a byte to send and dozens to hold.
-pub(crate) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<Vec<T>, D::Error> {
-    struct List<T>(PhantomData<T>);
-
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
-        type Value = Vec<T>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(f, "at most {ITEMS_MAX} items")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
-            let items = std::iter::from_fn(|| items.next_element().transpose());
-            match items.take(ITEMS_MAX + 1).collect::<Result<Vec<T>, _>>()? {
-                list if list.len() > ITEMS_MAX => Err(A::Error::invalid_length(list.len(), &self)),
-                list => Ok(list),
-            }
-        }
-    }
-
-    deserializer.deserialize_seq(List(PhantomData))
 }
 
 #[derive(Serialize, Deserialize)]

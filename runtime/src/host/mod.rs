@@ -7,6 +7,7 @@
 //! The interfaces are declared as Rust types, not generated from WIT, so the versions of an
 //! interface share their code. Wasmtime checks the types against each component that it links.
 
+pub(crate) mod backends;
 mod config;
 mod define;
 pub(crate) mod engine;

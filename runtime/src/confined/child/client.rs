@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
 use super::{CHILD, Child};
-use crate::confined::protocol::{Blob, Call, RunId, ToDaemon};
+use crate::confined::protocol::{Call, RunId, ToDaemon};
+use crate::host::backends::{BackendCall, Daemon};
 use crate::host::files::SpaceLease;
-use crate::os::channel::{Frame, Stream};
+use crate::os::channel::{Blob, FRAME_BYTES_MAX, Frame, ITEMS_MAX, Stream};
 
 /// Disk space that is requested ahead of need, so that most writes need no call.
 const LEASE_BYTES: u64 = 256 << 10;
@@ -43,6 +44,16 @@ impl Client {
 
     pub(super) fn lease(self, space: usize) -> Box<dyn SpaceLease> {
         Box::new(Lease { client: self, space, unused: Mutex::default() })
+    }
+}
+
+impl Daemon for Client {
+    fn call(&self, call: BackendCall) -> Option<Stream> {
+        let items = call.items();
+        let call = ToDaemon::Task(self.run, Call::Backend(call));
+        let size = postcard::serialize_with_flavor(&call, postcard::ser_flavors::Size::default());
+        let fits = items <= ITEMS_MAX && size.is_ok_and(|size: usize| size <= FRAME_BYTES_MAX);
+        fits.then(|| self.child.channel.open(&call))
     }
 }
 

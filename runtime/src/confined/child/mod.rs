@@ -2,7 +2,6 @@
 
 mod client;
 mod network;
-mod stores;
 mod task;
 
 use std::collections::BTreeMap;

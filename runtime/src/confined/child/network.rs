@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use super::client::{Client, block_on};
-use crate::confined::protocol::{Blob, Call};
+use crate::confined::protocol::Call;
 use crate::confined::relay;
 use crate::host::network::listener::listener;
-use crate::os::channel::Stream;
+use crate::os::channel::{Blob, Stream};
 use crate::{Connection, Datagram, Inbox, Listener, Network, NetworkError, inbox};
 
 /// The longest DNS name, with its final dot.

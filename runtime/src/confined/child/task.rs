@@ -14,10 +14,11 @@ use tokio::time::MissedTickBehavior;
 use super::client::{Client, read_exact};
 use crate::confined::http::{RequestHead, ResponseHead, send_body};
 use crate::confined::protocol::{
-    Blob, Command, Directory, Ending, Event, MountSource, MountSpec, PartSpec, Status, TaskSpec,
+    Command, Directory, Ending, Event, MountSource, MountSpec, PartSpec, Status, TaskSpec,
 };
 use crate::confined::relay;
-use crate::os::channel::Stream;
+use crate::host::backends::{Daemon, proxies};
+use crate::os::channel::{Blob, Stream};
 use crate::trigger::component::{Received, load_received};
 use crate::trigger::http::plain;
 use crate::{
@@ -78,11 +79,11 @@ async fn start(
         output: control.clone(),
         tracer: None,
     };
+    let daemon: Arc<dyn Daemon> = Arc::new(client);
     let mut extension = PlanExtension {
         grant: GrantExtension::decode(spec.extension.as_bytes())?,
-        stores: Some(Arc::new(client)),
         template_inputs: spec.template_inputs,
-        ..PlanExtension::default()
+        ..proxies(&daemon)
     };
     if let Some(app) = &spec.app {
         return runtime.start_app(app, parts, plan, extension);

@@ -1,9 +1,8 @@
 //! Serves the calls of a confined process.
 //!
 //! A call can name only a task that runs in the calling process, and goes through that task's own
-//! network and stores, which check it as they would for a guest in the daemon.
+//! network and backends, which check it as they would for a guest in the daemon.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -18,14 +17,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::process::{Lease, Process};
-use crate::confined::protocol::{Blob, Call, Executed, KeyValueCall, RunId, ToChild, ToDaemon};
+use crate::confined::protocol::{Call, RunId, ToChild, ToDaemon};
 use crate::confined::relay;
+use crate::host::backends::Servers;
 use crate::host::http::ROOTS_AGE_MAX;
-use crate::os::channel::{Stream, encode};
-use crate::{
-    Connection, DATAGRAM_MAX, Inbox, Listener, Network, NetworkError, Pipe, Space, SqlConnection,
-    SqlValue, StoreError, StoreResult, Stores,
-};
+use crate::os::channel::{Blob, Stream, encode};
+use crate::{Connection, DATAGRAM_MAX, Inbox, Listener, Network, NetworkError, Pipe, Space};
 
 /// How long the connections of an ended task may take to deliver what it wrote.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(60);
@@ -35,7 +32,6 @@ const ITEM_COST: usize = 96;
 /// What the daemon holds on behalf of a task.
 pub(super) struct Host {
     pub(super) network: Arc<dyn Network>,
-    pub(super) stores: Option<Arc<dyn Stores>>,
     pub(super) spaces: Vec<Arc<Space>>,
     pub(super) sockets: Semaphore,
     pub(super) reserved_bytes: u64,
@@ -49,7 +45,7 @@ pub(super) struct Run {
     pub(super) process: Lease,
     pub(super) host: Arc<Host>,
     pub(super) ended: CancellationToken,
-    pub(super) sql: Mutex<BTreeMap<u64, Arc<dyn SqlConnection>>>,
+    pub(super) backends: Servers,
 }
 
 pub(super) fn accept(process: &Process, call: ToDaemon, stream: Stream) {
@@ -58,7 +54,9 @@ pub(super) fn accept(process: &Process, call: ToDaemon, stream: Stream) {
         return;
     };
     let Some(run) = process.runs.lock().get(&id).and_then(Weak::upgrade) else { return };
-    stream.charge(call.items() * ITEM_COST);
+    if let Call::Backend(call) = &call {
+        stream.charge(call.items() * ITEM_COST);
+    }
     tokio::spawn(async move {
         let serve = std::pin::pin!(run.serve(call, &stream));
         let served = run.ended.run_until_cancelled(stream.while_open(serve)).await;
@@ -98,20 +96,7 @@ impl Run {
                 space.removed();
                 stream.send(&space.take(bytes).await.is_ok());
             }
-            Call::KeyValue(name, call) => {
-                if let Err(error) = self.key_value(&name, call, stream).await {
-                    stream.send(&Err::<(), _>(error));
-                }
-            }
-            Call::OpenSql(id, name) => {
-                let opened = async { self.stores()?.open_sql(&name).await }.await;
-                let _open = opened.as_ref().ok().map(|open| OpenSql::new(self, id, open.clone()));
-                respond(stream, opened, |_| ())?;
-                std::future::pending::<()>().await;
-            }
-            Call::ExecuteSql(id, text, values) => {
-                stream.send(&self.execute(id, text, values).await)
-            }
+            Call::Backend(call) => self.backends.serve(call, stream).await,
         }
         None
     }
@@ -150,52 +135,6 @@ impl Run {
             tokio::time::sleep(DRAIN_TIME_MAX).await;
         };
         relay::join(pipe, stream, overdue).await;
-    }
-
-    fn stores(&self) -> StoreResult<&dyn Stores> {
-        self.host.stores.as_deref().ok_or(StoreError::NoSuchStore)
-    }
-
-    async fn key_value(&self, name: &str, call: KeyValueCall, stream: &Stream) -> StoreResult<()> {
-        let store = self.stores()?.open_key_value(name).await?;
-        match call {
-            KeyValueCall::Open => stream.send(&StoreResult::Ok(())),
-            KeyValueCall::Exists(key) => stream.send(&store.exists(key).await),
-            KeyValueCall::List(cursor) => stream.send(&store.list_keys(cursor).await),
-            KeyValueCall::Increment(key, delta) => stream.send(&store.increment(key, delta).await),
-            KeyValueCall::Swap(key, old, new) => {
-                stream.send(&store.compare_and_swap(key, old.map(|old| old.0), new.0).await);
-            }
-            KeyValueCall::Get(keys) => stream.send(&store.get_many(keys).await),
-            KeyValueCall::Set(entries) => {
-                let entries = entries.into_iter().map(|(key, value)| (key, value.0)).collect();
-                stream.send(&store.set_many(entries).await);
-            }
-            KeyValueCall::Delete(keys) => stream.send(&store.delete_many(keys).await),
-        }
-        Ok(())
-    }
-
-    async fn execute(&self, id: u64, text: String, values: Vec<SqlValue>) -> StoreResult<Executed> {
-        let connection = self.sql.lock().get(&id).cloned().ok_or(StoreError::NoSuchStore)?;
-        let rows = connection.execute(text, values).await?;
-        Ok((rows, connection.last_insert_rowid(), connection.changes()))
-    }
-}
-
-/// Lists a connection in [`Run::sql`] until it is dropped.
-struct OpenSql<'a>(&'a Run, u64);
-
-impl<'a> OpenSql<'a> {
-    fn new(run: &'a Run, id: u64, connection: Arc<dyn SqlConnection>) -> Self {
-        run.sql.lock().insert(id, connection);
-        Self(run, id)
-    }
-}
-
-impl Drop for OpenSql<'_> {
-    fn drop(&mut self) {
-        self.0.sql.lock().remove(&self.1);
     }
 }
 

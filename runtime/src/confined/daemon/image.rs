@@ -48,6 +48,8 @@ pub(super) struct Launch {
     pub(super) directories: Vec<Directory>,
     files: Vec<Bytes>,
     pub(super) host: Arc<Host>,
+    /// Holds the backends.
+    pub(super) extension: PlanExtension,
     pub(super) tree: Arc<Tree>,
     pub(super) output: Arc<dyn Output>,
     pub(super) tracer: Option<Arc<dyn Tracer>>,
@@ -182,13 +184,12 @@ impl Launch {
             app: image.app.clone(),
             parts: image.parts.iter().map(|part| part.spec.clone()).collect(),
             files: file_specs.collect(),
-            template_inputs: extension.template_inputs,
+            template_inputs: extension.template_inputs.clone(),
             mounts: mounts.map_err(cannot_start)?,
         });
         let sockets = (limits.sockets as usize).saturating_add(CLOSING_SOCKETS_MAX);
         let host = Arc::new(Host {
             network,
-            stores: extension.stores,
             spaces,
             sockets: Semaphore::new(sockets.min(Semaphore::MAX_PERMITS)),
             reserved_bytes: extension.grant.reserved_memory_bytes,
@@ -197,7 +198,8 @@ impl Launch {
         dirs.retain(|dir| matches!(dir.source, PlanDirSource::HostDir(..)));
         let tree = Arc::new(Tree::new(files.clone(), dirs, "/")?);
         let files = files.into_iter().map(|file| Bytes::from_owner(Content(file.data))).collect();
-        Ok(Self { image, directories: directories(&spec), spec, files, host, tree, output, tracer })
+        let directories = directories(&spec);
+        Ok(Self { image, directories, spec, files, host, extension, tree, output, tracer })
     }
 
     /// Sends the files, and the code unless the process maps it. The next read notices a closed stream.

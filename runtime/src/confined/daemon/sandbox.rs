@@ -9,13 +9,15 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use skep_api::{Bytes, Error, WorkloadKind};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::calls::Run;
 use super::image::Launch;
 use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
-use crate::confined::protocol::{Blob, Command, Ending, Event, Status, ToChild, shorten};
-use crate::os::channel::Stream;
+use crate::confined::protocol::{Command, Ending, Event, Status, ToChild, shorten};
+use crate::host::backends::Servers;
+use crate::os::channel::{Blob, Stream};
 use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError};
 
 /// How long an HTTP task stays loaded without a request.
@@ -153,10 +155,14 @@ impl Task {
     }
 
     fn load(self: &Arc<Self>, state: &mut State) -> Result<Arc<Run>, Error> {
-        let (id, host) = (self.runtime.node.next_id(), self.launch.host.clone());
-        let (process, (ended, sql)) =
-            (self.runtime.process(&self.launch.directories)?, Default::default());
-        let run = Arc::new(Run { id, process, host, ended, sql });
+        let id = self.runtime.node.next_id();
+        let run = Arc::new(Run {
+            id,
+            process: self.runtime.process(&self.launch.directories)?,
+            host: self.launch.host.clone(),
+            ended: CancellationToken::new(),
+            backends: Servers::new(&self.launch.extension),
+        });
         run.process.runs.lock().insert(id, Arc::downgrade(&run));
         let control = run.process.channel.open(&ToChild::Start(id, self.launch.spec.clone()));
         (state.run, state.commands, state.last_used) = (Some(run.clone()), 0, Some(Instant::now()));

@@ -1,6 +1,15 @@
 //! Key-value stores and SQLite databases.
+//!
+//! | module | job |
+//! |---|---|
+//! | `spin_key_value`, `wasi_key_value`, `sqlite` | the calls that a guest imports |
+//! | `backend` | the traits that those calls use, and that the worker implements |
+//! | `proxy`, `protocol`, `server` | carry the traits' calls from a confined process to the daemon |
 
 pub(crate) mod backend;
+pub(super) mod protocol;
+pub(super) mod proxy;
+pub(super) mod server;
 pub(super) mod spin_key_value;
 pub(super) mod sqlite;
 pub(super) mod wasi_key_value;

@@ -4,6 +4,7 @@
 //! either side closes it. Each stream has its own flow control. All buffered bytes are counted, so
 //! a peer that ignores the protocol only loses its connection.
 
+mod message;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,8 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
+
+pub(crate) use self::message::{Blob, ITEMS_MAX, bounded};
 
 /// The largest frame: a store's largest request or result fits.
 pub(crate) const FRAME_BYTES_MAX: usize = 20 << 20;

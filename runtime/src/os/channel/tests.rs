@@ -3,7 +3,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::Pipe;
-use crate::confined::protocol::{ToDaemon, bounded};
+use crate::confined::protocol::ToDaemon;
 use crate::confined::relay;
 
 /// A daemon's channel, and the streams that its peer accepts.

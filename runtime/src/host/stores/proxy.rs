@@ -1,62 +1,70 @@
-//! A task's stores, through the daemon.
+//! A task's stores as a confined process sees them: each call goes to the daemon.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use super::client::Client;
-use crate::confined::protocol::{Blob, Call, Executed, ITEMS_MAX, KeyValueCall, ToDaemon};
-use crate::os::channel::{FRAME_BYTES_MAX, Stream};
+use super::protocol::{Call, Executed, KeyValueCall};
+use crate::host::backends::{BackendCall, Daemon};
+use crate::os::channel::{Blob, Stream};
 use crate::{
     KeyPage, KeyValueStore, SqlConnection, SqlRows, SqlValue, StoreError, StoreResult, Stores,
 };
 
+/// The stores of one task.
+pub(crate) struct Proxy {
+    daemon: Arc<dyn Daemon>,
+    next_connection: AtomicU64,
+}
+
 struct KeyValue {
-    client: Client,
+    daemon: Arc<dyn Daemon>,
     name: String,
 }
 
 struct Sql {
-    client: Client,
+    daemon: Arc<dyn Daemon>,
     id: u64,
     /// The last row ID and number of changes.
     last: Mutex<(i64, u64)>,
     _open: Stream,
 }
 
-/// Refuses a call that the daemon would take for a protocol violation.
-async fn call<T: DeserializeOwned>(client: Client, call: Call) -> StoreResult<(T, Stream)> {
-    let (items, call) = (call.items(), ToDaemon::Task(client.run, call));
-    let size = postcard::serialize_with_flavor(&call, postcard::ser_flavors::Size::default());
-    if items > ITEMS_MAX || !size.is_ok_and(|size: usize| size <= FRAME_BYTES_MAX) {
-        return Err(StoreError::Other("the request exceeds the limit of its size or items".into()));
+impl Proxy {
+    pub(crate) fn new(daemon: Arc<dyn Daemon>) -> Self {
+        Self { daemon, next_connection: AtomicU64::default() }
     }
-    let stream = client.child.channel.open(&call);
-    drop(call);
+}
+
+async fn call<T: DeserializeOwned>(daemon: &dyn Daemon, call: Call) -> StoreResult<(T, Stream)> {
+    let Some(stream) = daemon.call(BackendCall::Stores(call)) else {
+        return Err(StoreError::Other("the request exceeds the limit of its size or items".into()));
+    };
     let ended = || Err(StoreError::Other("the task has ended".into()));
     Ok((stream.receive().await.unwrap_or_else(ended)?, stream))
 }
 
 #[async_trait]
-impl Stores for Client {
+impl Stores for Proxy {
     async fn open_key_value(&self, name: &str) -> StoreResult<Arc<dyn KeyValueStore>> {
-        let store = KeyValue { client: *self, name: name.to_owned() };
+        let store = KeyValue { daemon: self.daemon.clone(), name: name.to_owned() };
         store.call::<()>(KeyValueCall::Open).await?;
         Ok(Arc::new(store))
     }
 
     async fn open_sql(&self, name: &str) -> StoreResult<Arc<dyn SqlConnection>> {
-        let id = self.next_id();
-        let ((), _open) = call(*self, Call::OpenSql(id, name.to_owned())).await?;
-        Ok(Arc::new(Sql { client: *self, id, last: Mutex::default(), _open }))
+        let id = self.next_connection.fetch_add(1, Ordering::Relaxed);
+        let ((), _open) = call(&*self.daemon, Call::OpenSql(id, name.to_owned())).await?;
+        Ok(Arc::new(Sql { daemon: self.daemon.clone(), id, last: Mutex::default(), _open }))
     }
 }
 
 impl KeyValue {
     async fn call<T: DeserializeOwned>(&self, request: KeyValueCall) -> StoreResult<T> {
-        Ok(call(self.client, Call::KeyValue(self.name.clone(), request)).await?.0)
+        Ok(call(&*self.daemon, Call::KeyValue(self.name.clone(), request)).await?.0)
     }
 }
 
@@ -105,7 +113,7 @@ impl KeyValueStore for KeyValue {
 impl SqlConnection for Sql {
     async fn execute(&self, statement: String, parameters: Vec<SqlValue>) -> StoreResult<SqlRows> {
         let request = Call::ExecuteSql(self.id, statement, parameters);
-        let (rows, row_id, changes) = call::<Executed>(self.client, request).await?.0;
+        let (rows, row_id, changes) = call::<Executed>(&*self.daemon, request).await?.0;
         *self.last.lock() = (row_id, changes);
         Ok(rows)
     }
