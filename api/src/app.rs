@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::Digest;
+use crate::{Digest, TriggerKind, WorkloadKind};
 
 /// An app. It has either HTTP routes or one command.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -24,6 +24,19 @@ pub struct App {
 }
 
 impl App {
+    /// Its triggers in order of precedence, each with the indexes of the components that it invokes.
+    /// Never empty.
+    pub fn triggers(&self) -> Vec<(TriggerKind, Vec<usize>)> {
+        let is_command = self.routes.is_empty() && self.components.len() == 1;
+        let trigger = if is_command { TriggerKind::Command } else { TriggerKind::Http };
+        vec![(trigger, (0..self.components.len()).collect())]
+    }
+
+    /// How the swarm treats its tasks, which follows from its first trigger.
+    pub fn workload_kind(&self) -> WorkloadKind {
+        self.triggers()[0].0.workload_kind()
+    }
+
     /// For each name that sets one of the app's variables, the indices of the components that can
     /// read that variable. A variable that only appears in allowed hosts has no readers.
     pub fn variable_readers(&self) -> BTreeMap<String, BTreeSet<usize>> {

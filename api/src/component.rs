@@ -67,7 +67,7 @@ impl FromStr for Digest {
     }
 }
 
-/// What a component is, which follows from its exports.
+/// How the swarm reaches a task, which follows from its [`TriggerKind`](crate::TriggerKind).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum WorkloadKind {
     /// Exports `wasi:cli/run`: runs until it returns.

@@ -118,9 +118,10 @@ impl Probe {
     /// The same for a component of that kind: an http handler has no `run` to give arguments to, so
     /// that a command must be a fetch of a URL.
     pub fn for_kind(self, kind: WorkloadKind) -> Result<Self> {
-        match (self, kind) {
-            (Self::Command(words), WorkloadKind::Http) => Ok(fetch::of_words(&words)?.0),
-            (probe, _) => Ok(probe),
+        let Self::Command(words) = &self else { return Ok(self) };
+        match kind {
+            WorkloadKind::Http => Ok(fetch::of_words(words)?.0),
+            WorkloadKind::Command => Ok(self),
         }
     }
 }

@@ -54,6 +54,7 @@ mod tenant;
 mod text;
 mod time;
 mod token_bucket;
+mod trigger;
 mod trusted_proxies;
 mod units;
 
@@ -125,6 +126,7 @@ pub use tenant::{Quota, Quotas, Tenant, TenantDefaults, TenantGrant, TenantPolic
 pub use text::{decode_text, edit_distance, excerpt};
 pub use time::{Skew, Time};
 pub use token_bucket::{RefillRate, TokenBucket};
+pub use trigger::TriggerKind;
 pub use trusted_proxies::TrustedProxies;
 pub use units::{Bytes, NanoCpus, ParseUnitError};
 

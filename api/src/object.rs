@@ -378,7 +378,7 @@ impl Service {
         if let Some(stated) = config.and_then(|config| config.order) {
             return stated;
         }
-        let serves = self.workload.as_ref().is_some_and(|w| w.kind == WorkloadKind::Http);
+        let serves = self.workload.as_ref().is_some_and(|w| w.kind.takes_requests());
         let writes =
             |mount: &Mount| !mount.read_only && !matches!(mount.kind, MountKind::Tmpfs { .. });
         let keeps = self.spec.task.component.mounts.iter().any(writes);

@@ -34,7 +34,7 @@ pub(crate) fn write(
     files: Option<Blob>,
     findings: &Findings,
 ) -> (Vec<u8>, Vec<u8>) {
-    let target = entry_of(findings.kind, &findings.exports).map(|entry| {
+    let target = entry_of(&findings.exports).map(|entry| {
         let (interface, version) = entry.split_once('@').unwrap_or((entry, ""));
         match interface {
             "wasi:http/handler" => format!("wasi:http/service@{version}"),

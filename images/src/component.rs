@@ -12,7 +12,7 @@
 
 use std::io::{Read, Seek, SeekFrom};
 
-use skep_api::WorkloadKind;
+use skep_api::{TriggerKind, WorkloadKind};
 use wasmparser::{Chunk, Encoding, ExternalKind, Parser, Payload};
 
 use crate::NotRunnable;
@@ -35,9 +35,6 @@ const READ_SIZE: usize = 16 << 10;
 /// What a program of WASI preview1 exports, and where its imports come from.
 pub(crate) const PREVIEW1_START: &str = "_start";
 pub(crate) const PREVIEW1: &str = "wasi_snapshot_preview1";
-
-/// The one release candidate of WASI 0.3 that nodes run, as it follows `0.3.` in a version.
-const RELEASE_CANDIDATE: &str = "0-rc-2026-03-15";
 
 /// How many names an error lists before it says how many more there are.
 const NAMED_MAX: usize = 8;
@@ -96,17 +93,9 @@ pub(crate) fn check_imports(
     if missing.is_empty() { Ok(()) } else { Err(NotRunnable::Imports(list(&missing))) }
 }
 
-/// The export that makes a component of that kind, with its version, `wasi:cli/run@0.2.3`. One for WASI 0.2 is
-/// preferred: every node runs that.
-pub(crate) fn entry_of(kind: WorkloadKind, exports: &[String]) -> Option<&str> {
-    let entries = match kind {
-        WorkloadKind::Command => ["wasi:cli/run@0.2.", "wasi:cli/run@0.3."],
-        WorkloadKind::Http => ["wasi:http/incoming-handler@0.2.", "wasi:http/handler@0.3."],
-    };
-    let exported = |entry: &str| {
-        exports.iter().map(String::as_str).find(|export| is_release_of(export, entry))
-    };
-    entries.into_iter().find_map(exported)
+/// The export that its first trigger calls, with its version: `wasi:cli/run@0.2.3`.
+pub(crate) fn entry_of(exports: &[String]) -> Option<&str> {
+    TriggerKind::of_exports(exports).first().map(|(_, export)| *export)
 }
 
 /// What a node has to run for a component or module with these exports.
@@ -114,30 +103,22 @@ pub(crate) fn platform_of(exports: &[String]) -> &'static str {
     if exports == [PREVIEW1_START] {
         return MODULE_PLATFORM;
     }
-    let entry = kind_of(exports).and_then(|kind| entry_of(kind, exports));
-    match entry {
+    match entry_of(exports) {
         Some(entry) if entry.contains("@0.3.") => PLATFORM_0_3,
         _ => PLATFORM,
     }
 }
 
-/// A component that exports both is served: a handler is no program that ends.
-pub(crate) fn kind_of(exports: &[String]) -> Option<WorkloadKind> {
+/// The triggers that can invoke a component or module, in order of precedence.
+pub(crate) fn triggers_of(exports: &[String]) -> Vec<TriggerKind> {
     if exports == [PREVIEW1_START] {
-        return Some(WorkloadKind::Command);
+        return vec![TriggerKind::Command];
     }
-    [WorkloadKind::Http, WorkloadKind::Command]
-        .into_iter()
-        .find(|kind| entry_of(*kind, exports).is_some())
+    TriggerKind::of_exports(exports).into_iter().map(|(trigger, _)| trigger).collect()
 }
 
-/// Whether it is a release of that line, `wasi:cli/run@0.2.`, and no draft.
-fn is_release_of(export: &str, line: &str) -> bool {
-    let patch = export.strip_prefix(line);
-    if line.ends_with("@0.3.") && patch == Some(RELEASE_CANDIDATE) {
-        return true;
-    }
-    patch.is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|b| b.is_ascii_digit()))
+pub(crate) fn kind_of(exports: &[String]) -> Option<WorkloadKind> {
+    triggers_of(exports).first().map(|trigger| trigger.workload_kind())
 }
 
 /// What lies around the code.

@@ -90,7 +90,7 @@ pub use sandbox::runtime::{Load, Runtime, RuntimeConfig};
 pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats};
 pub use trigger::component::Component;
 pub use trigger::http::{
-    Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError, UploadWatch, Visit,
-    http_server,
+    Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, UploadWatch, Visit, http_server,
 };
+pub use trigger::load::RequestCounts;
 pub use trigger::trigger_names;

@@ -61,7 +61,7 @@ impl From<PortRoute> for RouteBackend {
             scales_to_zero: false,
             service: port.service,
             name: port.name,
-            is_handler: port.kind == Some(WorkloadKind::Http),
+            is_handler: port.kind.is_some_and(WorkloadKind::takes_requests),
             round_robin: port.balance == Balance::RoundRobin,
             wait: port.wait,
             idle: port.sleeps.map(|sleeps| sleeps.idle),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{Service, Task, TaskState, WorkloadKind};
+use skep_api::{Service, Task, TaskState};
 use skep_wire::pb;
 
 use super::stall::is_under_way;
@@ -39,7 +39,7 @@ pub(super) async fn dependencies_advance(client: &Client, names: &[String]) -> C
         }
         // A dependency need not exist.
         let Ok((service, tasks)) = service(client, &name).await else { continue };
-        let may_exit = service.workload.is_none_or(|workload| workload.kind != WorkloadKind::Http);
+        let may_exit = service.workload.is_none_or(|workload| workload.kind.can_complete());
         let runs = |task: &Task| task.is_wanted() && task.status.state == TaskState::Running;
         if tasks.iter().any(|task| is_under_way(task) || (may_exit && runs(task))) {
             return Ok(true);

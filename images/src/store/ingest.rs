@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use skep_api::{App, Bytes, Digest, ImageInfo, WorkloadKind};
+use skep_api::{App, Bytes, Digest, ImageInfo};
 
 use super::local::not_runnable;
 use super::{Inner, Job, Pins, no_such_image, on_files};
 use crate::artifact::Claims;
 use crate::blobs::{Partial, check_digest, digest_of};
-use crate::component::{Findings, Unread, analyse, check_imports};
+use crate::component::{Findings, Unread, analyse, check_imports, triggers_of};
 use crate::index::{Image, Key, Origin};
 use crate::layout::spin::{SpinApp, read_app};
 use crate::layout::{
@@ -242,18 +242,22 @@ impl Inner {
 
     /// The union of what an app's components import and export.
     async fn examine_app(&self, name: &str, app: &App) -> Result<Findings, ImageError> {
-        let kind = if app.routes.is_empty() { WorkloadKind::Command } else { WorkloadKind::Http };
+        let triggers = app.triggers();
         let (mut imports, mut exports) = (BTreeSet::new(), BTreeSet::new());
-        for component in &app.components {
+        for (index, component) in app.components.iter().enumerate() {
             let name = format!("{name} (component {})", excerpt(&component.id));
             let findings = self.examine(&name, component.digest).await?;
-            if findings.kind != kind {
+            let possible = triggers_of(&findings.exports);
+            let mut needed = triggers.iter().filter(|(_, invoked)| invoked.contains(&index));
+            if let Some((trigger, _)) = needed.find(|(trigger, _)| !possible.contains(trigger)) {
+                let kind = trigger.workload_kind();
                 let reason = format!("it is a {}, but its trigger needs a {kind}", findings.kind);
                 return Err(not_runnable(&name, NotRunnable::Config(reason)));
             }
             imports.extend(findings.imports);
             exports.extend(findings.exports);
         }
+        let kind = app.workload_kind();
         Ok(Findings { kind, imports: Vec::from_iter(imports), exports: Vec::from_iter(exports) })
     }
 

@@ -1,9 +1,9 @@
-//! What a component may import, and what its exports make of it.
+//! The interfaces that a component may import.
 //!
 //! The lists here name core WASI, and a test holds them and the linker together. All other
 //! interfaces are registered in [`crate::host`].
 
-use skep_api::{Workload, WorkloadKind};
+use skep_api::Workload;
 
 use crate::PREVIEW1;
 
@@ -15,7 +15,7 @@ pub(crate) const WASI_0_3_RC: &str = "0.3.0-rc-2026-03-15";
 
 /// A release line: versions of one are compatible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Line {
+enum Line {
     /// Our own interfaces, 0.1.x.
     Own,
     /// WASI 0.2.x.
@@ -136,23 +136,6 @@ fn is_core(import: &str) -> bool {
         })
 }
 
-/// What a component with these exports is, and how it is called; `None` if it is nothing that can be run.
-pub(crate) fn entry<'a>(
-    exports: impl IntoIterator<Item = &'a str>,
-) -> Option<(WorkloadKind, Line)> {
-    let entry = |export| match released(export)? {
-        ("wasi:http/incoming-handler", Line::Wasi02) => Some((WorkloadKind::Http, Line::Wasi02)),
-        ("wasi:cli/run", Line::Wasi02) => Some((WorkloadKind::Command, Line::Wasi02)),
-        _ if HOST_INTERFACES_0_3.is_empty() => None,
-        ("wasi:http/handler", Line::Wasi03) => Some((WorkloadKind::Http, Line::Wasi03)),
-        ("wasi:cli/run", Line::Wasi03) => Some((WorkloadKind::Command, Line::Wasi03)),
-        _ => None,
-    };
-    // A handler wins: such a component may well have an unused `run` from its toolchain.
-    let worth = |(kind, line): &_| (*kind == WorkloadKind::Http, *line == Line::Wasi02);
-    exports.into_iter().filter_map(entry).max_by_key(worth)
-}
-
 /// The interface without its version, and the line of that; none for others.
 fn released(name: &str) -> Option<(&str, Line)> {
     let (interface, version) = name.split_once('@')?;
@@ -207,18 +190,5 @@ mod tests {
             assert!(host_links(import));
         }
         assert!(!host_links("env.f"));
-    }
-
-    #[test]
-    fn the_exports_say_what_it_is() {
-        let (run, handler) = ("wasi:cli/run@0.2.3", "wasi:http/incoming-handler@0.2.0");
-        assert_eq!(entry([run]), Some((WorkloadKind::Command, Line::Wasi02)));
-        assert_eq!(entry([handler]), Some((WorkloadKind::Http, Line::Wasi02)));
-        assert_eq!(entry([run, handler]), Some((WorkloadKind::Http, Line::Wasi02)));
-        assert_eq!(entry([handler, run]), Some((WorkloadKind::Http, Line::Wasi02)));
-        assert_eq!(entry(["wasi:cli/run@0.4.0", "hello"]), None);
-        let newer = |kind| cfg!(feature = "wasi-0-3").then_some((kind, Line::Wasi03));
-        assert_eq!(entry(["wasi:cli/run@0.3.0"]), newer(WorkloadKind::Command));
-        assert_eq!(entry(["wasi:http/handler@0.3.2"]), newer(WorkloadKind::Http));
     }
 }

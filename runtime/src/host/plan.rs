@@ -37,8 +37,6 @@ pub struct PlanExtension {
     pub stores: Option<Arc<dyn Stores>>,
     /// The inputs of each file that was rendered from a template, by its index in [`Plan::files`].
     pub template_inputs: BTreeMap<usize, TemplateInputs>,
-    /// Set by [`Runtime::start_app`](crate::Runtime::start_app).
-    pub(crate) app: Option<Arc<crate::sandbox::app::ResolvedApp>>,
 }
 
 /// The values that a template read, and that its output may therefore reveal.

@@ -1,12 +1,13 @@
 //! What the instances of one task share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use skep_api::Limits;
 
 use crate::StartError;
 use crate::host::files::Tree;
+use crate::host::http::AppHandler;
 use crate::host::lifecycle::Stops;
 use crate::host::network::listener::ListenerCloser;
 use crate::host::scope::Scope;
@@ -14,8 +15,7 @@ use crate::host::sockets::SocketQuota;
 use crate::host::stdio::Pace;
 use crate::limits::executor::Account;
 use crate::limits::memory::MemoryBudget;
-use crate::sandbox::app::with_components;
-use crate::{Network, Output, Plan, PlanExtension, PlanFile, Tracer};
+use crate::{ImageFiles, Network, Output, Plan, PlanExtension, PlanFile, Tracer};
 
 /// A started plan.
 #[derive(Clone)]
@@ -38,8 +38,8 @@ pub(crate) struct Task {
     pub(crate) extension: PlanExtension,
     /// The secrets and configs, which are also variables.
     pub(crate) files: Arc<[PlanFile]>,
-    /// In an HTTP app, each component's view of this task.
-    pub(crate) components: Vec<Arc<Self>>,
+    /// Set by the HTTP trigger, and shared by the views of an app's components.
+    pub(crate) app_handler: Arc<OnceLock<Weak<dyn AppHandler>>>,
     /// In a component's view, the component's settings and permissions.
     pub(crate) scope: Option<Arc<Scope>>,
     listeners: Arc<Mutex<Listeners>>,
@@ -67,7 +67,7 @@ impl Task {
         }
         tree.charge_to(&memory);
         let sockets = SocketQuota::new(grant.limits.sockets, memory.clone());
-        Ok(with_components(Self {
+        Ok(Self {
             args: grant.args,
             env: grant.env,
             tree: Arc::new(tree),
@@ -85,10 +85,27 @@ impl Task {
             instance_reuse: grant.instance_reuse,
             extension,
             files: plan.files.into(),
-            components: Vec::new(),
+            app_handler: Arc::default(),
             scope: None,
             listeners: Arc::default(),
-        }))
+        })
+    }
+
+    /// The task as one component of its app sees it.
+    pub(crate) fn view(&self, scope: Arc<Scope>, files: Option<&ImageFiles>) -> Self {
+        let mut view = self.clone();
+        view.env.retain(|(name, _)| !scope.hidden.env.contains(name));
+        let is_unset = |(name, _): &(String, _)| !self.env.iter().any(|(set, _)| set == name);
+        view.env.extend(scope.environment.clone().into_iter().filter(is_unset));
+        if !scope.hidden.files.is_empty() {
+            view.tree = Arc::new(view.tree.without_files(&scope.hidden.files));
+        }
+        if let Some(files) = files {
+            view.tree = Arc::new(view.tree.with_image_files(files));
+        }
+        view.network = scope.egress.clone();
+        view.scope = Some(scope);
+        view
     }
 
     /// The same task with other arguments behind the program's name, and another output.

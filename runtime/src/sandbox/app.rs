@@ -4,14 +4,13 @@
 //! manifest, which can only narrow the task's grant, and its own view of the task's secrets, configs
 //! and environment.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
 use skep_api::{App, Error, WorkloadKind};
 
+use super::new_task;
 use crate::host::scope::Scope;
-use crate::host::task::Task;
-use crate::trigger::http::Handler;
-use crate::trigger::http::router::Router;
+use crate::trigger::{self, Part};
 use crate::{Component, ImageFiles, Plan, PlanExtension, Runtime, Sandbox};
 
 /// The code and files of one component of an app.
@@ -31,14 +30,6 @@ impl AppPart {
     }
 }
 
-/// An app whose manifest has been resolved for one task.
-pub(crate) struct ResolvedApp {
-    pub(crate) router: Router,
-    pub(crate) parts: Vec<(AppPart, Arc<Scope>)>,
-    /// Receives the requests that the components send to each other.
-    pub(crate) handler: OnceLock<Weak<Handler>>,
-}
-
 impl Runtime {
     /// Starts an app. `parts` has one entry for each of the app's components, in the same order.
     pub fn start_app(
@@ -46,50 +37,49 @@ impl Runtime {
         app: &App,
         parts: Vec<AppPart>,
         plan: Plan,
-        mut extension: PlanExtension,
+        extension: PlanExtension,
     ) -> Result<Sandbox, Error> {
-        let first = parts.first().filter(|_| parts.len() == app.components.len());
-        let first = first.ok_or_else(|| Error::invalid("each app component needs one part"))?;
-        let first = first.component.clone();
-        let is_http = !app.routes.is_empty() || parts.len() > 1;
-        for (part, component) in parts.iter().zip(&app.components) {
-            part.component.check_policy(&extension.grant)?;
-            if is_http && part.component.kind() != WorkloadKind::Http {
-                return Err(Error::invalid(format!(
-                    "component `{}` has an HTTP trigger but exports no HTTP handler",
-                    component.id
-                )));
-            }
+        check(app, &parts, &extension)?;
+        let scopes = Scope::resolve_all(app, &plan, &extension)?;
+        let engines = self.engines();
+        let shared = Arc::new(new_task(engines, plan, extension)?);
+        let view = |(part, scope): (AppPart, Arc<Scope>)| Part {
+            task: Arc::new(shared.view(scope, part.files.as_ref())),
+            component: part.component,
+        };
+        let parts: Vec<_> = parts.into_iter().zip(scopes).map(view).collect();
+        let mut triggers = Vec::new();
+        for (kind, invoked) in app.triggers() {
+            let trigger = trigger::of_kind(kind);
+            triggers.push(trigger.start_app(engines, &shared, app, &parts, &invoked)?);
         }
-        let parts = parts.into_iter().zip(Scope::resolve_all(app, &plan, &extension)?).collect();
-        let router = Router::new(app)?;
-        extension.app = Some(Arc::new(ResolvedApp { router, parts, handler: OnceLock::new() }));
-        Ok(self.start_extended(&first, plan, extension)?)
+        let kind = app.workload_kind();
+        // Copies into and out of a command app see the files of its component.
+        let task = match kind {
+            WorkloadKind::Command => parts[0].task.clone(),
+            WorkloadKind::Http => shared,
+        };
+        let first = trigger::of_image(kind, Some(app));
+        let components = parts.into_iter().map(|part| part.component).collect();
+        Ok(Sandbox::run(engines.clone(), task, first, triggers, components)?)
     }
 }
 
-/// Gives each component of the task's app, if it has one, its own view of the task.
-pub(crate) fn with_components(mut task: Task) -> Task {
-    let Some(app) = task.extension.app.clone() else { return task };
-    let mut components = Vec::new();
-    for (part, scope) in &app.parts {
-        let mut view = task.clone();
-        view.env.retain(|(name, _)| !scope.hidden.env.contains(name));
-        let is_unset = |(name, _): &(String, _)| !task.env.iter().any(|(set, _)| set == name);
-        view.env.extend(scope.environment.clone().into_iter().filter(is_unset));
-        if !scope.hidden.files.is_empty() {
-            view.tree = Arc::new(view.tree.without_files(&scope.hidden.files));
-        }
-        if let Some(files) = &part.files {
-            view.tree = Arc::new(view.tree.with_image_files(files));
-        }
-        view.network = scope.egress.clone();
-        view.scope = Some(scope.clone());
-        if part.component.kind() == WorkloadKind::Command {
-            return view;
-        }
-        components.push(Arc::new(view));
+/// Refuses parts that the swarm's settings forbid, or that their triggers cannot invoke.
+fn check(app: &App, parts: &[AppPart], extension: &PlanExtension) -> Result<(), Error> {
+    if parts.is_empty() || parts.len() != app.components.len() {
+        return Err(Error::invalid("each app component needs one part"));
     }
-    task.components = components;
-    task
+    parts.iter().try_for_each(|part| part.component.check_policy(&extension.grant))?;
+    for (trigger, invoked) in app.triggers() {
+        let lacks_export = |index: &usize| !parts[*index].component.has_trigger(trigger);
+        if let Some(index) = invoked.into_iter().find(lacks_export) {
+            return Err(Error::invalid(format!(
+                "component `{}` has the `{}` trigger but does not export its interface",
+                app.components[index].id,
+                trigger.name()
+            )));
+        }
+    }
+    Ok(())
 }

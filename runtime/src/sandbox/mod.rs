@@ -1,26 +1,28 @@
 //! A running task.
 
 pub(crate) mod app;
+mod life;
 pub(crate) mod runtime;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Bytes, WorkloadKind};
+use skep_api::{Bytes, Probe, WorkloadKind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
+use self::life::kill;
 use crate::host::engine::Engines;
-use crate::host::files::TaskFile;
 use crate::host::lifecycle::Stops;
 use crate::host::task::Task;
-use crate::limits::executor::{Account, Executor, Share};
+use crate::limits::executor::Share;
 use crate::os::panic::PANICKED;
-use crate::trigger::command;
-use crate::trigger::component::Workload;
-use crate::trigger::http::{Handler, RequestCounts, ServeError, Visit};
-use crate::{Component, Outcome, Output, OutputStream, Plan, PlanExtension, StartError};
+use crate::trigger::http::{Handler, ServeError, Visit};
+use crate::trigger::{Part, Running, Trigger};
+use crate::{
+    Component, Outcome, Output, OutputStream, Plan, PlanExtension, RequestCounts, StartError,
+};
 
 /// How much is kept of what a component wrote that was run again: Docker keeps as much of a check's
 /// output.
@@ -28,12 +30,16 @@ pub const AGAIN_OUTPUT_MAX: usize = 4096;
 
 /// A running task. Dropping it cuts the task off at once.
 pub struct Sandbox {
-    kind: WorkloadKind,
     engines: Arc<Engines>,
-    component: Component,
     task: Arc<Task>,
+    /// The first of its triggers, which decides its kind and its health checks.
+    first: &'static dyn Trigger,
+    /// Its triggers, in order of precedence. Never empty.
+    triggers: Arc<[Arc<dyn Running>]>,
+    /// The HTTP trigger among them.
     handler: Option<Arc<Handler>>,
-    stops: Stops,
+    /// Keeps the components prepared, so that other tasks share their code.
+    _components: Vec<Component>,
     outcome: watch::Receiver<Option<Outcome>>,
 }
 
@@ -62,49 +68,41 @@ impl Sandbox {
         plan: Plan,
         extension: PlanExtension,
     ) -> Result<Self, StartError> {
-        let kind = component.kind();
-        let executor = engines.executor().map_err(StartError::Threads)?;
-        let limits = &plan.grant.limits;
-        let account = executor.account(Share::new(limits.cpus, limits.reserved_cpus));
-        let stops = Stops::default();
-        let reserved = Bytes(extension.grant.reserved_memory_bytes);
-        let memory = engines.memory(limits.memory, reserved, {
-            let (stops, account) = (stops.clone(), account.clone());
-            move || kill(&stops, &account)
-        });
-        let task = Arc::new(Task::new(plan, extension, account, memory, stops.clone())?);
-        let (sender, outcome) = watch::channel(None);
-        let handler = match &component.0.workload {
-            Workload::Command(_) => None,
-            Workload::Http(_) => Some(Arc::new(Handler::new(
-                engines.clone(),
-                &component,
-                task.clone(),
-                stops.clone(),
-            ))),
-        };
-        let life = Life {
-            component: component.clone(),
-            task: task.clone(),
-            handler: handler.clone(),
-            stops: stops.clone(),
-            engines: engines.clone(),
-        };
-        executor.io().spawn(async move {
-            let outcome = match life.engines.executor() {
-                Ok(executor) => life.run(executor).await,
-                Err(error) => Outcome::Failed(error),
-            };
-            drop(life);
-            // The guest is gone, its last line out and its secrets let go, before its end is told.
-            sender.send_replace(Some(outcome));
-        });
-        Ok(Self { kind, engines: engines.clone(), component, task, handler, stops, outcome })
+        let task = Arc::new(new_task(&engines, plan, extension)?);
+        let trigger = component.trigger();
+        let running =
+            trigger.start(&engines, Part { component: component.clone(), task: task.clone() });
+        Self::run(engines, task, trigger, vec![running], vec![component])
     }
 
-    /// What runs in it.
+    fn run(
+        engines: Arc<Engines>,
+        task: Arc<Task>,
+        first: &'static dyn Trigger,
+        triggers: Vec<Arc<dyn Running>>,
+        components: Vec<Component>,
+    ) -> Result<Self, StartError> {
+        let handler = Handler::among(&triggers);
+        let triggers: Arc<[Arc<dyn Running>]> = triggers.into();
+        let (sender, outcome) = watch::channel(None);
+        let life = life::run(engines.clone(), task.clone(), triggers.clone());
+        engines.executor().map_err(StartError::Threads)?.io().spawn(async move {
+            // The guests are gone and their last lines are written before the end is reported.
+            let outcome = life.await;
+            sender.send_replace(Some(outcome));
+        });
+        Ok(Self { engines, task, first, triggers, handler, _components: components, outcome })
+    }
+
+    /// How the swarm reaches it.
     pub fn kind(&self) -> WorkloadKind {
-        self.kind
+        self.first.kind().workload_kind()
+    }
+
+    /// The health check for a service that states no test. [`Probe::Default`] stands for a connection
+    /// to the task's main port.
+    pub fn default_probe(&self) -> Probe {
+        self.first.default_probe()
     }
 
     /// Waits for its end. Can be called by many, and again.
@@ -121,7 +119,7 @@ impl Sandbox {
     /// ends, an http task gets no new requests. What has not ended by itself after `grace` is cut
     /// off.
     pub async fn stop(&self, grace: Duration) -> Outcome {
-        self.stops.ask(grace);
+        self.task.stops.ask(grace);
         self.task.close_listeners();
         match tokio::time::timeout(grace, self.wait()).await {
             Ok(outcome) => outcome,
@@ -153,22 +151,10 @@ impl Sandbox {
     /// wrote, of which [`AGAIN_OUTPUT_MAX`] bytes are kept. Dropping the future ends it.
     pub async fn run_again(&self, args: Vec<String>) -> (Outcome, String) {
         let output = Arc::new(Captured::default());
-        let task = Arc::new(self.task.again(args, output.clone()));
-        let life = Life {
-            component: self.component.clone(),
-            task,
-            handler: None,
-            stops: self.stops.clone(),
-            engines: self.engines.clone(),
-        };
         let outcome = match self.engines.executor() {
-            Ok(executor) => life.command(executor).await,
-            Err(error) => Some(Outcome::Failed(error)),
+            Ok(executor) => self.triggers[0].check(executor, args, output.clone()).await,
+            Err(error) => Outcome::Failed(error),
         };
-        let outcome = outcome.unwrap_or_else(|| match self.kind {
-            WorkloadKind::Http => Outcome::Failed("an http handler has no `run`".into()),
-            WorkloadKind::Command => Outcome::Killed,
-        });
         (outcome, output.take())
     }
 
@@ -212,9 +198,11 @@ impl Sandbox {
         self.task.memory.used()
     }
 
-    /// What became of the requests of an http task so far.
+    /// The load of all its triggers.
     pub fn requests(&self) -> RequestCounts {
-        self.handler.as_ref().map(|handler| handler.counts()).unwrap_or_default()
+        let mut counts = RequestCounts::default();
+        self.triggers.iter().for_each(|trigger| counts += trigger.load());
+        counts
     }
 }
 
@@ -233,73 +221,34 @@ impl Sandbox {
 
     /// Whether it is an HTTP task that a restart would cost only its cached instances.
     pub(crate) fn is_stateless(&self) -> bool {
-        self.handler.as_ref().is_some_and(|handler| handler.is_idle())
+        self.triggers.iter().all(|trigger| trigger.is_idle())
             && !self.task.tree.has_data_in_memory()
     }
 
     /// Ends it now, whatever its guests do: no quota is waited for.
     fn cut(&self) {
-        kill(&self.stops, &self.task.account);
+        kill(&self.task.stops, &self.task.account);
     }
 }
 
-fn kill(stops: &Stops, account: &Account) {
-    stops.cut.cancel();
-    account.cut();
-    // Closes idle connections and refuses new ones.
-    stops.ask(Duration::ZERO);
+/// Opens a task's accounts and builds its file tree.
+fn new_task(engines: &Engines, plan: Plan, extension: PlanExtension) -> Result<Task, StartError> {
+    let executor = engines.executor().map_err(StartError::Threads)?;
+    let limits = &plan.grant.limits;
+    let account = executor.account(Share::new(limits.cpus, limits.reserved_cpus));
+    let stops = Stops::default();
+    let reserved = Bytes(extension.grant.reserved_memory_bytes);
+    let memory = engines.memory(limits.memory, reserved, {
+        let stops = stops.clone();
+        let account = account.clone();
+        move || kill(&stops, &account)
+    });
+    Task::new(plan, extension, account, memory, stops)
 }
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
         self.cut();
-    }
-}
-
-/// What runs in a sandbox, from its start to its end.
-struct Life {
-    component: Component,
-    task: Arc<Task>,
-    handler: Option<Arc<Handler>>,
-    stops: Stops,
-    engines: Arc<Engines>,
-}
-
-impl Life {
-    async fn run(&self, executor: &Executor) -> Outcome {
-        let cut = self.stops.cut.clone();
-        let outcome = match &self.handler {
-            // In a box: idle HTTP tasks are many, and would each reserve space for it.
-            None => Box::pin(self.command(executor)).await,
-            Some(handler) => {
-                let outcome = tokio::select! {
-                    biased;
-                    () = cut.cancelled() => Some(Outcome::Killed),
-                    outcome = handler.run(executor) => outcome,
-                };
-                handler.finished().await;
-                outcome
-            }
-        };
-        match self.task.memory.eviction().or(outcome) {
-            Some(outcome) => outcome,
-            None if cut.is_cancelled() => Outcome::Killed,
-            None => Outcome::Failed(PANICKED.into()),
-        }
-    }
-
-    async fn command(&self, executor: &Executor) -> Option<Outcome> {
-        let (component, task) = (self.component.clone(), self.task.clone());
-        let (cut, engines) = (self.stops.cut.clone(), self.engines.clone());
-        let guest = async move {
-            let Workload::Command(command) = &component.0.workload else { return None };
-            tokio::select! {
-                biased;
-                () = cut.cancelled() => None,
-                outcome = command::run(command, &task, &engines.instantiations) => Some(outcome),
-            }
-        };
-        executor.spawn(&self.task.account, guest).abort_on_drop().await?
     }
 }
 

@@ -240,7 +240,7 @@ impl Runtime {
         &self.0.config
     }
 
-    pub(crate) fn engines(&self) -> &Engines {
+    pub(crate) fn engines(&self) -> &Arc<Engines> {
         &self.0.engines
     }
 

@@ -3,23 +3,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use skep_api::{Digest, GrantExtension, WorkloadKind};
-use tokio::sync::Semaphore;
-use wasmtime::component::Component as Code;
-use wasmtime_wasi::p2;
-use wasmtime_wasi_http::p2::bindings::ProxyPre;
+use skep_api::{Digest, GrantExtension, TriggerKind, WorkloadKind};
+use wasmtime::component::{Component as Code, InstancePre};
 
+use super::{Linked, Trigger, of_kind};
 use crate::code::cache::{CodeCache, Entry};
 use crate::code::compiler::{CompileElsewhere, Compiled};
 use crate::code::error::PrepareError;
-use crate::code::target::{OWN, Target};
-use crate::host::engine::{Engines, Host, POOL_METADATA_MAX};
-use crate::host::interfaces::{Line, entry, is_wasi_0_3};
+use crate::code::target::Target;
+use crate::host::engine::{Engines, Host};
+use crate::host::interfaces::is_wasi_0_3;
 use crate::host::link_with_traps;
-use crate::limits::instance::{GUEST_STACK_MAX, INSTANCE_METADATA_MAX};
-#[cfg(feature = "wasi-0-3")]
-use crate::trigger::entry::EntryPoint;
-use crate::trigger::{command, http};
+use crate::host::state::State;
 
 /// A component that is ready to run. Cheap to clone; its code stays loaded while a clone lives.
 #[derive(Clone)]
@@ -31,19 +26,59 @@ pub(crate) struct Prepared {
     exports: Vec<String>,
     /// The imported interfaces and functions that trap, because the host lacks them.
     missing: Vec<String>,
-    pub(crate) workload: Workload,
-    /// The same outside the pool, where a pooled memory can be smaller than a task's limit.
-    unpooled: Option<Workload>,
-    /// The same in the resident pool, with that pool's free slots.
-    resident: Option<(http::Linked, Arc<Semaphore>)>,
-    /// The most that the stack and metadata of one instance can take.
-    pub(crate) instance_overhead: u64,
+    /// The triggers that can invoke it, in order of precedence. Never empty.
+    links: Vec<(TriggerKind, Linked)>,
 }
 
-/// What a component is, linked with the host.
-pub(crate) enum Workload {
-    Command(command::Linked),
-    Http(http::Linked),
+/// Loaded code that a trigger is about to link.
+pub(crate) struct Loaded<'a> {
+    pub(super) engines: &'a Engines,
+    /// In the on-demand engine.
+    pub(super) code: &'a Code,
+    reload: &'a dyn Fn(&Host) -> wasmtime::Result<Code>,
+    /// The export that the trigger calls.
+    #[cfg_attr(
+        not(feature = "wasi-0-3"),
+        expect(dead_code, reason = "all exports are of WASI 0.2")
+    )]
+    export: &'a str,
+    /// The imports that trap, once it is linked.
+    missing: &'a mut Vec<String>,
+}
+
+impl Loaded<'_> {
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) fn is_wasi_0_3(&self) -> bool {
+        is_wasi_0_3(self.export)
+    }
+
+    /// Links it in the on-demand engine. `bind` finds the export.
+    pub(super) fn link<E>(
+        &mut self,
+        bind: impl Fn(InstancePre<State>) -> wasmtime::Result<E>,
+    ) -> Result<E, PrepareError> {
+        let host = self.engines.on_demand().map_err(PrepareError::Engine)?;
+        self.link_in(host, self.code, bind)
+    }
+
+    /// Loads the same code in another engine, if it fits that engine's pool.
+    pub(super) fn reload(&self, host: &Host) -> Option<Code> {
+        (self.reload)(host).ok()
+    }
+
+    /// Like [`Self::link`], for the result of [`Self::reload`].
+    pub(super) fn link_in<E>(
+        &mut self,
+        host: &Host,
+        code: &Code,
+        bind: impl Fn(InstancePre<State>) -> wasmtime::Result<E>,
+    ) -> Result<E, PrepareError> {
+        let link_error = |error| PrepareError::Link(format!("{error:#}"));
+        let linker = host.linker().map_err(PrepareError::Engine)?;
+        let (pre, missing) = link_with_traps(linker, code).map_err(link_error)?;
+        *self.missing = missing;
+        bind(pre).map_err(link_error)
+    }
 }
 
 impl Component {
@@ -52,29 +87,24 @@ impl Component {
         self.0.digest
     }
 
-    /// What it is.
+    /// How the swarm reaches a task that runs it alone.
     pub fn kind(&self) -> WorkloadKind {
-        match self.0.workload {
-            Workload::Command(_) => WorkloadKind::Command,
-            Workload::Http(_) => WorkloadKind::Http,
-        }
+        self.trigger().kind().workload_kind()
     }
 
-    /// Its HTTP handler, in the engine that suits a task with this memory limit.
-    pub(crate) fn handler(&self, memory_limit: u64) -> Option<&http::Linked> {
-        let unpooled = self.0.unpooled.as_ref().filter(|_| !OWN.fits_pool(memory_limit));
-        match unpooled.unwrap_or(&self.0.workload) {
-            Workload::Http(linked) => Some(linked),
-            Workload::Command(_) => None,
-        }
+    /// The trigger that invokes it outside an app.
+    pub(crate) fn trigger(&self) -> &'static dyn Trigger {
+        of_kind(self.0.links[0].0)
     }
 
-    /// Its HTTP handler in the resident pool, if that suits it and a task with this memory limit.
-    pub(crate) fn resident_handler(
-        &self,
-        memory_limit: u64,
-    ) -> Option<(http::Linked, Arc<Semaphore>)> {
-        self.0.resident.clone().filter(|_| self.0.unpooled.is_none() || OWN.fits_pool(memory_limit))
+    pub(crate) fn has_trigger(&self, trigger: TriggerKind) -> bool {
+        self.0.links.iter().any(|(kind, _)| *kind == trigger)
+    }
+
+    /// What [`Trigger::link`] returned for it.
+    pub(super) fn linked<T: 'static>(&self) -> &T {
+        let found = self.0.links.iter().find_map(|(_, linked)| (**linked).downcast_ref::<T>());
+        found.expect("a trigger starts only components that it has linked")
     }
 
     /// What it imports, sorted.
@@ -162,7 +192,7 @@ pub(crate) fn load_received(
     link(engines, digest, code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?, load)
 }
 
-/// Checks what the component wants and is, and links it in the engine for its kind.
+/// Has each trigger that can invoke the component link it.
 fn link(
     engines: &Engines,
     digest: Digest,
@@ -175,73 +205,19 @@ fn link(
     let mut exports: Vec<_> = ty.exports(&host.engine).map(|(name, _)| name.to_owned()).collect();
     imports.sort();
     exports.sort();
-    let entry = entry(exports.iter().map(String::as_str));
-    let (kind, line) = entry.ok_or(PrepareError::NotRunnable)?;
-    // An HTTP component that does not fit the pool runs without it.
-    let pool = (kind == WorkloadKind::Http).then(|| engines.pooled().ok()).flatten();
-    let pooled = pool.and_then(|pool| Some((pool, reload(pool).ok()?)));
-    let is_oversized = pool.is_some() && pooled.is_none();
-    let metadata = if is_oversized { INSTANCE_METADATA_MAX } else { POOL_METADATA_MAX };
-    let needs_both = pooled.is_some() && OWN.memories_can_move();
-    let unpooled = needs_both.then(|| link_in(host, &code, kind, line)).transpose()?;
-    let is_fresh_each_time = pooled.is_some() && !matches!(line, Line::Wasi03);
-    let resident = is_fresh_each_time.then(|| link_resident(engines, &code, line, &reload));
-    let (host, code) = pooled.unwrap_or((host, code));
-    let (workload, missing) = link_in(host, &code, kind, line)?;
-    Ok(Component(Arc::new(Prepared {
-        digest,
-        imports,
-        exports,
-        missing,
-        workload,
-        unpooled: unpooled.map(|(workload, _)| workload),
-        resident: resident.flatten(),
-        instance_overhead: GUEST_STACK_MAX + metadata,
-    })))
-}
-
-fn link_resident(
-    engines: &Engines,
-    code: &Code,
-    line: Line,
-    reload: impl Fn(&Host) -> wasmtime::Result<Code>,
-) -> Option<(http::Linked, Arc<Semaphore>)> {
-    const PAGE_BYTES: usize = 64 << 10;
-    let pages = usize::try_from(code.resources_required()?.max_initial_memory_size?).ok()?;
-    let (host, slots) = engines.resident(pages.checked_mul(PAGE_BYTES)?)?;
-    match link_in(host, &reload(host).ok()?, WorkloadKind::Http, line).ok()? {
-        (Workload::Http(linked), _) => Some((linked, slots.clone())),
-        (Workload::Command(_), _) => None,
+    let is_supported = |export: &&String| cfg!(feature = "wasi-0-3") || !is_wasi_0_3(export);
+    let supported: Vec<_> = exports.iter().filter(is_supported).cloned().collect();
+    let mut missing = Vec::new();
+    let mut links = Vec::new();
+    for (kind, export) in TriggerKind::of_exports(&supported) {
+        let mut loaded =
+            Loaded { engines, code: &code, reload: &reload, export, missing: &mut missing };
+        links.push((kind, of_kind(kind).link(&mut loaded)?));
     }
-}
-
-/// Links a component in one engine. Also returns the imports that trap.
-fn link_in(
-    host: &Host,
-    code: &Code,
-    kind: WorkloadKind,
-    line: Line,
-) -> Result<(Workload, Vec<String>), PrepareError> {
-    let link_error = |error| PrepareError::Link(format!("{error:#}"));
-    let linker = host.linker().map_err(PrepareError::Engine)?;
-    let (pre, missing) = link_with_traps(linker, code).map_err(link_error)?;
-    let workload = match kind {
-        WorkloadKind::Command => match line {
-            #[cfg(feature = "wasi-0-3")]
-            Line::Wasi03 => EntryPoint::new(pre, "wasi:cli/run", "run").map(command::Linked::V3),
-            _ => p2::bindings::CommandPre::new(pre).map(command::Linked::V2),
-        }
-        .map(Workload::Command),
-        WorkloadKind::Http => match line {
-            #[cfg(feature = "wasi-0-3")]
-            Line::Wasi03 => {
-                EntryPoint::new(pre, "wasi:http/handler", "handle").map(http::Linked::V3)
-            }
-            _ => ProxyPre::new(pre).map(http::Linked::V2),
-        }
-        .map(Workload::Http),
-    };
-    Ok((workload.map_err(link_error)?, missing))
+    if links.is_empty() {
+        return Err(PrepareError::NotRunnable);
+    }
+    Ok(Component(Arc::new(Prepared { digest, imports, exports, missing, links })))
 }
 
 fn load_file(host: &Host, path: &Path) -> wasmtime::Result<Code> {

@@ -23,3 +23,4 @@ mod proposals;
 mod reuse;
 mod sockets;
 mod third_party;
+mod triggers;

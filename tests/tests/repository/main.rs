@@ -1,5 +1,6 @@
 //! Rules for the repository itself: dependencies, file sizes and coverage of Swarm's behaviour.
 
 mod behaviours;
+mod layers;
 mod structure;
 mod tidy;

@@ -84,7 +84,7 @@ impl Requests {
         let tracer = self.tracer.as_ref();
         let answered =
             tracer.and_then(|tracer| tracer.request(&route.port.name, asked, &mut head.headers));
-        if route.port.kind == Some(WorkloadKind::Http) {
+        if route.port.kind.is_some_and(WorkloadKind::takes_requests) {
             // `wasi:http` has no upgrades: a handler sees an ordinary request.
             head.extensions.remove::<Handshake>();
         }

@@ -402,7 +402,7 @@ impl Port {
         let ends = (plain(peer), plain(at));
         match &self.server.destination {
             Destination::Service(service)
-                if service.route().port.kind != Some(WorkloadKind::Http) =>
+                if !service.route().port.kind.is_some_and(WorkloadKind::takes_requests) =>
             {
                 let socket = Metered::new(socket, service.route().targets.meter.clone());
                 let led =

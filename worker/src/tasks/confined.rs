@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hyper::{Request, Response};
-use skep_api::{Assignment, Error, TenantGrant, WorkloadKind};
+use skep_api::{Assignment, Error, Probe, TenantGrant, WorkloadKind};
 use skep_images::RunnableImage;
 use skep_runtime::{
     ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody, Outcome, Plan,
@@ -89,6 +89,10 @@ impl Running for ConfinedSandbox {
 
     fn enter_for_health_check(&self) -> Option<Box<dyn Visit>> {
         Some(Box::new(ConfinedSandbox::enter(self).ok()?.for_health_check()))
+    }
+
+    fn default_probe(&self) -> Probe {
+        ConfinedSandbox::default_probe(self)
     }
 
     fn usage(&self) -> Usage {

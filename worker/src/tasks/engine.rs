@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use hyper::{Request, Response};
 use skep_api::{
-    Assignment, Digest, Durations, Error, StorageGrant, TenantGrant, Time, WorkloadKind,
+    Assignment, Digest, Durations, Error, Probe, StorageGrant, TenantGrant, Time, WorkloadKind,
 };
 use skep_images::{ImageStore, RunnableImage, RunnablePart};
 use skep_runtime::{
@@ -90,6 +90,11 @@ pub(crate) trait Running: Send + Sync {
     /// Runs its component once more with these arguments, in the same sandbox. What is wrong, unless
     /// that ends with exit code 0.
     async fn check(&self, args: Vec<String>) -> Result<(), String>;
+
+    /// The health check that its trigger chooses. [`Probe::Default`] connects to its main port.
+    fn default_probe(&self) -> Probe {
+        Probe::Default
+    }
 
     /// The right to one connection, or to one request; none if the task is stopping, or is none that
     /// answers http.
@@ -279,7 +284,10 @@ struct Compiled {
 
 impl Ready for Compiled {
     fn kind(&self) -> WorkloadKind {
-        self.parts[0].0.kind()
+        match &self.image.app {
+            Some(app) => app.workload_kind(),
+            None => self.parts[0].0.kind(),
+        }
     }
 
     fn start(
@@ -314,6 +322,10 @@ impl Running for Sandbox {
 
     async fn check(&self, args: Vec<String>) -> Result<(), String> {
         check_result(self.run_again(args).await)
+    }
+
+    fn default_probe(&self) -> Probe {
+        Sandbox::default_probe(self)
     }
 
     fn usage(&self) -> Usage {

@@ -66,12 +66,12 @@ pub(crate) async fn watch(
 
 impl Patient {
     async fn ask(&self, probe: &Probe) -> Result<(), String> {
-        match (probe, self.kind) {
-            (Probe::Command(args), _) => self.running.check(args.clone()).await,
-            (Probe::Http { path, port }, _) => self.get(path, self.port(*port)?).await,
-            (Probe::Default, WorkloadKind::Http) => self.get("/", self.port(None)?).await,
-            (Probe::Default, WorkloadKind::Command) => self.connect(self.port(None)?).map(drop),
-            (Probe::Tcp { port }, _) => self.connect(*port).map(drop),
+        let of_trigger = (*probe == Probe::Default).then(|| self.running.default_probe());
+        match of_trigger.as_ref().unwrap_or(probe) {
+            Probe::Command(args) => self.running.check(args.clone()).await,
+            Probe::Http { path, port } => self.get(path, self.port(*port)?).await,
+            Probe::Tcp { port } => self.connect(*port).map(drop),
+            Probe::Default => self.connect(self.port(None)?).map(drop),
         }
     }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use skep_api::{
     ClusterSpec, Id, LoadMetric, NodeState, Service, ServiceOptions, TaskState, Time, UpdateConfig,
-    UpdateState, WorkloadKind,
+    UpdateState,
 };
 
 use super::autoscale;
@@ -55,7 +55,7 @@ pub fn demand(view: &View, service: Id<Service>, open: u64, now: Time) -> Option
     if needed <= noted.tasks && now.since(noted.at) < scale.idle / NOTES {
         return None;
     }
-    let is_http = service.workload.as_ref().is_some_and(|w| w.kind == WorkloadKind::Http);
+    let is_http = service.workload.as_ref().is_some_and(|w| w.kind.takes_requests());
     let kept = noted.tasks.saturating_sub(u64::from(is_http));
     let change = note(service, needed.max(kept));
     (change.level() <= view.level()).then_some(change)

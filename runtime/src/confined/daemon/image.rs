@@ -36,7 +36,7 @@ pub struct ConfinedPart {
 /// The compiled components of a tenant's image.
 pub struct ConfinedImage {
     pub(super) kind: WorkloadKind,
-    app: Option<App>,
+    pub(super) app: Option<App>,
     parts: Vec<ConfinedPart>,
     _owner: Arc<dyn Any + Send + Sync>,
 }

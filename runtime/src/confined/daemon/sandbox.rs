@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use skep_api::{Bytes, Error, WorkloadKind};
+use skep_api::{Bytes, Error, Probe, WorkloadKind};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -18,7 +18,7 @@ use super::{ConfinedImage, ConfinedRequestPermit, TenantRuntime};
 use crate::confined::protocol::{Command, Ending, Event, Status, ToChild, shorten};
 use crate::host::backends::Servers;
 use crate::os::channel::{Blob, Stream};
-use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError};
+use crate::{FileTree, Outcome, Plan, PlanExtension, SandboxStats, ServeError, trigger};
 
 /// How long an HTTP task stays loaded without a request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -107,6 +107,12 @@ impl ConfinedSandbox {
             WorkloadKind::Http => ConfinedRequestPermit::new(&self.0).ok_or(ServeError::Stopping),
             WorkloadKind::Command => Err(ServeError::NotHttp),
         }
+    }
+
+    /// See [`Sandbox::default_probe`](crate::Sandbox::default_probe).
+    pub fn default_probe(&self) -> Probe {
+        let image = &self.0.launch.image;
+        trigger::of_image(image.kind, image.app.as_ref()).default_probe()
     }
 
     /// See [`Sandbox::run_again`](crate::Sandbox::run_again).

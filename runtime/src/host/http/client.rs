@@ -10,7 +10,7 @@
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -33,7 +33,6 @@ use super::{Message, OutgoingBodies, tls};
 use crate::host::scope::Internal;
 use crate::host::sockets::SocketPermit;
 use crate::host::task::Task;
-use crate::trigger::http::routes;
 use crate::{Answerer, Connection, NetworkError, Server};
 
 /// How long each step may take when the guest sets no time: wasmtime's default too.
@@ -60,6 +59,12 @@ type Sent = (Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Se
 /// Headers that say which trace a request is part of.
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+
+/// Receives the requests that the components of an app send to each other.
+pub(crate) trait AppHandler: Send + Sync {
+    /// The recipient of a request to this destination, if it exists.
+    fn recipient(self: Arc<Self>, to: &Internal<'_>) -> Option<Box<dyn Answerer>>;
+}
 
 /// A guest's way to send requests.
 pub(crate) struct Client {
@@ -224,9 +229,9 @@ async fn reach(task: &Task, authority: &Authority, is_encrypted: bool) -> Result
         let scheme = if is_encrypted { "https" } else { "http" };
         scope.egress.check(scheme, &host, port).map_err(|_| Error::HttpRequestDenied)?;
         if let Some(to) = Internal::of(&host) {
-            return routes::internal(task, &to)
-                .map(Reached::Handler)
-                .ok_or(Error::DestinationNotFound);
+            let app = task.app_handler.get().and_then(Weak::upgrade);
+            let recipient = app.and_then(|app| app.recipient(&to));
+            return recipient.map(Reached::Handler).ok_or(Error::DestinationNotFound);
         }
         network = &scope.egress.network;
     }

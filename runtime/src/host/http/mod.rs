@@ -5,7 +5,7 @@ mod early_body;
 mod outgoing_bodies;
 mod tls;
 
-pub(crate) use client::Client;
+pub(crate) use client::{AppHandler, Client};
 pub(crate) use early_body::EarlyBody;
 pub(crate) use outgoing_bodies::{Message, OutgoingBodies, SettleOnDrop};
 pub(crate) use tls::{ROOTS_AGE_MAX, use_roots_from};

@@ -1,23 +1,36 @@
-//! Commands: one instance, from its start until it returns.
+//! The command trigger: runs one instance until it returns.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use skep_api::Durations;
+use async_trait::async_trait;
+use skep_api::{App, Durations, Error, Probe, TriggerKind};
 use wasmtime::Engine;
 use wasmtime_wasi::p2;
 
-use crate::Outcome;
+use super::component::Loaded;
+#[cfg(feature = "wasi-0-3")]
+use super::entry::EntryPoint;
+use super::{Linked, Part, Running, Trigger, trap};
+use crate::host::engine::Engines;
 use crate::host::state::{State, store};
 use crate::host::task::Task;
-use crate::trigger::trap;
+use crate::limits::executor::Executor;
+use crate::{Outcome, Output, PrepareError, RequestCounts};
 
-/// A command that is linked with the host.
-pub(crate) enum Linked {
+pub(super) struct CommandTrigger;
+
+struct Command {
+    engines: Arc<Engines>,
+    part: Part,
+}
+
+/// A component's `run`, linked with the host.
+enum Export {
     V2(p2::bindings::CommandPre<State>),
     /// Of WASI 0.3.
     #[cfg(feature = "wasi-0-3")]
-    V3(crate::trigger::entry::EntryPoint),
+    V3(EntryPoint),
 }
 
 enum Guest {
@@ -26,17 +39,96 @@ enum Guest {
     V3(wasmtime::component::TypedFunc<(), (Result<(), ()>,)>),
 }
 
-/// Runs a command to its end, and notes how long it took to make its instance. Dropping the future ends it
-/// where it is.
-pub(crate) async fn run(command: &Linked, task: &Arc<Task>, instantiations: &Durations) -> Outcome {
+impl Trigger for CommandTrigger {
+    fn kind(&self) -> TriggerKind {
+        TriggerKind::Command
+    }
+
+    fn link(&self, loaded: &mut Loaded<'_>) -> Result<Linked, PrepareError> {
+        #[cfg(feature = "wasi-0-3")]
+        if loaded.is_wasi_0_3() {
+            let entry = loaded.link(|pre| EntryPoint::new(pre, "wasi:cli/run", "run"))?;
+            return Ok(Box::new(Export::V3(entry)));
+        }
+        Ok(Box::new(Export::V2(loaded.link(p2::bindings::CommandPre::new)?)))
+    }
+
+    fn start(&self, engines: &Arc<Engines>, part: Part) -> Arc<dyn Running> {
+        Arc::new(Command { engines: engines.clone(), part })
+    }
+
+    fn start_app(
+        &self,
+        engines: &Arc<Engines>,
+        _: &Arc<Task>,
+        _: &App,
+        parts: &[Part],
+        invoked: &[usize],
+    ) -> Result<Arc<dyn Running>, Error> {
+        match invoked {
+            [index] => Ok(self.start(engines, parts[*index].clone())),
+            _ => Err(Error::invalid("a command trigger needs exactly one component")),
+        }
+    }
+
+    fn default_probe(&self) -> Probe {
+        Probe::Default
+    }
+}
+
+#[async_trait]
+impl Running for Command {
+    async fn run(self: Arc<Self>, executor: &Executor) -> Option<Outcome> {
+        self.spawn(executor, self.part.task.clone()).await
+    }
+
+    /// Runs a second instance with these arguments.
+    async fn check(
+        &self,
+        executor: &Executor,
+        args: Vec<String>,
+        output: Arc<dyn Output>,
+    ) -> Outcome {
+        let task = Arc::new(self.part.task.again(args, output));
+        self.spawn(executor, task).await.unwrap_or(Outcome::Killed)
+    }
+
+    /// A command is not invoked for events. Its load shows as CPU time and connections.
+    fn load(&self) -> RequestCounts {
+        RequestCounts::default()
+    }
+
+    fn is_idle(&self) -> bool {
+        false
+    }
+}
+
+impl Command {
+    /// Runs an instance on the guests' threads. Dropping the future ends it.
+    async fn spawn(&self, executor: &Executor, task: Arc<Task>) -> Option<Outcome> {
+        let component = self.part.component.clone();
+        let engines = self.engines.clone();
+        let guest = async move {
+            tokio::select! {
+                biased;
+                () = task.stops.cut.cancelled() => None,
+                outcome = run(component.linked(), &task, &engines.instantiations) => Some(outcome),
+            }
+        };
+        executor.spawn(&self.part.task.account, guest).abort_on_drop().await?
+    }
+}
+
+/// Runs a command to its end, and records how long its instantiation took.
+async fn run(command: &Export, task: &Arc<Task>, instantiations: &Durations) -> Outcome {
     let began = Instant::now();
     let mut store = store(command.engine(), task);
     // Declared after the store, so that it is dropped first.
     let _bodies = store.data().client.bodies.settle_on_drop();
     let guest = match command {
-        Linked::V2(command) => command.instantiate_async(&mut store).await.map(Guest::V2),
+        Export::V2(command) => command.instantiate_async(&mut store).await.map(Guest::V2),
         #[cfg(feature = "wasi-0-3")]
-        Linked::V3(command) => command.instantiate_async(&mut store).await.map(Guest::V3),
+        Export::V3(command) => command.instantiate_async(&mut store).await.map(Guest::V3),
     };
     instantiations.add(began.elapsed());
     let result = match guest {
@@ -55,7 +147,7 @@ pub(crate) async fn run(command: &Linked, task: &Arc<Task>, instantiations: &Dur
     }
 }
 
-impl Linked {
+impl Export {
     fn engine(&self) -> &Engine {
         match self {
             Self::V2(command) => command.engine(),

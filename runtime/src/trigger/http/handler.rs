@@ -4,17 +4,18 @@
 //! rest is turned away with 503. A request that fails is answered with 500, told on the task's
 //! standard error and counted; the task goes on.
 
+use std::any::Any;
 use std::net::SocketAddr;
-use std::ops::AddAssign;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
-use skep_api::{DurationCounts, Durations};
+use skep_api::Durations;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -27,12 +28,14 @@ use super::instances::Instances;
 use super::routes::Routes;
 use super::upload::UploadWatch;
 use crate::host::engine::Engines;
+use crate::host::http::AppHandler;
 use crate::host::lifecycle::Stops;
 use crate::host::task::Task;
 use crate::limits::executor::{Abort, Executor, JobHandle};
 use crate::limits::slots::{Slot, SlotShare};
 use crate::os::panic::{PANICKED, contain_async};
-use crate::{Component, Outcome, OutputStream};
+use crate::trigger::Running;
+use crate::{Outcome, Output, OutputStream, RequestCounts};
 
 /// How many requests of a task run at once if its service states nothing: each holds an instance,
 /// with a memory of its own.
@@ -71,35 +74,10 @@ pub enum ServeError {
     Connection(String),
 }
 
-/// What became of a task's requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RequestCounts {
-    /// Those that were given to an instance.
-    pub served: u64,
-    /// Those of them that failed: trapped, ran out of memory, or gave no answer.
-    pub failed: u64,
-    /// Those that were turned away because too many waited, or the task was stopping.
-    pub refused: u64,
-    /// Those that wait for their turn now.
-    pub waiting: u64,
-    /// How long it took until the answer of those that were served began.
-    pub took: DurationCounts,
-}
-
-impl AddAssign for RequestCounts {
-    fn add_assign(&mut self, other: Self) {
-        self.served += other.served;
-        self.failed += other.failed;
-        self.refused += other.refused;
-        self.waiting += other.waiting;
-        self.took += other.took;
-    }
-}
-
 /// Answers the requests of one task.
 pub(crate) struct Handler {
     engines: Arc<Engines>,
-    routes: Routes,
+    pub(super) routes: Routes,
     task: Arc<Task>,
     pub(super) stops: Stops,
     /// Visits and guests that are not finished.
@@ -118,20 +96,53 @@ pub(crate) struct Handler {
     took: Durations,
 }
 
+#[async_trait]
+impl Running for Handler {
+    async fn run(self: Arc<Self>, executor: &Executor) -> Option<Outcome> {
+        let outcome = tokio::select! {
+            biased;
+            () = self.stops.cut.cancelled() => Some(Outcome::Killed),
+            outcome = self.serve_until_stopped(executor) => outcome,
+        };
+        self.finished().await;
+        outcome
+    }
+
+    async fn check(&self, _: &Executor, _: Vec<String>, _: Arc<dyn Output>) -> Outcome {
+        Outcome::Failed("an http handler has no `run`".into())
+    }
+
+    /// Whether it has started, and no request or guest is under way.
+    fn is_idle(&self) -> bool {
+        self.slots.available_permits() > 0 && self.open.is_empty() && self.answers.is_empty()
+    }
+
+    fn load(&self) -> RequestCounts {
+        RequestCounts {
+            served: self.served.load(Ordering::Relaxed),
+            failed: self.failed.load(Ordering::Relaxed),
+            refused: self.refused.load(Ordering::Relaxed),
+            waiting: self.queued.load(Ordering::Relaxed) as u64,
+            took: self.took.read(),
+        }
+    }
+}
+
 impl Handler {
-    pub(crate) fn new(
-        engines: Arc<Engines>,
-        component: &Component,
-        task: Arc<Task>,
-        stops: Stops,
-    ) -> Self {
+    /// The handler among a task's triggers, if it has one.
+    pub(crate) fn among(triggers: &[Arc<dyn Running>]) -> Option<Arc<Self>> {
+        let downcast = |running: Arc<dyn Any + Send + Sync>| running.downcast::<Self>().ok();
+        triggers.iter().find_map(|running| downcast(running.clone()))
+    }
+
+    pub(super) fn new(engines: Arc<Engines>, routes: Routes, task: Arc<Task>) -> Self {
         Self {
             instances: Instances::new(engines.warm_slots()),
             node_slots: engines.request_slots.share(),
             engines,
-            routes: Routes::new(component, &task),
+            routes,
+            stops: task.stops.clone(),
             task,
-            stops,
             open: TaskTracker::new(),
             answers: TaskTracker::new(),
             slots: Arc::new(Semaphore::new(0)),
@@ -146,8 +157,9 @@ impl Handler {
 
     /// The task's life: one instance to see whether it can be made at all, then until the stop, then
     /// until what is under way is done.
-    pub(crate) async fn run(self: &Arc<Self>, executor: &Executor) -> Option<Outcome> {
-        self.routes.attach(self);
+    async fn serve_until_stopped(self: &Arc<Self>, executor: &Executor) -> Option<Outcome> {
+        let handler: Weak<Self> = Arc::downgrade(self);
+        self.task.app_handler.get_or_init(|| handler as Weak<dyn AppHandler>);
         // Requests wait for its end: they would be in each other's way.
         let tried = self.spawn_trial(executor).await;
         let Some(None) = tried else {
@@ -171,7 +183,7 @@ impl Handler {
     }
 
     /// Waits until no visit and no guest is left. Only ends once the task is stopping.
-    pub(crate) async fn finished(&self) {
+    async fn finished(&self) {
         self.open.close();
         self.open.wait().await;
         self.instances.warm.clear();
@@ -195,21 +207,6 @@ impl Handler {
         let tried = self.instances.try_all(self.routes.targets()).await;
         self.engines.instantiations.add(began.elapsed());
         tried
-    }
-
-    /// Whether it has started, and no request or guest is under way.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.slots.available_permits() > 0 && self.open.is_empty() && self.answers.is_empty()
-    }
-
-    pub(crate) fn counts(&self) -> RequestCounts {
-        RequestCounts {
-            served: self.served.load(Ordering::Relaxed),
-            failed: self.failed.load(Ordering::Relaxed),
-            refused: self.refused.load(Ordering::Relaxed),
-            waiting: self.queued.load(Ordering::Relaxed) as u64,
-            took: self.took.read(),
-        }
     }
 
     /// Lets somebody in, unless the task is stopping: its end waits for them from now on.

@@ -15,22 +15,26 @@ use wasmtime_wasi_http::{WasiBody, WasiHttpView};
 use super::handler::Answered;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
-use crate::Outcome;
 use crate::host::http::{EarlyBody, SettleOnDrop};
 use crate::host::state::State;
 use crate::limits::executor::defer;
+use crate::trigger::component::Loaded;
+#[cfg(feature = "wasi-0-3")]
+use crate::trigger::entry::EntryPoint;
+use crate::trigger::pooled::Pooled;
 use crate::trigger::trap;
+use crate::{Outcome, PrepareError};
 
 /// How many requests one instance serves: what a guest forgets to give back adds up.
 const SERVED_MAX: u32 = 1000;
 
-/// An http component that is linked with the host.
+/// A component's handler, linked with the host.
 #[derive(Clone)]
-pub(crate) enum Linked {
+pub(super) enum Export {
     V2(ProxyPre<State>),
     /// Of WASI 0.3.
     #[cfg(feature = "wasi-0-3")]
-    V3(crate::trigger::entry::EntryPoint),
+    V3(EntryPoint),
 }
 
 enum Guest {
@@ -39,7 +43,17 @@ enum Guest {
     V3(p3::Handle),
 }
 
-impl Linked {
+impl Export {
+    pub(super) fn link(loaded: &mut Loaded<'_>) -> Result<Pooled<Self>, PrepareError> {
+        #[cfg(feature = "wasi-0-3")]
+        if loaded.is_wasi_0_3() {
+            let bind = |pre| EntryPoint::new(pre, "wasi:http/handler", "handle").map(Self::V3);
+            return Pooled::link(loaded, bind);
+        }
+        let bind = |pre| ProxyPre::new(pre).map(Self::V2);
+        Ok(Pooled::link(loaded, bind)?.with_resident(loaded, bind))
+    }
+
     pub(super) fn engine(&self) -> &Engine {
         match self {
             Self::V2(proxy) => proxy.engine(),
@@ -70,12 +84,12 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub(super) async fn new(linked: &Linked, mut store: Store<State>) -> Result<Self, Outcome> {
+    pub(super) async fn new(linked: &Export, mut store: Store<State>) -> Result<Self, Outcome> {
         let bodies = store.data().client.bodies.settle_on_drop();
         let guest = match linked {
-            Linked::V2(proxy) => proxy.instantiate_async(&mut store).await.map(Guest::V2),
+            Export::V2(proxy) => proxy.instantiate_async(&mut store).await.map(Guest::V2),
             #[cfg(feature = "wasi-0-3")]
-            Linked::V3(service) => service.instantiate_async(&mut store).await.map(Guest::V3),
+            Export::V3(service) => service.instantiate_async(&mut store).await.map(Guest::V3),
         };
         match guest {
             Ok(guest) => Ok(Self {

@@ -10,16 +10,58 @@ mod instances;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod permit;
-pub(crate) mod router;
-pub(crate) mod routes;
+mod router;
+mod routes;
 mod serve;
 mod upload;
 mod warm;
 
-pub(crate) use handler::{Handler, plain};
-pub use handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, RequestCounts, ServeError};
-pub use headers::Forwarded;
-pub(crate) use instance::Linked;
-pub use permit::Visit;
-pub use serve::http_server;
-pub use upload::UploadWatch;
+use std::sync::Arc;
+
+use skep_api::{App, Error, Probe, TriggerKind};
+
+pub(crate) use self::handler::{Handler, plain};
+pub use self::handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError};
+pub use self::headers::Forwarded;
+use self::instance::Export;
+pub use self::permit::Visit;
+use self::routes::Routes;
+pub use self::serve::http_server;
+pub use self::upload::UploadWatch;
+use super::component::Loaded;
+use super::{Linked, Part, Running, Trigger};
+use crate::PrepareError;
+use crate::host::engine::Engines;
+use crate::host::task::Task;
+
+pub(super) struct HttpTrigger;
+
+impl Trigger for HttpTrigger {
+    fn kind(&self) -> TriggerKind {
+        TriggerKind::Http
+    }
+
+    fn link(&self, loaded: &mut Loaded<'_>) -> Result<Linked, PrepareError> {
+        Ok(Box::new(Export::link(loaded)?))
+    }
+
+    fn start(&self, engines: &Arc<Engines>, part: Part) -> Arc<dyn Running> {
+        Arc::new(Handler::new(engines.clone(), Routes::single(&part), part.task))
+    }
+
+    fn start_app(
+        &self,
+        engines: &Arc<Engines>,
+        task: &Arc<Task>,
+        app: &App,
+        parts: &[Part],
+        invoked: &[usize],
+    ) -> Result<Arc<dyn Running>, Error> {
+        let routes = Routes::of_app(app, parts, invoked)?;
+        Ok(Arc::new(Handler::new(engines.clone(), routes, task.clone())))
+    }
+
+    fn default_probe(&self) -> Probe {
+        Probe::Http { path: "/".to_owned(), port: None }
+    }
+}

@@ -8,28 +8,28 @@ use http::Response;
 use skep_api::{App, AppRoute, Error, RouteHandler};
 
 /// An app's routes, the most specific first.
-pub(crate) struct Router(Vec<(Route, Destination)>);
+pub(super) struct Router(Vec<(Route, Destination)>);
 
-/// The index of a component, or a fixed response.
-pub(crate) enum Destination {
+/// A position among the components that handle HTTP, or a fixed response.
+pub(super) enum Destination {
     Component(usize),
     Static(Response<Bytes>),
 }
 
 /// A route pattern.
-pub(crate) struct Route {
+pub(super) struct Route {
     /// As written in the manifest.
-    pub(crate) pattern: String,
+    pub(super) pattern: String,
     /// With the app's base path, and without a trailing slash.
-    pub(crate) full: String,
+    pub(super) full: String,
 }
 
 /// How a path matched a route.
-pub(crate) struct Match<'a> {
-    pub(crate) route: &'a Route,
+pub(super) struct Match<'a> {
+    pub(super) route: &'a Route,
     /// The part of the path that `/...` matched.
-    pub(crate) rest: &'a str,
-    pub(crate) parameters: Vec<(&'a str, &'a str)>,
+    pub(super) rest: &'a str,
+    pub(super) parameters: Vec<(&'a str, &'a str)>,
 }
 
 /// The kinds of segment, in order of precedence.
@@ -41,23 +41,24 @@ enum Segment {
 }
 
 impl Router {
-    pub(crate) fn new(app: &App) -> Result<Self, Error> {
+    /// `invoked` lists the indexes of the components that handle HTTP.
+    pub(super) fn new(app: &App, invoked: &[usize]) -> Result<Self, Error> {
         let mut routes = Vec::new();
         for route in app.routes.iter().rev() {
-            routes.push((Route::new(&app.base_path, &route.pattern), destination(app, route)?));
+            routes.push((Route::new(&app.base_path, &route.pattern), destination(route, invoked)?));
         }
         let kinds = |route: &Route| route.segments().map(|(kind, _)| kind).collect::<Vec<_>>();
         routes.sort_by_cached_key(|(route, _)| kinds(route));
         Ok(Self(routes))
     }
 
-    pub(crate) fn find<'a>(&'a self, path: &'a str) -> Option<(Match<'a>, &'a Destination)> {
+    pub(super) fn find<'a>(&'a self, path: &'a str) -> Option<(Match<'a>, &'a Destination)> {
         self.0.iter().find_map(|(route, destination)| Some((route.matches(path)?, destination)))
     }
 }
 
 impl Route {
-    pub(crate) fn new(base: &str, pattern: &str) -> Self {
+    pub(super) fn new(base: &str, pattern: &str) -> Self {
         let full = format!("{base}/{}", pattern.trim_start_matches('/'));
         Self { pattern: pattern.to_owned(), full: full.trim_end_matches('/').to_owned() }
     }
@@ -89,13 +90,13 @@ impl Route {
     }
 }
 
-fn destination(app: &App, route: &AppRoute) -> Result<Destination, Error> {
+fn destination(route: &AppRoute, invoked: &[usize]) -> Result<Destination, Error> {
     let invalid = |reason: String| Error::invalid(format!("route `{}`: {reason}", route.pattern));
     match &route.handler {
-        RouteHandler::Component(index) if *index < app.components.len() => {
-            Ok(Destination::Component(*index))
-        }
-        RouteHandler::Component(index) => Err(invalid(format!("component {index} does not exist"))),
+        RouteHandler::Component(index) => match invoked.iter().position(|it| it == index) {
+            Some(position) => Ok(Destination::Component(position)),
+            None => Err(invalid(format!("component {index} does not exist"))),
+        },
         RouteHandler::Static { status, headers, body } => {
             let response = Response::builder().status(*status);
             let response =
@@ -120,7 +121,7 @@ mod tests {
             app.routes
                 .push(AppRoute { pattern: pattern.into(), handler: RouteHandler::Component(0) });
         }
-        Router::new(&app).expect("valid")
+        Router::new(&app, &[0]).expect("valid")
     }
 
     #[test]

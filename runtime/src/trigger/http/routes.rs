@@ -8,15 +8,17 @@ use http::header::{HOST, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
+use skep_api::{App, Error};
 use tokio::sync::Semaphore;
 
-use super::handler::{Answer, Lane, plain};
-use super::{Handler, Linked};
+use super::handler::{Answer, Handler, Lane, plain};
+use super::instance::Export;
+use super::router::{Destination, Match, Route, Router};
+use crate::host::http::AppHandler;
 use crate::host::scope::Internal;
 use crate::host::task::Task;
-use crate::sandbox::app::ResolvedApp;
-use crate::trigger::component::Component;
-use crate::trigger::http::router::{Destination, Match, Route};
+use crate::trigger::Part;
+use crate::trigger::pooled::Pooled;
 use crate::{Answerer, HttpBody};
 
 /// The path at which every Spin app reports that it is up.
@@ -25,33 +27,34 @@ const HEALTH_PATH: &str = "/.well-known/spin/health";
 const PARAMETER_PREFIX: &str = "spin-path-match-";
 
 /// A component and its view of the task.
-pub(crate) struct Target {
-    pub(crate) linked: Linked,
+pub(super) struct Target {
+    pub(super) linked: Export,
     /// The same in the resident pool, which is tried first, and that pool's free slots.
-    pub(crate) resident: Option<(Linked, Arc<Semaphore>)>,
+    pub(super) resident: Option<(Export, Arc<Semaphore>)>,
     /// Whether an instance serves further requests.
-    pub(crate) reuses: bool,
-    pub(crate) task: Arc<Task>,
-    pub(crate) instance_overhead: u64,
+    pub(super) reuses: bool,
+    pub(super) task: Arc<Task>,
+    pub(super) instance_overhead: u64,
 }
 
 impl Target {
-    fn new(component: &Component, task: &Arc<Task>) -> Self {
-        let Some(linked) = component.handler(task.memory.limit().0) else {
-            unreachable!("an HTTP task has no command components")
-        };
+    fn new(Part { component, task }: &Part) -> Self {
+        let pooled: &Pooled<Export> = component.linked();
+        let memory_limit = task.memory.limit();
+        let linked = pooled.for_limit(memory_limit).clone();
         let reuses = task.instance_reuse.unwrap_or_else(|| linked.expects_reuse());
         // An idle instance would hold one of the few slots.
-        let resident = component.resident_handler(task.memory.limit().0).filter(|_| !reuses);
-        let instance_overhead = component.0.instance_overhead;
-        Self { linked: linked.clone(), resident, reuses, task: task.clone(), instance_overhead }
+        let resident = pooled.resident(memory_limit).filter(|_| !reuses);
+        let instance_overhead = pooled.instance_overhead;
+        Self { linked, resident, reuses, task: task.clone(), instance_overhead }
     }
 }
 
 /// The components of an HTTP task.
-pub(crate) struct Routes {
+pub(super) struct Routes {
     targets: Vec<Target>,
-    app: Option<Arc<ResolvedApp>>,
+    /// Only an app has routes.
+    router: Option<Router>,
 }
 
 /// Marks a request from one of the app's own components. A client cannot set extensions, so it
@@ -63,44 +66,33 @@ struct Chained {
 }
 
 impl Routes {
-    /// The components of the task's app, or else `component` alone.
-    pub(crate) fn new(component: &Component, task: &Arc<Task>) -> Self {
-        let Some(app) = &task.extension.app else {
-            return Self { targets: vec![Target::new(component, task)], app: None };
-        };
-        let targets = app
-            .parts
-            .iter()
-            .zip(&task.components)
-            .map(|((part, _), task)| Target::new(&part.component, task));
-        Self { targets: targets.collect(), app: Some(app.clone()) }
+    pub(super) fn single(part: &Part) -> Self {
+        Self { targets: vec![Target::new(part)], router: None }
     }
 
-    pub(crate) fn targets(&self) -> &[Target] {
+    pub(super) fn of_app(app: &App, parts: &[Part], invoked: &[usize]) -> Result<Self, Error> {
+        let targets = invoked.iter().map(|&index| Target::new(&parts[index])).collect();
+        Ok(Self { targets, router: Some(Router::new(app, invoked)?) })
+    }
+
+    pub(super) fn targets(&self) -> &[Target] {
         &self.targets
     }
 
-    /// Lets the components send requests to each other through `handler`.
-    pub(crate) fn attach(&self, handler: &Arc<Handler>) {
-        if let Some(app) = &self.app {
-            app.handler.get_or_init(|| Arc::downgrade(handler));
-        }
-    }
-
     /// The index of the request's target, or the response if no component handles it.
-    pub(crate) fn route(
+    pub(super) fn route(
         &self,
         request: &mut Parts,
         peer: SocketAddr,
     ) -> Result<usize, Box<Answer>> {
-        let Some(app) = &self.app else { return Ok(0) };
+        let Some(router) = &self.router else { return Ok(0) };
         let uri = request.uri.clone();
         if let Some(&Chained { target: Some(target) }) = request.extensions.get() {
             let route = &Route::new("", "/...");
             set_headers(request, &Match { route, rest: uri.path(), parameters: Vec::new() }, peer);
             return Ok(target);
         }
-        Err(Box::new(match app.router.find(uri.path()) {
+        Err(Box::new(match router.find(uri.path()) {
             _ if uri.path() == HEALTH_PATH => plain(StatusCode::OK, "OK"),
             Some((found, Destination::Component(target))) => {
                 set_headers(request, &found, peer);
@@ -114,16 +106,16 @@ impl Routes {
     }
 }
 
-/// The recipient of a request to a destination inside the task's app, if it exists.
-pub(crate) fn internal(task: &Task, to: &Internal<'_>) -> Option<Box<dyn Answerer>> {
-    let app = task.extension.app.as_ref()?;
-    let target = match to {
-        Internal::App => None,
-        Internal::Component(id) => {
-            Some(app.parts.iter().position(|(_, scope)| scope.id.eq_ignore_ascii_case(id))?)
-        }
-    };
-    Some(Box::new(InternalCall(app.handler.get()?.upgrade()?, Chained { target })))
+impl AppHandler for Handler {
+    fn recipient(self: Arc<Self>, to: &Internal<'_>) -> Option<Box<dyn Answerer>> {
+        let target = match to {
+            Internal::App => None,
+            Internal::Component(id) => Some(self.routes.targets.iter().position(|target| {
+                target.task.scope.as_ref().is_some_and(|scope| scope.id.eq_ignore_ascii_case(id))
+            })?),
+        };
+        Some(Box::new(InternalCall(self, Chained { target })))
+    }
 }
 
 struct InternalCall(Arc<Handler>, Chained);

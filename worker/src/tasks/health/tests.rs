@@ -15,7 +15,7 @@ use crate::mesh::Alone;
 use crate::tasks::engine::{Stream, Visit};
 
 /// Answers a request with that text, whatever it was.
-struct Page(&'static str);
+struct Page(&'static str, WorkloadKind);
 
 #[async_trait]
 impl Running for Page {
@@ -31,12 +31,16 @@ impl Running for Page {
         Ok(())
     }
 
+    fn default_probe(&self) -> Probe {
+        if self.1.takes_requests() { http("/", None) } else { Probe::Default }
+    }
+
     fn usage(&self) -> Usage {
         Usage::default()
     }
 
     fn enter(&self) -> Option<Box<dyn Visit>> {
-        Some(Box::new(Self(self.0)))
+        Some(Box::new(Self(self.0, self.1)))
     }
 }
 
@@ -74,8 +78,8 @@ fn patient(kind: WorkloadKind, says: &'static str, published: &[u16]) -> Patient
         created_at: Time::ZERO,
     };
     let member = Fabric::new(Id::from_u128(9), Arc::new(Alone)).join(&task).member().clone();
-    let running: Arc<dyn Running> = Arc::new(Page(says));
-    if kind == WorkloadKind::Http {
+    let running: Arc<dyn Running> = Arc::new(Page(says, kind));
+    if kind.takes_requests() {
         member.serve_http(running.clone());
     }
     Patient { kind, member, running, request: Box::default() }

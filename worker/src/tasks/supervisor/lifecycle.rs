@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{Id, Task, WorkloadKind};
+use skep_api::{Id, Task};
 use skep_runtime::Plan;
 use skep_worker_core::{Pressure, Run, shortened_grace};
 use tokio::time::Instant;
@@ -77,7 +77,7 @@ impl<E: Engine> Supervisor<E> {
         let extension = extension.map(|extension| self.parts.stores.grant(task, &plan, extension));
         match extension.and_then(|extension| ready.start(plan, extension)) {
             Ok(running) => {
-                if kind == WorkloadKind::Http {
+                if kind.takes_requests() {
                     member.serve_http(running.clone());
                 }
                 let (waited, sender) = (running.clone(), self.sender.clone());

@@ -1,0 +1,120 @@
+//! The ways of invoking a component, as far as they are known without running it.
+//!
+//! [`WorkloadKind`] is stored and sent to released nodes, so it keeps its two variants. It says only
+//! how the swarm reaches a task. A further trigger is a variant of [`TriggerKind`] that maps to one of
+//! the two, and an [`App`](crate::App) says which of its components the trigger invokes.
+
+use crate::WorkloadKind;
+
+/// The one release candidate of WASI 0.3 that nodes run, as it follows `0.3.` in a version.
+const RELEASE_CANDIDATE: &str = "0-rc-2026-03-15";
+
+/// A way of invoking a component. Each has a directory in the runtime.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum TriggerKind {
+    /// Calls it for each HTTP request.
+    Http,
+    /// Runs it once, until it returns.
+    Command,
+}
+
+impl TriggerKind {
+    /// In order of precedence: a component outside an app gets the first that it has an export for.
+    const ALL: &[Self] = &[Self::Http, Self::Command];
+
+    /// Its name in a Spin manifest and among a node's capabilities.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Command => "command",
+        }
+    }
+
+    /// How the swarm treats a task whose first trigger this is.
+    pub fn workload_kind(self) -> WorkloadKind {
+        match self {
+            Self::Http => WorkloadKind::Http,
+            Self::Command => WorkloadKind::Command,
+        }
+    }
+
+    /// The interfaces that it can call, each without its patch version. WASI 0.2 comes first, because
+    /// every node runs it.
+    fn interfaces(self) -> &'static [&'static str] {
+        match self {
+            Self::Http => &["wasi:http/incoming-handler@0.2.", "wasi:http/handler@0.3."],
+            Self::Command => &["wasi:cli/run@0.2.", "wasi:cli/run@0.3."],
+        }
+    }
+
+    /// The triggers that can invoke a component with these exports, in order of precedence, each with
+    /// the export that it calls.
+    pub fn of_exports(exports: &[String]) -> Vec<(Self, &str)> {
+        let exported = |interface: &&str| {
+            exports.iter().map(String::as_str).find(|export| is_release_of(export, interface))
+        };
+        let entry =
+            |trigger: &Self| Some((*trigger, trigger.interfaces().iter().find_map(exported)?));
+        let mut entries: Vec<_> = Self::ALL.iter().filter_map(entry).collect();
+        if entries.len() > 1 {
+            // Some toolchains give every handler an unused `run`.
+            entries.retain(|(trigger, _)| *trigger != Self::Command);
+        }
+        entries
+    }
+}
+
+impl WorkloadKind {
+    /// Whether the node terminates HTTP for such a task and hands it each request. Otherwise the task
+    /// gets the connections to the sockets that it opens.
+    pub fn takes_requests(self) -> bool {
+        match self {
+            Self::Http => true,
+            Self::Command => false,
+        }
+    }
+
+    /// Whether such a task can finish without being stopped.
+    pub fn can_complete(self) -> bool {
+        match self {
+            Self::Http => false,
+            Self::Command => true,
+        }
+    }
+}
+
+/// Whether the export is a release of `interface`, such as `wasi:cli/run@0.2.`, and not a draft.
+fn is_release_of(export: &str, interface: &str) -> bool {
+    let Some(patch) = export.strip_prefix(interface) else { return false };
+    let is_number = !patch.is_empty() && patch.bytes().all(|byte| byte.is_ascii_digit());
+    is_number || (interface.ends_with("@0.3.") && patch == RELEASE_CANDIDATE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TriggerKind::{Command, Http};
+    use super::*;
+
+    #[test]
+    fn the_exports_select_the_trigger_and_what_it_calls() {
+        let run = "wasi:cli/run@0.2.3";
+        let handler = "wasi:http/incoming-handler@0.2.0";
+        let newer = "wasi:http/handler@0.3.2";
+        let candidate = "wasi:cli/run@0.3.0-rc-2026-03-15";
+        for (exports, expected) in [
+            (vec![run], vec![(Command, run)]),
+            (vec![handler], vec![(Http, handler)]),
+            (vec![run, handler], vec![(Http, handler)]),
+            (vec![handler, run], vec![(Http, handler)]),
+            (vec![run, newer], vec![(Http, newer)]),
+            (vec![newer, handler], vec![(Http, handler)]),
+            (vec![candidate], vec![(Command, candidate)]),
+            (vec!["wasi:cli/run@0.4.0", "wasi:cli/run@0.2.", "hello"], vec![]),
+            (vec!["wasi:cli/run@0.2.0-rc-2026-03-15"], vec![]),
+        ] {
+            let exports: Vec<_> = exports.into_iter().map(str::to_owned).collect();
+            assert_eq!(TriggerKind::of_exports(&exports), expected);
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Runs the triggers of a task side by side, and decides the task's outcome.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use crate::Outcome;
+use crate::host::engine::Engines;
+use crate::host::lifecycle::Stops;
+use crate::host::task::Task;
+use crate::limits::executor::Account;
+use crate::os::panic::PANICKED;
+use crate::trigger::Running;
+
+/// The result of [`Running::run`].
+type Run<'a> = Pin<Box<dyn Future<Output = Option<Outcome>> + Send + 'a>>;
+
+pub(super) async fn run(
+    engines: Arc<Engines>,
+    task: Arc<Task>,
+    triggers: Arc<[Arc<dyn Running>]>,
+) -> Outcome {
+    let executor = match engines.executor() {
+        Ok(executor) => executor,
+        Err(error) => return Outcome::Failed(error),
+    };
+    let mut runs = Vec::with_capacity(triggers.len());
+    for trigger in triggers.iter() {
+        runs.push(trigger.clone().run(executor));
+    }
+    let outcome = join(runs, &task.stops, || kill(&task.stops, &task.account)).await;
+    task.memory.eviction().unwrap_or(outcome)
+}
+
+/// Ends a task now, whatever its guests do, without waiting for its CPU quota.
+pub(super) fn kill(stops: &Stops, account: &Account) {
+    stops.cut.cancel();
+    account.cut();
+    // Closes idle connections and refuses new ones.
+    stops.ask(Duration::ZERO);
+}
+
+/// Waits for all runs. One that ends by itself ends the task with its outcome, so that no task runs
+/// with only some of its triggers. After a stop, the first failure counts.
+async fn join(mut runs: Vec<Run<'_>>, stops: &Stops, kill: impl FnOnce()) -> Outcome {
+    let mut outcome = next(&mut runs, stops).await;
+    let is_stopping = stops.asked.is_cancelled();
+    if !is_stopping && !runs.is_empty() {
+        kill();
+    }
+    while !runs.is_empty() {
+        let later = next(&mut runs, stops).await;
+        if is_stopping && outcome.is_success() {
+            outcome = later;
+        }
+    }
+    outcome
+}
+
+/// Removes the run that ends next, and returns its outcome.
+async fn next(runs: &mut Vec<Run<'_>>, stops: &Stops) -> Outcome {
+    let (index, outcome) = poll_fn(|cx| {
+        for (index, run) in runs.iter_mut().enumerate() {
+            if let Poll::Ready(outcome) = run.as_mut().poll(cx) {
+                return Poll::Ready((index, outcome));
+            }
+        }
+        Poll::Pending
+    })
+    .await;
+    drop(runs.remove(index));
+    match outcome {
+        Some(outcome) => outcome,
+        None if stops.cut.is_cancelled() => Outcome::Killed,
+        None => Outcome::Failed(PANICKED.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ending(outcome: Option<Outcome>) -> Run<'static> {
+        Box::pin(std::future::ready(outcome))
+    }
+
+    #[tokio::test]
+    async fn a_trigger_that_ends_by_itself_ends_the_others_and_decides_the_outcome() {
+        for (ended, expected) in [
+            (Some(Outcome::Exited(0)), Outcome::Exited(0)),
+            (Some(Outcome::Trapped("x".into())), Outcome::Trapped("x".into())),
+            (None, Outcome::Failed(PANICKED.into())),
+        ] {
+            let stops = Stops::default();
+            let other: Run<'_> = Box::pin(async {
+                stops.cut.cancelled().await;
+                None
+            });
+            let outcome = join(vec![other, ending(ended)], &stops, || stops.cut.cancel()).await;
+            assert_eq!(outcome, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stop_lets_every_trigger_finish_and_reports_the_first_failure() {
+        use Outcome::{Killed, Stopped};
+
+        for (outcomes, expected) in [
+            ([Stopped, Stopped], Stopped),
+            ([Stopped, Killed], Killed),
+            ([Killed, Stopped], Killed),
+        ] {
+            let stops = Stops::default();
+            stops.ask(Duration::from_secs(10));
+            let runs = outcomes.map(Some).map(ending).into();
+            assert_eq!(join(runs, &stops, || stops.cut.cancel()).await, expected);
+            assert!(!stops.cut.is_cancelled());
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Links a component whose instances are short-lived, so that they come from a pool.
+
+use std::sync::Arc;
+
+use skep_api::Bytes;
+use tokio::sync::Semaphore;
+use wasmtime::component::InstancePre;
+
+use super::component::Loaded;
+use crate::PrepareError;
+use crate::code::target::OWN;
+use crate::host::engine::POOL_METADATA_MAX;
+use crate::host::state::State;
+use crate::limits::instance::{GUEST_STACK_MAX, INSTANCE_METADATA_MAX};
+
+const PAGE_BYTES: usize = 64 << 10;
+
+/// An export `E` of a component, linked in each engine that may run it.
+pub(super) struct Pooled<E> {
+    /// In the pool, unless the node has none or the component does not fit.
+    export: E,
+    /// The same outside the pool, where a pooled memory can be smaller than a task's limit.
+    unpooled: Option<E>,
+    /// The same in the resident pool, with that pool's free slots.
+    resident: Option<(E, Arc<Semaphore>)>,
+    is_pooled: bool,
+    /// The most that the stack and metadata of one instance can take.
+    pub(super) instance_overhead: u64,
+}
+
+impl<E: Clone> Pooled<E> {
+    /// `bind` finds the export in a linked component.
+    pub(super) fn link(
+        loaded: &mut Loaded<'_>,
+        bind: impl Fn(InstancePre<State>) -> wasmtime::Result<E>,
+    ) -> Result<Self, PrepareError> {
+        let pool = loaded.engines.pooled().ok();
+        let pooled = pool.and_then(|pool| Some((pool, loaded.reload(pool)?)));
+        let is_pooled = pooled.is_some();
+        let is_oversized = pool.is_some() && !is_pooled;
+        let metadata = if is_oversized { INSTANCE_METADATA_MAX } else { POOL_METADATA_MAX };
+        let needs_both = is_pooled && OWN.memories_can_move();
+        let unpooled = needs_both.then(|| loaded.link(&bind)).transpose()?;
+        let export = match pooled {
+            Some((pool, code)) => loaded.link_in(pool, &code, &bind)?,
+            None => loaded.link(&bind)?,
+        };
+        let instance_overhead = GUEST_STACK_MAX + metadata;
+        Ok(Self { export, unpooled, resident: None, is_pooled, instance_overhead })
+    }
+
+    /// Also links it in the resident pool, if that is faster for a new instance of it.
+    pub(super) fn with_resident(
+        mut self,
+        loaded: &mut Loaded<'_>,
+        bind: impl Fn(InstancePre<State>) -> wasmtime::Result<E>,
+    ) -> Self {
+        if self.is_pooled {
+            self.resident = link_resident(loaded, bind);
+        }
+        self
+    }
+
+    /// The export in the engine that suits a task with this memory limit.
+    pub(super) fn for_limit(&self, memory_limit: Bytes) -> &E {
+        self.unpooled.as_ref().filter(|_| !OWN.fits_pool(memory_limit.0)).unwrap_or(&self.export)
+    }
+
+    /// The export in the resident pool, if that suits it and a task with this memory limit.
+    pub(super) fn resident(&self, memory_limit: Bytes) -> Option<(E, Arc<Semaphore>)> {
+        self.resident.clone().filter(|_| self.unpooled.is_none() || OWN.fits_pool(memory_limit.0))
+    }
+}
+
+fn link_resident<E>(
+    loaded: &mut Loaded<'_>,
+    bind: impl Fn(InstancePre<State>) -> wasmtime::Result<E>,
+) -> Option<(E, Arc<Semaphore>)> {
+    let pages = usize::try_from(loaded.code.resources_required()?.max_initial_memory_size?).ok()?;
+    let (host, slots) = loaded.engines.resident(pages.checked_mul(PAGE_BYTES)?)?;
+    let code = loaded.reload(host)?;
+    Some((loaded.link_in(host, &code, bind).ok()?, slots.clone()))
+}
