@@ -34,6 +34,9 @@ use crate::tls::Tls;
 const CONNECTIONS_MAX: usize = 1024;
 /// How long a client may be silent after connecting.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The head of a request to the web UI. Any site on the same host can fill a browser's cookie jar,
+/// which holds about 180 cookies of 4 KiB, and that must not lock the user out.
+const PAGE_HEAD_BYTES_MAX: usize = 1 << 20;
 /// The delay before accepting again when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a restart waits for API calls. Published ports accept nothing meanwhile.
@@ -278,6 +281,7 @@ async fn pause(error: &io::Error) {
 }
 
 async fn serve(stream: Connection, client: Client, routes: Routes, stop: CancellationToken) {
+    let is_page = client.guard == Guard::Page;
     let client = Arc::new(client);
     let silent = Arc::new(Mutex::new(Some(UNANSWERED.token())));
     let service = tower::service_fn(move |request: http::Request<hyper::body::Incoming>| {
@@ -293,6 +297,9 @@ async fn serve(stream: Connection, client: Client, routes: Routes, stop: Cancell
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    if is_page {
+        builder.http1().max_buf_size(PAGE_HEAD_BYTES_MAX);
+    }
     let connection = builder
         .serve_connection_with_upgrades(TokioIo::new(stream), TowerToHyperService::new(service));
     tokio::pin!(connection);

@@ -50,7 +50,7 @@ struct Inner {
 
 /// Who is at the other end of a connection.
 pub(crate) struct Client {
-    guard: Guard,
+    pub(crate) guard: Guard,
     /// Whom the connection proved them to be. A request may say that it is somebody else's.
     caller: Caller,
     remote: Remote,

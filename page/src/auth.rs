@@ -1,54 +1,50 @@
-//! Who may see the page: a code that `skep ui` made opens it once, and the browser gets a cookie for it.
+//! Sign-in codes and sessions.
 //!
-//! Who comes in may do what they may who had the code made, and managers decide that with each call.
+//! A single-use code from `skep ui`, or an access token, opens a session. The session has the rights
+//! of the user who created the code, and managers check them on every call. It ends on sign-out,
+//! after an idle period, or when managers refuse its credential.
 //!
-//! An access token signs in as well. Browsers send a cookie to every port of a host, including those of
-//! tenants' services, so a session is also bound to the `key` query parameter that it was opened with.
-//!
-//! Codes and cookies are in memory alone, as their hashes: nothing that can be read here lets anybody in,
-//! and no comparison tells how much of a guess was right. A daemon that starts anew knows none any more.
+//! Codes and sessions are kept in memory under their hashes, so neither the tables nor the timing of
+//! a lookup reveals a secret. A daemon restart ends all sessions.
+
+mod credentials;
+pub(crate) mod handlers;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use axum::Json;
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
-use axum::response::{IntoResponse, Response};
-use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use skep_api::{Caller, Error, ErrorKind, Result, Role};
-use skep_wire::pb;
+use skep_api::{Caller, Error, Result, Role};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use tower::ServiceExt;
 
-use crate::api::Api;
-use crate::failure::{Failure, refused};
-use crate::guard::{Transport, port};
-use crate::session::{Brush, Room};
+use self::credentials::Credentials;
+use crate::live::RefreshLock;
+use crate::session::Backend;
 
-/// Long enough to be typed on a phone. Of its 50 bits nobody guesses one in that time.
-const CODE_LIFE: Duration = Duration::from_secs(600);
-const CODE_LETTERS: usize = 10;
-/// A browser that did not ask for so long has to come in again.
-const COOKIE_LIFE: Duration = Duration::from_secs(12 * 3600);
-const COOKIE_LETTERS: usize = 26;
-/// Codes and cookies at once, of each, per credential: one tenant cannot sign out another. The oldest
-/// go first.
-const KEYS_MAX: usize = 256;
-/// Keeps a client certificate, which is public and is hashed like a token, from passing for one.
-const TOKEN_PREFIX: &str = "skep_";
-/// Letters and digits that nobody takes for each other; 32, so that each is five bits.
+/// Long enough to type a code on a phone, and too short to guess its 50 bits.
+const CODE_LIFETIME: Duration = Duration::from_secs(600);
+const CODE_LENGTH: usize = 10;
+/// A session ends after this long without a request.
+const IDLE_MAX: Duration = Duration::from_secs(12 * 3600);
+const SECRET_LENGTH: usize = 26;
+/// Codes, and sessions, per credential, so that one tenant cannot sign out another. The oldest is
+/// evicted first.
+const ENTRIES_MAX: usize = 256;
+/// 32 letters and digits that are hard to confuse. Each carries five bits.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
-/// Somebody whom a code lets in.
+/// The identity that a sign-in code grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guest {
-    /// Whom managers take them for.
+    /// The caller that managers see.
     pub caller: Caller,
-    /// What they may do, so that the page offers nothing else.
+    /// Its role, so that the web UI offers only permitted actions.
     pub role: Role,
 }
 
@@ -59,262 +55,157 @@ struct User {
     stack: Option<String>,
 }
 
-/// What a code or a cookie is good for, by its hash, and until when.
-type Keys<T> = BTreeMap<[u8; 32], ((User, T), Instant)>;
-
-/// The services as a caller may use them.
-type Services = Box<dyn Fn(Caller) -> Channel + Send + Sync>;
-
-/// Knows who may come in, and where to.
-pub struct Door {
-    services: Services,
-    brush: Brush,
-    keys: Mutex<Inner>,
+#[derive(Clone)]
+struct Session {
+    backend: Backend,
+    /// Cancelled when the session ends, which also ends its requests and streams.
+    ended: CancellationToken,
 }
 
-#[derive(Default)]
-struct Inner {
-    codes: Keys<()>,
-    cookies: Keys<Room>,
+/// A code or a session.
+#[derive(Clone)]
+struct Entry<T> {
+    user: User,
+    expires_at: Instant,
+    value: T,
+}
+
+type Hash = [u8; 32];
+type Table<T> = BTreeMap<Hash, Entry<T>>;
+
+/// Opens a channel to the node's services with a caller's rights.
+type Connect = Box<dyn Fn(Caller) -> Channel + Send + Sync>;
+
+/// The web UI's sign-in codes and sessions.
+pub struct Door {
+    connect: Connect,
+    refresh_lock: RefreshLock,
+    codes: Mutex<Table<()>>,
+    sessions: Arc<Mutex<Table<Session>>>,
 }
 
 impl Door {
-    /// A door that nobody has a key to. `services` leads to what the page shows to somebody.
+    /// Creates an empty session store. `services` connects to the node's services as a caller.
     pub fn new(services: impl Fn(Caller) -> Channel + Send + Sync + 'static) -> Self {
-        Self { services: Box::new(services), brush: Brush::default(), keys: Mutex::default() }
+        Self {
+            connect: Box::new(services),
+            refresh_lock: RefreshLock::default(),
+            codes: Mutex::default(),
+            sessions: Arc::default(),
+        }
     }
 
-    /// A code that lets `guest` in once, within ten minutes.
+    /// Creates a code that signs `guest` in once, within ten minutes.
     pub fn code(&self, guest: Guest) -> Result<String> {
         self.scoped_code(guest, None)
     }
 
     /// Like [`Self::code`], for a guest that may be limited to `stack`.
     pub fn scoped_code(&self, guest: Guest, stack: Option<String>) -> Result<String> {
-        let code = random(CODE_LETTERS)?;
-        add(&mut self.inner().codes, &code, (User { guest, stack }, ()), CODE_LIFE);
+        let code = random(CODE_LENGTH)?;
+        let now = Instant::now();
+        let mut codes = self.codes.lock();
+        codes.retain(|_, entry| entry.expires_at > now);
+        evict(&mut codes, guest.caller);
+        let user = User { guest, stack };
+        codes.insert(hash(&code), Entry { user, expires_at: now + CODE_LIFETIME, value: () });
         Ok(code)
     }
 
-    /// Takes a code, and gives what to show from now on.
-    fn enter(&self, code: &str, key: &str) -> Result<Option<String>> {
-        let mut inner = self.inner();
+    /// Exchanges a code for a session's secret. The client keeps a session that it already has as
+    /// the same user, and loses any other.
+    fn sign_in(&self, code: &str, client: &Credentials) -> Result<Option<String>> {
         let now = Instant::now();
-        let Some(((user, ()), _)) =
-            inner.codes.remove(&hash(code)).filter(|(_, until)| *until > now)
-        else {
+        let code = self.codes.lock().remove(&hash(code));
+        let Some(Entry { user, .. }) = code.filter(|code| code.expires_at > now) else {
             return Ok(None);
         };
-        let (cookie, guest) = (random(COOKIE_LETTERS)?, user.guest);
-        // Browsers of one access share what is painted for them.
-        let known =
-            inner.cookies.values().find(|((other, _), _)| other.guest.caller == guest.caller);
-        let room = match known {
-            Some(((_, room), _)) if room.is_open() => room.clone(),
-            _ => Room::new((self.services)(guest.caller), self.brush.clone()),
-        };
-        add(&mut inner.cookies, &format!("{cookie}{key}"), (user, room), COOKIE_LIFE);
-        Ok(Some(cookie))
-    }
-
-    /// Who was given that when they came in, if it was not too long ago, and where they are.
-    fn find(&self, cookie: &str) -> Option<(User, Room)> {
-        let now = Instant::now();
-        let mut inner = self.inner();
-        let (inside, until) = inner.cookies.get_mut(&hash(cookie))?;
-        if *until <= now || !inside.1.is_open() {
-            return None;
+        if let Some((secret, current)) = self.find(client)
+            && current.user.guest == user.guest
+        {
+            return Ok(Some(secret.to_owned()));
         }
-        *until = now + COOKIE_LIFE;
-        Some(inside.clone())
+        self.sign_out(client);
+        let secret = random(SECRET_LENGTH)?;
+        let caller = user.guest.caller;
+        let mut sessions = self.sessions.lock();
+        let shared = sessions
+            .values()
+            .find(|other| other.user.guest.caller == caller && !other.value.ended.is_cancelled());
+        let backend = match shared {
+            Some(other) => other.value.backend.clone(),
+            None => Backend::new(caller, (self.connect)(caller), self.refresh_lock.clone()),
+        };
+        if let Some(oldest) = evict(&mut sessions, caller) {
+            oldest.ended.cancel();
+        }
+        let id = client.session_id(&secret);
+        let ended = backend.session_token();
+        tokio::spawn(expire(Arc::downgrade(&self.sessions), id, ended.clone()));
+        let value = Session { backend, ended };
+        sessions.insert(id, Entry { user, expires_at: now + IDLE_MAX, value });
+        Ok(Some(secret))
     }
 
-    fn leave(&self, cookie: &str) {
-        self.inner().cookies.remove(&hash(cookie));
+    /// The client's session and its secret. Restarts the idle period.
+    fn find<'a>(&self, client: &'a Credentials) -> Option<(&'a str, Entry<Session>)> {
+        let now = Instant::now();
+        client.candidates().find_map(|secret| {
+            let id = client.session_id(secret);
+            let mut sessions = self.sessions.lock();
+            let session = sessions.get_mut(&id)?;
+            (session.expires_at > now && !session.value.ended.is_cancelled()).then(|| {
+                session.expires_at = now + IDLE_MAX;
+                (secret, session.clone())
+            })
+        })
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.keys.lock()
+    /// Ends every session that the client has a secret of.
+    fn sign_out(&self, client: &Credentials) {
+        for id in client.secrets().map(|secret| client.session_id(secret)) {
+            if let Some(session) = self.sessions.lock().remove(&id) {
+                session.value.ended.cancel();
+            }
+        }
     }
 }
 
-fn add<T>(keys: &mut Keys<T>, key: &str, good_for: (User, T), life: Duration) {
-    let now = Instant::now();
-    keys.retain(|_, (_, until)| *until > now);
-    let caller = good_for.0.guest.caller;
-    let own = keys.iter().filter(|(_, ((user, _), _))| user.guest.caller == caller);
-    if own.clone().count() >= KEYS_MAX
-        && let Some(oldest) = own.min_by_key(|(_, (_, until))| *until).map(|(key, _)| *key)
-    {
-        keys.remove(&oldest);
+/// Ends a session when it has been idle for too long, and removes it once it has ended.
+async fn expire(sessions: Weak<Mutex<Table<Session>>>, id: Hash, ended: CancellationToken) {
+    let deadline = || {
+        let expires_at = sessions.upgrade()?.lock().get(&id)?.expires_at;
+        (expires_at > Instant::now()).then_some(expires_at)
+    };
+    let idle = async {
+        while let Some(deadline) = deadline() {
+            tokio::time::sleep_until(deadline).await;
+        }
+    };
+    ended.run_until_cancelled(idle).await;
+    ended.cancel();
+    if let Some(sessions) = sessions.upgrade() {
+        sessions.lock().remove(&id);
     }
-    keys.insert(hash(key), (good_for, now + life));
 }
 
-fn hash(key: &str) -> [u8; 32] {
-    Sha256::digest(key).into()
+/// Removes the caller's oldest entry if it has no room for another.
+fn evict<T>(table: &mut Table<T>, caller: Caller) -> Option<T> {
+    let own = table.iter().filter(|(_, entry)| entry.user.guest.caller == caller);
+    if own.clone().count() < ENTRIES_MAX {
+        return None;
+    }
+    let oldest = *own.min_by_key(|(_, entry)| entry.expires_at)?.0;
+    table.remove(&oldest).map(|entry| entry.value)
 }
 
-fn random(letters: usize) -> Result<String> {
-    let mut bytes = vec![0; letters];
+fn hash(secret: &str) -> Hash {
+    Sha256::digest(secret).into()
+}
+
+fn random(length: usize) -> Result<String> {
+    let mut bytes = vec![0; length];
     getrandom::fill(&mut bytes)
         .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
     Ok(bytes.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect())
-}
-
-type Answer = std::result::Result<Response, Failure>;
-
-#[derive(Deserialize)]
-pub(crate) struct Entering {
-    code: String,
-}
-
-/// `POST /api/session`: a code for a cookie.
-pub(crate) async fn enter(
-    State((door, transport)): State<(Arc<Door>, Transport)>,
-    headers: HeaderMap,
-    uri: Uri,
-    Json(Entering { mut code }): Json<Entering>,
-) -> Answer {
-    if code.trim().starts_with(TOKEN_PREFIX) {
-        let api = Api::new((door.services)(Caller::User(skep_api::Digest(hash(code.trim())))));
-        let opened = api.node().open_page(pb::OpenPageRequest::default()).await;
-        code = opened.map_err(refused)?.into_inner().code;
-    }
-    let code: String = code.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-    let Some(cookie) = door.enter(&code, key(&uri))? else {
-        let error = Error::new(
-            ErrorKind::PermissionDenied,
-            "this sign-in code has expired or was already used",
-        );
-        return Err(error.hint("run `skep ui` for a new one").into());
-    };
-    let secure = if transport == Transport::Tls { "; Secure" } else { "" };
-    let name = cookie_name(&headers);
-    let set = format!("{name}={cookie}; Path=/; HttpOnly; SameSite=Strict{secure}");
-    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, set)]).into_response())
-}
-
-/// Somebody who came in, as the page knows them.
-#[derive(Serialize)]
-pub(crate) struct Known {
-    role: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stack: Option<String>,
-}
-
-/// `GET /api/session`: who the browser came in as, or null. No refusal, which browsers would write down as
-/// a fault.
-pub(crate) async fn who(
-    State((door, _)): State<(Arc<Door>, Transport)>,
-    headers: HeaderMap,
-    uri: Uri,
-) -> Json<Option<Known>> {
-    let guest = shown(&headers, &uri).and_then(|cookie| door.find(&cookie));
-    Json(guest.map(|(User { guest, stack }, _)| Known { role: guest.role.name(), stack }))
-}
-
-/// `DELETE /api/session`: the cookie is good for nothing any more.
-pub(crate) async fn leave(
-    State((door, _)): State<(Arc<Door>, Transport)>,
-    headers: HeaderMap,
-    uri: Uri,
-) -> StatusCode {
-    if let Some(cookie) = shown(&headers, &uri) {
-        door.leave(&cookie);
-    }
-    StatusCode::NO_CONTENT
-}
-
-/// Everything else: lets who came in by the door do it as who they are, and nobody else.
-pub(crate) async fn pass(State(door): State<Arc<Door>>, request: Request) -> Response {
-    if let Some((_, room)) =
-        shown(request.headers(), request.uri()).and_then(|cookie| door.find(&cookie))
-    {
-        return room.router().oneshot(request).await.into_response();
-    }
-    let mut response = Failure::from(
-        Error::new(ErrorKind::PermissionDenied, "you are not signed in")
-            .hint("`skep ui` opens the web UI"),
-    )
-    .into_response();
-    *response.status_mut() = StatusCode::UNAUTHORIZED;
-    response
-}
-
-/// The cookie that a browser shows, followed by its key.
-fn shown(headers: &HeaderMap, uri: &Uri) -> Option<String> {
-    let name = cookie_name(headers);
-    let mut all = headers.get_all(header::COOKIE).iter().filter_map(|value: &HeaderValue| {
-        let pairs = value.to_str().ok()?.split(';').filter_map(|pair| pair.trim().split_once('='));
-        pairs.filter(|(found, _)| *found == name).map(|(_, value)| value).next()
-    });
-    Some(format!("{}{}", all.next()?, key(uri)))
-}
-
-/// Clients other than browsers need no key.
-fn key(uri: &Uri) -> &str {
-    let mut pairs = uri.query().unwrap_or_default().split('&');
-    pairs.find_map(|pair| pair.strip_prefix("key=")).unwrap_or_default()
-}
-
-/// Browsers keep one set of cookies for all ports of a host: several nodes of one machine would sign each
-/// other out.
-fn cookie_name(headers: &HeaderMap) -> String {
-    format!("skep-{}", port(headers).unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use skep_api::Digest;
-    use tonic::transport::Endpoint;
-
-    use super::*;
-
-    const ADMIN: Guest = Guest { caller: Caller::Local, role: Role::Admin };
-
-    /// Over services that nobody asks.
-    fn door() -> Door {
-        Door::new(|_| Endpoint::from_static("http://nowhere").connect_lazy())
-    }
-
-    fn enter(door: &Door, code: &str) -> Option<String> {
-        door.enter(code, "").expect("random numbers")
-    }
-
-    #[tokio::test]
-    async fn a_code_opens_once_and_what_it_gave_goes_on_until_somebody_leaves() {
-        let door = door();
-        let code = door.code(ADMIN).expect("a code");
-        assert_eq!(enter(&door, "another"), None);
-        let cookie = enter(&door, &code).expect("let in");
-        assert_eq!(enter(&door, &code), None, "the second time");
-        let knows = |shown: &str| door.find(shown).is_some();
-        assert!(knows(&cookie) && knows(&cookie) && !knows(&code));
-        door.leave(&cookie);
-        assert!(!knows(&cookie));
-    }
-
-    #[tokio::test]
-    async fn who_comes_in_is_who_had_the_code_made() {
-        let door = door();
-        let ann = Guest { caller: Caller::User(Digest([1; 32])), role: Role::Viewer };
-        let codes = [ann, ADMIN, ann].map(|guest| door.code(guest).expect("a code"));
-        let cookies = codes.map(|code| enter(&door, &code).expect("let in"));
-        let guests = cookies.map(|cookie| door.find(&cookie).expect("known").0.guest);
-        assert_eq!(guests, [ann, ADMIN, ann]);
-    }
-
-    #[tokio::test]
-    async fn old_codes_and_codes_beyond_the_limit_open_nothing() {
-        let door = door();
-        let other = Guest { caller: Caller::User(Digest([1; 32])), ..ADMIN };
-        let other = door.code(other).expect("a code");
-        let first = door.code(ADMIN).expect("a code");
-        let last = (0..KEYS_MAX).map(|_| door.code(ADMIN).expect("a code")).last().expect("some");
-        assert_eq!(enter(&door, &first), None);
-        assert!(enter(&door, &other).is_some(), "the limit is per credential");
-        door.inner().codes.values_mut().for_each(|(_, until)| *until = Instant::now());
-        assert_eq!(enter(&door, &last), None);
-    }
 }

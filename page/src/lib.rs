@@ -1,12 +1,11 @@
-//! The page: the swarm at a glance, live, in a browser.
+//! The web UI: a live view of the swarm in a browser.
 //!
-//! `web/` is the page itself: plain modules, styles and one document, which are in the binary as they
-//! stand. What it shows comes over one stream of rows (`live`), painted once for all of an access who look and
-//! not at all while nobody does; what it does goes through the services that any client uses, so that nothing
-//! can be done here that could not be done by a command, and managers alone decide who may.
+//! `web/` holds plain modules, styles and one document, which are embedded unchanged. The swarm's
+//! state arrives as one stream of rows (`live`). Actions go through the same services as any client's,
+//! so the UI can do nothing that a command cannot, and only managers decide what is allowed.
 //!
-//! Who comes in has a code that `skep ui` made, and the rights of who had it made (`door`, `room`). Other pages are kept out by the `Host` and the
-//! `Origin` of requests (`guard`). It keeps no state of the swarm and must not know the store.
+//! `auth` keeps the sessions, and `guard` refuses requests from other sites by their `Host` and
+//! `Origin`. This crate keeps no state of the swarm and must not depend on the store.
 
 mod actions;
 mod api;
@@ -35,16 +34,17 @@ use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::{any, get};
 
+use auth::handlers;
 pub use auth::{Door, Guest};
 pub use guard::{Place, Transport};
 
-/// The page for who has a key to that door.
+/// The web UI's routes, with the sessions of `door`.
 pub fn router(door: Arc<Door>, place: Place) -> Router {
     let limit = from_fn_with_state(body::BODY_BYTES_MAX, body::limit);
+    let session = get(handlers::identity).post(handlers::sign_in).delete(handlers::sign_out);
     Router::new()
-        .route("/api/{*what}", any(auth::pass))
-        .with_state(door.clone())
-        .route("/api/session", get(auth::who).post(auth::enter).delete(auth::leave).layer(limit))
+        .route("/api/{*what}", any(handlers::serve))
+        .route("/api/session", session.layer(limit))
         .with_state((door, place.transport))
         .merge(assets::router())
         .layer(from_fn_with_state(Arc::new(place), guard::keep_out))

@@ -1,172 +1,158 @@
-//! `GET /api/live`: all rows, then what changes, as it changes.
+//! `GET /api/live`: all rows, and then their changes.
 //!
-//! What is seen is painted once for all viewers of an access, by a task that lives as long as there are any.
-//! It waits for the store to move and then rests longer than it worked, and nobody else paints meanwhile:
-//! however much happens, and whoever looks, that costs a manager a small share of a core. A viewer gets the difference between what it has and what is
-//! there when its connection has room: who is slow sees fewer steps, and the same end.
+//! One task computes the rows for all viewers of a credential, and runs only while there are any. It
+//! waits for the store to change, and after each refresh pauses for longer than it worked. No other
+//! feed refreshes meanwhile, so the web UI costs a manager a small share of a core under any load. A
+//! viewer gets the difference to the newest rows when its connection has room, so a slow one skips
+//! states and reaches the same result.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::Time;
 use skep_wire::pb;
 use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use crate::api::Api;
 use crate::rows::{Rows, difference, trouble};
-use crate::session::Brush;
 use crate::snapshot;
 use crate::usage::Hour;
 
-/// After a picture comes a rest of so many times what it took.
-const REST: u32 = 40;
-/// Nobody sees more than ten pictures a second.
-const REST_MIN: Duration = Duration::from_millis(100);
-const REST_MAX: Duration = Duration::from_secs(2);
-/// How long to wait for managers that don't answer before they are asked again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// What happened last, as far as it is shown.
+/// The pause after a refresh, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 40;
+/// More than ten refreshes a second are not visible.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The delay before managers that do not respond are called again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How many recent events are shown.
 const EVENTS_MAX: usize = 100;
-/// Messages that are taken at once: more than come between two pictures.
+/// The messages that one refresh consumes: more than arrive between two refreshes.
 const MESSAGES_MAX: usize = 4096;
 
-type Show = watch::Sender<Arc<Rows>>;
+/// Held during a refresh and its pause. All feeds share one.
+pub(crate) type RefreshLock = Arc<tokio::sync::Mutex<()>>;
 
-/// Where the swarm is seen, while anybody looks.
+type Publisher = watch::Sender<Arc<Rows>>;
+
+/// The rows of one credential. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Stage {
+pub(crate) struct Feed {
     api: Api,
-    brush: Brush,
-    now: Arc<Mutex<Now>>,
+    refresh_lock: RefreshLock,
+    /// Ends the credential's sessions.
+    closed: CancellationToken,
+    /// `None` while there are no viewers.
+    publisher: Arc<Mutex<Option<Publisher>>>,
 }
 
-/// What there is on a stage.
-#[derive(Default)]
-enum Now {
-    /// Nobody looks.
-    #[default]
-    Nothing,
-    Show(Show),
-    /// Managers let these viewers see nothing any more.
-    Over,
-}
-
-impl Stage {
-    pub(crate) fn new(api: Api, brush: Brush) -> Self {
-        Self { api, brush, now: Arc::default() }
+impl Feed {
+    pub(crate) fn new(api: Api, refresh_lock: RefreshLock, closed: CancellationToken) -> Self {
+        Self { api, refresh_lock, closed, publisher: Arc::default() }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        matches!(*self.now(), Now::Over)
-    }
-
-    fn look(&self) -> watch::Receiver<Arc<Rows>> {
-        let mut now = self.now();
-        if let Now::Show(show) = &*now {
-            return show.subscribe();
+    fn subscribe(&self) -> watch::Receiver<Arc<Rows>> {
+        let mut current = self.publisher.lock();
+        if let Some(publisher) = &*current {
+            return publisher.subscribe();
         }
-        let (show, viewer) = watch::channel(Arc::default());
-        *now = Now::Show(show.clone());
-        tokio::spawn(self.clone().run(show));
+        let (publisher, viewer) = watch::channel(Arc::default());
+        *current = Some(publisher.clone());
+        tokio::spawn(self.clone().run(publisher));
         viewer
     }
 
-    fn now(&self) -> MutexGuard<'_, Now> {
-        self.now.lock()
-    }
-
-    async fn run(self, show: Show) {
+    async fn run(self, publisher: Publisher) {
         loop {
-            let is_over = tokio::select! {
-                () = show.closed() => false,
-                () = self.paint(&show) => true,
-            };
-            let mut now = self.now();
-            if is_over {
-                *now = Now::Over;
-                return;
+            tokio::select! {
+                () = publisher.closed() => {}
+                () = self.publish(&publisher) => self.closed.cancel(),
             }
-            // Somebody may have come meanwhile.
-            if show.receiver_count() == 0 {
-                *now = Now::Nothing;
+            let mut current = self.publisher.lock();
+            // A viewer may have subscribed meanwhile.
+            if publisher.receiver_count() == 0 || self.closed.is_cancelled() {
+                *current = None;
                 return;
             }
         }
     }
 
-    /// Paints until managers refuse to show anything.
-    async fn paint(&self, show: &Show) {
+    /// Publishes rows until managers refuse the credential.
+    async fn publish(&self, publisher: &Publisher) {
         loop {
-            let Err(status) = self.follow(show).await;
+            let Err(status) = self.follow(publisher).await;
             tracing::debug!(%status, "the web UI's update stream ended");
             if status.code() == Code::PermissionDenied {
                 return;
             }
-            let mut rows = Rows::clone(&show.borrow());
+            let mut rows = Rows::clone(&publisher.borrow());
             rows.extend([trouble(&skep_wire::from_status(&status))]);
-            show.send_replace(Arc::new(rows));
-            tokio::time::sleep(RETRY_PAUSE).await;
+            publisher.send_replace(Arc::new(rows));
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn follow(&self, show: &Show) -> Result<Infallible, Status> {
+    async fn follow(&self, publisher: &Publisher) -> Result<Infallible, Status> {
         let mut control = self.api.control();
-        let moved = control.watch(pb::WatchRequest {}).await?.into_inner();
+        let changes = control.watch(pb::WatchRequest {}).await?.into_inner();
         let since = pb::EventsRequest { since_ns: Some(0), ..Default::default() };
         let events = control.events(since).await?.into_inner();
-        let moved = moved.map(|message| message.map(|_| Told::default()));
+        let changes = changes.map(|message| message.map(|_| Update::default()));
         let events = events.map(|message| {
-            message.map(|message| Told { events: message.events, ..Told::default() })
+            message.map(|message| Update { events: message.events, ..Update::default() })
         });
-        let told = stream::select(stream::select(moved, events), usage(&self.api).await);
-        let mut messages = told.ready_chunks(MESSAGES_MAX);
-        let (mut told, mut hour) = (VecDeque::new(), Hour::default());
+        let updates = stream::select(stream::select(changes, events), usage(&self.api).await);
+        let mut batches = updates.ready_chunks(MESSAGES_MAX);
+        let mut recent = VecDeque::new();
+        let mut hour = Hour::default();
         loop {
-            let came = messages.next().await.unwrap_or_default();
-            if came.is_empty() {
+            let batch = batches.next().await.unwrap_or_default();
+            if batch.is_empty() {
                 return Err(Status::unavailable("the manager is stopping"));
             }
-            for message in came {
-                let Told { events, usage } = message?;
-                told.extend(events);
+            for update in batch {
+                let Update { events, usage } = update?;
+                recent.extend(events);
                 usage.into_iter().for_each(|usage| hour.add(clock(), usage));
             }
-            told.drain(..told.len().saturating_sub(EVENTS_MAX));
-            let before = show.borrow().clone();
-            let brush = self.brush.lock().await;
+            recent.drain(..recent.len().saturating_sub(EVENTS_MAX));
+            let before = publisher.borrow().clone();
+            let turn = self.refresh_lock.lock().await;
             let start = Instant::now();
-            let mut rows = snapshot::paint(&self.api, &told, &before).await?;
+            let mut rows = snapshot::paint(&self.api, &recent, &before).await?;
             rows.extend(hour.rows());
-            show.send_replace(Arc::new(rows));
-            tokio::time::sleep((start.elapsed() * REST).min(REST_MAX)).await;
-            drop(brush);
-            tokio::time::sleep(REST_MIN.saturating_sub(start.elapsed())).await;
+            publisher.send_replace(Arc::new(rows));
+            tokio::time::sleep((start.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
+            drop(turn);
+            tokio::time::sleep(PAUSE_MIN.saturating_sub(start.elapsed())).await;
         }
     }
 }
 
-/// What comes between two pictures.
+/// A reason to refresh, with any data that it brings.
 #[derive(Default)]
-struct Told {
+struct Update {
     events: Vec<pb::Event>,
     usage: Vec<pb::NodeUsage>,
 }
 
-/// What nodes use. Without it the page shows all the rest.
-async fn usage(api: &Api) -> BoxStream<'static, Result<Told, Status>> {
+/// The nodes' resource usage. If it cannot be read, everything else is still shown.
+async fn usage(api: &Api) -> BoxStream<'static, Result<Update, Status>> {
     let of = pb::UsageOf::UsageHour as i32;
     let request = pb::LogsRequest { usage: of, follow: true, ..Default::default() };
     match api.logs().read(request).await {
         Ok(messages) => {
-            let told = messages.into_inner().filter_map(|message| std::future::ready(message.ok()));
-            told.map(|message| Ok(Told { usage: message.usage, ..Told::default() })).boxed()
+            let read = messages.into_inner().filter_map(|message| std::future::ready(message.ok()));
+            read.map(|message| Ok(Update { usage: message.usage, ..Update::default() })).boxed()
         }
         Err(status) => {
             tracing::debug!(%status, "the web UI cannot read the nodes' resource usage");
@@ -180,22 +166,17 @@ fn clock() -> Time {
 }
 
 pub(crate) async fn watch(
-    State(stage): State<Stage>,
+    State(feed): State<Feed>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
-    let mut show = stage.look();
-    show.mark_changed();
-    let seen: Arc<Rows> = Arc::default();
-    let changes = stream::unfold(Some((show, seen)), |looking| async move {
-        let (mut show, seen) = looking?;
+    let mut rows = feed.subscribe();
+    rows.mark_changed();
+    let sent: Arc<Rows> = Arc::default();
+    let changes = stream::unfold((rows, sent), |(mut rows, sent)| async move {
         loop {
-            if show.changed().await.is_err() {
-                // A browser would come again and again to a stream that only ends, and passes over an
-                // event without data.
-                return Some((Ok(Event::default().event("over").data("signed out")), None));
-            }
-            let now = show.borrow_and_update().clone();
-            if let Some(changes) = difference(&seen, &now) {
-                return Some((Ok(Event::default().data(changes)), Some((show, now))));
+            rows.changed().await.ok()?;
+            let newest = rows.borrow_and_update().clone();
+            if let Some(changes) = difference(&sent, &newest) {
+                return Some((Ok(Event::default().data(changes)), (rows, newest)));
             }
         }
     });

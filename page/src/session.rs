@@ -1,35 +1,45 @@
-//! The page behind its door, as one access may see and use it.
+//! The API routes that all sessions of one credential share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
-use tokio::sync::Mutex;
+use skep_api::Caller;
+use skep_wire::pb;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 use crate::api::Api;
-use crate::live::{self, Stage};
+use crate::live::{self, Feed, RefreshLock};
 use crate::{actions, body, deploy, logs, resources, rotate, routes, tenants, upload};
 
-/// Whoever paints the swarm has it: there is one, however many accesses look.
-pub(crate) type Brush = Arc<Mutex<()>>;
+/// The delay before a credential is watched again, after a change of leader for example.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Serves one credential's requests. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Room {
-    stage: Stage,
+pub(crate) struct Backend {
     router: Router,
+    /// Cancelled when managers refuse the credential, or when the last clone is dropped.
+    closed: CancellationToken,
+    _close_on_drop: Arc<DropGuard>,
 }
 
-impl Room {
-    pub(crate) fn new(services: Channel, brush: Brush) -> Self {
+impl Backend {
+    pub(crate) fn new(caller: Caller, services: Channel, refresh_lock: RefreshLock) -> Self {
         let api = Api::new(services);
-        let stage = Stage::new(api.clone(), brush);
+        let closed = CancellationToken::new();
+        if caller != Caller::Local {
+            tokio::spawn(close_when_refused(api.clone(), closed.clone()));
+        }
+        let feed = Feed::new(api.clone(), refresh_lock, closed.clone());
         let limit = |bytes_max: usize| axum::middleware::from_fn_with_state(bytes_max, body::limit);
         let router = Router::new()
             .route("/api/live", get(live::watch))
-            .with_state(stage.clone())
+            .with_state(feed)
             .route("/api/logs", get(logs::follow))
             .route("/api/configs", get(resources::configs))
             .route("/api/secrets", get(resources::secrets))
@@ -45,15 +55,35 @@ impl Room {
             .route("/api/upload", post(upload::upload))
             .layer(DefaultBodyLimit::disable())
             .with_state(api);
-        Self { stage, router }
+        Self { router, _close_on_drop: Arc::new(closed.clone().drop_guard()), closed }
     }
 
-    /// Whether managers still let its people in, as far as they were asked.
-    pub(crate) fn is_open(&self) -> bool {
-        !self.stage.is_over()
+    /// A token for one session, which is cancelled at the latest when the credential is refused.
+    pub(crate) fn session_token(&self) -> CancellationToken {
+        self.closed.child_token()
     }
 
     pub(crate) fn router(&self) -> Router {
         self.router.clone()
     }
+}
+
+/// Cancels `closed` once the credential is revoked or expired, or its tenant is suspended or removed.
+async fn close_when_refused(api: Api, closed: CancellationToken) {
+    let refused = async {
+        while !watch(&api).await.is_err_and(|status| status.code() == Code::PermissionDenied) {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    };
+    closed.run_until_cancelled(refused).await;
+    closed.cancel();
+}
+
+/// Holds a stream that matches no event. Managers end a stream when its caller loses access.
+async fn watch(api: &Api) -> Result<(), Status> {
+    let filter = pb::EventFilter { key: "type".to_owned(), values: vec!["plugin".to_owned()] };
+    let request = pb::EventsRequest { filters: vec![filter], ..Default::default() };
+    let mut events = api.control().events(request).await?.into_inner();
+    while events.message().await?.is_some() {}
+    Ok(())
 }

@@ -1,6 +1,6 @@
 // What the page asks of the manager, and how it says what became of it.
 
-import { api } from "./session.js";
+import { api, remember } from "./session.js";
 
 const said = document.getElementById("said");
 let hiding;
@@ -19,6 +19,7 @@ export function say(text, is = "good") {
 export async function post(path, body) {
   const sent = body instanceof Blob ? { body } : { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
   const answer = await fetch(api(path), { method: "POST", ...sent });
+  remember(answer);
   if (answer.status === 204) return null;
   const got = await answer.json().catch(() => ({ message: `the manager responded with ${answer.status}` }));
   if (!answer.ok) throw new Error([got.message, got.hint].filter(Boolean).join(" – "));

@@ -6,19 +6,19 @@ import { detail } from "./detail.js";
 import { h, render } from "./dom.js";
 import { home } from "./home.js";
 import { graph } from "./graph.js";
-import { forget } from "./poll.js";
 import { routes } from "./routes.js";
-import { api } from "./session.js";
+import { closing, hasSession, restart, signOut } from "./session.js";
 import { connect, disconnect, isSignedIn, link, may } from "./swarm.js";
 import { ownTenant, tenants } from "./tenants.js";
 import { things } from "./things.js";
-import { resetUpload, upload } from "./upload.js";
+import { upload } from "./upload.js";
 
 const app = document.getElementById("app");
 let refusal = null;
 
 /** `#/service/ID` */
 const place = () => location.hash.split("/").slice(1);
+const codeInAddress = () => /^#([a-z0-9]{10})$/.exec(location.hash)?.[1];
 
 /** What the address can ask for besides an object. */
 const sheets = {
@@ -33,6 +33,8 @@ const sheets = {
 };
 
 function show() {
+  if (link.state === "refused" && hasSession()) restart();
+  if (closing()) return;
   if (link.state === "refused") return render(app, door());
   const [kind, id] = place();
   const sheet = link.state === "opening" ? null : kind === "tenants" ? tenants(id, soon) : id ? detail(kind, id, soon) : kind ? sheets[kind]?.() : null;
@@ -94,19 +96,17 @@ async function enter(code) {
   start();
 }
 
-async function leave() {
+function leave() {
   disconnect();
-  await fetch(api("/api/session"), { method: "DELETE" });
-  link.state = "refused";
-  show();
+  signOut();
 }
 
 async function start() {
-  forget();
-  resetUpload();
   link.state = "opening";
   show();
-  if (await isSignedIn()) return connect(soon);
+  const isKnown = await isSignedIn();
+  if (isKnown) return connect(soon);
+  if (isKnown === undefined && hasSession()) return void setTimeout(start, 2000);
   link.state = "refused";
   show();
 }
@@ -115,6 +115,8 @@ let planned = false;
 
 /** Shows what came, once for all that comes until the next picture. */
 function soon() {
+  // A hidden tab gets no animation frames.
+  if (link.state === "refused") return show();
   if (planned) return;
   planned = true;
   requestAnimationFrame(() => {
@@ -126,6 +128,7 @@ function soon() {
 let before = null;
 
 window.addEventListener("hashchange", () => {
+  if (codeInAddress()) return location.reload();
   const isOpen = Boolean(place()[0]);
   if (isOpen && !before) before = document.activeElement;
   show();
@@ -141,7 +144,7 @@ window.addEventListener("keydown", (event) => {
 // Times are told from now.
 setInterval(() => document.hidden || soon(), 10000);
 
-const code = /^#([a-z0-9]{10})$/.exec(location.hash)?.[1];
+const code = codeInAddress();
 if (code) {
   history.replaceState(null, "", "#/");
   enter(code);

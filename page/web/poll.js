@@ -45,6 +45,3 @@ export async function get(path) {
   if (!response?.ok) throw new Error(body?.message ?? "the manager is not responding");
   return body;
 }
-
-/** Discards all responses, for example those of the previous user. */
-export const forget = () => cache.clear();

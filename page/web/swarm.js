@@ -1,6 +1,6 @@
 // The swarm as the manager tells it: rows by kind and id, kept up by one stream.
 
-import { api } from "./session.js";
+import { api, remember } from "./session.js";
 
 /** `swarm.task.get(id)`; each row has its `id`. A row that changes is another object. */
 export const swarm = { node: new Map(), service: new Map(), task: new Map(), network: new Map(), event: new Map(), usage: new Map() };
@@ -50,6 +50,7 @@ export function connect(changed) {
 export async function isSignedIn() {
   const answer = await fetch(api("/api/session")).catch(() => null);
   if (!answer) return undefined;
+  remember(answer);
   const session = await answer.json();
   link.role = session?.role ?? null;
   link.stack = session?.stack ?? null;

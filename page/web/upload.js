@@ -10,11 +10,7 @@ import { health } from "./words.js";
 
 const NAME = { required: true, pattern: "[a-z0-9]+(-[a-z0-9]+)*", maxlength: 30, title: "Lower-case letters, digits and hyphens", autocapitalize: "none", spellcheck: "false" };
 
-const empty = () => ({ name: "", stack: "", port: "", step: "", error: "", deployed: "", warnings: /** @type {string[]} */ ([]) });
-let form = empty();
-
-/** Clears the form for the next user. */
-export const resetUpload = () => void (form = empty());
+const form = { name: "", stack: "", port: "", step: "", error: "", deployed: "", warnings: /** @type {string[]} */ ([]) };
 
 /** @param {string} name */
 const serviceNamed = (name) => sorted("service").find((service) => service.name === name);

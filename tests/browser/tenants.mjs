@@ -59,7 +59,7 @@ async function visit(page, name) {
 }
 
 const token = skep(`tenant create -q ann --ports ${PORT} --services 2`);
-skep("tenant create -q bob");
+const bobsToken = skep("tenant create -q bob");
 const admin = await open(skep("ui"), { width: 1400, height: 800 });
 const { origin } = new URL(admin.url());
 
@@ -108,4 +108,36 @@ for (const [view, text] of [["Routes", "Local CA certificate"], ["Quotas", "2 of
   assert.doesNotMatch(await ann.locator("body").innerText(), /\b(bob|other)\b/);
 }
 await inspect(ann, "quotas");
+
+async function signIn(code) {
+  await ann.getByLabel("Code or token").fill(code);
+  await ann.keyboard.press("Enter");
+  await ann.getByRole("link", { name: "Deploy", exact: true }).waitFor();
+}
+
+/** Expects an empty Deploy form, and enters a password into it. */
+async function draft() {
+  await ann.evaluate(() => (globalThis.location.hash = "#/deploy"));
+  assert.equal(await ann.locator("textarea").inputValue(), "");
+  await ann.locator("textarea").fill("password");
+}
+
+console.log("a site that overwrites the cookie does not end the session");
+const [cookie] = await ann.context().cookies();
+await ann.context().addCookies([{ ...cookie, value: "overwritten" }]);
+await ann.reload();
+await ann.getByText("2 of 10").first().waitFor();
+
+console.log("entries are cleared by a sign-out, a suspension, and another user's sign-in");
+await draft();
+await ann.getByRole("button", { name: "Sign out" }).dispatchEvent("click");
+await signIn(bobsToken);
+await draft();
+skep("tenant suspend bob");
+await signIn(token);
+await draft();
+const tab = await ann.context().newPage();
+await tab.goto(skep("ui"));
+await ann.getByRole("link", { name: "Tenants" }).waitFor();
+await draft();
 await browser.close();

@@ -3,6 +3,7 @@
 mod grpc;
 mod revocation;
 mod routes;
+mod sessions;
 
 use std::fs;
 use std::net::TcpListener;

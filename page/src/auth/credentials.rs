@@ -1,0 +1,73 @@
+//! How a request identifies its session.
+//!
+//! Cookies ignore ports, so a tenant's site on the same host can read the session cookie, overwrite
+//! it, and add others of the same name. None of that may grant or block a session:
+//!
+//! | part | kept in | purpose |
+//! |---|---|---|
+//! | the `key` parameter | the UI's local storage | A secret works only with the key that it was issued for, so a stolen or planted cookie is useless. |
+//! | the `session` parameter | the tab's session storage | The secret. A request that has it ignores cookies. |
+//! | the cookie | the browser's cookie jar | The same secret, for new tabs and other clients. Every value is tried. |
+
+use axum::http::{HeaderMap, Uri, header};
+use sha2::{Digest, Sha256};
+
+use super::{Hash, SECRET_LENGTH, hash};
+use crate::guard::{Transport, port};
+
+/// The session secrets in one request.
+pub(super) struct Credentials {
+    /// Hashed once, because it may be long and there may be many cookies.
+    key: Hash,
+    parameter: Option<String>,
+    cookies: Vec<String>,
+}
+
+impl Credentials {
+    pub(super) fn of(headers: &HeaderMap, uri: &Uri, transport: Transport) -> Self {
+        let parameter = |prefix: &str| {
+            uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix(prefix))
+        };
+        let prefix = format!("{}=", cookie_name(headers, transport));
+        // As bytes, because another cookie in the same header need not be ASCII.
+        let lines = headers.get_all(header::COOKIE).iter();
+        let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let values = pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(prefix.as_bytes()));
+        let secrets = values.filter(|value| value.len() == SECRET_LENGTH);
+        Self {
+            key: hash(parameter("key=").unwrap_or_default()),
+            parameter: parameter("session=").map(str::to_owned),
+            cookies: secrets.filter_map(|value| String::from_utf8(value.to_vec()).ok()).collect(),
+        }
+    }
+
+    /// The secrets that may select the request's session. A tab whose session has ended must not
+    /// continue as the user whose cookie the browser has now.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = &str> {
+        self.secrets().take(if self.parameter.is_some() { 1 } else { usize::MAX })
+    }
+
+    /// All secrets in the request.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.parameter.iter().chain(&self.cookies).map(String::as_str)
+    }
+
+    /// The ID of the session that has `secret` and this request's key.
+    pub(super) fn session_id(&self, secret: &str) -> Hash {
+        Sha256::new().chain_update(self.key).chain_update(secret).finalize().into()
+    }
+}
+
+/// The `Set-Cookie` value for a session's secret.
+pub(super) fn set_cookie(headers: &HeaderMap, transport: Transport, secret: &str) -> String {
+    let secure = if transport == Transport::Tls { "; Secure" } else { "" };
+    let name = cookie_name(headers, transport);
+    format!("{name}={secret}; Path=/; HttpOnly; SameSite=Strict{secure}")
+}
+
+/// The port keeps several nodes on one host from signing each other out. Browsers accept a
+/// `__Host-` cookie only from HTTPS on exactly this host.
+fn cookie_name(headers: &HeaderMap, transport: Transport) -> String {
+    let prefix = if transport == Transport::Tls { "__Host-" } else { "" };
+    format!("{prefix}skep-{}", port(headers).unwrap_or_default())
+}
