@@ -8,8 +8,8 @@ use skep_manager_core::{
     Action, Admitted, Change, Content, Prune, RollbackStep, ServiceWrite, StackRequest, Verb, View,
     admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
     admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits, admit_update_service,
-    closed_ports, conceal_names, missing_imports_warning, note_scoped_deed, route_warnings,
-    unapplied_network_changes,
+    closed_ports, conceal_names, missing_imports_warning, note_scoped_deed, rotation_warnings,
+    route_warnings, unapplied_network_changes,
 };
 use skep_wire::pb;
 
@@ -185,6 +185,9 @@ impl Inner {
                 Ok(admitted)
             })
             .await?;
+        if let Ok(id) = created.id.parse() {
+            found.warnings.extend(rotation_warnings(&self.view(), id));
+        }
         Ok(pb::CreateServiceResponse { id: created.id, warnings: found.warnings })
     }
 
@@ -233,6 +236,7 @@ impl Inner {
             Ok((changes, ()))
         })
         .await?;
+        found.warnings.extend(rotation_warnings(&self.view(), id));
         Ok(pb::UpdateServiceResponse { warnings: found.warnings })
     }
 

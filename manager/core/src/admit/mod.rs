@@ -11,6 +11,7 @@ mod audit;
 mod authority;
 mod automation;
 mod config;
+mod current_version;
 mod diff;
 mod exposure;
 mod image;
@@ -47,6 +48,7 @@ pub use self::authority::{
     NextRoot, admit_join, admit_rotate_join_token, admit_rotate_root, admit_rotate_unlock_key,
 };
 pub use self::config::{admit_create_config, admit_remove_config, admit_update_config};
+pub use self::current_version::rotation_warnings;
 pub use self::exposure::{check_exposure, may_expose_files};
 pub use self::image::{admit_put_image, admit_remove_image};
 pub(crate) use self::imports::denies_wasi_0_3;

@@ -7,7 +7,9 @@ use skep_api::{
     UpdateState, UpdateStatus,
 };
 
-use super::{Admitted, automation, out_of_sequence, port, reference, spec};
+use super::{
+    Admitted, automation, current_version, out_of_sequence, port, reference, spec, version,
+};
 use crate::change::{Change, Key, Object};
 use crate::decide::outdated_slots;
 use crate::revise::revise;
@@ -39,9 +41,10 @@ pub enum ServiceWrite {
 /// Admits a new service. References without ids are looked up by name.
 pub fn admit_create_service(
     view: &View,
-    spec: ServiceSpec,
+    mut spec: ServiceSpec,
     ids: &mut IdGen,
 ) -> Result<Admitted<Service>> {
+    current_version::follow(view, &mut spec.task.component, |_, _| false);
     let admitted = draft_create(view, spec, ids)?;
     if let [Change::Create(Object::Service(service))] = admitted.changes.as_slice() {
         port::check_conflicts(view, service.id, &service.spec)?;
@@ -67,7 +70,12 @@ pub fn admit_update_service(
         return Err(out_of_sequence());
     }
     let changes = match write {
-        ServiceWrite::Spec(spec) => {
+        ServiceWrite::Spec(mut spec) => {
+            // A service that was rolled back keeps the versions that it has.
+            let has = |key, _: &str| {
+                version::references(&service.spec.task.component).any(|held| held == key)
+            };
+            current_version::follow(view, &mut spec.task.component, has);
             let changes = draft_update(view, service, *spec)?;
             if changes.is_empty() { rerun(service) } else { changes }
         }

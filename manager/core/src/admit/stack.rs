@@ -7,13 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    Compat, ConfigRef, ConfigSpec, Error, Id, IdGen, NetworkSpec, Result, STACK_LABEL, SecretRef,
-    SecretSpec, Service, ServiceSpec,
+    Compat, ConfigSpec, Error, Id, IdGen, Meta, NetworkSpec, Result, STACK_LABEL, SecretSpec,
+    Service, ServiceSpec,
 };
 
 use super::action::{Action, Actions, Verb};
 use super::version::{self, Choice, Version};
-use super::{config, network, network_update, port, refuse_predefined, secret, service};
+use super::{
+    config, current_version, network, network_update, port, refuse_predefined, secret, service,
+};
 use crate::change::{Change, Key};
 use crate::store::View;
 
@@ -69,7 +71,7 @@ pub fn admit_stack(
         networks,
         secrets,
         configs,
-        services,
+        mut services,
         external_networks,
         prune,
         content,
@@ -97,7 +99,7 @@ pub fn admit_stack(
         deploy.config(spec, ids)?;
     }
     if deploy.content == Content::Rotates {
-        deploy.follow(&services);
+        deploy.follow(&mut services);
     }
     let mut written = Vec::with_capacity(services.len());
     for spec in services {
@@ -128,7 +130,7 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
     let stack = deploy.stack.clone();
     // What a tenant created by hand has an owner but no label.
     let has_tenant = view.tenant_of_stack(&stack).is_some();
-    let is_part = |meta: &skep_api::Meta, labels: &BTreeMap<String, String>| {
+    let is_part = |meta: &Meta, labels: &BTreeMap<String, String>| {
         labels.get(STACK_LABEL) == Some(&stack) || (has_tenant && meta.stack == stack)
     };
     for service in deploy.acts.view().services().filter(|o| is_part(&o.meta, &o.spec.labels)) {
@@ -277,26 +279,16 @@ impl Deploy {
         Ok(())
     }
 
-    /// What services name and the file has no content for may have been rotated by hand: then its newest
-    /// version is meant, or the deploy would bring the old content back.
-    fn follow(&mut self, services: &[ServiceSpec]) {
+    /// Points external secrets and configs at their current versions, so that a deploy does not
+    /// undo a rotation.
+    fn follow(&self, services: &mut [ServiceSpec]) {
         let view = self.acts.view();
-        let any = |_: &[u8]| false;
-        for component in services.iter().map(|spec| &spec.task.component) {
-            for SecretRef { name, .. } in &component.secrets {
-                if !self.secrets.contains_key(name)
-                    && let Some(newest) = version::secrets(&view, "", name, any).first()
-                {
-                    self.secrets.insert(name.clone(), newest.name.clone());
-                }
-            }
-            for ConfigRef { name, .. } in &component.configs {
-                if !self.configs.contains_key(name)
-                    && let Some(newest) = version::configs(&view, "", name, any).first()
-                {
-                    self.configs.insert(name.clone(), newest.name.clone());
-                }
-            }
+        let is_in_file = |key: Key, name: &str| match key {
+            Key::Secret(_) => self.secrets.contains_key(name),
+            _ => self.configs.contains_key(name),
+        };
+        for spec in services {
+            current_version::follow(&view, &mut spec.task.component, is_in_file);
         }
     }
 

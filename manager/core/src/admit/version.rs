@@ -14,7 +14,7 @@
 //! | a version of the stack's holds the same | services refer to that one, the newest of several |
 //! | none does | the next version is made |
 //! | the object is not the stack's | it must hold the same: it is not the stack's to replace |
-//! | the file has no content for it | the newest version is meant, if it is no stack's |
+//! | the file has no content for it | see [`super::current_version`] |
 
 use std::collections::{BTreeMap, BTreeSet};
 

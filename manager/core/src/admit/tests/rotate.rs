@@ -199,3 +199,81 @@ fn a_deploy_leaves_what_was_rotated_by_hand_unless_its_file_has_the_content() {
     deploy(&mut cluster, request("hush"));
     assert_eq!(files(&cluster, "todo_web"), "key=key todo_own=todo_own");
 }
+
+fn create(cluster: &mut Cluster, name: &str, settings: &[&str]) -> Vec<String> {
+    let spec = service_spec(name, settings);
+    let created = admit_create_service(&cluster.view(), spec, &mut cluster.ids).unwrap();
+    cluster.apply(created.changes);
+    rotation_warnings(&cluster.view(), created.id)
+}
+
+#[test]
+fn a_new_reference_to_the_original_name_gets_the_newest_version() {
+    let mut cluster = cluster("node n1\nsecret key\nconfig conf\nsvc old secret=key\nsvc bare");
+    let first = cluster.view().secret_named("key").unwrap().id;
+    rotated(&mut cluster, "key", "two");
+    let content = Arc::new(b"two".to_vec());
+    let admitted = admit_rotate_config(&cluster.view(), "conf", content, &mut cluster.ids);
+    told(&mut cluster, admitted);
+    assert!(create(&mut cluster, "new", &["secret=key", "config=conf"]).is_empty());
+    assert_eq!(files(&cluster, "new"), "key=key-v2 conf=conf-v2");
+
+    // Docker's client sends the ID. A service that was rolled back already has that reference.
+    let write = |cluster: &mut Cluster, name: &str, write| {
+        let view = cluster.view();
+        let service = view.service_named(name).unwrap();
+        cluster
+            .apply(admit_update_service(&view, service.id, service.meta.version, write).unwrap());
+    };
+    write(&mut cluster, "old", ServiceWrite::Rollback);
+    for (name, expected) in [("bare", "key=key-v2"), ("old", "key=key")] {
+        let mut spec = service_spec(name, &["secret=key", "replicas=2"]);
+        spec.task.component.secrets[0].id = first;
+        write(&mut cluster, name, ServiceWrite::Spec(Box::new(spec)));
+        assert_eq!(files(&cluster, name), expected);
+    }
+
+    rotated(&mut cluster, "key", "three");
+    let warnings = create(&mut cluster, "pinned", &["secret=key-v2"]);
+    assert_eq!(warnings, ["secret key-v2 was rotated; the newer version is key-v3"]);
+    cluster.apply(vec![Change::Remove(Key::Secret(first))]);
+    create(&mut cluster, "late", &["secret=key"]);
+    assert_eq!(files(&cluster, "late"), "key=key-v3");
+}
+
+#[test]
+fn an_external_secret_follows_its_own_versions_whichever_stack_owns_it() {
+    let mut cluster = shared();
+    rotated(&mut cluster, "shop_key", "two");
+    for stack in ["shop", "blog"] {
+        let name = format!("{stack}_api");
+        let services = vec![service_spec(&name, &["secret=shop_key", "secret=key"])];
+        let request = StackRequest { stack: stack.to_owned(), services, ..Default::default() };
+        let admitted = admit_stack(&cluster.view(), request, &mut cluster.ids);
+        told(&mut cluster, admitted);
+        assert_eq!(files(&cluster, &name), "shop_key=shop_key-v2 key=key");
+    }
+    let key = cluster.view().secret_named("key").unwrap().id;
+    cluster.run("rm web\nrm shop_api\nrm blog_api");
+    cluster.apply(vec![Change::Remove(Key::Secret(key))]);
+    let spec = service_spec("new", &["secret=key"]);
+    let refused = admit_create_service(&cluster.view(), spec, &mut cluster.ids).unwrap_err();
+    assert_eq!(refused.message, "secret not found: key", "shop_spy has only the label");
+}
+
+#[test]
+fn a_new_service_gets_the_content_that_a_stack_returned_to() {
+    let mut cluster = cluster("node n1");
+    for content in ["one", "two", "one"] {
+        let request = StackRequest {
+            stack: "todo".to_owned(),
+            secrets: vec![secret_spec("todo_key", content)],
+            services: vec![service_spec("todo_web", &["secret=todo_key"])],
+            ..StackRequest::default()
+        };
+        let admitted = admit_stack(&cluster.view(), request, &mut cluster.ids);
+        told(&mut cluster, admitted);
+    }
+    assert!(create(&mut cluster, "new", &["secret=todo_key"]).is_empty());
+    assert_eq!(files(&cluster, "new"), "todo_key=todo_key");
+}

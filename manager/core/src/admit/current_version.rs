@@ -1,0 +1,91 @@
+//! The version of a secret or config that a service gets when it names one after a rotation.
+//!
+//! | a new reference names | the service gets |
+//! |---|---|
+//! | the original name, even if that object was removed | the newest version |
+//! | the same, for an object of a compose file | the newest version that its stack uses, because a deploy can return to earlier content |
+//! | a later version, such as `NAME-v2` | that version |
+//! | anything, with `--compat swarm` | that object |
+
+use skep_api::{Compat, ComponentSpec, Id, STACK_LABEL, Service};
+
+use super::version::{self, Version};
+use crate::change::Key;
+use crate::store::View;
+
+/// Points the references of `component` at current versions, except those that `is_fixed` selects
+/// by their key and name.
+pub(super) fn follow(
+    view: &View,
+    component: &mut ComponentSpec,
+    is_fixed: impl Fn(Key, &str) -> bool,
+) {
+    if view.compat() == Compat::Swarm {
+        return;
+    }
+    let successor = |key: Key, name: &str| {
+        if is_fixed(key, name) {
+            return None;
+        }
+        let (base, current) = current(view, key, name)?;
+        (base == name).then_some((current.key, current.name))
+    };
+    for reference in &mut component.secrets {
+        if let Some((Key::Secret(id), name)) = successor(Key::Secret(reference.id), &reference.name)
+        {
+            reference.id = id;
+            reference.name = name;
+        }
+    }
+    for reference in &mut component.configs {
+        if let Some((Key::Config(id), name)) = successor(Key::Config(reference.id), &reference.name)
+        {
+            reference.id = id;
+            reference.name = name;
+        }
+    }
+}
+
+/// Warns about each secret or config of a service that a rotation has replaced.
+pub fn rotation_warnings(view: &View, service: Id<Service>) -> Vec<String> {
+    let Some(service) = view.service(service) else { return Vec::new() };
+    let warning = |key: Key| {
+        let name = view.name_of(key);
+        let (_, current) = current(view, key, name).filter(|(_, current)| current.key != key)?;
+        Some(format!("{} {name} was rotated; the newer version is {}", key.parts().0, current.name))
+    };
+    version::references(&service.spec.task.component).filter_map(warning).collect()
+}
+
+/// The original name and the current version of what a reference names. Its ID may be zero.
+fn current(view: &View, key: Key, name: &str) -> Option<(String, Version)> {
+    let objects: Vec<_> = match key {
+        Key::Secret(_) => (view.secrets().filter(|o| o.spec.name.starts_with(name)))
+            .map(|o| (Key::Secret(o.id), &o.meta, &o.spec.name, &o.spec.labels))
+            .collect(),
+        _ => (view.configs().filter(|o| o.spec.name.starts_with(name)))
+            .map(|o| (Key::Config(o.id), &o.meta, &o.spec.name, &o.spec.labels))
+            .collect(),
+    };
+    // Any stack can write the label of a version, but only the owner of a prefix can write the name.
+    let later = objects.iter().filter(|(_, meta, own, labels)| {
+        own[name.len()..].starts_with("-v") && version::line(meta, own, labels).1 == name
+    });
+    let named = objects.iter().find(|(_, _, own, _)| *own == name);
+    let (found, meta, own, labels) = named.or_else(|| later.min_by_key(|of| of.1.created_at))?;
+    let has_id = ![Key::Secret(Id::from_u128(0)), Key::Config(Id::from_u128(0))].contains(&key);
+    if has_id && *found != key {
+        return None;
+    }
+    let (stack, base) = version::line(meta, own, labels);
+    let versions = match key {
+        Key::Secret(_) => version::secrets(view, stack, base, |_| false),
+        _ => version::configs(view, stack, base, |_| false),
+    };
+    let is_deployed = |candidate: &&Version| {
+        let mut services = view.stack_services(stack);
+        services.any(|of| version::references(&of.spec.task.component).any(|k| k == candidate.key))
+    };
+    let deployed = labels.get(STACK_LABEL).and_then(|_| versions.iter().find(is_deployed));
+    Some((base.to_owned(), deployed.or(versions.first())?.clone()))
+}
