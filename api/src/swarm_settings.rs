@@ -1,10 +1,13 @@
 //! Swarm-wide settings that Docker's swarm spec has no field for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AcmeSettings, Error, Record, Result};
+use crate::{AcmeSettings, Error, Record, Result, excerpt};
+
+/// Admission compares each of a tenant's names and hosts with all reserved names.
+const RESERVED_NAMES_MAX: usize = 1000;
 
 /// Skep's own settings of a swarm.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -29,6 +32,9 @@ pub struct SwarmSettings {
     /// The proxies whose forwarding headers nodes believe.
     #[serde(skip_serializing_if = "crate::TrustedProxies::is_empty")]
     pub trusted_proxies: crate::TrustedProxies,
+    /// The stack names and host names that no tenant may have, in lower case. Needs feature level 5.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub reserved_names: BTreeSet<String>,
 }
 
 /// Which credentials may deploy WASI 0.3 components.
@@ -84,6 +90,7 @@ impl SwarmSettings {
                 let domain = crate::tenant::domain(value);
                 self.tenant_domain = domain.ok_or_else(|| invalid("a domain like example.com"))?;
             }
+            "reserved-names" => self.reserved_names = reserved_names(value)?,
             "signing-keys" => {
                 let keys = crate::SigningKey::parse_all(value)?;
                 self.signing_keys = keys.iter().map(crate::SigningKey::to_pem).collect();
@@ -106,6 +113,7 @@ impl SwarmSettings {
         let mut values = BTreeMap::from([
             ("strict-imports".to_owned(), self.strict_imports.to_string()),
             ("trusted-proxy".to_owned(), self.trusted_proxies.clone().into()),
+            ("reserved-names".to_owned(), Vec::from_iter(self.reserved_names.clone()).join(",")),
             ("tenant-domain".to_owned(), self.tenant_domain.clone()),
             ("wasi-0-3".to_owned(), self.wasi_0_3.name().to_owned()),
         ]);
@@ -116,6 +124,29 @@ impl SwarmSettings {
         values.extend(self.docker_fields.iter().map(|(name, n)| (name.clone(), n.to_string())));
         values
     }
+}
+
+fn reserved_names(list: &str) -> Result<BTreeSet<String>> {
+    let parse = |entry: &str| {
+        // Unlike a host name, a stack name may begin with a digit.
+        let is_stack = crate::egress::is_name(&format!("{entry}.x")) && !entry.contains('.');
+        let name = is_stack.then(|| entry.to_ascii_lowercase());
+        name.or_else(|| crate::tenant::domain(entry)).ok_or_else(|| {
+            Error::invalid(format!(
+                "reserved-names must be names like `www` or hosts like `www.example.com`, got `{}`",
+                excerpt(entry)
+            ))
+        })
+    };
+    let entries = list.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    let names = entries.map(parse).collect::<Result<BTreeSet<_>>>()?;
+    if names.len() > RESERVED_NAMES_MAX {
+        return Err(Error::invalid(format!(
+            "reserved-names may have at most {RESERVED_NAMES_MAX} entries, got {}",
+            names.len()
+        )));
+    }
+    Ok(names)
 }
 
 #[cfg(test)]
@@ -131,5 +162,18 @@ mod tests {
             assert!(settings.set(name, "maybe").unwrap_err().message.contains("got `maybe`"));
         }
         assert!(settings.set("strict", "true").is_err());
+    }
+
+    #[test]
+    fn reserved_names_are_normalised_and_checked() {
+        let mut settings = SwarmSettings::default();
+        settings.set("reserved-names", "WWW, 3d,a_b,Mail.example.com.,www").unwrap();
+        assert_eq!(settings.values()["reserved-names"], "3d,a_b,mail.example.com,www");
+        let many = Vec::from_iter((0..=RESERVED_NAMES_MAX).map(|n| n.to_string())).join(",");
+        for list in ["*.example.com", "a/b", "a b", "a..b", &many] {
+            assert!(settings.set("reserved-names", list).is_err(), "{list}");
+        }
+        settings.set("reserved-names", "").unwrap();
+        assert_eq!(settings, SwarmSettings::default());
     }
 }

@@ -34,6 +34,10 @@ pub struct Tenant {
     pub quotas: Quotas,
     /// What it may do.
     pub policy: TenantPolicy,
+    /// The stacks that it got without a hand-over. Volumes that an earlier stack of the same name
+    /// left on nodes are not the tenant's. Needs feature level 5.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub fresh_stacks: BTreeSet<String>,
 }
 
 impl Record for Tenant {
@@ -128,6 +132,15 @@ impl Tenant {
         let own = format!("{}.{tenant_domain}", self.name.replace('_', "-"));
         let own = (!tenant_domain.is_empty()).then_some(own);
         own.into_iter().chain(self.policy.domains.iter().cloned()).collect()
+    }
+
+    /// The name under which nodes record the volumes of its stack `stack`. For a fresh stack this is
+    /// `STACK@ID`, which no earlier volume has.
+    pub fn volume_stack(&self, stack: &str) -> String {
+        match self.fresh_stacks.contains(stack) {
+            true => format!("{stack}@{}", self.id),
+            false => stack.to_owned(),
+        }
     }
 
     /// What nodes are told about it.

@@ -25,7 +25,7 @@ pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
     ];
     swarm(&mut lines, &info["Swarm"]);
     if info["Swarm"]["Cluster"].is_object() && text(&info, "/Swarm/Error").is_empty() {
-        lines.extend(trusted_proxies(client).await.map(|list| format!(" Trusted Proxies: {list}")));
+        lines.extend(listed_settings(client).await.unwrap_or_default());
     }
     for (name, key) in [
         ("Kernel Version", "/KernelVersion"),
@@ -90,16 +90,16 @@ fn count(swarm: &Value, key: &str) -> u64 {
     swarm[key].as_u64().unwrap_or_default()
 }
 
-/// `None` if there are none, or the caller may not read the swarm's settings.
-async fn trusted_proxies(client: &Client) -> Option<String> {
+/// A line for each list that has entries. `None` if the caller may not read the swarm's settings.
+async fn listed_settings(client: &Client) -> Option<Vec<String>> {
     let response = client.control().get_cluster(skep_wire::pb::GetClusterRequest {}).await.ok()?;
-    response
-        .into_inner()
-        .cluster?
-        .spec?
-        .settings
-        .remove("trusted-proxy")
-        .filter(|list| list != "none")
+    let settings = response.into_inner().cluster?.spec?.settings;
+    let lists =
+        [("Trusted Proxies", "trusted-proxy", "none"), ("Reserved Names", "reserved-names", "")];
+    let lines = lists.into_iter().filter_map(|(title, name, empty)| {
+        settings.get(name).filter(|list| *list != empty).map(|list| format!(" {title}: {list}"))
+    });
+    Some(lines.collect())
 }
 
 fn cluster(lines: &mut Vec<String>, cluster: &Value) {

@@ -85,14 +85,16 @@ async fn update(
 }
 
 async fn apply(client: &Client, args: TenantApply) -> CliResult<()> {
-    let TenantApply { path, file, dry_run, format } = args;
+    let TenantApply { path, file, adopt, dry_run, format } = args;
     let path = path.or(file).unwrap_or_default();
     // A bad template must fail before tokens exist that it would not show.
     if let Some(format) = format.as_deref() {
         applied(vec![applied_row(&pb::Tenant::default(), "", "")]).check_format(format)?;
     }
     let (mut tenants, mut tokens) = (Vec::new(), BTreeMap::new());
-    for (name, settings) in file::parse(&path, &read(&path)?)? {
+    let mut listed = file::parse(&path, &read(&path)?)?;
+    file::adopt(&mut listed, &adopt)?;
+    for (name, settings) in listed {
         let settings = resolve(settings, path.parent().unwrap_or(&path))?;
         let (change, token) = with_token(name.clone(), settings)?;
         tenants.push(change);

@@ -169,6 +169,9 @@ pub(crate) struct SwarmUpdate {
     /// Domain under which each tenant may route NAME.DOMAIN (empty for none)
     #[arg(long, value_name = "DOMAIN")]
     pub(crate) tenant_domain: Option<String>,
+    /// Stack names and hosts that no tenant may have (repeatable; replaces the list; "" clears it)
+    #[arg(long, value_name = "NAME", alias = "reserved-name")]
+    pub(crate) reserved_names: Option<Vec<String>>,
     /// Require new images to have a cosign signature by one of these public keys ("" for none)
     #[arg(long, value_name = "FILE")]
     pub(crate) signing_key: Vec<String>,

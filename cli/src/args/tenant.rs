@@ -77,6 +77,9 @@ pub(crate) struct TenantApply {
     /// The same as FILE
     #[arg(short, long, value_name = "FILE", conflicts_with = "path")]
     pub(crate) file: Option<PathBuf>,
+    /// Hand over these existing stacks to the tenants that the file gives them to
+    #[arg(long, value_name = "STACK", value_delimiter = ',')]
+    pub(crate) adopt: Vec<String>,
     /// Show what would change without changing it
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -91,8 +94,9 @@ pub(crate) struct TenantSettings(pub(crate) BTreeMap<String, Vec<String>>);
 
 /// The settings that are lists: name, alias, value and help.
 #[rustfmt::skip]
-const LISTS: [(&str, Option<&str>, &str, &str); 10] = [
+const LISTS: [(&str, Option<&str>, &str, &str); 11] = [
     ("stacks", Some("stack"), "STACK", "Stacks that it owns besides the one with its name"),
+    ("adopt", None, "STACK", "Hand over these existing stacks, with their secrets, data and credentials"),
     ("ports", Some("port"), "RANGE", "Ports that it may publish (default: five of its own)"),
     ("domains", Some("domain"), "DOMAIN", "Domains for its routes, with their subdomains"),
     ("nodes", Some("node"), "NODE", "Nodes that run its tasks (default: all)"),

@@ -23,6 +23,27 @@ pub(super) fn parse(path: &Path, text: &str) -> CliResult<Tenants> {
     })
 }
 
+/// Hands each of `stacks` over to the tenant that the file gives it to.
+pub(super) fn adopt(tenants: &mut Tenants, stacks: &[String]) -> CliResult<()> {
+    // A file is applied again later, when a stack of that name may be another one.
+    if let Some((name, _)) = tenants.iter().find(|(_, settings)| settings.0.contains_key("adopt")) {
+        return Err(CliError::new(format!("{}: `adopt` cannot be set in a file", excerpt(name)))
+            .hint("use `skep tenant apply --adopt STACK FILE`"));
+    }
+    for stack in stacks {
+        let owner = tenants.iter_mut().find(|(name, settings)| {
+            let lists = settings.0.get("stacks").into_iter().flatten();
+            name == stack || lists.flat_map(|list| list.split(',')).any(|own| own.trim() == stack)
+        });
+        let (_, settings) = owner.ok_or_else(|| {
+            CliError::flag("--adopt", stack, &"no tenant in the file has this stack")
+                .hint("add it to the `stacks` of a tenant")
+        })?;
+        settings.0.entry("adopt".to_owned()).or_default().push(stack.clone());
+    }
+    Ok(())
+}
+
 fn tenants(text: &str) -> Result<Tenants, String> {
     let mut file: Value = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
     file.apply_merge().map_err(|error| error.to_string())?;
@@ -104,6 +125,16 @@ mod tests {
         ] {
             assert_eq!(tenants(text).unwrap(), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn a_stack_is_handed_over_by_the_flag_only_and_to_its_tenant_only() {
+        let mut listed = tenants("tenants: [ann, {name: bob, stacks: [lab, demo]}, eve]").unwrap();
+        assert!(adopt(&mut listed, &["other".to_owned()]).is_err());
+        assert!(adopt(&mut listed, &["ann", "lab"].map(str::to_owned)).is_ok());
+        let adopted = listed.iter().map(|(_, of)| of.0.get("adopt").map(|all| all.join(",")));
+        assert_eq!(Vec::from_iter(adopted), [Some("ann".into()), Some("lab".into()), None]);
+        assert!(adopt(&mut tenants("tenants: [{name: ann, adopt: ann}]").unwrap(), &[]).is_err());
     }
 
     #[test]

@@ -85,6 +85,6 @@ pub use store::{
 pub use stores::StoreName;
 pub use tenancy::{
     QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
-    admit_tenant_limits, conceal_names, find_tenant, quota_use,
+    admit_tenant_limits, conceal_names, find_tenant, quota_use, tenant_warnings,
 };
 pub use tenant_data::{admit_tenant_image, pinned_digest};

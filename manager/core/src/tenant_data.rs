@@ -53,10 +53,13 @@ impl View {
         };
         let own =
             tenant.stacks.iter().filter(|stack| begins(stack)).max_by_key(|stack| stack.len());
+        let reserved = &self.swarm_settings().reserved_names;
         let is_free = |own: &&String| {
-            !self.stacks().any(|other| other.len() > own.len() && begins(other))
+            let mut others = self.stacks().chain(reserved.iter().map(String::as_str));
+            !others.any(|other| other.len() > own.len() && begins(other))
                 && name.split_once('/').is_none_or(|(first, _)| first == *own)
                 && Reference::parse(name).is_none_or(|parsed| parsed.host.is_none())
+                && (name.contains('/') || !self.is_repository_taken(tenant, name))
                 && self
                     .image_named(&tagged(name))
                     .is_none_or(|old| tenant.stacks.contains(&old.meta.stack))
@@ -69,6 +72,26 @@ impl View {
                 .hint(format!("name the image like `{tenant}/app:1`"))
         })
     }
+
+    /// Whether another owner has loaded a tag of the repository of `name`, or runs one that is not
+    /// the tenant's. A new tag would be the image of that owner's next update.
+    fn is_repository_taken(&self, tenant: &Tenant, name: &str) -> bool {
+        let is_same =
+            |other: &str| repository(other).is_some_and(|of| Some(of) == repository(name));
+        let mut loaded = self.images().filter(|image| is_same(&image.name)).peekable();
+        if loaded.peek().is_some() {
+            return loaded.any(|image| !tenant.stacks.contains(&image.meta.stack));
+        }
+        self.services().any(|service| {
+            self.tenant_of_stack(&service.meta.stack).is_none()
+                && is_same(&service.spec.task.component.image)
+        })
+    }
+}
+
+/// A reference without its tag and digest, if it names no registry.
+fn repository(image: &str) -> Option<&str> {
+    Reference::parse(image).filter(|parsed| parsed.host.is_none()).map(|parsed| parsed.path)
 }
 
 /// Admits an image that a tenant has loaded.
@@ -102,8 +125,7 @@ pub(crate) fn image_history(service: &Service) -> Vec<Digest> {
 
 /// The `STACK` of an image named `STACK/...`.
 pub(crate) fn namespace(image: &str) -> Option<&str> {
-    let parsed = Reference::parse(image).filter(|parsed| parsed.host.is_none())?;
-    Some(parsed.path.split_once('/')?.0)
+    Some(repository(image)?.split_once('/')?.0)
 }
 
 /// Has every node delete the data of a tenant that is being removed.

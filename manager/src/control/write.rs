@@ -9,7 +9,7 @@ use skep_manager_core::{
     admit_create_service, admit_owner, admit_ports, admit_put_image, admit_remove_stack,
     admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits, admit_update_service,
     closed_ports, conceal_names, missing_imports_warning, note_scoped_deed, rotation_warnings,
-    route_warnings, unapplied_network_changes,
+    route_warnings, tenant_warnings, unapplied_network_changes,
 };
 use skep_wire::pb;
 
@@ -157,6 +157,11 @@ impl Inner {
                 .extend(missing_imports_warning(spec, &self.images.missing_imports(image)));
         }
         found.warnings.extend(Box::pin(self.check_exposure(spec, before)).await?);
+        if self.stack.is_none() {
+            let mut warnings = tenant_warnings(&self.view(), spec);
+            warnings.retain(|warning| !found.warnings.contains(warning));
+            found.warnings.extend(warnings);
+        }
         if let Some(before) = before {
             found.compare(before, spec);
         }

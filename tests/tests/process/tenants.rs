@@ -1,6 +1,7 @@
 //! Tenants on a real daemon: lifecycle, quotas, and isolation on every API.
 
 mod grpc;
+mod names;
 mod revocation;
 mod routes;
 mod sessions;
@@ -227,14 +228,18 @@ fn a_class_is_applied_as_a_whole_and_stack_tokens_join_their_tenant() -> Result<
 
     let names: String = (0..200).map(|number| format!("- s{number}\n")).collect();
     class.write("bad.yaml", &format!("tenants:\n{names}- {{name: last, taks: 1}}"))?;
-    assert!(class.run(None, "tenant apply bad.yaml")?.refused()?.contains("last: `taks`"));
+    assert!(
+        class.run(None, "tenant apply --adopt s0 bad.yaml")?.refused()?.contains("last: `taks`")
+    );
     class.write("class.yaml", &format!("defaults: {{configs: 1}}\ntenants:\n{names}"))?;
     class.run(None, "tenant apply class.yaml --format {{.Tokn}}")?.refused()?;
-    assert!(!class.admin("tenant apply --dry-run class.yaml")?.contains("skep_"));
+    let refusal = class.run(None, "tenant apply class.yaml")?.refused()?;
+    assert!(refusal.contains("stack s0 already exists") && refusal.contains("--adopt s0"));
+    assert!(!class.admin("tenant apply --dry-run --adopt s0 class.yaml")?.contains("skep_"));
     assert_eq!(class.admin("tenant ls -q")?, "ann");
 
     class.admin("tenant defaults --tasks 3")?;
-    let tokens = class.admin("tenant apply class.yaml --format {{.Token}}")?;
+    let tokens = class.admin("tenant apply --adopt s0 class.yaml --format {{.Token}}")?;
     assert_eq!(tokens.matches("\nskep_").count(), 199);
     let own =
         class.run(tokens.lines().next(), "tenant ls --format {{.Name}},{{.Tasks}},{{.Ports}}")?;

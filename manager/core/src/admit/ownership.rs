@@ -180,11 +180,12 @@ impl Own<'_> {
     }
 
     /// Whether a name begins with the stack's, and not with that of another stack whose name is longer:
-    /// `shop_eu_data` is not for `shop` where there is a stack `shop_eu`.
+    /// `shop_eu_data` is not for `shop` where `shop_eu` is a stack or a reserved name.
     fn is_named(&self, name: &str) -> bool {
         // Names are unique without regard to case, and tenants' names are in lower case.
         let lower = name.to_lowercase();
-        let stacks = self.view.stacks().chain([self.stack]);
+        let reserved = self.view.swarm_settings().reserved_names.iter().map(String::as_str);
+        let stacks = self.view.stacks().chain(reserved).chain([self.stack]);
         let matching = stacks.filter(|of| has_prefix(name, of) || has_prefix(&lower, of));
         let longest = matching.max_by_key(|of| (of.len(), self.view.is_in_scope(self.stack, of)));
         longest.is_some_and(|of| self.view.is_in_scope(self.stack, of) && has_prefix(name, of))

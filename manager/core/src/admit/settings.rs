@@ -14,5 +14,6 @@ pub fn admit_update_settings(
 ) -> Result<Option<Change>> {
     let mut settings = view.settings();
     values.iter().try_for_each(|(name, value)| settings.set(name, value))?;
+    crate::tenancy::names::check_settings(view, &settings)?;
     Ok((settings != view.settings()).then(|| view.put_record(SwarmSettings::KEY, "", &settings)))
 }

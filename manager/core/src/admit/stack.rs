@@ -237,7 +237,7 @@ impl Deploy {
             self.secrets.insert(std::mem::replace(&mut spec.name, name.clone()), name);
         }
         let name = spec.name.clone();
-        if let Some(old) = view.secret_named(&name) {
+        if let Some(old) = view.secret_named(&name).filter(|old| self.may_take(&view, &old.meta)) {
             let changes = secret::admit_update_secret(&view, old.id, old.meta.version, spec)
                 .map_err(|error| failed("update", "secret", &name, error))?;
             drop(view);
@@ -265,7 +265,7 @@ impl Deploy {
             self.configs.insert(std::mem::replace(&mut spec.name, name.clone()), name);
         }
         let name = spec.name.clone();
-        if let Some(old) = view.config_named(&name) {
+        if let Some(old) = view.config_named(&name).filter(|old| self.may_take(&view, &old.meta)) {
             let changes = config::admit_update_config(&view, old.id, old.meta.version, spec)
                 .map_err(|error| failed("update", "config", &name, error))?;
             drop(view);
@@ -277,6 +277,14 @@ impl Deploy {
         drop(view);
         self.acts.write(Verb::Create, Key::Config(made.id), &name, made.changes);
         Ok(())
+    }
+
+    /// Whether the stack may use an existing object in place of one in its file. If that were
+    /// possible between a tenant and another owner, the result would tell whether the contents match.
+    fn may_take(&self, view: &View, existing: &Meta) -> bool {
+        let is_tenants = |stack: &str| view.tenant_of_stack(stack).is_some();
+        view.is_in_scope(&self.stack, &existing.stack)
+            || !(is_tenants(&self.stack) || is_tenants(&existing.stack))
     }
 
     /// Points external secrets and configs at their current versions, so that a deploy does not

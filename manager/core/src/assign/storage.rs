@@ -14,8 +14,10 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
     let (mut grant, component) = (StorageGrant::default(), &spec.task.component);
     let Some(service) = view.service(task.service) else { return grant };
     let stack = &service.meta.stack;
-    grant.stack = (!stack.is_empty() && !component.mounts.is_empty()).then(|| stack.clone());
-    grant.tenant = view.tenant_of_stack(stack).map(Tenant::storage);
+    let tenant = view.tenant_of_stack(stack);
+    let owner = || tenant.map_or_else(|| stack.clone(), |tenant| tenant.volume_stack(stack));
+    grant.stack = (!stack.is_empty() && !component.mounts.is_empty()).then(owner);
+    grant.tenant = tenant.map(Tenant::storage);
     let own = pinned_digest(&component.image);
     let earlier =
         image_history(service).into_iter().skip_while(|image| Some(*image) != own).skip(1);

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | the host and path of another service | refused, unless both routes have a weight |
 //! | a route on the host of a service that the caller cannot see | refused, without naming it |
-//! | a host under such a service's wildcard, or a wildcard over its host | the same, except under a wildcard outside any stack, or for a tenant, whose domains decide |
+//! | a host under such a service's wildcard, or a wildcard over its host | the same, except under a wildcard outside any stack, or for a host that is one of the tenant's domains |
 //! | a second certificate source for a host | refused |
 //! | a route, while a service publishes a node's HTTP or HTTPS port | refused |
 //! | such a published port, while a route exists | refused |
@@ -103,9 +103,6 @@ impl Outcome<'_> {
 
     /// Refuses a route that would receive requests for the host of a service that is hidden from the caller.
     fn check_wildcards(&self, service: &Service, route: &RouteSpec) -> Result<()> {
-        if self.view.tenant_of_stack(&service.meta.stack).is_some() {
-            return Ok(());
-        }
         let overlaps = match route.host.split_once('.') {
             Some(("*", base)) => self.view.routes().any(|(owner, other)| {
                 other.host.split_once('.').is_some_and(|(_, parent)| parent == base)
@@ -115,7 +112,12 @@ impl Outcome<'_> {
                 .any(|(owner, _)| !owner.meta.stack.is_empty() && !self.is_visible(owner)),
             None => false,
         };
-        if !overlaps {
+        let is_granted = || {
+            self.view.tenant_of_stack(&service.meta.stack).is_some_and(|tenant| {
+                tenant.domains(&self.view.swarm_settings().tenant_domain).contains(&route.host)
+            })
+        };
+        if !overlaps || is_granted() {
             return Ok(());
         }
         let name = &service.spec.name;

@@ -5,14 +5,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use skep_api::{
-    AccessSpec, Digest, Error, ErrorKind, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults,
-    Time, excerpt, parse_duration,
+    AccessSpec, Digest, Error, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults, Time,
+    excerpt, parse_duration,
 };
 
+use super::names::{Existing, NAMES_LEVEL, claim_domains, claim_stack, refused};
 use super::{policy, quota_use, tasks};
-use crate::admit::access::{admit_create_access, adopted};
-use crate::admit::name::check_dns;
-use crate::change::{Change, Key, Object};
+use crate::admit::access::admit_create_access;
+use crate::change::{Change, Key};
 use crate::decide::constraint::Constraint;
 use crate::draft::Draft;
 use crate::store::{View, networks};
@@ -25,6 +25,8 @@ const NAME_BYTES_MAX: usize = 40;
 const DEFAULT_PORTS: Range<u16> = 20_000..30_000;
 /// How many of them a tenant gets.
 const PORTS_EACH: u16 = 5;
+/// The setting that lists the stacks to hand over. It applies to one request and is not stored.
+const ADOPT: &str = "adopt";
 
 /// A tenant to create or change.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +34,7 @@ const PORTS_EACH: u16 = 5;
 pub struct TenantRequest {
     /// Its name.
     pub name: String,
-    /// The settings to change: `expires`, and those of [`Tenant::set`].
+    /// The settings to change: `expires`, `adopt`, and those of [`Tenant::set`].
     pub settings: BTreeMap<String, String>,
     /// The digest of its first token, if it is new.
     pub proof: Option<Digest>,
@@ -57,9 +59,10 @@ pub fn admit_put_tenants(
     ids: &mut IdGen,
 ) -> Result<(Vec<Change>, View, Vec<String>)> {
     let (mut draft, mut names) = (Draft::new(view, now), BTreeSet::new());
+    let mut notes = Vec::new();
     for request in requests {
         let result = match names.insert(&request.name) {
-            true => put(&mut draft, request, ids),
+            true => put(&mut draft, request, ids, &mut notes),
             false => Err(Error::invalid("the name is specified twice")),
         };
         result.map_err(|error| Error {
@@ -68,7 +71,8 @@ pub fn admit_put_tenants(
         })?;
     }
     let after = draft.view();
-    let warnings = warnings(&after, |tenant| names.contains(&tenant.name));
+    let mut warnings = warnings(&after, |tenant| names.contains(&tenant.name));
+    warnings.extend(notes);
     Ok((draft.finish(), after, warnings))
 }
 
@@ -82,8 +86,9 @@ pub fn admit_tenant_defaults(
     if settings.is_empty() {
         return Ok((Vec::new(), defaults));
     }
-    if settings.contains_key("stacks") {
-        return Err(Error::invalid("stacks cannot have a default, because each has one owner"));
+    if let Some(name) = ["stacks", ADOPT].into_iter().find(|name| settings.contains_key(*name)) {
+        let message = format!("{name} cannot have a default, because each stack has one owner");
+        return Err(Error::invalid(message));
     }
     defaults.0.extend(settings.clone());
     defaults.0.retain(|_, value| !value.is_empty());
@@ -114,7 +119,12 @@ pub fn admit_remove_tenant(view: &View, tenant: &Tenant) -> Result<Vec<Change>> 
     Ok(changes)
 }
 
-fn put(draft: &mut Draft, request: &TenantRequest, ids: &mut IdGen) -> Result<()> {
+fn put(
+    draft: &mut Draft,
+    request: &TenantRequest,
+    ids: &mut IdGen,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
     let (view, now, name) = (draft.view(), draft.now(), &request.name);
     let old = view.tenant(name);
     let mut tenant = match old {
@@ -126,13 +136,9 @@ fn put(draft: &mut Draft, request: &TenantRequest, ids: &mut IdGen) -> Result<()
             .hint(format!("set a new time or `never`: skep tenant resume --expires 1d {name}")));
     }
     tenant.suspended = request.suspended.unwrap_or(tenant.suspended);
+    draft.add(assign_names(&view, &mut tenant, request, warnings)?);
     if old == Some(&tenant) {
         return Ok(());
-    }
-    let had = old.map(|old| old.stacks.clone()).unwrap_or_default();
-    had.difference(&tenant.stacks).try_for_each(|stack| check_empty(&view, stack))?;
-    for stack in tenant.stacks.difference(&had) {
-        draft.add(adopt(&view, stack)?);
     }
     draft.add(vec![view.put_record(name, name, &tenant)]);
     if let Some(proof) = request.proof.filter(|_| old.is_none()) {
@@ -147,6 +153,51 @@ fn put(draft: &mut Draft, request: &TenantRequest, ids: &mut IdGen) -> Result<()
         draft.add(admit_create_access(&draft.view(), spec, now, ids)?.changes);
     }
     Ok(())
+}
+
+/// Checks the stacks and domains that `tenant` gains or loses, and records which stacks are fresh.
+fn assign_names(
+    view: &View,
+    tenant: &mut Tenant,
+    request: &TenantRequest,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Change>> {
+    let adopted = request.settings.get(ADOPT).into_iter().flat_map(|list| list.split(','));
+    let adopted: BTreeSet<_> = adopted.map(str::trim).filter(|stack| !stack.is_empty()).collect();
+    if let Some(stack) = adopted.iter().find(|stack| !tenant.stacks.contains(**stack)) {
+        return Err(Error::invalid(format!(
+            "adopt: `{}` is not one of its stacks",
+            excerpt(stack)
+        ))
+        .hint("list the stack in `--stacks` too"));
+    }
+    let existing =
+        |stack: &str| if adopted.contains(stack) { Existing::Adopt } else { Existing::Refuse };
+    let old = view.tenant(&tenant.name);
+    let had = old.map(|old| old.stacks.clone()).unwrap_or_default();
+    had.difference(&tenant.stacks).try_for_each(|stack| check_empty(view, stack))?;
+    let mut changes = Vec::new();
+    let mut fresh = tenant.fresh_stacks.clone();
+    for stack in tenant.stacks.difference(&had) {
+        changes.extend(claim_stack(view, tenant, stack, existing(stack), warnings)?);
+        fresh.insert(stack.clone());
+    }
+    fresh.retain(|stack| tenant.stacks.contains(stack) && existing(stack) == Existing::Refuse);
+    let settings = view.swarm_settings();
+    let domains = old.map(|old| old.domains(&settings.tenant_domain)).unwrap_or_default();
+    warnings.extend(claim_domains(view, settings, tenant, &domains, existing(&tenant.name))?);
+    if view.level() >= NAMES_LEVEL {
+        tenant.fresh_stacks = fresh;
+    } else {
+        warnings.extend(fresh.iter().map(|stack| {
+            format!(
+                "tenant {} can mount any volume that an earlier stack {stack} left on a node, \
+                 because not all managers are upgraded",
+                tenant.name
+            )
+        }));
+    }
+    Ok(changes)
 }
 
 fn create(view: &View, request: &TenantRequest, now: Time, ids: &mut IdGen) -> Result<Tenant> {
@@ -189,7 +240,7 @@ fn check_name(view: &View, name: &str) -> Result<()> {
 }
 
 fn configure(mut tenant: Tenant, settings: &BTreeMap<String, String>, now: Time) -> Result<Tenant> {
-    for (name, value) in settings {
+    for (name, value) in settings.iter().filter(|(name, _)| *name != ADOPT) {
         if name != "expires" {
             tenant.set(name, value)?;
             continue;
@@ -246,22 +297,6 @@ fn free_ports(view: &View) -> Result<(u16, u16)> {
     })
 }
 
-/// Records the owner of a stack's objects that have none, as the stack goes to a tenant.
-fn adopt(view: &View, stack: &str) -> Result<Vec<Change>> {
-    check_dns(stack)?;
-    let owns = |of: &&Tenant| of.stacks.iter().any(|own| own.eq_ignore_ascii_case(stack));
-    if let Some(owner) = view.tenants().find(owns) {
-        return Err(refused(format!("stack {stack} belongs to tenant {}", owner.name)));
-    }
-    let prefix = format!("{stack}/");
-    let images = view.images().filter(|o| o.meta.stack.is_empty() && o.name.starts_with(&prefix));
-    let images = images.cloned().map(|mut image| {
-        stack.clone_into(&mut image.meta.stack);
-        Change::Update(Object::Image(image))
-    });
-    Ok(images.chain(adopted(view, stack)).collect())
-}
-
 /// A stack that leaves its tenant must be empty, or its services and tokens would lose their limits.
 fn check_empty(view: &View, stack: &str) -> Result<()> {
     let Some(key) = view.owned_by(|of| of == stack).into_iter().next() else { return Ok(()) };
@@ -288,8 +323,4 @@ fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
         warnings.extend(unknown.map(|node| format!("tenant {name}: node {node} not found")));
     }
     warnings
-}
-
-fn refused(message: String) -> Error {
-    Error::new(ErrorKind::FailedPrecondition, message)
 }

@@ -6,6 +6,7 @@
 mod conceal;
 pub(crate) mod grant;
 mod lifecycle;
+pub(crate) mod names;
 pub(crate) mod policy;
 mod quota;
 pub(crate) mod tasks;
@@ -20,6 +21,7 @@ pub use self::conceal::conceal_names;
 pub use self::lifecycle::{
     TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults, find_tenant,
 };
+pub use self::names::tenant_warnings;
 pub use self::quota::{QuotaUse, quota_use};
 use crate::change::{Change, Object};
 use crate::store::{Trial, View};

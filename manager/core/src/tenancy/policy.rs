@@ -3,8 +3,8 @@
 //! | the spec has | admitted if |
 //! |---|---|
 //! | a published port | it is in the tenant's ranges, and in host mode the policy allows that |
-//! | a route | no other tenant has a domain that matches its host better than one of this tenant's |
-//! | a wildcard route | it also matches no domain of another tenant |
+//! | a route | its host is not reserved, and no other tenant has a domain that matches its host better than one of this tenant's |
+//! | a wildcard route | it also matches no reserved host and no domain of another tenant |
 //! | an egress label | the ceiling covers each destination |
 //! | an extra host | it cannot redirect a name of the ceiling to an address outside it |
 //! | a bind mount | it is in one of the tenant's directories |
@@ -22,6 +22,7 @@ use skep_api::{
 };
 
 use super::grant::{LOG_FILES_MAX, STOP_GRACE_MAX, fit_log, log_bytes};
+use super::names::{covers, is_reserved_host, matches_wildcard};
 use crate::store::View;
 
 /// Checks one service of `tenant`.
@@ -72,10 +73,7 @@ pub(crate) fn allows_port(view: &View, service: &Service, number: u16) -> bool {
 
 /// The length of the longest of `domains` that covers `host`.
 fn longest_match(domains: &[String], host: &str) -> Option<usize> {
-    let covers = |domain: &&String| {
-        host.strip_suffix(*domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-    };
-    domains.iter().filter(covers).map(String::len).max()
+    domains.iter().filter(|domain| covers(domain, host)).map(String::len).max()
 }
 
 struct Check<'a> {
@@ -117,20 +115,23 @@ impl Check<'_> {
     }
 
     fn routes(&self) -> Result<()> {
-        let shared = self.view.settings().tenant_domain;
+        let settings = self.view.swarm_settings();
+        let shared = &settings.tenant_domain;
         for RouteSpec { host, .. } in RouteSpec::declared(&self.spec.labels) {
-            let best = |of: &Tenant| longest_match(&of.domains(&shared), &host);
+            let best = |of: &Tenant| longest_match(&of.domains(shared), &host);
             let own = best(self.tenant);
             let takes_from = |other: &Tenant| {
-                let matches = |domain: &String| {
-                    let parent = domain.split_once('.').map(|(_, parent)| parent);
-                    host.strip_prefix("*.").is_some_and(|base| Some(base) == parent)
-                };
+                let matches = |domain: &String| matches_wildcard(&host, domain);
                 best(other) > own
-                    || (other.id != self.tenant.id && other.domains(&shared).iter().any(matches))
+                    || (other.id != self.tenant.id && other.domains(shared).iter().any(matches))
             };
+            if own.is_some() && is_reserved_host(settings, &host) {
+                return Err(self
+                    .denied(&format!("a route for {host}"))
+                    .hint("an administrator has reserved this host; use another one"));
+            }
             if own.is_none() || self.view.tenants().any(takes_from) {
-                return Err(self.denied_route(&self.tenant.domains(&shared), &host));
+                return Err(self.denied_route(&self.tenant.domains(shared), &host));
             }
         }
         Ok(())

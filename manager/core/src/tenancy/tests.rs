@@ -175,7 +175,7 @@ fn a_stack_that_is_given_to_a_tenant_restarts_and_shares_its_quotas() {
     create(&mut swarm, "lab", "lab_web replicas=2 port=80:80").unwrap();
     swarm.settle();
     let before = swarm.find("lab_web.1").id;
-    assert!(put(&mut swarm, "ann", "stacks=lab").unwrap()[0].contains("port 80"));
+    assert!(put(&mut swarm, "ann", "stacks=lab adopt=lab").unwrap()[0].contains("port 80"));
     assert!(running(&mut swarm).is_empty());
     put(&mut swarm, "ann", "ports=80").unwrap();
     assert_eq!(running(&mut swarm).len(), 2);

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use prost::Message;
 use skep_api::{
     Access, AccessSpec, Author, Authority, Deed, Digest, Image, ImageInfo, Role, RootCa,
-    RootRotation, SwarmSettings, WorkloadKind,
+    RootRotation, SwarmSettings, Tenant, WorkloadKind,
 };
 use skep_manager_core::{FEATURE_LEVEL, Store};
 
@@ -94,9 +94,16 @@ fn everything() -> Vec<Entry> {
     ];
     let used = Change::ServiceDemand { service: Id::from_u128(10), tasks: 3 };
     let changes = objects.into_iter().map(Change::Create);
-    let settings = SwarmSettings::default();
-    let record = Store::new().view().put_record(SwarmSettings::KEY, "", &settings);
-    let changes = changes.chain([used, record, Change::Level(FEATURE_LEVEL)]);
+    let mut settings = SwarmSettings::default();
+    settings.reserved_names.insert("www".to_owned());
+    let mut tenant = Tenant::new("t1".to_owned(), "ann");
+    tenant.fresh_stacks.insert("ann".to_owned());
+    let view = Store::new().view();
+    let records = [
+        view.put_record(SwarmSettings::KEY, "", &settings),
+        view.put_record("ann", "ann", &tenant),
+    ];
+    let changes = changes.chain([used]).chain(records).chain([Change::Level(FEATURE_LEVEL)]);
     let last = Entry { time: Time::from_secs(50), changes: changes.collect() };
     applied.chain([last]).collect()
 }

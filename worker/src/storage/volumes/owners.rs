@@ -1,7 +1,8 @@
 //! The owners of volumes, and tenants' disk quotas.
 //!
 //! A volume records the stack and the tenant of the task that created it. An older volume belongs to
-//! the stack in its label, or else to the administrator.
+//! the stack in its label, or else to the administrator. A stack that was not handed over to its tenant
+//! has another name here ([`Tenant::volume_stack`]), so it matches no volume of an earlier stack.
 //!
 //! | volume | task | result |
 //! |---|---|---|
@@ -125,7 +126,7 @@ impl Volumes {
                 make(&self.0.root, name, &volume).map_err(io_error("create", name))?;
                 state.volumes.insert(name.to_owned(), volume);
             }
-            Some(old) if old.tenant != tenant && old.stack() == stack.as_ref() => {
+            Some(old) if old.tenant != tenant && old.stack() == stack.as_deref() => {
                 let volume = Metadata { stack, tenant, ..old };
                 write_metadata(&self.0.root.join(name), &volume)
                     .map_err(io_error("claim", name))?;
@@ -188,8 +189,11 @@ impl State {
 }
 
 impl Metadata {
-    fn stack(&self) -> Option<&String> {
-        self.stack.as_ref().or(self.labels.get(STACK_LABEL))
+    /// Its stack, without the tenant's ID, so that the volume returns with a stack that is taken back.
+    fn stack(&self) -> Option<&str> {
+        let stack = self.stack.as_ref().or(self.labels.get(STACK_LABEL))?;
+        let qualified = stack.rsplit_once('@').filter(|(_, tenant)| self.is_of(tenant));
+        Some(qualified.map_or(stack.as_str(), |(stack, _)| stack))
     }
 
     fn is_of(&self, tenant: &str) -> bool {
@@ -198,7 +202,7 @@ impl Metadata {
 
     /// See the module's table.
     fn admits(&self, grant: &StorageGrant) -> bool {
-        let is_same_stack = grant.stack.is_some() && self.stack() == grant.stack.as_ref();
+        let is_same_stack = grant.stack.is_some() && self.stack() == grant.stack.as_deref();
         match (&self.tenant, &grant.tenant) {
             (Some(owner), Some(tenant)) => *owner == tenant.id,
             (Some(_), None) => is_same_stack || grant.stack.is_none(),
@@ -242,6 +246,12 @@ mod tests {
             ("shop_data", "shop", "shop:2", false),
             ("lab_data", "lab", "shop:1", true),
             ("lab_data", "lab", "blog:1", false),
+            ("shop_eu_data", "shop_eu@eu:1", "eu:1", false),
+            ("new_data", "new@shop:1", "shop:1", true),
+            ("new_data", "new@shop:1", "shop:1", true),
+            ("new_data", "new@blog:1", "blog:1", false),
+            ("new_data", "new", "", true),
+            ("new_data", "new@shop:1", "shop:1", false),
         ] {
             assert_eq!(
                 mounts(&open(), volume, stack, tenant),
@@ -253,7 +263,7 @@ mod tests {
         tombstone.tenant = "shop:1".into();
         volumes.purge(&tombstone);
         let left: Vec<_> = volumes.list().into_iter().map(|volume| volume.name).collect();
-        assert_eq!(left, ["shop_ambiguous", "shop_eu_data"]);
+        assert_eq!(left, ["new_data", "shop_ambiguous", "shop_eu_data"]);
         assert!(!mounts(&volumes, "shop_late", "shop", "shop:1"));
         assert!(mounts(&volumes, "lab_data", "lab", "blog:1"));
     }

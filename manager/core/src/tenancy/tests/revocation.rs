@@ -133,6 +133,6 @@ fn a_tenants_task_has_at_most_a_minute_to_stop() {
         assert_eq!(kill, [Change::TaskKill { task: task.id, grace }]);
     };
     expect(&swarm.view(), hour);
-    put(&mut swarm, "ann", "stacks=lab").unwrap();
+    put(&mut swarm, "ann", "stacks=lab adopt=lab").unwrap();
     expect(&swarm.view(), Duration::from_secs(60));
 }
