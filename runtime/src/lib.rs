@@ -1,20 +1,18 @@
-//! One sandbox: a WebAssembly component, and all that it may touch.
+//! Runs WebAssembly components in sandboxes.
 //!
-//! A [`Runtime`] prepares components (checks, compiles, caches) and starts them. What a task may
-//! touch comes in its [`Plan`], and nothing else can be reached: no host file, variable, socket or
-//! clock but the wall's. Its files are one tree of read-only files in memory, folders in memory and
-//! folders of volumes; its sockets lead to the plan's [`Network`], which is not the host's; its
-//! lines go to the plan's [`Output`].
+//! A [`Runtime`] prepares components (checks, compiles, caches) and starts them. A task can reach
+//! only what its [`Plan`] lists: no other host file, variable or socket, and of the host's clocks only
+//! the wall clock. Its files are one tree of read-only files in memory, in-memory directories and
+//! volumes. Its sockets lead to the plan's [`Network`], not the host's, and its log lines go to the
+//! plan's [`Output`]. The crate knows nothing of services, nodes or clusters; its caller does.
 //!
-//! The crate knows no service, node or cluster: those who make plans do.
+//! Components use WASI 0.2, or 0.3 with the feature `wasi-0-3`. A *trigger* invokes them. A *command*
+//! runs until it returns or is stopped; WASI preview1 modules are converted to commands when they are
+//! compiled. An *HTTP handler* gets an instance for each request, or for several in sequence, on the
+//! connections that are passed to [`Sandbox::serve`].
 //!
-//! Modules of WASI preview1 are made components when they are compiled, and are commands.
-//!
-//! Two kinds of component run (WASI 0.2, and 0.3 with the feature `wasi-0-3`): a *command* runs until it returns or is stopped; an *http
-//! handler* gets an instance for each request, or for several one after the other, on the connections that
-//! [`Sandbox::serve`] is given. Guests run on threads of their own, as many as there are cores: each
-//! task gets CPU time by its weight and within its quota, and yields when another one has to go
-//! first, so that a busy loop neither blocks others nor survives its stop.
+//! Guests run on their own threads, one per core. Each task gets CPU time by its weight and within its
+//! quota, and is preempted for others, so a busy loop neither blocks them nor survives its stop.
 //!
 //! Every way a guest could take more than its share has a named limit: [`MEMORY_DEFAULT`],
 //! [`LOG_RATE_MAX`], [`REQUESTS_MAX`], [`REQUESTS_QUEUED_MAX`], [`PIPE_BUFFER_MAX`], [`BACKLOG_MAX`],

@@ -1,10 +1,11 @@
-//! Compiled code on disk.
+//! The cache of compiled code on disk.
 //!
-//! `cache_dir/<fingerprint>/<component>.cwasm`: the code as wasmtime writes it, the proof of who made it
-//! if that was not this node, then a trailer with the fingerprint, the code's length, its SHA-256 and our
-//! magic. Compiled code is native code that will be run, so a file whose trailer does not fit is treated
-//! as if it were not there. Entries appear whole (written aside, then renamed); a lost one is compiled
-//! again, so nothing is synced. A folder that can't be written to only means that nothing is kept.
+//! An entry is `cache_dir/<fingerprint>/<component>.cwasm`. It holds the code as wasmtime writes
+//! it, the proof of its origin if another node compiled it, and a trailer with the fingerprint, the
+//! code's length, its SHA-256 and a magic number. The code is native and will be run, so a file
+//! with an invalid trailer counts as absent. Entries are written under a temporary name and then
+//! renamed. They are not synced, because a lost one is compiled again. If the directory is not
+//! writable, nothing is cached.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,14 +19,14 @@ use skep_api::Digest;
 
 use crate::code::target::{Target, fingerprints};
 
-/// How much compiled code is kept. The oldest goes first; a running task keeps what it has mapped.
+/// The size of the cache. The oldest entry is removed first; a running task keeps its mapping.
 pub const CODE_CACHE_MAX: u64 = 1 << 30;
 
 /// The last bytes of every entry; the digit is the layout's version.
 const MAGIC: &[u8; 8] = b"skepaot1";
 const TRAILER_LEN: usize = 8 + 8 + 32 + MAGIC.len();
 const EXTENSION: &str = "cwasm";
-/// The most that a proof takes: a signature, and a few certificates.
+/// The size of a proof: a signature and a few certificates.
 const PROOF_MAX: u64 = 64 << 10;
 
 /// The compiled code that one kind of engine can load.
@@ -35,29 +36,29 @@ pub(crate) struct CodeCache {
 }
 
 impl CodeCache {
-    /// The cache for the engines of a target. Code for those that nobody here compiles for is removed: an
-    /// upgrade made it useless.
+    /// Opens the cache for a target. Removes the code of engines that this build does not compile
+    /// for, which an upgrade has made useless.
     pub(crate) fn open(cache_dir: &Path, target: &Target) -> Self {
         Self::open_among(cache_dir, target.fingerprint(), &fingerprints().collect::<Vec<_>>())
     }
 
     fn open_among(cache_dir: &Path, fingerprint: u64, known: &[u64]) -> Self {
-        let folder = |fingerprint: &u64| cache_dir.join(format!("{fingerprint:016x}"));
-        for other in folders(cache_dir) {
-            if !known.iter().any(|known| folder(known) == other) {
-                // What can't be removed is only in the way.
+        let directory = |fingerprint: &u64| cache_dir.join(format!("{fingerprint:016x}"));
+        for other in directories(cache_dir) {
+            if !known.iter().any(|known| directory(known) == other) {
+                // A directory that cannot be removed only wastes space.
                 let _ = fs::remove_dir_all(other);
             }
         }
-        let dir = folder(&fingerprint);
+        let dir = directory(&fingerprint);
         if let Err(error) = fs::create_dir_all(&dir) {
             tracing::warn!(%error, dir = %dir.display(), "cannot create the compiled code cache directory");
         }
         Self { dir, fingerprint }
     }
 
-    /// The entry of a component, if there is a sound one.
-    pub(crate) fn find(&self, component: &Digest) -> Option<(PathBuf, Sound)> {
+    /// The entry of a component, if it is valid.
+    pub(crate) fn find(&self, component: &Digest) -> Option<(PathBuf, ValidEntry)> {
         let path = self.path(component);
         match File::open(&path).and_then(|file| read_entry(&file, self.fingerprint)) {
             Ok(entry) => Some((path, entry)),
@@ -70,56 +71,57 @@ impl CodeCache {
         }
     }
 
-    /// How much is kept of each component, by all engines' entries in a folder: as a rule there is one
-    /// engine's, that of this version.
+    /// The cached bytes of each component, summed over all engines. Usually there is only this
+    /// version's engine.
     pub(crate) fn sizes(cache_dir: &Path) -> BTreeMap<Digest, u64> {
         let mut sizes = BTreeMap::new();
         for (path, component) in entries(cache_dir) {
-            // What goes away meanwhile counts nothing.
+            // A file that has just been removed counts as empty.
             let len = path.metadata().map_or(0, |metadata| metadata.len());
             *sizes.entry(component).or_default() += len;
         }
         sizes
     }
 
-    /// Removes the entries of all components but those. A running task keeps what it has mapped.
+    /// Removes the entries of all components that are not `wanted`. A running task keeps its
+    /// mapping.
     pub(crate) fn retain(cache_dir: &Path, wanted: impl Fn(&Digest) -> bool) {
         for (path, component) in entries(cache_dir) {
             if !wanted(&component) {
-                // Who can't remove it tries again the next time.
+                // A failed removal is retried on the next call.
                 let _ = fs::remove_file(path);
             }
         }
     }
 
-    /// Whether there is an entry of a component, sound or not.
+    /// Whether a component has an entry, valid or not.
     pub(crate) fn has(&self, component: &Digest) -> bool {
         self.path(component).exists()
     }
 
-    /// A new entry for a component's code, which nobody finds before it is kept.
+    /// A new entry for a component's code. It is invisible until it is passed to [`Self::keep`].
     pub(crate) fn draft(&self, component: &Digest) -> io::Result<Draft> {
         let path = self.path(component);
-        let aside = path.with_extension("new");
-        // Left by a node that was killed, whose compiler may not even be gone: nobody else writes to this.
-        let _ = fs::remove_file(&aside);
-        Ok(Draft { file: File::create_new(&aside)?, place: Some((aside, path)) })
+        let temporary = path.with_extension("new");
+        // A killed node may have left this file, and its compiler may still be writing to it.
+        let _ = fs::remove_file(&temporary);
+        Ok(Draft { file: File::create_new(&temporary)?, place: Some((temporary, path)) })
     }
 
-    /// Keeps what was written, where others find it.
+    /// Commits a draft, so that lookups find it.
     pub(crate) fn keep(&self, mut draft: Draft) -> io::Result<Entry> {
-        let Some((aside, path)) = draft.place.take() else {
+        let Some((temporary, path)) = draft.place.take() else {
             let path = format!("/proc/self/fd/{}", draft.file.as_raw_fd()).into();
             return Ok(Entry { path, _memory: Some(draft) });
         };
-        fs::rename(&aside, &path).inspect_err(|_| {
-            let _ = fs::remove_file(&aside);
+        fs::rename(&temporary, &path).inspect_err(|_| {
+            let _ = fs::remove_file(&temporary);
         })?;
         self.trim(&path);
         Ok(Entry { path, _memory: None })
     }
 
-    /// Forgets an entry that turned out to be of no use.
+    /// Removes an entry that turned out to be unusable.
     pub(crate) fn remove(&self, component: &Digest) {
         let _ = fs::remove_file(self.path(component));
     }
@@ -152,11 +154,11 @@ impl CodeCache {
     }
 }
 
-/// Code that is being written: aside in the cache's folder, or in memory where nothing can be kept. What is
-/// not kept goes.
+/// Code that is being written: to a temporary file in the cache's directory, or to memory if that
+/// fails. Dropping it discards the code.
 pub(crate) struct Draft {
     file: File,
-    /// Where it is, and where it belongs.
+    /// Its temporary path and its final path.
     place: Option<(PathBuf, PathBuf)>,
 }
 
@@ -166,7 +168,7 @@ impl Draft {
         Ok(Self { file: file.into(), place: None })
     }
 
-    /// What to write to, by [`write_entry`].
+    /// The file to pass to [`write_entry`].
     pub(crate) fn file(&self) -> io::Result<File> {
         self.file.try_clone()
     }
@@ -174,38 +176,38 @@ impl Draft {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        if let Some((aside, _)) = &self.place {
-            let _ = fs::remove_file(aside);
+        if let Some((temporary, _)) = &self.place {
+            let _ = fs::remove_file(temporary);
         }
     }
 }
 
-/// What an entry that is sound holds.
+/// The contents of a valid entry.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Sound {
+pub(crate) struct ValidEntry {
     /// The code's digest and length.
     pub(crate) code: Digest,
     len: u64,
-    /// Who vouches for it, if this node did not make it.
+    /// The proof of its origin, if another node compiled it.
     pub(crate) proof: Vec<u8>,
 }
 
 /// Code that can be loaded.
 pub(crate) struct Entry {
     pub(crate) path: PathBuf,
-    /// What the path leads to, if that is no file on the disk.
+    /// Keeps the path valid if the code is in memory.
     _memory: Option<Draft>,
 }
 
-/// Writes a component's code, as engines with that fingerprint load it.
+/// Writes a component's code for engines with that fingerprint.
 #[cfg(feature = "compiler")]
 pub(crate) fn write_entry(mut to: &File, fingerprint: u64, code: &[u8]) -> io::Result<()> {
     to.write_all(code)?;
     to.write_all(&trailer(fingerprint, code.len() as u64, &Sha256::digest(code)))
 }
 
-/// What an entry holds, if that is what was written for engines with that fingerprint.
-pub(crate) fn read_entry(mut file: &File, fingerprint: u64) -> io::Result<Sound> {
+/// Reads an entry, and verifies that it is intact and for engines with that fingerprint.
+pub(crate) fn read_entry(mut file: &File, fingerprint: u64) -> io::Result<ValidEntry> {
     let damaged = |what| io::Error::new(io::ErrorKind::InvalidData, what);
     let too_short = || damaged("it is too short");
     let end = file.metadata()?.len().checked_sub(TRAILER_LEN as u64).ok_or_else(too_short)?;
@@ -221,14 +223,14 @@ pub(crate) fn read_entry(mut file: &File, fingerprint: u64) -> io::Result<Sound>
         return Err(damaged("its checksum does not match"));
     }
     file.read_exact(&mut proof)?;
-    Ok(Sound { code, len, proof })
+    Ok(ValidEntry { code, len, proof })
 }
 
-/// Puts the proof of who made it into an entry that came from others.
+/// Adds the proof of origin to an entry that another node compiled.
 pub(crate) fn prove_entry(
     mut file: &File,
     fingerprint: u64,
-    entry: &Sound,
+    entry: &ValidEntry,
     proof: &[u8],
 ) -> io::Result<()> {
     file.set_len(entry.len)?;
@@ -240,16 +242,16 @@ fn trailer(fingerprint: u64, len: u64, digest: &[u8]) -> Vec<u8> {
     [&fingerprint.to_le_bytes(), &len.to_le_bytes()[..], digest, MAGIC].concat()
 }
 
-/// The folders of all engines.
-fn folders(cache_dir: &Path) -> impl Iterator<Item = PathBuf> {
-    let folders = fs::read_dir(cache_dir).into_iter().flatten().flatten();
-    folders.map(|entry| entry.path()).filter(|path| is_fingerprint(path))
+/// The directories of all engines.
+fn directories(cache_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let directories = fs::read_dir(cache_dir).into_iter().flatten().flatten();
+    directories.map(|entry| entry.path()).filter(|path| is_fingerprint(path))
 }
 
 /// The entries of all engines, and the component of each.
 fn entries(cache_dir: &Path) -> impl Iterator<Item = (PathBuf, Digest)> {
     let files =
-        folders(cache_dir).flat_map(|dir| fs::read_dir(dir).into_iter().flatten().flatten());
+        directories(cache_dir).flat_map(|dir| fs::read_dir(dir).into_iter().flatten().flatten());
     files.filter_map(|entry| {
         let path = entry.path();
         let name = path.file_name()?.to_str()?.strip_suffix(EXTENSION)?.strip_suffix('.')?;
@@ -284,17 +286,17 @@ mod tests {
 
     const COMPONENT: Digest = Digest([7; 32]);
 
-    /// A cache for engines with that fingerprint, the only ones.
+    /// A cache that knows only the engine with that fingerprint.
     fn open(dir: &Path, fingerprint: u64) -> CodeCache {
         CodeCache::open_among(dir, fingerprint, &[fingerprint])
     }
 
-    /// Where the sound entry is.
+    /// The path of the valid entry.
     fn find(cache: &CodeCache, component: &Digest) -> Option<PathBuf> {
         cache.find(component).map(|(path, _)| path)
     }
 
-    /// Keeps code, and says where.
+    /// Caches code, and returns its path.
     fn store(cache: &CodeCache, component: &Digest, code: &[u8]) -> PathBuf {
         let draft = cache.draft(component).unwrap();
         write_entry(&draft.file, cache.fingerprint, code).unwrap();
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_is_found_by_the_same_engine_alone() {
+    fn only_the_same_engine_finds_cached_code() {
         let dir = tempfile::tempdir().unwrap();
         let cache = open(dir.path(), 1);
         assert_eq!(find(&cache, &COMPONENT), None);
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_image_needs_goes() {
+    fn code_that_no_image_needs_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let cache = open(dir.path(), 1);
         let other = Digest([8; 32]);
@@ -329,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_kept_leaves_nothing() {
+    fn a_dropped_draft_leaves_no_file() {
         let dir = tempfile::tempdir().unwrap();
         let cache = open(dir.path(), 1);
         drop(cache.draft(&COMPONENT).unwrap());
@@ -341,19 +343,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let cache = open(dir.path(), 1);
         let path = store(&cache, &COMPONENT, b"some code");
-        let sound = fs::read(&path).unwrap();
-        for at in 0..sound.len() {
-            let mut damaged = sound.clone();
+        let valid = fs::read(&path).unwrap();
+        for at in 0..valid.len() {
+            let mut damaged = valid.clone();
             damaged[at] ^= 1;
             fs::write(&path, damaged).unwrap();
             assert_eq!(find(&cache, &COMPONENT), None, "byte {at}");
-            fs::write(&path, &sound[..at]).unwrap();
+            fs::write(&path, &valid[..at]).unwrap();
             assert_eq!(find(&cache, &COMPONENT), None, "cut at {at}");
         }
     }
 
     #[test]
-    fn what_somebody_else_compiled_is_kept_with_its_proof() {
+    fn code_from_another_node_is_cached_with_its_proof() {
         let dir = tempfile::tempdir().unwrap();
         let cache = open(dir.path(), 1);
         let draft = cache.draft(&COMPONENT).unwrap();
@@ -362,12 +364,12 @@ mod tests {
         prove_entry(&draft.file, 1, &theirs, b"signed").unwrap();
         let path = cache.keep(draft).unwrap().path;
         assert_eq!(theirs.code, Digest(Sha256::digest(b"their code").into()));
-        let proven = Sound { proof: b"signed".to_vec(), ..theirs };
+        let proven = ValidEntry { proof: b"signed".to_vec(), ..theirs };
         assert_eq!(cache.find(&COMPONENT), Some((path, proven)));
     }
 
     #[test]
-    fn code_for_other_machines_lies_beside_our_own() {
+    fn code_for_other_architectures_is_cached_separately() {
         let dir = tempfile::tempdir().unwrap();
         let of = |fingerprint| CodeCache::open_among(dir.path(), fingerprint, &[1, 2]);
         let (own, other) = (store(&of(1), &COMPONENT, b"code"), store(&of(2), &COMPONENT, b"more"));
@@ -385,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_where_nothing_can_be_written() {
+    fn an_unwritable_directory_caches_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         fs::write(&file, "").unwrap();

@@ -4,56 +4,56 @@ use skep_api::Digest;
 
 use super::compiler::CompileLimit;
 
-/// Why a component can't be run.
+/// Why a component cannot be run.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum PrepareError {
-    /// Its file can't be read.
+    /// Its file cannot be read.
     #[error("can't read the component: {0}")]
     Read(String),
-    /// The file's bytes are not those that were asked for.
+    /// The file does not have the expected digest.
     #[error("the component's bytes have the digest {found}, not {expected}")]
     Digest {
-        /// What was asked for.
+        /// The requested digest.
         expected: Digest,
-        /// What the file has.
+        /// The file's digest.
         found: Digest,
     },
-    /// It is a plain module, and can't be made a component.
+    /// It is a core module that cannot be converted to a component.
     #[error("the module cannot run as a WASI preview1 command: {0}")]
     Module(String),
-    /// It is not WebAssembly that can be compiled.
+    /// It is not valid WebAssembly, or cannot be compiled.
     #[error("cannot compile the component: {0}")]
     Compile(String),
-    /// Compiling it takes more than it may.
+    /// Compiling it exceeds a limit.
     #[error("compilation needs more than {0}")]
     Limit(CompileLimit),
-    /// The compiler did not get to its end.
+    /// The compiler crashed.
     #[error("the compiler crashed: {0}")]
     Compiler(String),
-    /// Others were to compile it.
+    /// Another node failed to compile it.
     #[error("{0}")]
     Elsewhere(skep_api::Error),
-    /// Its code is for another engine than those that are compiled for here.
+    /// This node does not compile for the requested engine.
     #[error("this node compiles for engine `{own}`, not for `{asked}`")]
     OtherEngine {
-        /// What was asked for.
+        /// The requested engine.
         asked: String,
-        /// What this node runs.
+        /// This node's engine.
         own: String,
     },
-    /// Its code can't be written down.
+    /// Its code cannot be written to the cache.
     #[error("cannot cache the compiled code: {0}")]
     Keep(String),
-    /// It wants what the host does not have.
+    /// It has imports that the host lacks.
     #[error("the component has imports that this host does not provide: {}", .0.join(", "))]
     Imports(Vec<String>),
-    /// Its imports do not fit the host's in their types.
+    /// The types of its imports do not match the host's.
     #[error("cannot link the component: {0}")]
     Link(String),
     /// It exports nothing that can be run.
     #[error("it exports neither `wasi:cli/run` nor `wasi:http/incoming-handler` of WASI 0.2")]
     NotRunnable,
-    /// The engine could not be made.
+    /// The engine could not be created.
     #[error("cannot start the WebAssembly engine: {0}")]
     Engine(String),
 }

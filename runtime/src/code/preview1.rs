@@ -16,12 +16,13 @@ use wit_component::ComponentEncoder;
 
 use crate::PREVIEW1;
 
-/// What a command exports.
+/// The export of a command.
 const START: &str = "_start";
 /// The prefix of the sections that describe a module's WIT world.
 const TYPE_SECTION: &str = "component-type";
 
-/// Whether that is a module; the version field's second half tells it from a component.
+/// Whether this is a core module. The second half of the version field distinguishes it from a
+/// component.
 pub(crate) fn is_module(wasm: &[u8]) -> bool {
     wasm.get(..8) == Some(b"\0asm\x01\0\0\0")
 }

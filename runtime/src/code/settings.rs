@@ -28,7 +28,7 @@ pub(crate) fn config(target: &Target) -> Config {
         .concurrency_support(target.is_async)
         .max_wasm_stack(GUEST_STACK_MAX as usize)
         .async_stack_size(STACK_SIZE as usize)
-        // Off in wasmtime by default too: a shared memory grows without asking the limiter.
+        // Also off by default in wasmtime: a shared memory grows without consulting the limiter.
         .shared_memory(false)
         .wasm_backtrace_max_frames(NonZeroUsize::new(BACKTRACE_FRAMES_MAX))
         // Names of functions are enough for a trap's text; line tables would double the code's size.
@@ -100,10 +100,10 @@ pub(crate) mod tests {
         assert_ne!(needs(&compiling("2-pulley64")), needs(&released));
     }
 
-    /// The one machine of another kind that is here is the interpreter's.
+    /// The interpreter is the only other architecture that can run on the test machine.
     #[cfg(feature = "all-arch")]
     #[test]
-    fn code_for_machines_of_other_kinds_is_compiled_here_and_runs_there() {
+    fn cross_compiled_code_runs_on_its_target() {
         use wasmtime::component::{Component, Linker};
 
         let wasm = wat::parse_str(
@@ -121,7 +121,7 @@ pub(crate) mod tests {
             assert!(!compiled(name).is_empty());
         }
         let engine = Engine::new(&config(&target("2-pulley64"))).expect("an interpreter");
-        // SAFETY: the compiler has just made it.
+        // SAFETY: the compiler has just produced it.
         #[expect(unsafe_code, reason = "compiled code is loaded")]
         let code = unsafe { Component::deserialize(&engine, compiled("2-pulley64")) };
         let mut store = wasmtime::Store::new(&engine, ());

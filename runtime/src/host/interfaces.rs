@@ -1,7 +1,7 @@
 //! The interfaces that a component may import.
 //!
-//! The lists here name core WASI, and a test holds them and the linker together. All other
-//! interfaces are registered in [`crate::host`].
+//! The lists here name core WASI, and a test compares them with the linker. All other interfaces
+//! are registered in [`crate::host`].
 
 use skep_api::Workload;
 
@@ -13,7 +13,7 @@ pub(crate) const WASI_0_3: &str = "0.3.0";
 /// A release candidate with the same types and functions as 0.3.0.
 pub(crate) const WASI_0_3_RC: &str = "0.3.0-rc-2026-03-15";
 
-/// A release line: versions of one are compatible.
+/// A release line, whose versions are compatible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Line {
     /// Our own interfaces, 0.1.x.
@@ -27,8 +27,8 @@ enum Line {
 /// The namespace of our own interfaces.
 const OWN: &str = "skep:";
 
-/// What a component may import, each as `namespace:package/interface`, at any version 0.2.x; ours at
-/// any version 0.1.x.
+/// The interfaces that a component may import, as `namespace:package/interface`: WASI's at any
+/// version 0.2.x, and Skep's at any version 0.1.x.
 pub const HOST_INTERFACES: &[&str] = &[
     "skep:task/lifecycle",
     "wasi:cli/environment",
@@ -62,7 +62,7 @@ pub const HOST_INTERFACES: &[&str] = &[
     "wasi:sockets/udp-create-socket",
 ];
 
-/// What a component may import besides, at any version 0.3.x.
+/// The interfaces that a component may also import at any version 0.3.x.
 #[cfg(feature = "wasi-0-3")]
 pub const HOST_INTERFACES_0_3: &[&str] = &[
     "wasi:cli/environment",
@@ -92,8 +92,8 @@ pub const HOST_INTERFACES_0_3: &[&str] = &[
 #[cfg(not(feature = "wasi-0-3"))]
 const HOST_INTERFACES_0_3: &[&str] = &[];
 
-/// Whether the host has that import, `wasi:http/types@0.2.3`: versions of one line are compatible.
-/// Of a module it is [`PREVIEW1`], and nothing else.
+/// Whether the host provides an import such as `wasi:http/types@0.2.3`. The versions of one release
+/// line are compatible. A module can import only [`PREVIEW1`].
 pub fn host_offers(import: &str) -> bool {
     is_core(import) || crate::host::names().any(|name| name == import)
 }
@@ -136,7 +136,7 @@ fn is_core(import: &str) -> bool {
         })
 }
 
-/// The interface without its version, and the line of that; none for others.
+/// The interface without its version, and its release line. `None` for any other version.
 fn released(name: &str) -> Option<(&str, Line)> {
     let (interface, version) = name.split_once('@')?;
     let version = if version == WASI_0_3_RC { WASI_0_3 } else { version };

@@ -1,7 +1,7 @@
-//! The notice that a task is to end: `skep:task/lifecycle` of `wit/task.wit`, and standard input.
+//! Notifies a task that it must stop, through `skep:task/lifecycle` of `wit/task.wit` and through
+//! standard input.
 //!
-//! A task need not listen to any of it. Its listeners close too, which is all that an ordinary server
-//! has to see.
+//! A task can ignore both. Its listeners close too, which is enough for an ordinary server.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,30 +21,30 @@ use crate::host::state::State;
 /// The interface, as components import it.
 const LIFECYCLE: &str = "skep:task/lifecycle@0.1.0";
 
-/// How a task is asked to end, and then made to.
+/// The signals that stop a task: first a request, then a kill.
 #[derive(Clone, Default)]
-pub(crate) struct Stops {
-    /// It is to end by itself.
-    pub(crate) asked: CancellationToken,
-    /// It is over.
-    pub(crate) cut: CancellationToken,
-    /// When its grace period is over, once it was asked.
+pub(crate) struct StopSignals {
+    /// The task should exit by itself.
+    pub(crate) requested: CancellationToken,
+    /// The task is killed.
+    pub(crate) killed: CancellationToken,
+    /// The end of its grace period, once a stop was requested.
     deadline: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Stops {
-    /// Asks it to end by itself, within `grace`. Asked again, the earlier end counts.
-    pub(crate) fn ask(&self, grace: Duration) {
-        // So long a grace period has no end that matters.
+impl StopSignals {
+    /// Requests that it exit within `grace`. If called again, the earlier deadline applies.
+    pub(crate) fn request(&self, grace: Duration) {
+        // A grace period that overflows has no deadline.
         if let Some(end) = Instant::now().checked_add(grace) {
             let mut deadline = self.deadline.lock();
             *deadline = Some(deadline.map_or(end, |before| before.min(end)));
         }
-        self.asked.cancel();
+        self.requested.cancel();
     }
 
     fn time_left(&self) -> Option<Duration> {
-        if !self.asked.is_cancelled() {
+        if !self.requested.is_cancelled() {
             return None;
         }
         let end = (*self.deadline.lock())?;
@@ -52,15 +52,15 @@ impl Stops {
     }
 }
 
-/// Lets guests import the interface.
+/// Defines the interface.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     let mut lifecycle = linker.instance(LIFECYCLE)?;
     lifecycle.func_wrap("is-stopping", |store: StoreContextMut<'_, State>, (): ()| {
-        Ok((store.data().stops().asked.is_cancelled(),))
+        Ok((store.data().stops().requested.is_cancelled(),))
     })?;
     lifecycle.func_wrap("subscribe-stop", |mut store: StoreContextMut<'_, State>, (): ()| {
         let state = store.data_mut();
-        let notice = Notice(state.stops().asked.clone());
+        let notice = StopNotice(state.stops().requested.clone());
         let notice = state.table().push(notice)?;
         let pollable: Resource<DynPollable> = subscribe(state.table(), notice)?;
         Ok((pollable,))
@@ -73,16 +73,16 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> 
     Ok(())
 }
 
-struct Notice(CancellationToken);
+struct StopNotice(CancellationToken);
 
 #[async_trait::async_trait]
-impl Pollable for Notice {
+impl Pollable for StopNotice {
     async fn ready(&mut self) {
         self.0.cancelled().await;
     }
 }
 
-/// A standard input that says nothing and ends when the task is asked to.
+/// A standard input without data, which ends when the task is asked to stop.
 pub(crate) struct OpenStdin(pub(crate) CancellationToken);
 
 impl IsTerminal for OpenStdin {
@@ -93,13 +93,13 @@ impl IsTerminal for OpenStdin {
 
 impl StdinStream for OpenStdin {
     fn async_stream(&self) -> Box<dyn AsyncRead + Send + Sync> {
-        Box::new(Silence(Box::pin(self.0.clone().cancelled_owned())))
+        Box::new(EmptyStdin(Box::pin(self.0.clone().cancelled_owned())))
     }
 }
 
-struct Silence(Pin<Box<WaitForCancellationFutureOwned>>);
+struct EmptyStdin(Pin<Box<WaitForCancellationFutureOwned>>);
 
-impl AsyncRead for Silence {
+impl AsyncRead for EmptyStdin {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

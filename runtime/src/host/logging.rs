@@ -52,7 +52,7 @@ async fn log(task: &Task, level: Level, context: &str, message: &str) {
         Level::Critical => ("CRITICAL ", OutputStream::Stderr),
     };
     let separator = if context.is_empty() { "" } else { ": " };
-    let mut writer = LineWriter::new(stream, task.output.clone(), task.pace.clone());
+    let mut writer = LineWriter::new(stream, task.output.clone(), task.throttle.clone());
     for line in message.trim_end_matches('\n').split('\n') {
         for part in [level, context, separator, line, "\n"] {
             for chunk in part.as_bytes().chunks(LINE_MAX) {

@@ -1,10 +1,12 @@
-//! The host interfaces beyond core WASI.
+//! The host's side of a component's imports, and the engines that link them.
 //!
-//! To add one, write a module with an `INTERFACES` table and list the table in [`MODULES`]. The
-//! linker, the deploy warnings and the scheduler all follow from that list. A module reads the
-//! task's grant through [`State::task`] and keeps per-instance data in the resource table.
+//! `files`, `sockets`, `http` and `stdio` implement core WASI. To add another interface, write a
+//! module with an `INTERFACES` table and list the table in [`MODULES`]. The linker, the deploy
+//! warnings and the scheduler all follow from that list. A module reads the task's grant through
+//! [`State::task`] and keeps per-instance data in the resource table. One that needs a backend in
+//! the daemon is also listed in [`backends`].
 //!
-//! The interfaces are declared as Rust types, not generated from WIT, so the versions of an
+//! These interfaces are declared as Rust types, not generated from WIT, so the versions of an
 //! interface share their code. Wasmtime checks the types against each component that it links.
 
 pub(crate) mod backends;

@@ -1,7 +1,7 @@
-//! WASI 0.3, on the host's side of 0.2.
+//! WASI 0.3, built on the host's implementation of 0.2.
 //!
-//! Files and sockets have one host side: streams that say what can be read or written now, and wait for
-//! more. Here they become streams of the component model, each with a future that tells how it ended.
+//! Files and sockets have one implementation, whose streams report readiness. This module adapts
+//! those to the component model's streams, each with a future that reports how it ended.
 
 use std::future::Future;
 use std::io;
@@ -33,12 +33,12 @@ use crate::host::state::State;
 use crate::host::stdio::LineWriter;
 
 /// The most that is read or written at once.
-const PIECE_MAX: usize = 64 * 1024;
+const CHUNK_MAX: usize = 64 * 1024;
 
 /// The versions under which WASI 0.3 is linked.
 pub(crate) const VERSIONS: [&str; 2] = [WASI_0_3, WASI_0_3_RC];
 
-/// Everything that a guest of WASI 0.3 can import besides what 0.2 has.
+/// Defines the imports of WASI 0.3.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     macro_rules! link {
         ($package:ident: $($interface:ident),+ => $host:ty, $view:expr) => {$(
@@ -60,34 +60,31 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> 
     Ok(())
 }
 
-/// Refuses a guest that holds more than `most` streams, futures and calls: wasmtime keeps them outside of the
-/// guest's memory, and has no limit for them that can be set.
+/// Traps a guest that holds more than `max` streams, futures and calls. Wasmtime keeps them
+/// outside the guest's memory, and has no configurable limit for them.
 pub(crate) fn check_handles(
     mut store: StoreContextMut<'_, State>,
-    most: u32,
+    max: u32,
 ) -> wasmtime::Result<()> {
     let held = store.concurrent_state_table_size();
-    ensure!(
-        held <= most as usize,
-        "it holds {held} streams, futures and calls; {most} are allowed"
-    );
+    ensure!(held <= max as usize, "it holds {held} streams, futures and calls; {max} are allowed");
     Ok(())
 }
 
-/// A guest's output, which has to wait if it writes too fast.
-pub(crate) struct PacedWriter {
+/// A guest's output, which is throttled if the guest writes too fast.
+pub(crate) struct ThrottledWriter {
     writer: LineWriter,
     /// The wait before the next write.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-impl PacedWriter {
+impl ThrottledWriter {
     pub(crate) const fn new(writer: LineWriter) -> Self {
         Self { writer, pause: None }
     }
 }
 
-impl AsyncWrite for PacedWriter {
+impl AsyncWrite for ThrottledWriter {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -103,7 +100,7 @@ impl AsyncWrite for PacedWriter {
             }
         }
         self.pause = None;
-        let written = bytes.len().min(PIECE_MAX);
+        let written = bytes.len().min(CHUNK_MAX);
         self.writer.feed(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
@@ -120,10 +117,10 @@ impl AsyncWrite for PacedWriter {
 /// Tells a guest how a stream ended.
 pub(crate) type Ended<E> = FutureReader<Result<(), E>>;
 
-/// What is done once a stream's reader or writer is gone.
+/// Called when a stream's reader or writer is dropped.
 pub(crate) type Closing = Box<dyn FnOnce() + Send>;
 
-/// A guest's stream of what can be read there, and how that ended.
+/// Adapts an input stream for a guest. The future reports how it ended.
 pub(crate) fn reader<E: Code>(
     mut store: impl AsContextMut,
     from: Result<DynInputStream, E>,
@@ -132,7 +129,7 @@ pub(crate) fn reader<E: Code>(
     let (ended, end) = oneshot::channel();
     let stream = match from {
         Ok(from) => {
-            let (from, ended, closing) = (Turn::Here(from), Some(ended), Some(closing));
+            let (from, ended, closing) = (Readiness::Here(from), Some(ended), Some(closing));
             StreamReader::new(&mut store, Reader { from, ended, closing })?
         }
         Err(code) => {
@@ -144,7 +141,7 @@ pub(crate) fn reader<E: Code>(
     Ok((stream, FutureReader::new(store, end)?))
 }
 
-/// Writes there what a guest's stream brings, and tells how that ended once all is written.
+/// Copies a guest's stream to an output stream. The future reports the result once all is written.
 pub(crate) fn writer<E: Code>(
     mut store: impl AsContextMut,
     mut data: StreamReader<u8>,
@@ -155,7 +152,7 @@ pub(crate) fn writer<E: Code>(
     match to {
         Ok(to) => {
             let (ended, closing) = (Some(ended), Some(closing));
-            data.pipe(&mut store, Writer { to: Turn::Here(to), ended, closing })?;
+            data.pipe(&mut store, Writer { to: Readiness::Here(to), ended, closing })?;
         }
         Err(code) => {
             data.close(&mut store)?;
@@ -172,21 +169,21 @@ pub(crate) fn writer<E: Code>(
     FutureReader::new(store, end)
 }
 
-/// An error code that a guest is told.
+/// An error code for a guest.
 pub(crate) trait Code: Lower + Lift + Send + Sync + 'static {
-    /// The one for that error.
+    /// The code for an I/O error.
     fn of(error: io::Error) -> Self;
 }
 
-/// A stream, or who waits until it is ready.
-enum Turn<S> {
+/// A stream, or the future that waits for it to become ready.
+enum Readiness<S> {
     Here(S),
     Waiting(Pin<Box<dyn Future<Output = S> + Send>>),
     Gone,
 }
 
-impl<S: Pollable> Turn<S> {
-    /// Has it wait until it is ready.
+impl<S: Pollable> Readiness<S> {
+    /// Starts waiting for the stream to become ready.
     fn wait(&mut self) {
         *self = match std::mem::replace(self, Self::Gone) {
             Self::Here(mut stream) => Self::Waiting(Box::pin(async move {
@@ -217,8 +214,8 @@ impl<S: Pollable> Turn<S> {
 }
 
 struct Reader<E> {
-    from: Turn<DynInputStream>,
-    /// Nothing is said of an end that is none of an error.
+    from: Readiness<DynInputStream>,
+    /// Only an error is sent. Dropping the sender reports a normal end.
     ended: Option<oneshot::Sender<Result<(), E>>>,
     closing: Option<Closing>,
 }
@@ -235,9 +232,9 @@ impl<D, E: Code> StreamProducer<D> for Reader<E> {
         finish: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
         let Self { from, ended, .. } = self.get_mut();
-        let most = to.remaining(store).unwrap_or(PIECE_MAX).min(PIECE_MAX);
-        // Who reads nothing asks whether there is something.
-        if most == 0 {
+        let max = to.remaining(store).unwrap_or(CHUNK_MAX).min(CHUNK_MAX);
+        // A read of zero bytes is a readiness check.
+        if max == 0 {
             from.wait();
         }
         loop {
@@ -247,10 +244,10 @@ impl<D, E: Code> StreamProducer<D> for Reader<E> {
                 Poll::Pending if finish => return Poll::Ready(Ok(StreamResult::Cancelled)),
                 Poll::Pending => return Poll::Pending,
             };
-            if most == 0 {
+            if max == 0 {
                 return Poll::Ready(Ok(StreamResult::Completed));
             }
-            match stream.read(most) {
+            match stream.read(max) {
                 Ok(bytes) if bytes.is_empty() => from.wait(),
                 Ok(bytes) => {
                     to.set_buffer(bytes);
@@ -276,9 +273,9 @@ impl<E> Drop for Reader<E> {
 }
 
 struct Writer<E> {
-    to: Turn<DynOutputStream>,
-    /// Gets the stream once all was written to it, which may still be on its way.
-    ended: Option<oneshot::Sender<Result<Turn<DynOutputStream>, E>>>,
+    to: Readiness<DynOutputStream>,
+    /// Receives the stream after the last write, which may still be in progress.
+    ended: Option<oneshot::Sender<Result<Readiness<DynOutputStream>, E>>>,
     closing: Option<Closing>,
 }
 
@@ -307,9 +304,9 @@ impl<D, E: Code> StreamConsumer<D> for Writer<E> {
                     to.wait();
                     continue;
                 }
-                // Who writes nothing asks whether there is room.
+                // A write of zero bytes is a readiness check.
                 Ok(_) if length == 0 => return Poll::Ready(Ok(StreamResult::Completed)),
-                Ok(room) => room.min(length).min(PIECE_MAX),
+                Ok(room) => room.min(length).min(CHUNK_MAX),
                 Err(error) => break error,
             };
             match stream.write(Bytes::copy_from_slice(&from.remaining()[..room])) {
@@ -332,13 +329,13 @@ impl<E> Drop for Writer<E> {
             closing();
         }
         if let Some(ended) = self.ended.take() {
-            let _ = ended.send(Ok(std::mem::replace(&mut self.to, Turn::Gone)));
+            let _ = ended.send(Ok(std::mem::replace(&mut self.to, Readiness::Gone)));
         }
     }
 }
 
-/// Waits until what was written has arrived.
-async fn finished<E: Code>(to: Turn<DynOutputStream>) -> wasmtime::Result<Result<(), E>> {
+/// Waits until the stream is flushed.
+async fn finished<E: Code>(to: Readiness<DynOutputStream>) -> wasmtime::Result<Result<(), E>> {
     let Some(mut to) = to.here().await else { return Ok(Ok(())) };
     if let Err(error @ StreamError::LastOperationFailed(_)) = to.flush() {
         return code(error).map(Err);
@@ -350,7 +347,7 @@ async fn finished<E: Code>(to: Turn<DynOutputStream>) -> wasmtime::Result<Result
     }
 }
 
-/// What a guest is told of a stream that failed.
+/// The guest's error code for a failed stream.
 fn code<E: Code>(error: StreamError) -> wasmtime::Result<E> {
     let error = match error {
         StreamError::Closed => io::ErrorKind::BrokenPipe.into(),

@@ -1,4 +1,4 @@
-//! What a sandbox is made of: the grant, and the things it names.
+//! The input of a sandbox: the grant, and the resources that it names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,20 +8,20 @@ use skep_api::{Bytes, Grant, GrantExtension, SecretBytes};
 
 use crate::{Network, Space, Stores};
 
-/// Everything one task runs with. What is not in here it can't reach.
+/// Everything that one task runs with. It can reach nothing else.
 pub struct Plan {
-    /// Arguments, variables, working folder and limits. Its files, folders and networks are for
-    /// whoever makes the plan: the runtime takes those below.
+    /// Its arguments, environment, working directory and limits. The runtime ignores the grant's
+    /// files, directories and networks; the caller turns those into the fields below.
     pub grant: Grant,
     /// Read-only files.
     pub files: Vec<PlanFile>,
-    /// Folders.
+    /// Mounted directories.
     pub dirs: Vec<PlanDir>,
     /// Its network.
     pub network: Arc<dyn Network>,
-    /// Where its lines go.
+    /// The receiver of its log lines.
     pub output: Arc<dyn Output>,
-    /// Who is told of the requests that it answers.
+    /// The observer of the requests that it handles.
     pub tracer: Option<Arc<dyn Tracer>>,
 }
 
@@ -49,16 +49,16 @@ pub struct TemplateInputs {
     pub env: BTreeSet<usize>,
 }
 
-/// Why a plan can't be started.
+/// Why a plan cannot be started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
-    /// A path of the plan is not absolute, or leads upwards.
+    /// A path of the plan is not absolute, or contains `..`.
     #[error("`{0}` is not an absolute path")]
     Path(String),
-    /// Two things of the plan want the same place.
+    /// Two files or directories of the plan have the same path.
     #[error("two files or directories have the target `{0}`")]
     Conflict(String),
-    /// The threads that guests run on can't be had.
+    /// The threads for guests cannot be started.
     #[error("cannot start the threads for components: {0}")]
     Threads(String),
 }
@@ -77,7 +77,7 @@ impl From<StartError> for skep_api::Error {
 pub struct PlanFile {
     /// Its absolute path in the task.
     pub path: String,
-    /// Its mode: a file without a read bit can't be opened.
+    /// Its mode: a file without a read bit cannot be opened.
     pub mode: u32,
     /// Its bytes.
     pub data: FileData,
@@ -86,14 +86,14 @@ pub struct PlanFile {
 /// The bytes of a file.
 #[derive(Debug, Clone)]
 pub enum FileData {
-    /// Anybody may see them.
+    /// Not confidential.
     Public(Arc<Vec<u8>>),
-    /// Overwritten when the last holder lets go.
+    /// Zeroed when the last reference is dropped.
     Secret(SecretBytes),
 }
 
 impl FileData {
-    /// The bytes. Whoever copies them answers for the copy.
+    /// The bytes. A caller that copies a secret must zero the copy.
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             Self::Public(bytes) => bytes,
@@ -102,43 +102,43 @@ impl FileData {
     }
 }
 
-/// A folder.
+/// A mounted directory.
 #[derive(Debug)]
 pub struct PlanDir {
     /// Its absolute path in the task.
     pub path: String,
-    /// What stands behind it.
+    /// Its backing storage.
     pub source: PlanDirSource,
     /// Whether the task may only read.
     pub read_only: bool,
 }
 
-/// What stands behind a folder.
+/// The backing storage of a mounted directory.
 #[derive(Debug)]
 pub enum PlanDirSource {
-    /// A folder of the host, and how much may be written to it: no path leads out of it.
+    /// A directory of the host, and how much may be written to it. No path leads out of it.
     HostDir(cap_std::fs::Dir, Arc<Space>),
-    /// So much memory, shared by the task's instances and gone with it. Each file and folder in it
-    /// takes its blocks and a little more; zero stands
-    /// for [`SCRATCH_DEFAULT`](skep_api::SCRATCH_DEFAULT).
+    /// A file system in memory of this size, shared by the task's instances and freed with the
+    /// task. Each file and directory is charged its blocks and a small overhead. Zero stands for
+    /// [`SCRATCH_DEFAULT`](skep_api::SCRATCH_DEFAULT).
     Memory(Bytes),
 }
 
-/// Takes a task's lines.
+/// Receives a task's log lines.
 pub trait Output: Send + Sync {
-    /// A line without its end, at most [`LINE_MAX`](crate::LINE_MAX) bytes; a longer one comes in
-    /// pieces. Must not wait: the guest is not running meanwhile.
+    /// One line without its terminator, at most [`LINE_MAX`](crate::LINE_MAX) bytes; a longer one
+    /// is split. Must not block, because it runs on the guest's thread.
     fn line(&self, stream: OutputStream, text: &[u8]);
 }
 
-/// Follows the requests of an http task.
+/// Traces the requests of an HTTP task.
 pub trait Tracer: Send + Sync {
-    /// A request is given to the task, with its headers as they are left. What comes back wants to know the
-    /// answer's status.
+    /// Called before the task gets a request, and may change its headers. The returned callback
+    /// gets the response's status.
     fn begun(&self, method: &Method, path: &str, headers: &mut HeaderMap) -> Option<Answered>;
 }
 
-/// Told the status of an answer when that begins; dropped if there is none, because the client went away.
+/// Called with the status when a response begins. Dropped if the client disconnects before that.
 pub type Answered = Box<dyn FnOnce(StatusCode) + Send>;
 
 /// Which of its two outputs a guest wrote to.

@@ -1,4 +1,4 @@
-//! One instance's side of the host: what its store holds, and how its imports find it.
+//! The host's state for one instance, and the linker that gives the imports access to it.
 
 use std::sync::Arc;
 
@@ -12,16 +12,16 @@ use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 use crate::OutputStream;
 use crate::host::files::{Files, FilesView, HasFiles};
 use crate::host::http::{Client, EarlyBody};
-use crate::host::lifecycle::{self, OpenStdin, Stops};
+use crate::host::lifecycle::{self, OpenStdin, StopSignals};
 use crate::host::sockets::{HasSockets, SocketsView};
 use crate::host::stdio::LineWriter;
 use crate::host::task::Task;
 use crate::limits::memory::{MemoryMeter, handle_bytes};
 
-/// The largest piece of randomness at once; the host holds it twice meanwhile.
+/// The most random bytes per call. The host briefly holds two copies.
 const RANDOM_MAX: u64 = 1 << 20;
 
-/// What one instance's imports work on.
+/// The state that one instance's imports use.
 pub(crate) struct State {
     wasi: WasiCtx,
     http: WasiHttpCtx,
@@ -35,11 +35,13 @@ pub(crate) struct State {
 
 impl State {
     fn new(task: &Arc<Task>) -> Self {
-        let stdout = LineWriter::new(OutputStream::Stdout, task.output.clone(), task.pace.clone());
-        let stderr = LineWriter::new(OutputStream::Stderr, task.output.clone(), task.pace.clone());
+        let stdout =
+            LineWriter::new(OutputStream::Stdout, task.output.clone(), task.throttle.clone());
+        let stderr =
+            LineWriter::new(OutputStream::Stderr, task.output.clone(), task.throttle.clone());
         let mut wasi = WasiCtx::builder();
         if task.open_stdin {
-            wasi.stdin(OpenStdin(task.stops.asked.clone()));
+            wasi.stdin(OpenStdin(task.stops.requested.clone()));
         }
         let wasi = wasi
             .args(&task.args)
@@ -67,7 +69,7 @@ impl State {
         &self.task
     }
 
-    pub(crate) fn stops(&self) -> &Stops {
+    pub(crate) fn stops(&self) -> &StopSignals {
         &self.task.stops
     }
 
@@ -98,16 +100,16 @@ pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<State> {
         state.memory.set_handle_bytes(handle_bytes(&mut state.table))?;
         #[cfg(feature = "wasi-0-3")]
         {
-            let most = state.task.limits.handles;
-            crate::host::p3::check_handles(store, most)?;
+            let max = state.task.limits.handles;
+            crate::host::p3::check_handles(store, max)?;
         }
-        // Back to the executor, which knows whose turn it is.
+        // Yields to the executor, which picks the next job.
         Ok(UpdateDeadline::Yield(1))
     });
     store
 }
 
-/// Everything a guest can import.
+/// A linker with everything that a guest can import.
 pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     let mut linker = Linker::new(engine);
     wasmtime_wasi::p2::add_to_linker_async(&mut linker)?;
@@ -116,7 +118,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     crate::host::add_to_linker(&mut linker)?;
     linker.allow_shadowing(true);
     EarlyBody::add_to_linker(&mut linker)?;
-    // What reaches outside is ours.
+    // Replaces the interfaces that reach outside the sandbox with ours.
     filesystem::types::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;
     filesystem::preopens::add_to_linker::<State, HasFiles>(&mut linker, State::files)?;
     sockets::tcp::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;

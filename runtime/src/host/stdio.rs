@@ -1,8 +1,8 @@
-//! A guest's standard output and error: bytes in, lines out.
+//! Splits a guest's standard output and error into lines.
 //!
-//! A line ends at its line feed (a carriage return before it goes too), at [`LINE_MAX`] bytes, or
-//! when the instance is gone. Nothing but the begun line is kept, and a guest that writes faster than
-//! [`LOG_RATE_MAX`](crate::LOG_RATE_MAX) is made to wait: it loses nothing.
+//! A line ends at a line feed (a preceding carriage return is removed too), at [`LINE_MAX`] bytes,
+//! or when the instance ends. Only the unfinished line is buffered. A guest that writes faster than
+//! [`LOG_RATE_MAX`](crate::LOG_RATE_MAX) has to wait, so no output is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,19 +29,19 @@ const LONG_LINES_MAX: usize = 16;
 /// How much a guest may write at once.
 const WRITE_MAX: usize = 64 * 1024;
 
-/// How fast a task may write to its outputs, by the clock. Clones share it.
+/// The rate limit of a task's outputs. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Pace {
+pub(crate) struct LogThrottle {
     rate: Arc<Mutex<Rate>>,
     long_lines: Arc<Semaphore>,
 }
 
-impl Pace {
+impl LogThrottle {
     pub(crate) fn new() -> Self {
         Self { rate: Arc::default(), long_lines: Arc::new(Semaphore::new(LONG_LINES_MAX)) }
     }
 
-    /// How long to wait before the next write; none if it may come now.
+    /// How long to wait before the next write; `None` if it may proceed now.
     pub(crate) fn wait(&self) -> Option<Duration> {
         self.rate.lock().wait(Instant::now())
     }
@@ -57,24 +57,27 @@ impl Pace {
 #[derive(Clone)]
 pub(crate) struct LineWriter {
     lines: Arc<Mutex<Lines>>,
-    pace: Pace,
+    throttle: LogThrottle,
 }
 
 impl LineWriter {
-    pub(crate) fn new(stream: OutputStream, output: Arc<dyn Output>, pace: Pace) -> Self {
-        let long_lines = pace.long_lines.clone();
-        let lines = Lines { stream, output, begun: Vec::new(), long_lines, long: None };
-        Self { lines: Arc::new(Mutex::new(lines)), pace }
+    pub(crate) fn new(
+        stream: OutputStream,
+        output: Arc<dyn Output>,
+        throttle: LogThrottle,
+    ) -> Self {
+        let long_lines = throttle.long_lines.clone();
+        let lines = Lines { stream, output, unfinished: Vec::new(), long_lines, long: None };
+        Self { lines: Arc::new(Mutex::new(lines)), throttle }
     }
 
-    /// How long to wait before the next write; none if it may come now.
+    /// How long to wait before the next write; `None` if it may proceed now.
     pub(crate) fn wait(&self) -> Option<Duration> {
-        self.pace.wait()
+        self.throttle.wait()
     }
 
     pub(crate) fn feed(&self, bytes: &[u8]) {
-        // A panic in the output leaves the begun line as it was.
-        self.pace.take(bytes);
+        self.throttle.take(bytes);
         self.lines.lock().feed(bytes);
     }
 }
@@ -82,9 +85,9 @@ impl LineWriter {
 struct Lines {
     stream: OutputStream,
     output: Arc<dyn Output>,
-    begun: Vec<u8>,
+    unfinished: Vec<u8>,
     long_lines: Arc<Semaphore>,
-    /// Held while `begun` may exceed [`SHORT_LINE_MAX`].
+    /// Held while `unfinished` may exceed [`SHORT_LINE_MAX`].
     long: Option<OwnedSemaphorePermit>,
 }
 
@@ -99,39 +102,39 @@ impl Lines {
     }
 
     fn extend(&mut self, mut bytes: &[u8]) {
-        if self.long.is_none() && self.begun.len() + bytes.len() > SHORT_LINE_MAX {
+        if self.long.is_none() && self.unfinished.len() + bytes.len() > SHORT_LINE_MAX {
             self.long = self.long_lines.clone().try_acquire_owned().ok();
         }
         let limit = if self.long.is_some() { LINE_MAX } else { SHORT_LINE_MAX };
-        while self.begun.len() + bytes.len() > limit {
-            let (piece, rest) = bytes.split_at(limit - self.begun.len());
-            self.begun.extend_from_slice(piece);
+        while self.unfinished.len() + bytes.len() > limit {
+            let (piece, rest) = bytes.split_at(limit - self.unfinished.len());
+            self.unfinished.extend_from_slice(piece);
             // An incomplete character at the end moves to the next piece.
-            let tail = self.begun[limit - 3..].utf8_chunks().last();
+            let tail = self.unfinished[limit - 3..].utf8_chunks().last();
             let end = match rest.first() {
                 Some(0x80..=0xbf) => limit - tail.map_or(0, |chunk| chunk.invalid().len()),
                 _ => limit,
             };
-            self.output.line(self.stream, &self.begun[..end]);
-            self.begun.drain(..end);
+            self.output.line(self.stream, &self.unfinished[..end]);
+            self.unfinished.drain(..end);
             bytes = rest;
         }
-        self.begun.extend_from_slice(bytes);
+        self.unfinished.extend_from_slice(bytes);
     }
 
     fn finish(&mut self) {
-        let line = self.begun.strip_suffix(b"\r").unwrap_or(&self.begun);
+        let line = self.unfinished.strip_suffix(b"\r").unwrap_or(&self.unfinished);
         self.output.line(self.stream, line);
-        self.begun.clear();
+        self.unfinished.clear();
         if self.long.take().is_some() {
-            self.begun = Vec::new();
+            self.unfinished = Vec::new();
         }
     }
 }
 
 impl Drop for Lines {
     fn drop(&mut self) {
-        if !self.begun.is_empty() {
+        if !self.unfinished.is_empty() {
             self.finish();
         }
     }
@@ -150,10 +153,10 @@ impl StdoutStream for LineWriter {
 
     #[cfg(feature = "wasi-0-3")]
     fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
-        Box::new(crate::host::p3::PacedWriter::new(self.clone()))
+        Box::new(crate::host::p3::ThrottledWriter::new(self.clone()))
     }
 
-    /// Only WASI 0.3 writes so.
+    /// Only WASI 0.3 uses this.
     #[cfg(not(feature = "wasi-0-3"))]
     fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
         Box::new(tokio::io::sink())
@@ -200,7 +203,7 @@ mod tests {
 
     fn lines(writes: &[&[u8]]) -> Vec<Vec<u8>> {
         let seen = Arc::new(Seen::default());
-        let writer = LineWriter::new(OutputStream::Stdout, seen.clone(), Pace::new());
+        let writer = LineWriter::new(OutputStream::Stdout, seen.clone(), LogThrottle::new());
         for write in writes {
             writer.feed(write);
         }
@@ -215,9 +218,9 @@ mod tests {
     }
 
     #[test]
-    fn who_writes_too_fast_is_made_to_wait() {
+    fn a_guest_that_writes_too_fast_waits() {
         let mut writer =
-            LineWriter::new(OutputStream::Stdout, Arc::new(Seen::default()), Pace::new());
+            LineWriter::new(OutputStream::Stdout, Arc::new(Seen::default()), LogThrottle::new());
         let most = crate::LOG_BURST_MAX as usize / WRITE_MAX + 1;
         let block = Bytes::from(vec![b'x'; WRITE_MAX]);
         let mut blocks = 0;
@@ -241,15 +244,15 @@ mod tests {
 
     #[test]
     fn unfinished_long_lines_are_bounded_per_task() {
-        let (seen, pace) = (Arc::new(Seen::default()), Pace::new());
-        let writer = |_| LineWriter::new(OutputStream::Stdout, seen.clone(), pace.clone());
+        let (seen, throttle) = (Arc::new(Seen::default()), LogThrottle::new());
+        let writer = |_| LineWriter::new(OutputStream::Stdout, seen.clone(), throttle.clone());
         let writers: Vec<_> = (0..=LONG_LINES_MAX).map(writer).collect();
         writers.iter().for_each(|writer| writer.feed(&[b'x'; SHORT_LINE_MAX + 1]));
         assert_eq!(seen.0.lock().len(), 1, "only the last one is split");
     }
 
     #[test]
-    fn a_long_line_comes_in_pieces_and_loses_nothing() {
+    fn a_long_line_is_split_and_loses_nothing() {
         let long = vec![b'x'; 2 * LINE_MAX + 5];
         let sizes: Vec<_> = lines(&[&long, b"\n"]).iter().map(Vec::len).collect();
         assert_eq!(sizes, [LINE_MAX, LINE_MAX, 5]);

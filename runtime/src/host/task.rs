@@ -1,4 +1,4 @@
-//! What the instances of one task share.
+//! The state that the instances of one task share.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -8,11 +8,11 @@ use skep_api::Limits;
 use crate::StartError;
 use crate::host::files::Tree;
 use crate::host::http::AppHandler;
-use crate::host::lifecycle::Stops;
+use crate::host::lifecycle::StopSignals;
 use crate::host::network::listener::ListenerCloser;
 use crate::host::scope::Scope;
 use crate::host::sockets::SocketQuota;
-use crate::host::stdio::Pace;
+use crate::host::stdio::LogThrottle;
 use crate::limits::executor::Account;
 use crate::limits::memory::MemoryBudget;
 use crate::{ImageFiles, Network, Output, Plan, PlanExtension, PlanFile, Tracer};
@@ -31,8 +31,8 @@ pub(crate) struct Task {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) output: Arc<dyn Output>,
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
-    pub(crate) pace: Pace,
-    pub(crate) stops: Stops,
+    pub(crate) throttle: LogThrottle,
+    pub(crate) stops: StopSignals,
     pub(crate) open_stdin: bool,
     pub(crate) instance_reuse: Option<bool>,
     pub(crate) extension: PlanExtension,
@@ -57,7 +57,7 @@ impl Task {
         extension: PlanExtension,
         account: Arc<Account>,
         memory: Arc<MemoryBudget>,
-        stops: Stops,
+        stops: StopSignals,
     ) -> Result<Self, StartError> {
         let grant = plan.grant;
         let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
@@ -79,7 +79,7 @@ impl Task {
             network: plan.network,
             output: plan.output,
             tracer: plan.tracer,
-            pace: Pace::new(),
+            throttle: LogThrottle::new(),
             stops,
             open_stdin: grant.open_stdin,
             instance_reuse: grant.instance_reuse,
@@ -108,18 +108,18 @@ impl Task {
         view
     }
 
-    /// The same task with other arguments behind the program's name, and another output.
+    /// The same task with other arguments after the program's name, and another output.
     pub(crate) fn again(&self, args: Vec<String>, output: Arc<dyn Output>) -> Self {
         Self {
             args: self.args.iter().take(1).cloned().chain(args).collect(),
             output,
-            // What is run again has nothing to wait for.
+            // A health check has no reason to wait on standard input.
             open_stdin: false,
             ..self.clone()
         }
     }
 
-    /// Remembers a listener, so that a stop can end it.
+    /// Registers a listener, so that a stop can close it.
     pub(crate) fn add_listener(&self, closer: ListenerCloser) {
         let mut listeners = self.listeners.lock();
         if listeners.is_stopping {
@@ -130,7 +130,7 @@ impl Task {
         listeners.open.push(closer);
     }
 
-    /// Ends all listeners, and those to come: for a server that is the notice to stop.
+    /// Closes all current and future listeners, which tells a server to stop.
     pub(crate) fn close_listeners(&self) {
         let open = {
             let mut listeners = self.listeners.lock();

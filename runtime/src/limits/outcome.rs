@@ -7,12 +7,12 @@ use skep_api::Bytes;
 /// How a sandbox ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// A command returned, or called exit.
+    /// A command returned, or called `exit`.
     Exited(i32),
-    /// It did what WebAssembly forbids (a Rust panic is such a case). The text is the reason and the
-    /// innermost functions.
+    /// It trapped; a Rust panic is one cause. The text gives the reason and the innermost
+    /// functions.
     Trapped(String),
-    /// It ended because it was refused memory over its limit.
+    /// It ended after an allocation above its limit was refused.
     OutOfMemory {
         /// The limit.
         limit: Bytes,
@@ -20,20 +20,20 @@ pub enum Outcome {
     /// The node's memory ran out and this task was furthest above its reservation: it was refused
     /// memory, or evicted.
     OutOfGuestMemory {
-        /// The limit of all.
+        /// The limit of all tasks together.
         limit: Bytes,
     },
-    /// An http task was stopped, and had answered what it was asked.
+    /// An HTTP task was stopped, and finished its requests.
     Stopped,
-    /// It was stopped, and cut off when the grace period had passed.
+    /// It was stopped, and killed when its grace period expired.
     Killed,
     /// The host could not run it.
     Failed(String),
 }
 
 impl Outcome {
-    /// The exit code as a container would have it: 137 for one that was killed, also for its
-    /// memory; 134 for one that aborted.
+    /// The exit code that a container would have: 137 if it was killed or ran out of memory, and
+    /// 134 if it aborted.
     pub fn exit_code(&self) -> i32 {
         match self {
             Self::Exited(code) => *code,
@@ -44,13 +44,13 @@ impl Outcome {
         }
     }
 
-    /// Whether it ended as it should.
+    /// Whether it ended normally.
     pub fn is_success(&self) -> bool {
         matches!(self, Self::Exited(0) | Self::Stopped)
     }
 }
 
-/// As `service ps` shows it; Swarm's text for an exit code (semantics part 2.1).
+/// The text that `service ps` shows. An exit code has Swarm's wording.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outcomes_have_the_exit_codes_and_words_of_containers() {
+    fn outcomes_have_the_exit_codes_and_messages_of_containers() {
         for (outcome, code, text) in [
             (Outcome::Exited(7), 7, "task: non-zero exit (7)"),
             (

@@ -33,7 +33,7 @@ pub(crate) fn rlimit(resource: Resource) -> Option<u64> {
     getrlimit(resource).current.filter(|limit| *limit < address_space())
 }
 
-/// How many addresses this process has: stacks lie near their end.
+/// The size of this process's address space, estimated from a stack, which lies near its end.
 pub(crate) fn address_space() -> u64 {
     let on_stack = 0_u8;
     let end = (std::ptr::from_ref(&on_stack).addr() as u64).next_power_of_two();

@@ -1,7 +1,7 @@
-//! The clock that makes guests yield.
+//! The timer that makes guests yield.
 //!
-//! A thread raises the epoch of the engines while guests compute, and sleeps soon after the last one
-//! stopped: guests that wait cost nothing.
+//! A thread increments the engines' epochs while guests run, and sleeps soon after the last one has
+//! stopped, so idle guests cost nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,31 +10,31 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use wasmtime::Engine;
 
-/// How long a guest computes before it yields, unless another one has to go first. It costs nothing
-/// that can be measured, and is how exactly a quota is kept.
+/// How long a guest runs before it yields, unless it is preempted. The overhead is too small to
+/// measure. This is also the precision of a CPU quota.
 const TICK: Duration = Duration::from_millis(5);
-/// After so many ticks that found no guest computing the thread sleeps: a tenth of a second, so that
-/// a trickle of requests does not wake it for each.
+/// The ticks without a running guest after which the thread sleeps: a tenth of a second, so that a
+/// trickle of requests does not wake it each time.
 const IDLE_TICKS_MAX: u32 = 20;
 
-/// Raises the epochs of engines. Cheap to clone.
+/// Increments the epochs of engines. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Ticker(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
     engines: Mutex<Vec<Engine>>,
-    /// Guests that are being polled.
+    /// The number of guests that are being polled.
     running: AtomicUsize,
     is_asleep: AtomicBool,
     has_ended: AtomicBool,
-    /// Goes with the condition alone.
+    /// Only for the condition variable.
     lock: Mutex<()>,
     wanted: Condvar,
 }
 
 impl Ticker {
-    /// Has the engine's epoch raised too.
+    /// Registers an engine.
     pub(crate) fn add(&self, engine: &Engine) {
         self.0.engines.lock().push(engine.clone());
     }
@@ -47,19 +47,19 @@ impl Ticker {
         Ok(())
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub(crate) fn stop(&self) {
         self.0.has_ended.store(true, Ordering::SeqCst);
         self.wake();
     }
 
-    /// Makes all guests that compute yield.
+    /// Makes all running guests yield.
     pub(crate) fn tick(&self) {
         let engines = self.0.engines.lock();
         engines.iter().for_each(Engine::increment_epoch);
     }
 
-    /// A guest is about to be polled.
+    /// Called before a guest is polled.
     pub(crate) fn begin(&self) {
         self.0.running.fetch_add(1, Ordering::SeqCst);
         if self.0.is_asleep.load(Ordering::SeqCst) {
@@ -67,7 +67,7 @@ impl Ticker {
         }
     }
 
-    /// It was.
+    /// Called after a guest was polled.
     pub(crate) fn end(&self) {
         self.0.running.fetch_sub(1, Ordering::SeqCst);
     }
@@ -91,8 +91,8 @@ impl Ticker {
         }
     }
 
-    /// Waits for a guest to compute. Who begins looks at the flag after it has counted itself, and
-    /// this at the count after it has set the flag: one of the two sees the other.
+    /// Waits until a guest runs. [`Self::begin`] increments the count and then reads the flag, and
+    /// this sets the flag and then reads the count, so one of the two sees the other.
     fn sleep(&self) {
         let mut held = self.0.lock.lock();
         self.0.is_asleep.store(true, Ordering::SeqCst);

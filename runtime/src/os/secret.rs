@@ -1,4 +1,4 @@
-//! Memory for secrets: never swapped to a disk, in no core dump, overwritten when it is let go.
+//! Memory for secrets. It is never swapped or included in a core dump, and is zeroed when freed.
 #![expect(unsafe_code, reason = "the kernel is told about pages by their address")]
 
 use std::io;
@@ -10,11 +10,11 @@ use rustix::mm::{Advice, MapFlags, ProtFlags};
 use skep_api::SecretBytes;
 use zeroize::Zeroize;
 
-/// Whether it was said that secrets can't be locked: once is enough.
+/// Whether the failure to lock a secret has been logged. Once is enough.
 static WARNED: AtomicBool = AtomicBool::new(false);
 
-/// The same secret, in pages of its own that are kept from disks. Where they can't be had, it stays
-/// where it is, and the log says so.
+/// Copies a secret into locked pages of its own. If that fails, logs a warning and returns the
+/// secret as it is.
 pub fn lock_secret(secret: &SecretBytes) -> SecretBytes {
     if secret.is_empty() {
         return secret.clone();
@@ -28,17 +28,16 @@ pub fn lock_secret(secret: &SecretBytes) -> SecretBytes {
     }
 }
 
-/// Pages with a secret in them.
+/// Locked pages that hold a secret.
 struct Pages {
     start: NonNull<u8>,
-    /// How many bytes the secret has.
+    /// The length of the secret.
     len: usize,
-    /// How many bytes the pages have.
+    /// The length of the mapping.
     size: usize,
 }
 
-// SAFETY: the pages are this value's alone; they are written when it is made and when it is dropped,
-// and only read between.
+// SAFETY: this value owns the pages. They are written only when it is created and dropped.
 unsafe impl Send for Pages {}
 // SAFETY: as above.
 unsafe impl Sync for Pages {}
@@ -48,12 +47,12 @@ impl Pages {
         let page = rustix::param::page_size();
         let size = secret.len().next_multiple_of(page);
         let (access, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
-        // SAFETY: the kernel chooses a new place: no memory of ours is touched.
+        // SAFETY: the kernel chooses a new address, so no existing memory is affected.
         let start = unsafe { rustix::mm::mmap_anonymous(ptr::null_mut(), size, access, flags)? };
         let start = NonNull::new(start.cast::<u8>()).ok_or(io::ErrorKind::OutOfMemory)?;
         let pages = Self { start, len: secret.len(), size };
         let at = start.as_ptr().cast();
-        // SAFETY: the range is the mapping that was just made.
+        // SAFETY: the range is the mapping that was just created.
         unsafe {
             rustix::mm::madvise(at, size, Advice::LinuxDontDump)?;
             if let Err(error) = rustix::mm::mlock(at, size)
@@ -61,7 +60,7 @@ impl Pages {
             {
                 tracing::warn!(%error, "secrets can't be locked into memory: raise LimitMEMLOCK");
             }
-            // After that: what is not locked yet could go to a disk.
+            // Copied last, because pages that are not locked yet could be swapped.
             ptr::copy_nonoverlapping(secret.as_ptr(), start.as_ptr(), secret.len());
         }
         Ok(pages)
@@ -70,17 +69,17 @@ impl Pages {
 
 impl AsRef<[u8]> for Pages {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: so many bytes were written there, and nobody writes while `self` is shared.
+        // SAFETY: `len` bytes are initialised, and nothing writes to them while `self` is shared.
         unsafe { slice::from_raw_parts(self.start.as_ptr(), self.len) }
     }
 }
 
 impl Drop for Pages {
     fn drop(&mut self) {
-        // SAFETY: the mapping is ours, whole, and nobody has a reference into it any more.
+        // SAFETY: this is the whole mapping, which `self` owns, and no reference into it is left.
         unsafe {
             slice::from_raw_parts_mut(self.start.as_ptr(), self.size).zeroize();
-            // Unmapping unlocks. It fails for no range that was mapped.
+            // Unmapping also unlocks, and cannot fail for a mapped range.
             let _ = rustix::mm::munmap(self.start.as_ptr().cast(), self.size);
         }
     }
@@ -90,7 +89,7 @@ impl Drop for Pages {
 mod tests {
     use super::*;
 
-    /// What the kernel says of the mapping around an address.
+    /// The kernel's flags for the mapping that contains an address.
     fn flags_of(address: usize) -> Option<String> {
         let maps = std::fs::read_to_string("/proc/self/smaps").ok()?;
         let mut inside = false;
@@ -110,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_lies_in_pages_that_no_disk_sees() {
+    fn a_secret_is_locked_and_excluded_from_dumps() {
         let secret = lock_secret(&SecretBytes::new(b"hunter2".to_vec()));
         assert_eq!(secret.expose(), b"hunter2");
         let address = secret.expose().as_ptr() as usize;
@@ -122,13 +121,13 @@ mod tests {
         drop(secret);
         assert_eq!(copy.expose(), b"hunter2");
         drop(copy);
-        // The pages are gone, or another thread has them by now.
+        // The pages are unmapped, or another thread has reused the address.
         let flags = flags_of(address).unwrap_or_default();
         assert!(!flags.contains(" lo"), "{flags}");
     }
 
     #[test]
-    fn a_large_secret_and_none_at_all() {
+    fn large_and_empty_secrets_are_kept() {
         let large = vec![7; 500 << 10];
         assert_eq!(lock_secret(&SecretBytes::new(large.clone())).expose(), large);
         assert!(lock_secret(&SecretBytes::new(Vec::new())).is_empty());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::Outcome;
 use crate::host::engine::Engines;
-use crate::host::lifecycle::Stops;
+use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
 use crate::limits::executor::Account;
 use crate::os::panic::PANICKED;
@@ -35,18 +35,18 @@ pub(super) async fn run(
 }
 
 /// Ends a task now, whatever its guests do, without waiting for its CPU quota.
-pub(super) fn kill(stops: &Stops, account: &Account) {
-    stops.cut.cancel();
-    account.cut();
+pub(super) fn kill(stops: &StopSignals, account: &Account) {
+    stops.killed.cancel();
+    account.kill();
     // Closes idle connections and refuses new ones.
-    stops.ask(Duration::ZERO);
+    stops.request(Duration::ZERO);
 }
 
 /// Waits for all runs. One that ends by itself ends the task with its outcome, so that no task runs
 /// with only some of its triggers. After a stop, the first failure counts.
-async fn join(mut runs: Vec<Run<'_>>, stops: &Stops, kill: impl FnOnce()) -> Outcome {
+async fn join(mut runs: Vec<Run<'_>>, stops: &StopSignals, kill: impl FnOnce()) -> Outcome {
     let mut outcome = next(&mut runs, stops).await;
-    let is_stopping = stops.asked.is_cancelled();
+    let is_stopping = stops.requested.is_cancelled();
     if !is_stopping && !runs.is_empty() {
         kill();
     }
@@ -60,7 +60,7 @@ async fn join(mut runs: Vec<Run<'_>>, stops: &Stops, kill: impl FnOnce()) -> Out
 }
 
 /// Removes the run that ends next, and returns its outcome.
-async fn next(runs: &mut Vec<Run<'_>>, stops: &Stops) -> Outcome {
+async fn next(runs: &mut Vec<Run<'_>>, stops: &StopSignals) -> Outcome {
     let (index, outcome) = poll_fn(|cx| {
         for (index, run) in runs.iter_mut().enumerate() {
             if let Poll::Ready(outcome) = run.as_mut().poll(cx) {
@@ -73,7 +73,7 @@ async fn next(runs: &mut Vec<Run<'_>>, stops: &Stops) -> Outcome {
     drop(runs.remove(index));
     match outcome {
         Some(outcome) => outcome,
-        None if stops.cut.is_cancelled() => Outcome::Killed,
+        None if stops.killed.is_cancelled() => Outcome::Killed,
         None => Outcome::Failed(PANICKED.into()),
     }
 }
@@ -93,12 +93,12 @@ mod tests {
             (Some(Outcome::Trapped("x".into())), Outcome::Trapped("x".into())),
             (None, Outcome::Failed(PANICKED.into())),
         ] {
-            let stops = Stops::default();
+            let stops = StopSignals::default();
             let other: Run<'_> = Box::pin(async {
-                stops.cut.cancelled().await;
+                stops.killed.cancelled().await;
                 None
             });
-            let outcome = join(vec![other, ending(ended)], &stops, || stops.cut.cancel()).await;
+            let outcome = join(vec![other, ending(ended)], &stops, || stops.killed.cancel()).await;
             assert_eq!(outcome, expected);
         }
     }
@@ -112,11 +112,11 @@ mod tests {
             ([Stopped, Killed], Killed),
             ([Killed, Stopped], Killed),
         ] {
-            let stops = Stops::default();
-            stops.ask(Duration::from_secs(10));
+            let stops = StopSignals::default();
+            stops.request(Duration::from_secs(10));
             let runs = outcomes.map(Some).map(ending).into();
-            assert_eq!(join(runs, &stops, || stops.cut.cancel()).await, expected);
-            assert!(!stops.cut.is_cancelled());
+            assert_eq!(join(runs, &stops, || stops.killed.cancel()).await, expected);
+            assert!(!stops.killed.is_cancelled());
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use self::life::kill;
 use crate::host::engine::Engines;
-use crate::host::lifecycle::Stops;
+use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
 use crate::limits::executor::Share;
 use crate::os::panic::PANICKED;
@@ -24,11 +24,11 @@ use crate::{
     Component, Outcome, Output, OutputStream, Plan, PlanExtension, RequestCounts, StartError,
 };
 
-/// How much is kept of what a component wrote that was run again: Docker keeps as much of a check's
-/// output.
+/// How much of the output of [`Sandbox::run_again`] is kept. Docker keeps as much of a health
+/// check's output.
 pub const AGAIN_OUTPUT_MAX: usize = 4096;
 
-/// A running task. Dropping it cuts the task off at once.
+/// A running task. Dropping it kills the task.
 pub struct Sandbox {
     engines: Arc<Engines>,
     task: Arc<Task>,
@@ -43,7 +43,7 @@ pub struct Sandbox {
     outcome: watch::Receiver<Option<Outcome>>,
 }
 
-/// What a task has used, and holds now.
+/// A task's resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SandboxStats {
@@ -105,39 +105,39 @@ impl Sandbox {
         self.first.default_probe()
     }
 
-    /// Waits for its end. Can be called by many, and again.
+    /// Waits for it to end. May be called concurrently and repeatedly.
     pub async fn wait(&self) -> Outcome {
         let mut outcome = self.outcome.clone();
         match outcome.wait_for(Option::is_some).await {
             Ok(outcome) => outcome.clone().unwrap_or(Outcome::Killed),
-            // The sender is only dropped early by a panic.
+            // Only a panic drops the sender early.
             Err(_) => Outcome::Failed(PANICKED.into()),
         }
     }
 
-    /// Asks it to end: who wants to know is told, a command's listeners close and its standard input
-    /// ends, an http task gets no new requests. What has not ended by itself after `grace` is cut
-    /// off.
+    /// Requests that it stop: guests that subscribed are notified, a command's listeners and
+    /// standard input close, and an HTTP task gets no new requests. It is killed if it still runs
+    /// after `grace`.
     pub async fn stop(&self, grace: Duration) -> Outcome {
-        self.task.stops.ask(grace);
+        self.task.stops.request(grace);
         self.task.close_listeners();
         match tokio::time::timeout(grace, self.wait()).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                self.cut();
+                self.kill();
                 self.wait().await
             }
         }
     }
 
-    /// The right to one connection, or to one request, of an http task that is not stopping.
+    /// A permit for one connection or request, if this is an HTTP task that is not stopping.
     pub fn enter(&self) -> Result<Visit, ServeError> {
         let handler = self.handler.as_ref().ok_or(ServeError::NotHttp)?;
         Visit::new(handler).ok_or(ServeError::Stopping)
     }
 
-    /// Serves HTTP/1.1 and HTTP/2 on a connection from `peer`, for http tasks, until the connection
-    /// ends or the task does.
+    /// Serves HTTP/1.1 and HTTP/2 on a connection from `peer` to an HTTP task, until the connection
+    /// or the task ends.
     pub async fn serve(
         &self,
         io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -146,9 +146,9 @@ impl Sandbox {
         self.enter()?.serve(io, peer).await
     }
 
-    /// Runs its component once more, with these arguments behind the program's name, in the same
-    /// sandbox: what it touches, may use and holds is the task's. Answers how that ended and what it
-    /// wrote, of which [`AGAIN_OUTPUT_MAX`] bytes are kept. Dropping the future ends it.
+    /// Runs another instance of its component with these arguments after the program's name. The
+    /// instance shares the task's grant, limits and accounts. Returns its outcome and the first
+    /// [`AGAIN_OUTPUT_MAX`] bytes of its output. Dropping the future ends it.
     pub async fn run_again(&self, args: Vec<String>) -> (Outcome, String) {
         let output = Arc::new(Captured::default());
         let outcome = match self.engines.executor() {
@@ -163,12 +163,12 @@ impl Sandbox {
         crate::FileTree(self.task.tree.clone())
     }
 
-    /// Opens a file in one of its folders, by the name that its guests have for it.
+    /// Opens a file in one of its mounts, by the path that its guests use.
     pub async fn open_file(&self, path: &str) -> Result<TaskFile, skep_api::Error> {
         self.files().open_file(path).await
     }
 
-    /// Makes a file in one of its folders, or replaces it, as its guests could.
+    /// Creates or replaces a file in one of its mounts, with its guests' rights.
     pub async fn create_file(&self, path: &str) -> Result<TaskFile, skep_api::Error> {
         self.files().create_file(path).await
     }
@@ -188,9 +188,9 @@ impl Sandbox {
         self.task.account.throttled_time()
     }
 
-    /// Whether it wrote so much that it has to wait before it writes more.
+    /// Whether its output is throttled by the log rate limit.
     pub fn waits_to_write(&self) -> bool {
-        self.task.pace.wait().is_some()
+        self.task.throttle.wait().is_some()
     }
 
     /// The memory that its guests hold.
@@ -225,8 +225,8 @@ impl Sandbox {
             && !self.task.tree.has_data_in_memory()
     }
 
-    /// Ends it now, whatever its guests do: no quota is waited for.
-    fn cut(&self) {
+    /// Kills it now, without waiting for its CPU quota.
+    fn kill(&self) {
         kill(&self.task.stops, &self.task.account);
     }
 }
@@ -236,7 +236,7 @@ fn new_task(engines: &Engines, plan: Plan, extension: PlanExtension) -> Result<T
     let executor = engines.executor().map_err(StartError::Threads)?;
     let limits = &plan.grant.limits;
     let account = executor.account(Share::new(limits.cpus, limits.reserved_cpus));
-    let stops = Stops::default();
+    let stops = StopSignals::default();
     let reserved = Bytes(extension.grant.reserved_memory_bytes);
     let memory = engines.memory(limits.memory, reserved, {
         let stops = stops.clone();
@@ -248,11 +248,11 @@ fn new_task(engines: &Engines, plan: Plan, extension: PlanExtension) -> Result<T
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        self.cut();
+        self.kill();
     }
 }
 
-/// The beginning of what was written.
+/// The start of a guest's output.
 #[derive(Default)]
 struct Captured(Mutex<String>);
 

@@ -1,4 +1,4 @@
-//! The door: components are prepared here, and started.
+//! The entry point of the crate: prepares components and starts them.
 
 mod unloaded;
 
@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 use crate::code::cache::{CodeCache, Draft};
 use crate::code::compiler::{CompileElsewhere, CompileLimit, CompileQueue, compile_elsewhere};
 #[cfg(feature = "compiler")]
-use crate::code::compiler::{Compiled, Compiler, compile, compile_aside, read_component};
+use crate::code::compiler::{Compiled, Compiler, compile, compile_in_child, read_component};
 use crate::code::error::{PrepareError, blocking};
 #[cfg(feature = "compiler")]
 use crate::code::settings::compiling_engine;
@@ -30,13 +30,14 @@ use crate::limits::memory::MEMORY_DEFAULT;
 use crate::sandbox::Sandbox;
 use crate::trigger::component::{Component, Prepared, load_cached, load_compiled};
 
-/// How many components are remembered that took too much to compile.
+/// How many components are remembered as having exceeded a compile limit.
 const REFUSED_MAX: usize = 1000;
 
-/// Where and how a runtime works.
+/// The settings of a runtime.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
-    /// Where compiled code is kept. It must be the node's alone: this code is run.
+    /// The directory for compiled code. Only the node may write to it, because this code is
+    /// executed.
     pub cache_dir: PathBuf,
     /// How many threads guests run on.
     pub threads: usize,
@@ -44,14 +45,14 @@ pub struct RuntimeConfig {
     pub default_task_memory: Bytes,
     /// The memory of all tasks together.
     pub guest_memory: Bytes,
-    /// Who compiles components.
+    /// Where components are compiled.
     #[cfg(feature = "compiler")]
     pub compiler: Compiler,
 }
 
 impl RuntimeConfig {
-    /// A thread for each of the machine's cores that this process may use, [`MEMORY_DEFAULT`] for a
-    /// task, and no limit for all of them. Compiles itself if it can.
+    /// One thread for each core that this process may use, [`MEMORY_DEFAULT`] for a task, and no
+    /// limit for all tasks together. Compiles in this process, if the build has a compiler.
     pub fn new(cache_dir: PathBuf) -> Self {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let default_task_memory = MEMORY_DEFAULT;
@@ -66,7 +67,7 @@ impl RuntimeConfig {
     }
 }
 
-/// Runs components. Cheap to clone, and to make: the engine comes with the first component.
+/// Runs components. Cheap to create and to clone: the engine is created with the first component.
 #[derive(Clone)]
 pub struct Runtime(Arc<Inner>);
 
@@ -81,43 +82,43 @@ struct Inner {
     components: Mutex<BTreeMap<Digest, Slot>>,
 }
 
-/// What a runtime did so far, and what it has to do now.
+/// A runtime's statistics and current load.
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
     /// How long it took to compile components.
     pub compiles: DurationCounts,
-    /// How long it took to make the first instance of each task.
+    /// How long it took to create the first instance of each task.
     pub instantiations: DurationCounts,
     /// The memory that all tasks hold.
     pub memory: Bytes,
     /// The memory that they may hold.
     pub memory_max: Bytes,
-    /// The http requests that are being served.
+    /// The HTTP requests in progress.
     pub requests: usize,
-    /// How many can be at once.
+    /// The limit of concurrent requests.
     pub requests_max: usize,
 }
 
-/// One preparation, shared by everybody who wants the same component meanwhile.
+/// One preparation, shared by all concurrent callers for the same component.
 type Preparing = Arc<OnceCell<Result<Component, PrepareError>>>;
 
 enum Slot {
     Preparing(Preparing),
     Loaded(Weak<Prepared>),
-    /// It took too much, and would again.
+    /// It exceeded a compile limit, and would again.
     Refused(CompileLimit),
 }
 
-/// Who compiles a component.
+/// The source of a component's compiled code.
 #[derive(Clone)]
-pub(crate) enum Maker {
-    /// This node, of this file.
+pub(crate) enum CodeSource {
+    /// This node compiles this file.
     #[cfg(feature = "compiler")]
     Own(PathBuf),
     Others(Arc<dyn CompileElsewhere>),
 }
 
-impl Maker {
+impl CodeSource {
     fn others(&self) -> Option<&dyn CompileElsewhere> {
         match self {
             #[cfg(feature = "compiler")]
@@ -134,7 +135,7 @@ enum Found {
 }
 
 impl Runtime {
-    /// A runtime. Nothing is touched yet.
+    /// Creates a runtime. It starts no thread and writes no file yet.
     pub fn new(config: RuntimeConfig) -> Self {
         let RuntimeConfig { threads, default_task_memory, guest_memory, .. } = config;
         let resources = GuestResources { threads, default_task_memory, guest_memory };
@@ -149,24 +150,28 @@ impl Runtime {
         }))
     }
 
-    /// Makes a component ready to run: the file `wasm`, whose digest is `component`. Takes it from
-    /// the cache, or compiles it on a thread for that. Needs a tokio runtime.
+    /// Prepares the component in the file `wasm`, whose digest is `component`. Loads its code from
+    /// the cache, or compiles it on another thread. Needs a tokio runtime.
     #[cfg(feature = "compiler")]
     pub async fn prepare(&self, component: Digest, wasm: &Path) -> Result<Component, PrepareError> {
-        self.prepare_by(component, Maker::Own(wasm.to_owned())).await
+        self.prepare_by(component, CodeSource::Own(wasm.to_owned())).await
     }
 
-    /// Makes a component ready to run that others compile, unless what they made is in the cache and they
-    /// still vouch for it. Needs a tokio runtime.
+    /// Prepares a component by having `others` compile it, unless their code is cached and its
+    /// proof is still valid. Needs a tokio runtime.
     pub async fn prepare_elsewhere(
         &self,
         component: Digest,
         others: Arc<dyn CompileElsewhere>,
     ) -> Result<Component, PrepareError> {
-        self.prepare_by(component, Maker::Others(others)).await
+        self.prepare_by(component, CodeSource::Others(others)).await
     }
 
-    async fn prepare_by(&self, component: Digest, by: Maker) -> Result<Component, PrepareError> {
+    async fn prepare_by(
+        &self,
+        component: Digest,
+        by: CodeSource,
+    ) -> Result<Component, PrepareError> {
         let preparing = match self.find(component) {
             Found::Loaded(loaded) => return Ok(loaded),
             Found::Refused(limit) => return Err(PrepareError::Limit(limit)),
@@ -177,8 +182,8 @@ impl Runtime {
         result
     }
 
-    /// Whether compiled code of that component is kept; whether it is sound is seen when it is
-    /// loaded. Makes no engine: before the first component nobody needs one.
+    /// Whether the cache has code for a component. The code is validated only when it is loaded.
+    /// Creates no engine, since none is needed before the first component.
     pub fn has_code(&self, component: &Digest) -> bool {
         self.0.cache().has(component)
     }
@@ -194,18 +199,19 @@ impl Runtime {
         std::fs::File::open(self.0.cache_of(&Target::of_engine(engine)?).path(component)).ok()
     }
 
-    /// How much compiled code is kept of each component. Blocks.
+    /// The size of each component's cached code. Blocks.
     pub fn code_sizes(&self) -> BTreeMap<Digest, Bytes> {
         let sizes = CodeCache::sizes(&self.0.config.cache_dir);
         sizes.into_iter().map(|(component, bytes)| (component, Bytes(bytes))).collect()
     }
 
-    /// Removes the compiled code of all components but those; tasks that run keep theirs. Blocks.
+    /// Removes the cached code of all components that are not `wanted`. Running tasks keep theirs.
+    /// Blocks.
     pub fn retain_code(&self, wanted: impl Fn(&Digest) -> bool) {
         CodeCache::retain(&self.0.config.cache_dir, wanted);
     }
 
-    /// What it did so far, and what it has to do now.
+    /// Its statistics and current load.
     pub fn load(&self) -> Load {
         let engines = &self.0.engines;
         let ((memory, memory_max), (requests, requests_max)) =
@@ -220,8 +226,8 @@ impl Runtime {
         }
     }
 
-    /// Starts a component with everything it may touch. It runs on threads of this runtime, which
-    /// come with the first one.
+    /// Starts a component with the resources of `plan`. It runs on this runtime's threads, which
+    /// start with the first task.
     pub fn start(&self, component: &Component, plan: Plan) -> Result<Sandbox, StartError> {
         self.start_extended(component, plan, PlanExtension::default())
     }
@@ -266,8 +272,8 @@ impl Runtime {
         }
     }
 
-    /// A preparation is over: from now on the component is shared. A failure is tried again, unless it held
-    /// up the compiler and would do so again.
+    /// Records the result of a preparation, so that the component is shared from now on. A failure
+    /// is retried, unless it tied up the compiler and would do so again.
     fn settle(
         &self,
         digest: Digest,
@@ -297,7 +303,7 @@ impl Runtime {
     async fn cached_or_compiled(
         &self,
         digest: Digest,
-        by: Maker,
+        by: CodeSource,
     ) -> Result<Component, PrepareError> {
         // A worker without a compiler can be newer than its managers, or restart after an upgrade while
         // they are unreachable. It then runs code of the previous generation.
@@ -328,35 +334,35 @@ impl Runtime {
         &self,
         target: &Target,
         digest: Digest,
-        by: &Maker,
+        by: &CodeSource,
     ) -> Result<Component, PrepareError> {
         let (cache, began) = (self.0.cache_of(target), Instant::now());
         let draft = self.compile(&cache, target, digest, by).await?;
         self.0.engines.compiles.add(began.elapsed());
         let inner = self.0.clone();
         blocking(move || {
-            let entry = cache.keep(draft).map_err(not_kept)?;
+            let entry = cache.keep(draft).map_err(cache_error)?;
             load_compiled(&inner.engines, &entry, digest)
         })
         .await
     }
 
-    /// Compiles a component: to where its code can be kept, or else into memory.
+    /// Compiles a component into the cache's directory, or into memory if that fails.
     async fn compile(
         &self,
         cache: &CodeCache,
         target: &Target,
         digest: Digest,
-        by: &Maker,
+        by: &CodeSource,
     ) -> Result<Draft, PrepareError> {
         let kept = match cache.draft(&digest) {
             Ok(draft) => self.compile_into(target, digest, by, &draft).await.map(|()| draft),
-            Err(error) => Err(not_kept(error)),
+            Err(error) => Err(cache_error(error)),
         };
         let Err(PrepareError::Keep(error)) = kept else { return kept };
-        // A full disk, for one, does not keep a task from running.
+        // A task must still run if, for example, the disk is full.
         tracing::warn!(error, component = %digest, "cannot cache the compiled code on disk");
-        let draft = Draft::in_memory().map_err(not_kept)?;
+        let draft = Draft::in_memory().map_err(cache_error)?;
         self.compile_into(target, digest, by, &draft).await.map(|()| draft)
     }
 
@@ -364,14 +370,16 @@ impl Runtime {
         &self,
         target: &Target,
         digest: Digest,
-        by: &Maker,
+        by: &CodeSource,
         draft: &Draft,
     ) -> Result<(), PrepareError> {
-        let file = draft.file().map_err(not_kept)?;
+        let file = draft.file().map_err(cache_error)?;
         match by {
-            Maker::Others(others) => compile_elsewhere(others.as_ref(), target, digest, file).await,
+            CodeSource::Others(others) => {
+                compile_elsewhere(others.as_ref(), target, digest, file).await
+            }
             #[cfg(feature = "compiler")]
-            Maker::Own(wasm) => self.compile_here(target, digest, wasm, file).await,
+            CodeSource::Own(wasm) => self.compile_here(target, digest, wasm, file).await,
         }
     }
 }
@@ -396,12 +404,12 @@ impl Runtime {
                 .await;
             }
         };
-        compile_aside(limits, target, digest, wasm, file).await
+        compile_in_child(limits, target, digest, wasm, file).await
     }
 
-    /// The code of a component for an engine of another node, which can't compile: kept from the last time
-    /// that somebody asked, or compiled now. The file has the code and the trailer of the cache. `engine` is
-    /// what [`CompileElsewhere`](crate::CompileElsewhere) says.
+    /// The code of a component for the engine of a node that has no compiler, from the cache or
+    /// compiled now. The file holds the code and the cache's trailer. `engine` is the name that
+    /// [`CompileElsewhere`](crate::CompileElsewhere) passes.
     pub async fn compile_for(
         &self,
         engine: &str,
@@ -425,26 +433,26 @@ impl Runtime {
             let _turn = self.0.compiles.turn(Some(wasm)).await;
             // An earlier turn may have compiled the same component.
             if find().await?.is_none() {
-                let by = Maker::Own(wasm.to_owned());
+                let by = CodeSource::Own(wasm.to_owned());
                 let draft = self.compile(&cache, &target, component, &by).await?;
-                cache.keep(draft).map_err(not_kept)?;
+                cache.keep(draft).map_err(cache_error)?;
             }
             found = find().await?;
         }
         let nowhere = || PrepareError::Keep("the disk is full".to_owned());
         let (path, kept) = found.ok_or_else(nowhere)?;
         let made = Compiled { component, engine: engine.to_owned(), code: kept.code };
-        Ok((made, File::open(path).map_err(not_kept)?))
+        Ok((made, File::open(path).map_err(cache_error)?))
     }
 }
 
 impl Inner {
     /// Waits for the right to write a component's cache entry.
-    async fn turn(&self, component: Digest, by: &Maker) -> impl Send {
+    async fn turn(&self, component: Digest, by: &CodeSource) -> impl Send {
         match by {
             #[cfg(feature = "compiler")]
-            Maker::Own(wasm) => (None, self.compiles.turn(Some(wasm)).await),
-            Maker::Others(_) => {
+            CodeSource::Own(wasm) => (None, self.compiles.turn(Some(wasm)).await),
+            CodeSource::Others(_) => {
                 let lock = &self.downloads[usize::from(component.0[0]) % self.downloads.len()];
                 (Some(lock.lock().await), self.compiles.turn(None).await)
             }
@@ -460,6 +468,6 @@ impl Inner {
     }
 }
 
-fn not_kept(error: io::Error) -> PrepareError {
+fn cache_error(error: io::Error) -> PrepareError {
     PrepareError::Keep(error.to_string())
 }

@@ -133,8 +133,8 @@ impl Component {
     }
 }
 
-/// The component from the cache, if its code is there, and `others` vouch for it who were to make it.
-/// Blocks.
+/// Loads a component from the cache, if its code is there. If `others` compile for this node, they
+/// must accept its proof. Blocks.
 pub(crate) fn load_cached(
     engines: &Engines,
     cache: &CodeCache,
@@ -149,7 +149,8 @@ pub(crate) fn load_cached(
     let code = vouched.map_err(|error| error.to_string());
     match code.and_then(|()| load_file(host, &path).map_err(|error| format!("{error:#}"))) {
         Ok(code) => link(engines, digest, code, |host| load_file(host, &path)).map(Some),
-        // The fingerprint should have kept such code away; or who made it is not trusted any more.
+        // Either the fingerprint missed an incompatibility, or the code's origin is no longer
+        // trusted.
         Err(error) => {
             tracing::warn!(error, component = %digest, "compiled code is not usable");
             cache.remove(&digest);
@@ -158,7 +159,7 @@ pub(crate) fn load_cached(
     }
 }
 
-/// The component whose code was just compiled. Blocks.
+/// Loads a component that was just compiled. Blocks.
 pub(crate) fn load_compiled(
     engines: &Engines,
     entry: &Entry,
@@ -221,11 +222,10 @@ fn link(
 }
 
 fn load_file(host: &Host, path: &Path) -> wasmtime::Result<Code> {
-    // SAFETY: the bytes are what wasmtime's compiler gave this program, an earlier run of it, or a manager
-    // who has signed them: the cache has just checked them against the SHA-256 written beside them, or has
-    // just written them.
-    // The mapped file does not change: entries are only ever replaced by renaming, in a folder that
-    // is the node's alone.
+    // SAFETY: the bytes are the output of wasmtime's compiler in this process, in an earlier run,
+    // or on a manager that signed them. The cache has just written them, or verified them against
+    // the SHA-256 in their trailer. The mapped file does not change: entries are replaced only by
+    // renaming, in a directory that only the node writes to.
     #[expect(unsafe_code, reason = "compiled code is trusted: the cache checked its digest")]
     unsafe {
         Code::deserialize_file(&host.engine, path)

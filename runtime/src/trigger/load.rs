@@ -7,15 +7,15 @@ use skep_api::DurationCounts;
 /// Counts a task's requests: the events for which a trigger invokes a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RequestCounts {
-    /// Those that were given to an instance.
+    /// Those that were passed to an instance.
     pub served: u64,
-    /// Those of them that failed: trapped, ran out of memory, or gave no answer.
+    /// The served ones that trapped, ran out of memory or sent no response.
     pub failed: u64,
-    /// Those that were turned away because too many waited, or the task was stopping.
+    /// Those that were refused because the queue was full or the task was stopping.
     pub refused: u64,
-    /// Those that wait for their turn now.
+    /// Those that are queued now.
     pub waiting: u64,
-    /// How long it took until the answer of those that were served began.
+    /// The time until the response began, for those that were served.
     pub took: DurationCounts,
 }
 

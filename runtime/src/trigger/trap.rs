@@ -18,12 +18,12 @@ const RUNTIME_PREFIXES: &[&str] =
     &["std::", "core::", "alloc::", "panic_abort::", "__rust", "__cxa_", "runtime."];
 const RUNTIME_FUNCTIONS: &[&str] = &["abort", "rust_panic", "rust_begin_unwind", "rust_oom"];
 
-/// What an error that ended a guest means.
+/// The outcome for the error that ended a guest.
 pub(crate) fn outcome(state: &State, error: &wasmtime::Error) -> Outcome {
     if let Some(exit) = error.downcast_ref::<I32Exit>() {
         return Outcome::Exited(exit.0);
     }
-    // A guest that was refused memory and did not cope traps or fails to be made: memory is why.
+    // After a refused allocation, a trap or a failed instantiation is reported as out of memory.
     if let Some(refusal) = state.memory.refusal() {
         return refusal.into();
     }
@@ -32,7 +32,7 @@ pub(crate) fn outcome(state: &State, error: &wasmtime::Error) -> Outcome {
     }
     match error.downcast_ref::<Trap>() {
         Some(trap) => Outcome::Trapped(reason(&trap.to_string(), error)),
-        // A host function refused what the guest did: for it that is a trap too.
+        // A host function rejected the guest's call, which counts as a trap.
         None => Outcome::Trapped(reason(&error.root_cause().to_string(), error)),
     }
 }

@@ -1,4 +1,4 @@
-//! Compiling, in whatever process.
+//! Compiles a component in the current process.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -17,7 +17,7 @@ pub(crate) fn read_component(wasm: &Path) -> Result<Vec<u8>, PrepareError> {
     fs::read(wasm).map_err(|error| PrepareError::Read(error.to_string()))
 }
 
-/// Compiles a component into an entry of the cache, by an engine of that target. Blocks.
+/// Compiles a component into a cache entry, with an engine for that target. Blocks.
 pub(crate) fn compile(
     engine: &Engine,
     target: &Target,

@@ -1,4 +1,4 @@
-//! What a compiler may take no more of.
+//! The limits that a compilation can exceed.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use skep_api::Bytes;
 use crate::code::cache::CODE_CACHE_MAX;
 use crate::limits::outcome::spaced;
 
-/// What compiling a component took too much of.
+/// The limit that a compilation exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompileLimit {
     /// Memory.
     Memory(Bytes),
     /// CPU time.
     Cpu(Duration),
-    /// Time.
+    /// Elapsed time.
     Time(Duration),
-    /// Compiled code, which is kept on the disk.
+    /// The size of the compiled code, which is cached on disk.
     Code,
 }
 
 impl CompileLimit {
-    /// Whether the same component meets it again, however little else the machine has to do.
+    /// Whether the same component would exceed it again, even on an idle machine.
     pub(crate) fn is_lasting(self) -> bool {
         !matches!(self, Self::Time(_))
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_have_words() {
+    fn limits_are_displayed_with_their_units() {
         for (limit, text) in [
             (CompileLimit::Memory(Bytes::mib(512)), "512 MiB of memory"),
             (CompileLimit::Cpu(Duration::from_secs(30)), "30 s of CPU time"),

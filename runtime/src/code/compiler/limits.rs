@@ -1,28 +1,30 @@
-//! What compiling one component may take.
+//! The resource limits of one compilation.
 
 use std::time::Duration;
 
 use skep_api::Bytes;
 
-/// Compilers need a second or less for a megabyte; slow machines, and builds for tests, ten times that.
+/// Compiling takes at most a second per megabyte, and ten times that on slow machines and in test
+/// builds.
 const CPU_DEFAULT: Duration = Duration::from_secs(30);
-/// What a thread may well take for its part of a component.
+/// The memory that one compiler thread typically needs.
 const THREAD_MEMORY: Bytes = Bytes::mib(64);
-/// Compiling uses all cores that it gets. One that takes so many times longer than it may compute is
-/// stuck, or its machine is.
+/// Compiling uses every core that it gets. If it takes this many times its CPU limit, the compiler
+/// or the machine is stuck.
 const STUCK_AFTER: u32 = 4;
 
-/// What compiling a component may take.
+/// The resource limits of one compilation.
 #[derive(Debug, Clone, Copy)]
 pub struct CompileLimits {
     /// Memory.
     pub memory: Bytes,
-    /// CPU time for a component of less than 1 MiB; larger ones get as much again for each.
+    /// The CPU time for a component under 1 MiB. Each further MiB adds the same amount.
     pub cpu: Duration,
 }
 
 impl CompileLimits {
-    /// So much memory, and CPU time for any component that is not made to waste it.
+    /// Limits with this much memory, and enough CPU time for any component that is not designed to
+    /// waste it.
     pub fn new(memory: Bytes) -> Self {
         Self { memory, cpu: CPU_DEFAULT }
     }
@@ -33,14 +35,14 @@ impl CompileLimits {
         Self { cpu: self.cpu.saturating_mul(mebibytes.saturating_add(1)), ..self }
     }
 
-    /// On how many threads to compile: all have functions in work at the same time.
+    /// The number of compiler threads. Each needs memory for the function that it is compiling.
     pub(super) fn threads(&self) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let fed = usize::try_from(self.memory.0 / THREAD_MEMORY.0).unwrap_or(usize::MAX);
         fed.clamp(1, cores)
     }
 
-    /// When to give up on it, whatever it computed.
+    /// The timeout, regardless of the CPU time used.
     pub(super) fn time(&self) -> Duration {
         self.cpu.saturating_mul(STUCK_AFTER)
     }

@@ -1,9 +1,9 @@
-//! Compiling: in a process for each component, with limits.
+//! Compiles each component in its own process, within limits.
 //!
-//! What a compiler needs grows with what it is given, and not always in proportion: a function of a few
-//! kilobytes can ask for gigabytes. So a node has components compiled by processes of its own program,
-//! two at most, each of which may take so much and no more, and is gone when it is done. Programs that
-//! know what they run compile themselves, and a build without a compiler has managers do it.
+//! A compiler's needs are not proportional to its input: a function of a few kilobytes can take
+//! gigabytes. A node therefore compiles in child processes of its own binary, at most two at a
+//! time, each with resource limits and for one component. A program that trusts its components can
+//! compile in its own process, and a build without a compiler has the managers compile.
 
 #[cfg(feature = "compiler")]
 mod compile;
@@ -25,18 +25,18 @@ pub use self::limits::CompileLimits;
 pub(crate) use self::precompiled::compile_elsewhere;
 pub use self::precompiled::{CompileElsewhere, Compiled};
 #[cfg(feature = "compiler")]
-pub(crate) use self::process::compile_aside;
-#[cfg(feature = "compiler")]
 pub use self::process::compile_if_asked;
+#[cfg(feature = "compiler")]
+pub(crate) use self::process::compile_in_child;
 pub(crate) use self::queue::CompileQueue;
 
-/// Who compiles components.
+/// Where components are compiled.
 #[cfg(feature = "compiler")]
 #[derive(Debug, Clone, Copy)]
 pub enum Compiler {
-    /// This process, without limits: for those who know what they run.
+    /// In this process, without limits. For trusted components only.
     Inside,
-    /// A process of the same program for each component, within these limits. The program's `main` has to
-    /// begin with [`compile_if_asked`].
+    /// In a child process of the same binary for each component, within these limits. The program's
+    /// `main` must begin with [`compile_if_asked`].
     Aside(CompileLimits),
 }

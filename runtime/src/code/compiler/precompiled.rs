@@ -1,4 +1,4 @@
-//! Code that others compiled: it comes with the proof that they did.
+//! Code that another node compiled, which comes with a proof of its origin.
 
 use std::fs::File;
 
@@ -9,24 +9,24 @@ use crate::code::cache::{prove_entry, read_entry};
 use crate::code::error::{PrepareError, blocking};
 use crate::code::target::Target;
 
-/// Who compiles for a node that can't.
+/// Compiles on behalf of a node that has no compiler.
 #[async_trait]
 pub trait CompileElsewhere: Send + Sync + 'static {
-    /// Writes what [`Runtime::compile_for`](crate::Runtime) makes of a component for an engine into `entry`,
-    /// an empty file. Answers the proof of who made it. The engine's name says release, settings and
-    /// machine: `wasmtime-48.0.8-1-x86_64`.
+    /// Writes the result of [`Runtime::compile_for`](crate::Runtime) for a component and an engine
+    /// into `entry`, an empty file. Returns the proof of its origin. The engine's name gives the
+    /// release, settings and machine: `wasmtime-48.0.8-1-x86_64`.
     ///
     /// # Errors
-    /// `Unavailable` if it may be had later.
+    /// `Unavailable` if a retry may succeed.
     async fn compile(&self, component: Digest, engine: &str, entry: File)
     -> Result<Vec<u8>, Error>;
 
-    /// Refuses code unless its proof says that who may compile for this node made it. Asked each time that
-    /// the code is loaded.
+    /// Refuses code unless its proof shows that a node that may compile for this one produced it.
+    /// Called each time that the code is loaded.
     fn check(&self, made: &Compiled, proof: &[u8]) -> Result<(), Error>;
 }
 
-/// What was compiled: all that whoever did it vouches for.
+/// The facts about compiled code that its compiler vouches for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compiled {
     /// The digest of the component.
@@ -38,14 +38,14 @@ pub struct Compiled {
 }
 
 impl Compiled {
-    /// All of it as whoever compiled it signs it.
+    /// The bytes that the compiling node signs.
     pub fn signed(&self) -> Vec<u8> {
         let Self { component, engine, code } = self;
         [b"skep code 1\0", &component.0[..], &code.0, engine.as_bytes()].concat()
     }
 }
 
-/// Has an entry of the cache made elsewhere.
+/// Has another node compile a cache entry.
 pub(crate) async fn compile_elsewhere(
     others: &dyn CompileElsewhere,
     target: &Target,
@@ -58,9 +58,9 @@ pub(crate) async fn compile_elsewhere(
     let proof = others.compile(component, &engine, writing).await;
     let proof = proof.map_err(PrepareError::Elsewhere)?;
     let fingerprint = target.fingerprint();
-    let reading = move || read_entry(&entry, fingerprint).map(|sound| (entry, sound));
-    let (entry, sound) = blocking(move || reading().map_err(unkept)).await?;
-    let made = Compiled { component, engine, code: sound.code };
+    let reading = move || read_entry(&entry, fingerprint).map(|valid| (entry, valid));
+    let (entry, valid) = blocking(move || reading().map_err(unkept)).await?;
+    let made = Compiled { component, engine, code: valid.code };
     others.check(&made, &proof).map_err(PrepareError::Elsewhere)?;
-    prove_entry(&entry, fingerprint, &sound, &proof).map_err(unkept)
+    prove_entry(&entry, fingerprint, &valid, &proof).map_err(unkept)
 }

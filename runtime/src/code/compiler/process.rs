@@ -1,9 +1,8 @@
-//! The process that compiles one component: how it is started, what it does, what its end means.
+//! The child process that compiles one component: its start, its work and its exit status.
 //!
-//! Its arguments say what to compile, and within which limits. The code goes to its standard output, which
-//! is the new entry of the cache; what is wrong goes to standard error, and the exit code says what kind of
-//! error that is. Nothing comes on its standard input: that ends when the node does, and the process with
-//! it.
+//! Its arguments give the component and the limits. It writes the code to standard output, which is
+//! the new cache entry, and an error to standard error; the exit code gives the kind of error. Its
+//! standard input carries no data and closes when the node exits, which ends the process.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -25,19 +24,20 @@ use crate::code::settings::compiling_engine;
 use crate::code::target::Target;
 use crate::os::kernel::{Confinement, close_inherited_descriptors};
 
-/// What a process is asked by to compile, as its first argument.
+/// The first argument of a compiler process.
 const VERB: &str = "compile-component";
-/// This very program, also when another version has taken its place on the disk.
+/// The running binary, even if another version has replaced it on disk.
 const PROGRAM: &str = "/proc/self/exe";
 /// Half the CPU weight of a serving thread: requests go first, but a busy node still deploys.
 const NICENESS: i32 = 3;
-/// How much it can say of what is wrong.
+/// The length of its error message.
 const TEXT_MAX: u64 = 16 << 10;
-/// What Rust says when memory is refused, and then ends the process.
+/// What Rust prints before it aborts on a failed allocation.
 const NO_MEMORY: &str = "memory allocation of ";
 
-/// Has a component compiled into an entry of the cache, by a process that is ended if this is dropped.
-pub(crate) async fn compile_aside(
+/// Compiles a component into a cache entry in a child process. Dropping the future kills the
+/// process.
+pub(crate) async fn compile_in_child(
     limits: CompileLimits,
     target: &Target,
     component: Digest,
@@ -49,12 +49,12 @@ pub(crate) async fn compile_aside(
     let mut child = start(limits, target, component, wasm, entry).map_err(no_compiler)?;
     // Waiting for the process would close it.
     let lifeline = child.stdin.take();
-    let end = tokio::time::timeout(limits.time(), end_of(&mut child)).await;
+    let end = tokio::time::timeout(limits.time(), wait_for_exit(&mut child)).await;
     drop(lifeline);
     match end {
         Ok(end) => {
-            let (status, said) = end.map_err(no_compiler)?;
-            verdict(status, &said, component, limits)
+            let (status, stderr_text) = end.map_err(no_compiler)?;
+            result_of_exit(status, &stderr_text, component, limits)
         }
         Err(_) => Err(PrepareError::Limit(CompileLimit::Time(limits.time()))),
     }
@@ -81,23 +81,23 @@ fn start(
         .stdin(Stdio::piped())
         .stdout(entry)
         .stderr(Stdio::piped())
-        // Ctrl-C in a terminal is for the node, which ends what it started.
+        // Ctrl-C in a terminal goes to the node, which stops its children.
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
 }
 
-async fn end_of(child: &mut Child) -> io::Result<(ExitStatus, String)> {
-    let mut said = Vec::new();
+async fn wait_for_exit(child: &mut Child) -> io::Result<(ExitStatus, String)> {
+    let mut stderr_text = Vec::new();
     if let Some(stderr) = child.stderr.take() {
-        stderr.take(TEXT_MAX).read_to_end(&mut said).await?;
+        stderr.take(TEXT_MAX).read_to_end(&mut stderr_text).await?;
     }
-    Ok((child.wait().await?, String::from_utf8_lossy(&said).trim().to_owned()))
+    Ok((child.wait().await?, String::from_utf8_lossy(&stderr_text).trim().to_owned()))
 }
 
-fn verdict(
+fn result_of_exit(
     status: ExitStatus,
-    said: &str,
+    stderr_text: &str,
     component: Digest,
     limits: CompileLimits,
 ) -> Result<(), PrepareError> {
@@ -105,30 +105,30 @@ fn verdict(
         return Ok(());
     }
     let is_signal = |signal: Signal| status.signal() == Some(signal.as_raw());
-    let refusal = status.code().and_then(|code| refusal(code, said, component));
-    Err(match refusal {
-        Some(refusal) => refusal,
+    let error_of_exit = status.code().and_then(|code| error_of_exit(code, stderr_text, component));
+    Err(match error_of_exit {
+        Some(error_of_exit) => error_of_exit,
         None if is_signal(Signal::XCPU) => PrepareError::Limit(CompileLimit::Cpu(limits.cpu)),
         None if is_signal(Signal::XFSZ) => PrepareError::Limit(CompileLimit::Code),
-        None if said.contains(NO_MEMORY) => {
+        None if stderr_text.contains(NO_MEMORY) => {
             PrepareError::Limit(CompileLimit::Memory(limits.memory))
         }
         None if is_signal(Signal::KILL) => PrepareError::Compiler(
             "it was killed, probably because the machine is out of memory".into(),
         ),
         None => {
-            let said: Vec<_> = said.split_whitespace().collect();
-            PrepareError::Compiler(format!("{status}: {}", said.join(" ")))
+            let stderr_text: Vec<_> = stderr_text.split_whitespace().collect();
+            PrepareError::Compiler(format!("{status}: {}", stderr_text.join(" ")))
         }
     })
 }
 
-/// The error that a process ended with.
-fn refusal(code: i32, said: &str, component: Digest) -> Option<PrepareError> {
-    let text = said.to_owned();
+/// The error for a process's exit code and message.
+fn error_of_exit(code: i32, stderr_text: &str, component: Digest) -> Option<PrepareError> {
+    let text = stderr_text.to_owned();
     Some(match code {
         3 => PrepareError::Read(text),
-        4 => PrepareError::Digest { expected: component, found: said.parse().ok()? },
+        4 => PrepareError::Digest { expected: component, found: stderr_text.parse().ok()? },
         5 => PrepareError::Module(text),
         6 => PrepareError::Compile(text),
         7 => PrepareError::Engine(text),
@@ -137,8 +137,8 @@ fn refusal(code: i32, said: &str, component: Digest) -> Option<PrepareError> {
     })
 }
 
-/// The other way round: its exit code, and what to say.
-fn told(error: PrepareError) -> (u8, String) {
+/// The inverse: the exit code and message for an error.
+fn exit_report(error: PrepareError) -> (u8, String) {
     match error {
         PrepareError::Read(text) => (3, text),
         PrepareError::Digest { found, .. } => (4, found.to_string()),
@@ -150,31 +150,31 @@ fn told(error: PrepareError) -> (u8, String) {
     }
 }
 
-/// Compiles a component if this process was started for that, and says how to end. Has to be called before
-/// anything else, by programs whose [`Compiler`](crate::Compiler) is a process aside.
+/// Compiles a component if this process was started for that, and returns its exit code. A program
+/// whose [`Compiler`](crate::Compiler) is a child process must call this first in `main`.
 pub fn compile_if_asked() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     if args.next()? != VERB {
         return None;
     }
-    let Some((target, component, limits, wasm)) = order(args) else {
+    let Some((target, component, limits, wasm)) = arguments(args) else {
         let _ = writeln!(io::stderr(), "`{VERB}` is for the daemon's own use");
         return Some(ExitCode::FAILURE);
     };
     Some(match work(&target, component, limits, &wasm) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let (code, text) = told(error);
-            // Who does not listen knows the exit code.
+            let (code, text) = exit_report(error);
+            // If the write fails, the exit code still reports the error.
             let _ = io::stderr().write_all(text.as_bytes());
             ExitCode::from(code)
         }
     })
 }
 
-type Order = (Target, Digest, CompileLimits, PathBuf);
+type Arguments = (Target, Digest, CompileLimits, PathBuf);
 
-fn order(mut args: impl Iterator<Item = OsString>) -> Option<Order> {
+fn arguments(mut args: impl Iterator<Item = OsString>) -> Option<Arguments> {
     let mut text = || args.next()?.into_string().ok();
     let target = Target::of_engine(&text()?)?;
     let component = text()?.parse().ok()?;
@@ -196,25 +196,25 @@ fn work(
     rustix::param::page_size();
     close_inherited_descriptors().map_err(engine)?;
     Confinement::available().apply(&[]).map_err(engine)?;
-    std::thread::spawn(end_with_the_node);
+    std::thread::spawn(exit_with_the_node);
     let entry = io::stdout().as_fd().try_clone_to_owned().map_err(engine)?;
     let engine = compiling_engine(target).map_err(PrepareError::Engine)?;
     compile(&engine, target, component, wasm, &entry.into())
 }
 
-/// Has the kernel hold this process to its limits.
+/// Has the kernel enforce this process's limits.
 fn confine(limits: CompileLimits) -> io::Result<()> {
-    // What it writes to, not address space: threads set much of that aside and use little.
+    // Limits writable memory, not address space: threads reserve much of that and use little.
     limit(Resource::Data, limits.memory.0, 0)?;
-    // At the first limit there is a signal that says why, at the second the plain end.
+    // The soft limit sends a signal that identifies the cause. The hard limit kills.
     limit(Resource::Cpu, limits.cpu.as_secs(), 1)?;
     limit(Resource::Fsize, CODE_CACHE_MAX, 0)?;
-    // Where memory runs out all the same, this process is the one to lose. Without that the kernel
-    // chooses by size, as a rule well.
+    // If the machine still runs out of memory, the kernel should kill this process. Without the
+    // setting it chooses by size, which is usually right too.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     // Where this is forbidden, it compiles at the node's priority.
     let _ = rustix::process::nice(NICENESS);
-    // For `top`, which would show the link that it was started by.
+    // For `top`, which would otherwise show the name of the link that started it.
     Ok(rustix::thread::set_name(c"skep-compile")?)
 }
 
@@ -225,8 +225,8 @@ fn limit(what: Resource, most: u64, more: u64) -> io::Result<()> {
     Ok(setrlimit(what, limit)?)
 }
 
-fn end_with_the_node() {
-    // Whatever comes, even an error: nobody writes here.
+fn exit_with_the_node() {
+    // Nothing writes to this pipe, so any result means that the node is gone.
     let _ = io::stdin().read(&mut [0]);
     std::process::exit(1);
 }

@@ -17,7 +17,7 @@ use crate::confined::protocol::{Directory, FileSpec, MountSource, MountSpec, Par
 use crate::host::files::Tree;
 use crate::os::channel::Stream;
 use crate::os::kernel::{Confinement, DirectoryAccess};
-use crate::sandbox::runtime::Maker;
+use crate::sandbox::runtime::CodeSource;
 use crate::{
     CompileElsewhere, FileData, Output, Plan, PlanDir, PlanDirSource, PlanExtension, PrepareError,
     Space, Tracer,
@@ -67,7 +67,7 @@ impl TenantRuntime {
     /// Like [`Runtime::prepare`](crate::Runtime::prepare), within the tenant's compile time quota.
     #[cfg(feature = "compiler")]
     pub async fn prepare(&self, component: Digest, wasm: &Path) -> Result<ConfinedPart, Error> {
-        self.prepare_by(component, Maker::Own(wasm.to_owned())).await
+        self.prepare_by(component, CodeSource::Own(wasm.to_owned())).await
     }
 
     /// Like [`Runtime::prepare_elsewhere`](crate::Runtime::prepare_elsewhere), within the same quota.
@@ -76,10 +76,10 @@ impl TenantRuntime {
         component: Digest,
         others: Arc<dyn CompileElsewhere>,
     ) -> Result<ConfinedPart, Error> {
-        self.prepare_by(component, Maker::Others(others)).await
+        self.prepare_by(component, CodeSource::Others(others)).await
     }
 
-    async fn prepare_by(&self, digest: Digest, by: Maker) -> Result<ConfinedPart, Error> {
+    async fn prepare_by(&self, digest: Digest, by: CodeSource) -> Result<ConfinedPart, Error> {
         self.check_requirements()?;
         let cached = match self.node.runtime.code_file(digest, &by).await {
             Some(path) => path,
@@ -96,7 +96,7 @@ impl TenantRuntime {
     }
 
     /// A compilation may overdraw the quota. Otherwise retries would use it up without finishing.
-    async fn compile(&self, digest: Digest, by: &Maker) -> Result<PathBuf, Error> {
+    async fn compile(&self, digest: Digest, by: &CodeSource) -> Result<PathBuf, Error> {
         let mut bucket = self.tenant.compiling.lock().await;
         if let Some(path) = self.node.runtime.code_file(digest, by).await {
             return Ok(path);

@@ -29,10 +29,10 @@ pub(crate) static MEMORY_SLOTS: LazyLock<Arc<SlotPool>> = LazyLock::new(|| {
     SlotPool::new(usize::try_from(memories_max(mappings)).unwrap_or(usize::MAX), 4)
 });
 
-/// What the machine lets one process have.
+/// The machine's limits on one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessLimits {
-    /// Mappings of memory: `vm.max_map_count`.
+    /// Memory mappings: `vm.max_map_count`.
     pub mappings: u64,
     /// Open files.
     pub files: u64,
@@ -41,9 +41,10 @@ pub struct ProcessLimits {
 }
 
 impl ProcessLimits {
-    /// How many tasks there is room for, if each is a command. Http tasks take far less.
+    /// How many tasks fit if each is a command. HTTP tasks need far less.
     pub fn tasks_max(&self) -> u64 {
-        // A task has its log open; the rest is for connections through published ports, and all else.
+        // Each task has its log open. The rest is for connections to published ports and other
+        // uses.
         let by_files = self.files / 4 * 3;
         let by_memory = self.memory.0 / INSTANCE_COST.0;
         memories_max(self.mappings).min(by_files).min(by_memory)
@@ -110,9 +111,9 @@ mod tests {
     }
 
     #[test]
-    fn the_scarcest_thing_says_how_many_tasks_there_can_be() {
+    fn the_scarcest_resource_limits_the_number_of_tasks() {
         let all = ProcessLimits { mappings: 262_144, files: 524_288, memory: Bytes(32 << 30) };
-        // Some machines have few addresses.
+        // Some machines have a small address space.
         assert!((1000..35_000).contains(&all.tasks_max()), "{}", all.tasks_max());
         assert_eq!(ProcessLimits { mappings: 14_250, ..all }.tasks_max(), 1000);
         assert_eq!(ProcessLimits { files: 1024, ..all }.tasks_max(), 768);

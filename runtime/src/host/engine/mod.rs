@@ -22,15 +22,15 @@ use crate::limits::memory::{MemoryBudget, NodeMemory};
 use crate::limits::slots::SlotPool;
 use crate::limits::ticker::Ticker;
 
-/// How many requests' instances can live at once on this node.
+/// How many instances can serve requests at once on this node.
 const REQUESTS_MAX: u32 = 1000;
-/// How many more wait for their next request.
+/// How many more can be idle, waiting for reuse.
 const WARM_MAX: u32 = 200;
 /// Slots that traffic cannot take: for health checks, and the trial instance of a starting task.
 const CHECKS_MAX: u32 = 50;
 /// How many requests a task can still run when its neighbours have taken all they may.
 const REQUESTS_FLOOR: usize = 4;
-/// All of them. Empty slots cost a few hundred bytes.
+/// The size of the pool. An empty slot costs a few hundred bytes.
 const POOL_INSTANCES_MAX: u32 = REQUESTS_MAX + WARM_MAX + CHECKS_MAX;
 /// The pool has a linear memory and a GC heap for each instance.
 const POOL_MEMORIES_PER_INSTANCE: u32 = 2;
@@ -67,9 +67,9 @@ pub(crate) struct GuestResources {
     pub(crate) guest_memory: Bytes,
 }
 
-/// The engines, each made when it is first asked for.
+/// The engines, each created on first use.
 pub(crate) struct Engines {
-    /// Goes first: what runs on it uses the rest.
+    /// Dropped first, because its jobs use the other fields.
     executor: OnceLock<Result<Executor, String>>,
     resources: GuestResources,
     ticker: Ticker,
@@ -81,12 +81,12 @@ pub(crate) struct Engines {
     on_demand: OnceLock<Result<Host, String>>,
     pooled: OnceLock<Result<Host, String>>,
     resident: OnceLock<Option<(Host, Arc<Semaphore>)>>,
-    /// How long it took to compile components, and to make the first instance of tasks.
+    /// The durations of compilations, and of each task's first instantiation.
     pub(crate) compiles: Durations,
     pub(crate) instantiations: Durations,
 }
 
-/// An engine, and the host's side of every guest in it.
+/// An engine and its linker.
 pub(crate) struct Host {
     pub(crate) engine: Engine,
     linker: OnceLock<Result<Linker<State>, String>>,
@@ -123,21 +123,21 @@ impl Engines {
 
     /// The engine for long-running guests.
     pub(crate) fn on_demand(&self) -> Result<&Host, String> {
-        let made = self.on_demand.get_or_init(|| self.make(config(&OWN)));
-        made.as_ref().map_err(Clone::clone)
+        let created = self.on_demand.get_or_init(|| self.make(config(&OWN)));
+        created.as_ref().map_err(Clone::clone)
     }
 
-    /// The engine for the instances of requests. Where a pool can't be had (too little address
-    /// space) that is an error, and the other engine does as well.
+    /// The engine for the instances of requests. Fails if there is too little address space for a
+    /// pool; the on-demand engine is then used instead.
     pub(crate) fn pooled(&self) -> Result<&Host, String> {
-        let made = self.pooled.get_or_init(|| {
+        let created = self.pooled.get_or_init(|| {
             if !has_room_for_pool() {
                 return Err("process limits are too low for an instance pool".to_owned());
             }
             self.make(pool(POOL_INSTANCES_MAX / pool_divisor(), POOL_MEMORY_RESIDENT))
                 .inspect_err(|error| tracing::warn!(error, "requests are served without a pool"))
         });
-        made.as_ref().map_err(Clone::clone)
+        created.as_ref().map_err(Clone::clone)
     }
 
     /// The resident pool and its slots, if it is faster than the main pool for a component whose
@@ -158,12 +158,12 @@ impl Engines {
         self.resident.get_or_init(make).as_ref()
     }
 
-    /// The places of instances that wait for their next request.
+    /// The slots for idle instances.
     pub(crate) fn warm_slots(&self) -> Arc<Semaphore> {
         self.warm_slots.clone()
     }
 
-    /// How many requests are served at this moment, of how many that could be.
+    /// The number of requests in progress, and its limit.
     pub(crate) fn requests(&self) -> (usize, usize) {
         self.request_slots.usage()
     }
@@ -185,11 +185,11 @@ impl Engines {
         self.memory.budget(if limit.0 == 0 { default } else { limit }, reserved, evict)
     }
 
-    /// What guests run on.
+    /// The threads that run guests.
     pub(crate) fn executor(&self) -> Result<&Executor, String> {
         let make = || Executor::new(self.resources.threads, self.ticker.clone());
-        let made = self.executor.get_or_init(|| make().map_err(|error| error.to_string()));
-        made.as_ref().map_err(Clone::clone)
+        let created = self.executor.get_or_init(|| make().map_err(|error| error.to_string()));
+        created.as_ref().map_err(Clone::clone)
     }
 
     fn make(&self, config: Config) -> Result<Host, String> {
@@ -202,8 +202,9 @@ impl Engines {
 /// The settings of an engine with a pool, whose slots each keep `resident` bytes of their memory.
 fn pool(instances: u32, resident: usize) -> Config {
     let mut pool = PoolingAllocationConfig::new();
-    // Without `pagemap_scan`, though it makes a request a quarter cheaper: a page that is swapped out or being
-    // moved when it looks keeps what the guest before wrote (wasmtime's pull request 14357).
+    // `pagemap_scan` stays off, although it makes a request a quarter cheaper: a page that is
+    // swapped out or migrating during the scan keeps the previous guest's data (wasmtime's pull
+    // request 14357).
     pool.total_component_instances(instances)
         .max_core_instances_per_component(POOL_MODULES_PER_INSTANCE)
         .total_core_instances(instances * POOL_MODULES_PER_INSTANCE)

@@ -50,11 +50,11 @@ impl FileTree {
     /// Whether the absolute `path` is a directory. Symbolic links are not followed.
     pub fn is_directory(&self, path: &str) -> Result<bool, Error> {
         Ok(match self.0.find(&split(&normalize(path)?)) {
-            Found::Folder(..) => true,
+            Found::Directory(..) => true,
             Found::Place(place) => Location::new(&self.0, place)
                 .and_then(|location| location.stat())
                 .is_ok_and(|stat| stat.kind == Kind::Directory),
-            Found::File(_) | Found::Missing | Found::NotFolder => false,
+            Found::File(_) | Found::Missing | Found::NotDirectory => false,
         })
     }
 

@@ -1,8 +1,8 @@
-//! A task's files for who stands outside of it: `skep cp`.
+//! Access to a task's files from outside the sandbox, for `skep cp`.
 //!
-//! Reached are the folders that a task was given, volumes and those in memory, by the names that it
-//! has for them, and with its rights and its limits. Configs and secrets are not: a secret is in no
-//! answer, and what a task reads can't be changed behind the managers' backs.
+//! It reaches the task's volumes and in-memory mounts, under the task's own paths and with its
+//! rights and limits. It does not reach configs and secrets: no response may contain a secret, and
+//! only the managers may change what a task reads.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -16,20 +16,20 @@ use super::memory::Open;
 use super::space::{BLOCK_COST, Space};
 use super::tree::{Found, MountSource, Place, Tree, components};
 
-/// How much is read at once.
-const PIECE_MAX: usize = 64 * 1024;
+/// The size of one read.
+const CHUNK_MAX: usize = 64 * 1024;
 
-/// What is done with a file.
+/// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
-    /// It is made, or replaced.
+    /// It is created or replaced.
     Write,
 }
 
-/// A file in one of a task's folders, opened from outside of the task.
+/// A file in one of a task's mounts, opened from outside the sandbox.
 pub struct TaskFile {
-    /// As the task calls it.
+    /// Its path in the task.
     path: String,
     at: u64,
     place: Opened,
@@ -41,15 +41,15 @@ enum Opened {
 }
 
 impl Tree {
-    /// Opens the file that an absolute path of the task leads to.
+    /// Opens the file at an absolute path of the task.
     pub(crate) async fn open_outside(&self, path: &str, access: Access) -> Result<TaskFile, Error> {
         let names = components(path)?.into_iter().map(str::to_owned).collect::<Vec<_>>();
         let refused = |why: &str| Error::invalid(format!("`{path}` {why}"));
         let Place { mount, path: names } = match self.find(&names) {
             Found::Place(place) => place,
             Found::File(_) => return Err(refused("is a config or a secret")),
-            Found::Folder(..) => return Err(refused("is a directory")),
-            Found::Missing | Found::NotFolder => {
+            Found::Directory(..) => return Err(refused("is a directory")),
+            Found::Missing | Found::NotDirectory => {
                 return Err(refused("is not in any of the task's mounts")
                     .hint("mount a volume there: `skep service update --mount-add`"));
             }
@@ -79,9 +79,9 @@ async fn open_host(names: Vec<String>, space: Arc<Space>, access: Access) -> io:
     }
     let root = space.clone();
     let opened = blocking(move || {
-        let (folder, name) = (root.folder()?, names.join("/"));
+        let (directory, name) = (root.directory()?, names.join("/"));
         // Opening a pipe would wait for its other end.
-        if folder.metadata(&name).is_ok_and(|found| !found.is_file()) {
+        if directory.metadata(&name).is_ok_and(|found| !found.is_file()) {
             return Err(io::ErrorKind::IsADirectory.into());
         }
         let mut options = OpenOptions::new();
@@ -89,18 +89,18 @@ async fn open_host(names: Vec<String>, space: Arc<Space>, access: Access) -> io:
             Access::Read => options.read(true),
             Access::Write => options.write(true).create(true).truncate(true),
         };
-        Ok(folder.open_with(&name, &options)?.into_std())
+        Ok(directory.open_with(&name, &options)?.into_std())
     });
     let opened = Arc::new(opened.await?);
     if access == Access::Write {
-        // What was there before is gone.
+        // The previous content was truncated.
         space.removed();
     }
     Ok(Opened::Host(opened, space))
 }
 
 impl TaskFile {
-    /// Writes what follows.
+    /// Writes the next bytes.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         let len = bytes.len() as u64;
         let written = match &self.place {
@@ -118,19 +118,19 @@ impl TaskFile {
         Ok(())
     }
 
-    /// Reads what follows; nothing at its end.
+    /// Reads the next bytes. Empty at the end of the file.
     pub async fn read(&mut self) -> Result<Vec<u8>, Error> {
         let read = match &self.place {
             Opened::Host(file, _) => {
                 let file = file.clone();
                 blocking(move || {
                     let mut piece = Vec::new();
-                    (&*file).take(PIECE_MAX as u64).read_to_end(&mut piece)?;
+                    (&*file).take(CHUNK_MAX as u64).read_to_end(&mut piece)?;
                     Ok(piece)
                 })
                 .await
             }
-            Opened::Memory(open) => open.read(self.at, PIECE_MAX).map_err(in_memory),
+            Opened::Memory(open) => open.read(self.at, CHUNK_MAX).map_err(in_memory),
         };
         let piece = read.map_err(|error| failed(&self.path, &error))?;
         self.at += piece.len() as u64;
@@ -191,9 +191,9 @@ mod tests {
     use super::*;
     use crate::{DiskReserve, FileData, PlanDir, PlanDirSource, PlanFile};
 
-    fn tree(folder: &std::path::Path) -> Tree {
-        let host = cap_std::fs::Dir::open_ambient_dir(folder, cap_std::ambient_authority());
-        let host = host.expect("a folder");
+    fn tree(directory: &std::path::Path) -> Tree {
+        let host = cap_std::fs::Dir::open_ambient_dir(directory, cap_std::ambient_authority());
+        let host = host.expect("a directory");
         let reserve = DiskReserve::Bytes(skep_api::Bytes(0));
         let space = Space::new(&host, Some(skep_api::Bytes::kib(64)), reserve).expect("a space");
         let memory = || PlanDirSource::Memory(skep_api::Bytes::kib(16));
@@ -227,9 +227,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_put_into_a_folder_is_read_back() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let tree = tree(folder.path());
+    async fn a_file_copied_into_a_mount_is_read_back() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let tree = tree(directory.path());
         for path in ["/data/a", "/tmp/a"] {
             for size in [12_000, 0, 1] {
                 let bytes = vec![size as u8; size];
@@ -240,11 +240,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_task_can_not_write_nobody_writes_for_it() {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::create_dir(folder.path().join("inner")).expect("a folder");
-        std::os::unix::fs::symlink("/etc", folder.path().join("out")).expect("a link");
-        let tree = tree(folder.path());
+    async fn a_copy_cannot_write_where_the_task_cannot() {
+        let directory = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(directory.path().join("inner")).expect("a directory");
+        std::os::unix::fs::symlink("/etc", directory.path().join("out")).expect("a link");
+        let tree = tree(directory.path());
         for (path, words) in [
             ("/data/app.conf", "is a config or a secret"),
             ("/fixed/a", "read-only mount"),

@@ -1,8 +1,7 @@
-//! What stands behind a guest's descriptor.
+//! The objects behind a guest's descriptors.
 //!
-//! The guest's descriptors are indices into one table. wasmtime-wasi's own entries there are open
-//! files and folders of the host; ours are [`Descriptor`]s. Which of the two an index leads to is
-//! found by asking for ours first.
+//! A guest's descriptors are indexes into one table. wasmtime-wasi's entries in it are open files
+//! and directories of the host, and ours are [`Descriptor`]s. A lookup tries our type first.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -17,21 +16,21 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 use super::memory::{Open, Stat};
 use super::tree::VirtualFile;
 
-/// A guest's handle, as the bindings type it.
+/// A guest's handle, with the type that the bindings use.
 pub(super) type Fd = Resource<HostDescriptor>;
 
 /// A descriptor that is not the host's.
 #[derive(Clone)]
 pub(super) enum Descriptor {
-    /// A virtual folder, by its absolute path.
-    Folder(Vec<String>),
+    /// A virtual directory, by its absolute path.
+    Directory(Vec<String>),
     /// A virtual file.
     File(Arc<VirtualFile>),
-    /// A file or folder in memory.
+    /// A file or directory in memory.
     Memory(Memory),
 }
 
-/// An open file or folder in memory.
+/// An open file or directory in memory.
 #[derive(Clone)]
 pub(super) struct Memory {
     pub(super) open: Arc<Open>,
@@ -57,7 +56,7 @@ impl Stat {
     }
 }
 
-/// What a guest sees of a virtual file, or of a virtual folder where nothing shows through.
+/// The metadata of a virtual file, or of a virtual directory without a mount beneath it.
 pub(super) fn virtual_stat(file: Option<&VirtualFile>, started: SystemTime) -> DescriptorStat {
     let type_ = match file {
         Some(_) => DescriptorType::RegularFile,
@@ -74,10 +73,10 @@ pub(super) fn virtual_stat(file: Option<&VirtualFile>, started: SystemTime) -> D
     }
 }
 
-/// A value that tells this file or folder from the others of the task.
+/// A value that distinguishes this file or directory from the task's others.
 pub(super) fn identity(descriptor: &Descriptor) -> MetadataHashValue {
     match descriptor {
-        Descriptor::Folder(path) => MetadataHashValue { lower: hash(path), upper: 1 },
+        Descriptor::Directory(path) => MetadataHashValue { lower: hash(path), upper: 1 },
         Descriptor::File(file) => MetadataHashValue { lower: file.number, upper: 2 },
         Descriptor::Memory(memory) => memory_identity(&memory.open, memory.open.inode),
     }

@@ -1,6 +1,7 @@
 //! `wasi:filesystem` on the tree.
 //!
-//! Each call finds out whose descriptor it has: ours is answered here, the host's by wasmtime-wasi.
+//! Each call checks the kind of its descriptor. Ours are handled here, and the host's by
+//! wasmtime-wasi.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,12 +22,12 @@ use super::read_stream::{READ_MAX, ReadStream, range};
 use super::resolve::{Change, HostTarget, MemoryTarget, PATH_MAX, Target};
 use super::space::BLOCK_COST;
 
-/// Changes what a virtual file or folder is about: never.
+/// The error for any change to a virtual file or directory.
 const READ_ONLY: ErrorCode = ErrorCode::ReadOnly;
 
 impl preopens::Host for FilesView<'_> {
     fn get_directories(&mut self) -> wasmtime::Result<Vec<(Fd, String)>> {
-        let root = self.wasi.table.push(Descriptor::Folder(Vec::new()))?;
+        let root = self.wasi.table.push(Descriptor::Directory(Vec::new()))?;
         Ok(vec![(Resource::new_own(root.rep()), "/".to_owned())])
     }
 }
@@ -69,7 +70,7 @@ impl HostDescriptor for FilesView<'_> {
     async fn get_flags(&mut self, fd: Fd) -> FsResult<DescriptorFlags> {
         match self.ours(&fd) {
             Some(Descriptor::File(_)) => Ok(DescriptorFlags::READ),
-            Some(Descriptor::Folder(_)) => {
+            Some(Descriptor::Directory(_)) => {
                 Ok(DescriptorFlags::READ | DescriptorFlags::MUTATE_DIRECTORY)
             }
             Some(Descriptor::Memory(memory)) => Ok(memory.flags),
@@ -80,7 +81,7 @@ impl HostDescriptor for FilesView<'_> {
     async fn get_type(&mut self, fd: Fd) -> FsResult<DescriptorType> {
         match self.ours(&fd) {
             Some(Descriptor::File(_)) => Ok(DescriptorType::RegularFile),
-            Some(Descriptor::Folder(_)) => Ok(DescriptorType::Directory),
+            Some(Descriptor::Directory(_)) => Ok(DescriptorType::Directory),
             Some(Descriptor::Memory(memory)) => Ok(memory.open.stat(&[])?.kind),
             None => self.thread().run(self.wasi.get_type(fd)).await,
         }
@@ -91,7 +92,7 @@ impl HostDescriptor for FilesView<'_> {
             Some(Descriptor::Memory(memory)) => Ok(memory.writable()?.open.set_size(size)?),
             Some(_) => Err(READ_ONLY.into()),
             None => {
-                self.give_space(&fd);
+                self.note_removal(&fd);
                 self.thread().run(self.wasi.set_size(fd, size)).await
             }
         }
@@ -116,7 +117,7 @@ impl HostDescriptor for FilesView<'_> {
         let len_max = usize::try_from(len).unwrap_or(usize::MAX).min(READ_MAX);
         let bytes = match self.ours(&fd) {
             None => return self.thread().run(self.wasi.read(fd, len, offset)).await,
-            Some(Descriptor::Folder(_)) => return Err(ErrorCode::IsDirectory.into()),
+            Some(Descriptor::Directory(_)) => return Err(ErrorCode::IsDirectory.into()),
             Some(Descriptor::File(file)) => {
                 let offset = usize::try_from(offset).unwrap_or(usize::MAX);
                 file.data.bytes()[range(&file, offset, len_max)].to_vec()
@@ -134,7 +135,7 @@ impl HostDescriptor for FilesView<'_> {
             }
             Some(_) => Err(READ_ONLY.into()),
             None => {
-                self.take_space(&fd, bytes.len() as u64 + BLOCK_COST).await?;
+                self.reserve_space(&fd, bytes.len() as u64 + BLOCK_COST).await?;
                 self.thread().run(self.wasi.write(fd, bytes, offset)).await
             }
         }
@@ -149,23 +150,23 @@ impl HostDescriptor for FilesView<'_> {
                 memory.open.list(&[], None, 0)?;
                 Listing::over_memory(Vec::new(), memory.open, Vec::new())
             }
-            Some(Descriptor::Folder(path)) => self.list_folder(path).await?,
+            Some(Descriptor::Directory(path)) => self.list_directory(path).await?,
         };
         let listing = self.wasi.table.push(listing)?;
         Ok(Resource::new_own(listing.rep()))
     }
 
     async fn create_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
-        // Making what is there already fails as such, wherever it is.
+        // Creating an existing name fails with `Exist`, in any layer.
         match self.resolve(&fd, &path)? {
-            Target::Folder(..) | Target::File(_) => return Err(ErrorCode::Exist.into()),
+            Target::Directory(..) | Target::File(_) => return Err(ErrorCode::Exist.into()),
             Target::Host(target) if target.is_root() => return Err(ErrorCode::Exist.into()),
             _ => {}
         }
         match self.resolve_change(&fd, &path)? {
-            Change::Memory(target) => Ok(target.base.make_folder(&target.path)?),
+            Change::Memory(target) => Ok(target.base.create_directory(&target.path)?),
             Change::Host(target) => {
-                self.take_space(&target.base, BLOCK_COST).await?;
+                self.reserve_space(&target.base, BLOCK_COST).await?;
                 self.thread().run(self.wasi.create_directory_at(target.base, target.path)).await
             }
         }
@@ -178,7 +179,7 @@ impl HostDescriptor for FilesView<'_> {
             Some(Descriptor::File(file)) => {
                 Ok(virtual_stat(Some(&file), self.files.tree.started()))
             }
-            Some(Descriptor::Folder(path)) => {
+            Some(Descriptor::Directory(path)) => {
                 let target = self.resolve_absolute(path, true)?;
                 self.stat_target(target, PathFlags::SYMLINK_FOLLOW).await
             }
@@ -228,8 +229,8 @@ impl HostDescriptor for FilesView<'_> {
             (Change::Memory(old), Change::Memory(new)) if old.shares_fs(&new) => {
                 Ok(old.base.link(&old.followed(flags)?, &new.base, &new.path)?)
             }
-            (Change::Host(old), Change::Host(new)) if !self.are_apart(&old, &new) => {
-                self.take_space(&new.base, BLOCK_COST).await?;
+            (Change::Host(old), Change::Host(new)) if !self.may_cross_mounts(&old, &new) => {
+                self.reserve_space(&new.base, BLOCK_COST).await?;
                 self.thread()
                     .run(self.wasi.link_at(old.base, flags, old.path, new.base, new.path))
                     .await
@@ -250,7 +251,7 @@ impl HostDescriptor for FilesView<'_> {
         match self.resolve(&fd, &path)? {
             Target::Missing if open.contains(OpenFlags::CREATE) => Err(READ_ONLY.into()),
             Target::Missing => Err(ErrorCode::NoEntry.into()),
-            Target::File(_) | Target::Folder(..)
+            Target::File(_) | Target::Directory(..)
                 if open.contains(OpenFlags::CREATE | OpenFlags::EXCLUSIVE) =>
             {
                 Err(ErrorCode::Exist.into())
@@ -261,8 +262,8 @@ impl HostDescriptor for FilesView<'_> {
             Target::File(_) if changes => Err(READ_ONLY.into()),
             Target::File(file) if file.mode & 0o444 == 0 => Err(ErrorCode::Access.into()),
             Target::File(file) => self.push(Descriptor::File(file)),
-            Target::Folder(..) if changes => Err(ErrorCode::IsDirectory.into()),
-            Target::Folder(path, _) => self.push(Descriptor::Folder(path)),
+            Target::Directory(..) if changes => Err(ErrorCode::IsDirectory.into()),
+            Target::Directory(path, _) => self.push(Descriptor::Directory(path)),
             Target::Memory(target) => {
                 let memory = target.open(path_flags, open, flags)?;
                 self.push(Descriptor::Memory(memory))
@@ -288,9 +289,9 @@ impl HostDescriptor for FilesView<'_> {
 
     async fn remove_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
         match self.resolve_change(&fd, &path)? {
-            Change::Memory(target) => Ok(target.base.remove_folder(&target.path)?),
+            Change::Memory(target) => Ok(target.base.remove_directory(&target.path)?),
             Change::Host(target) => {
-                self.give_space(&target.base);
+                self.note_removal(&target.base);
                 self.thread().run(self.wasi.remove_directory_at(target.base, target.path)).await
             }
         }
@@ -307,9 +308,9 @@ impl HostDescriptor for FilesView<'_> {
             (Change::Memory(old), Change::Memory(new)) if old.shares_fs(&new) => {
                 Ok(old.base.rename(&old.path, &new.base, &new.path)?)
             }
-            (Change::Host(old), Change::Host(new)) if !self.are_apart(&old, &new) => {
-                // What lay at the new place is gone afterwards.
-                self.give_space(&new.base);
+            (Change::Host(old), Change::Host(new)) if !self.may_cross_mounts(&old, &new) => {
+                // The rename may replace a file, which frees its space.
+                self.note_removal(&new.base);
                 self.thread().run(self.wasi.rename_at(old.base, old.path, new.base, new.path)).await
             }
             _ => Err(ErrorCode::CrossDevice.into()),
@@ -322,14 +323,14 @@ impl HostDescriptor for FilesView<'_> {
         }
         match self.resolve_change(&fd, &path)? {
             Change::Memory(place) => {
-                if place.wants_folder {
+                if place.wants_directory {
                     // A name with a trailing slash cannot be new.
                     place.base.stat(&place.path)?;
                 }
                 Ok(place.base.symlink(&place.path, target)?)
             }
             Change::Host(place) => {
-                self.take_space(&place.base, BLOCK_COST).await?;
+                self.reserve_space(&place.base, BLOCK_COST).await?;
                 self.thread().run(self.wasi.symlink_at(place.base, target, place.path)).await
             }
         }
@@ -339,7 +340,7 @@ impl HostDescriptor for FilesView<'_> {
         match self.resolve_change(&fd, &path)? {
             Change::Memory(target) => Ok(target.base.remove_file(&target.path)?),
             Change::Host(target) => {
-                self.give_space(&target.base);
+                self.note_removal(&target.base);
                 self.thread().run(self.wasi.unlink_file_at(target.base, target.path)).await
             }
         }
@@ -377,7 +378,7 @@ impl HostDescriptor for FilesView<'_> {
                 Ok(memory_identity(&target.base, target.base.number(&target.followed(flags)?)?))
             }
             Target::File(file) => Ok(identity(&Descriptor::File(file))),
-            Target::Folder(path, _) => Ok(identity(&Descriptor::Folder(path))),
+            Target::Directory(path, _) => Ok(identity(&Descriptor::Directory(path))),
             Target::Missing => Err(ErrorCode::NoEntry.into()),
         }
     }
@@ -385,7 +386,7 @@ impl HostDescriptor for FilesView<'_> {
     fn read_via_stream(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
         let stream: DynInputStream = match self.ours(&fd) {
             None => return self.read_host(fd, offset),
-            Some(Descriptor::Folder(_)) => return Err(ErrorCode::IsDirectory.into()),
+            Some(Descriptor::Directory(_)) => return Err(ErrorCode::IsDirectory.into()),
             Some(Descriptor::File(file)) => Box::new(ReadStream::new(file, offset)),
             Some(Descriptor::Memory(memory)) => {
                 let open = memory.readable()?.open;
@@ -437,7 +438,7 @@ impl HostDirectoryEntryStream for FilesView<'_> {
 
 impl MemoryTarget {
     fn open(self, links: PathFlags, open: OpenFlags, flags: DescriptorFlags) -> FsResult<Memory> {
-        // Exclusive creation fails on a link, wherever it leads.
+        // Exclusive creation fails on a link, whatever its target.
         let exclusive = open.contains(OpenFlags::CREATE | OpenFlags::EXCLUSIVE);
         let links = if exclusive { PathFlags::empty() } else { links };
         let (path, read_only) = (self.followed(links)?, self.read_only);
@@ -482,7 +483,7 @@ fn time(new: NewTimestamp) -> FsResult<Option<SystemTime>> {
         NewTimestamp::NoChange => Ok(None),
         NewTimestamp::Now => Ok(Some(SystemTime::now())),
         NewTimestamp::Timestamp(time) => {
-            // Not `Duration::new`: it panics when nanoseconds carry over the end of time.
+            // Not `Duration::new`, which panics if the nanoseconds overflow the seconds.
             let seconds = Duration::from_secs(time.seconds);
             let since = seconds.checked_add(Duration::from_nanos(time.nanoseconds.into()));
             let time = since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));

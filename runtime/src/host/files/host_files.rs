@@ -1,4 +1,4 @@
-//! The host's own files and folders: what is added to what wasmtime-wasi does with them.
+//! The host's files and directories: the limits that are added to wasmtime-wasi's operations.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl FilesView<'_> {
         self.files.tree.open_files().threads.lease()
     }
 
-    /// Opens a file or folder of the host, if the task may have one more.
+    /// Opens a file or directory of the host, within the task's limit of open files.
     pub(super) async fn open_host(
         &mut self,
         target: HostTarget,
@@ -32,7 +32,7 @@ impl FilesView<'_> {
         flags: DescriptorFlags,
     ) -> FsResult<Fd> {
         if open.contains(OpenFlags::CREATE) {
-            self.take_space(&target.base, BLOCK_COST).await?;
+            self.reserve_space(&target.base, BLOCK_COST).await?;
         }
         let space = self.opened(&target.base)?.space.clone();
         // WASI has no code for "too many open files".
@@ -49,7 +49,7 @@ impl FilesView<'_> {
         Ok(fd)
     }
 
-    /// Closes a file or folder of the host. One without a name is gone now.
+    /// Closes a file or directory of the host. If it was unlinked, that frees its space.
     pub(super) fn close_host(&mut self, fd: Fd) -> wasmtime::Result<()> {
         if let Some(opened) = self.files.opened.remove(&fd.rep()) {
             opened.space.removed();
@@ -57,7 +57,7 @@ impl FilesView<'_> {
         HostDescriptor::drop(&mut self.wasi, fd)
     }
 
-    /// The names in a folder of the host, under those of `names`.
+    /// Lists a directory of the host beneath `names`, which hide its entries.
     pub(super) fn list_host(
         &mut self,
         fd: &Fd,
@@ -79,7 +79,7 @@ impl FilesView<'_> {
         Ok(self.wasi.table.push(stream)?)
     }
 
-    /// Writes from an offset on, or at the end.
+    /// Writes from an offset, or appends.
     pub(super) fn write_host(
         &mut self,
         fd: Fd,
@@ -96,25 +96,25 @@ impl FilesView<'_> {
         Ok(self.wasi.table.push(stream)?)
     }
 
-    /// Takes room for what is about to be written there.
-    pub(super) async fn take_space(&mut self, fd: &Fd, bytes: u64) -> FsResult<()> {
+    /// Reserves space for a write to that file.
+    pub(super) async fn reserve_space(&mut self, fd: &Fd, bytes: u64) -> FsResult<()> {
         let space = self.opened(fd)?.space.clone();
         Ok(space.take(bytes).await.map_err(std::io::Error::from)?)
     }
 
-    /// Something was removed there.
-    pub(super) fn give_space(&mut self, fd: &Fd) {
+    /// Records that something in the file's mount was removed.
+    pub(super) fn note_removal(&mut self, fd: &Fd) {
         if let Some(opened) = self.files.opened.get(&fd.rep()) {
             opened.space.removed();
         }
     }
 
-    /// Whether two places may be in different mounts.
-    pub(super) fn are_apart(&self, one: &HostTarget, other: &HostTarget) -> bool {
+    /// Whether two targets may be in different mounts.
+    pub(super) fn may_cross_mounts(&self, one: &HostTarget, other: &HostTarget) -> bool {
         let space = |target: &HostTarget| {
             self.files.opened.get(&target.base.rep()).map(|opened| Arc::as_ptr(&opened.space))
         };
-        one.is_apart_from(other) || space(one) != space(other)
+        one.may_be_in_other_mount_than(other) || space(one) != space(other)
     }
 
     fn opened(&self, fd: &Fd) -> FsResult<Arc<Opened>> {

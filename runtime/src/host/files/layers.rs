@@ -1,4 +1,4 @@
-//! Virtual folders with something beneath them: one view of both.
+//! Merges a virtual directory with the mount beneath it.
 
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
@@ -27,8 +27,8 @@ impl FilesView<'_> {
                 self.thread().run(self.wasi.stat_at(target.base, flags, target.path)).await
             }
             Target::Missing => Err(ErrorCode::NoEntry.into()),
-            Target::Folder(_, None) => Ok(virtual_stat(None, started)),
-            Target::Folder(_, Some(below)) => {
+            Target::Directory(_, None) => Ok(virtual_stat(None, started)),
+            Target::Directory(_, Some(below)) => {
                 let below = match *below {
                     Target::Memory(target) => {
                         target.base.stat(&target.path).map(|stat| stat.for_guest()).ok()
@@ -40,53 +40,60 @@ impl FilesView<'_> {
                         .ok(),
                     _ => None,
                 };
-                // A file of the volume that a virtual folder hides is not to be seen.
-                let is_folder = |stat: &DescriptorStat| stat.type_ == DescriptorType::Directory;
-                Ok(below.filter(is_folder).unwrap_or_else(|| virtual_stat(None, started)))
+                // A virtual directory hides a volume's file of the same name.
+                let is_directory = |stat: &DescriptorStat| stat.type_ == DescriptorType::Directory;
+                Ok(below.filter(is_directory).unwrap_or_else(|| virtual_stat(None, started)))
             }
         }
     }
 
-    /// The names in a virtual folder and in what shows through it; the upper layer wins.
-    pub(super) async fn list_folder(&mut self, path: Vec<String>) -> FsResult<Listing> {
+    /// Lists a virtual directory and the mount beneath it. The upper layer wins.
+    pub(super) async fn list_directory(&mut self, path: Vec<String>) -> FsResult<Listing> {
         let names = self.files.tree.clone().names(&path);
-        let Target::Folder(_, Some(below)) = self.resolve_absolute(path, true)? else {
+        let Target::Directory(_, Some(below)) = self.resolve_absolute(path, true)? else {
             return Ok(Listing::of(names));
         };
         match *below {
             Target::Memory(target) if target.base.list(&target.path, None, 0).is_ok() => {
                 Ok(Listing::over_memory(names, target.base, target.path))
             }
-            Target::Host(target) => match self.open_folder(target).await {
-                Ok(folder) => {
-                    let listing = self.list_host(&folder, names);
-                    HostDescriptor::drop(&mut self.wasi, folder).map_err(FsError::trap)?;
+            Target::Host(target) => match self.open_directory(target).await {
+                Ok(directory) => {
+                    let listing = self.list_host(&directory, names);
+                    HostDescriptor::drop(&mut self.wasi, directory).map_err(FsError::trap)?;
                     listing
                 }
-                // There is no such folder there.
+                // The mount has no such directory.
                 Err(_) => Ok(Listing::of(names)),
             },
             _ => Ok(Listing::of(names)),
         }
     }
 
-    async fn open_folder(&mut self, target: HostTarget) -> FsResult<Fd> {
-        let (follow, folder) = (PathFlags::SYMLINK_FOLLOW, OpenFlags::DIRECTORY);
+    async fn open_directory(&mut self, target: HostTarget) -> FsResult<Fd> {
+        let (follow, directory) = (PathFlags::SYMLINK_FOLLOW, OpenFlags::DIRECTORY);
         self.thread()
-            .run(self.wasi.open_at(target.base, follow, target.path, folder, DescriptorFlags::READ))
+            .run(self.wasi.open_at(
+                target.base,
+                follow,
+                target.path,
+                directory,
+                DescriptorFlags::READ,
+            ))
             .await
     }
 
-    /// Syncs the host's folder behind a virtual one: a database syncs the folder it made a file in.
+    /// Syncs the host directory beneath a virtual one: a database syncs the directory in which it
+    /// created a file.
     pub(super) async fn sync_below(&mut self, descriptor: Descriptor) -> FsResult<()> {
-        let Descriptor::Folder(path) = descriptor else { return Ok(()) };
-        let Target::Folder(_, Some(below)) = self.resolve_absolute(path, true)? else {
+        let Descriptor::Directory(path) = descriptor else { return Ok(()) };
+        let Target::Directory(_, Some(below)) = self.resolve_absolute(path, true)? else {
             return Ok(());
         };
         let Target::Host(target) = *below else { return Ok(()) };
-        let Ok(folder) = self.open_folder(target).await else { return Ok(()) };
-        let synced = self.thread().run(self.wasi.sync(Resource::new_borrow(folder.rep()))).await;
-        HostDescriptor::drop(&mut self.wasi, folder).map_err(FsError::trap)?;
+        let Ok(directory) = self.open_directory(target).await else { return Ok(()) };
+        let synced = self.thread().run(self.wasi.sync(Resource::new_borrow(directory.rep()))).await;
+        HostDescriptor::drop(&mut self.wasi, directory).map_err(FsError::trap)?;
         synced
     }
 

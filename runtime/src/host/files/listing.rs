@@ -1,7 +1,7 @@
-//! Listings of folders.
+//! Directory listings.
 //!
-//! They are read as the guest asks, some names at a time: a volume may hold more names than a node
-//! has memory for, and a guest may open many listings.
+//! They are read on demand, in batches: a volume may hold more names than fit in a node's memory,
+//! and a guest may open many listings.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::os::fd::AsFd;
@@ -14,57 +14,57 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, DirectoryEn
 use super::memory::Open;
 use super::open_files::ListingPermit;
 
-/// How many names of a folder are read at once.
+/// How many names of a directory are read at once.
 const BATCH: usize = 256;
 /// The same for a tmpfs, where reading is cheap and buffered names are not charged.
 const MEMORY_BATCH: usize = 1;
 
-/// The names in a folder that are still to be told.
+/// The entries of a directory that the guest has not read yet.
 pub(super) struct Listing {
     next: VecDeque<DirectoryEntry>,
-    /// Where more comes from; none after the last.
+    /// The source of the next batch; `None` after the last.
     more: Option<More>,
     /// Names of the upper layer, which hide those beneath.
     upper: BTreeSet<String>,
 }
 
-/// The rest of a folder.
+/// The rest of a directory.
 enum More {
     Host(Dir, ListingPermit),
-    /// A folder in memory, behind this name.
+    /// A directory in memory, and the name after which to continue.
     Memory(Arc<Open>, Vec<String>, Option<String>),
 }
 
 impl Listing {
-    /// These names and no others.
+    /// A listing of exactly these names.
     pub(super) fn of(names: Vec<(String, DescriptorType)>) -> Self {
         let next = names.into_iter().map(|(name, type_)| DirectoryEntry { type_, name }).collect();
         Self { next, more: None, upper: BTreeSet::new() }
     }
 
-    /// These names, and those beneath which are others, of a folder in memory.
+    /// These names, followed by the other entries of a directory in memory.
     pub(super) fn over_memory(
         names: Vec<(String, DescriptorType)>,
-        folder: Arc<Open>,
+        directory: Arc<Open>,
         path: Vec<String>,
     ) -> Self {
         let upper = names.iter().map(|(name, _)| name.clone()).collect();
-        Self { more: Some(More::Memory(folder, path, None)), upper, ..Self::of(names) }
+        Self { more: Some(More::Memory(directory, path, None)), upper, ..Self::of(names) }
     }
 
-    /// The same with a folder of the host.
+    /// The same with a directory of the host.
     pub(super) fn over_host(
         names: Vec<(String, DescriptorType)>,
-        folder: impl AsFd,
+        directory: impl AsFd,
         permit: ListingPermit,
     ) -> FsResult<Self> {
         let upper = names.iter().map(|(name, _)| name.clone()).collect();
-        // A descriptor of its own: listings of one folder do not share their place in it.
+        // A new descriptor, so that listings of one directory do not share their position.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let folder = rustix::fs::openat(folder, ".", flags, Mode::empty())
+        let directory = rustix::fs::openat(directory, ".", flags, Mode::empty())
             .and_then(Dir::new)
             .map_err(std::io::Error::from)?;
-        Ok(Self { more: Some(More::Host(folder, permit)), upper, ..Self::of(names) })
+        Ok(Self { more: Some(More::Host(directory, permit)), upper, ..Self::of(names) })
     }
 
     pub(super) async fn next(&mut self) -> FsResult<Option<DirectoryEntry>> {
@@ -74,22 +74,22 @@ impl Listing {
             }
             let entries = match self.more.take() {
                 None => return Ok(None),
-                Some(More::Host(folder, permit)) => {
+                Some(More::Host(directory, permit)) => {
                     let lease = permit.0.threads.lease();
                     // The permit stays with the operation, which a cancelled call leaves queued.
-                    let work = move || (read(folder), permit);
+                    let work = move || (read(directory), permit);
                     let batch = lease.enter(|| tokio::task::spawn_blocking(work)).await;
-                    let ((folder, entries), permit) = batch.map_err(|_| ErrorCode::Io)?;
+                    let ((directory, entries), permit) = batch.map_err(|_| ErrorCode::Io)?;
                     let entries = entries.map_err(std::io::Error::from)?;
                     if !entries.is_empty() {
-                        self.more = Some(More::Host(folder, permit));
+                        self.more = Some(More::Host(directory, permit));
                     }
                     entries
                 }
-                Some(More::Memory(folder, path, after)) => {
-                    let names = folder.list(&path, after.as_deref(), MEMORY_BATCH)?;
+                Some(More::Memory(directory, path, after)) => {
+                    let names = directory.list(&path, after.as_deref(), MEMORY_BATCH)?;
                     if let Some((last, _)) = names.last() {
-                        self.more = Some(More::Memory(folder, path, Some(last.clone())));
+                        self.more = Some(More::Memory(directory, path, Some(last.clone())));
                     }
                     let entry = |(name, type_)| Some(DirectoryEntry { type_, name });
                     names.into_iter().map(entry).collect()
@@ -104,14 +104,15 @@ impl Listing {
 
 type Batch = Result<Vec<Option<DirectoryEntry>>, rustix::io::Errno>;
 
-/// The next names; empty at the end. A name that is no text can't be told to the guest, and is none.
-fn read(mut folder: Dir) -> (Dir, Batch) {
+/// The next batch; empty at the end. A name that is not UTF-8 cannot be passed to the guest, and is
+/// skipped.
+fn read(mut directory: Dir) -> (Dir, Batch) {
     let mut entries = Vec::new();
     while entries.len() < BATCH {
-        let entry = match folder.next() {
+        let entry = match directory.next() {
             None => break,
             Some(Ok(entry)) => entry,
-            Some(Err(error)) => return (folder, Err(error)),
+            Some(Err(error)) => return (directory, Err(error)),
         };
         let Ok(name) = entry.file_name().to_str() else {
             entries.push(None);
@@ -121,8 +122,8 @@ fn read(mut folder: Dir) -> (Dir, Batch) {
             continue;
         }
         let kind = match entry.file_type() {
-            // Some file systems do not say it in the listing.
-            FileType::Unknown => folder
+            // Some file systems do not report the type in a listing.
+            FileType::Unknown => directory
                 .fd()
                 .and_then(|fd| rustix::fs::statat(fd, name, AtFlags::SYMLINK_NOFOLLOW))
                 .map_or(FileType::Unknown, |stat| FileType::from_raw_mode(stat.st_mode)),
@@ -130,7 +131,7 @@ fn read(mut folder: Dir) -> (Dir, Batch) {
         };
         entries.push(Some(DirectoryEntry { type_: for_guest(kind), name: name.to_owned() }));
     }
-    (folder, Ok(entries))
+    (directory, Ok(entries))
 }
 
 fn for_guest(kind: FileType) -> DescriptorType {

@@ -1,11 +1,11 @@
-//! Folders in memory: `/tmp` and tmpfs mounts.
+//! File systems in memory: `/tmp` and tmpfs mounts.
 //!
-//! Shared by a task's instances, gone with it. Its size is a hard limit on the host's memory: each
-//! file takes its blocks of 4 KiB (holes are free), each entry [`MEMORY_ENTRY_COST`] more. A file
-//! whose name is gone lives while it is open. As in a volume, a symbolic link is relative and
-//! cannot lead out of the directory that it is resolved in.
+//! Each is shared by a task's instances and ends with the task. Its size is a hard limit on the
+//! host's memory: a file is charged for its blocks of 4 KiB (holes are free), and each entry
+//! [`MEMORY_ENTRY_COST`] more. An unlinked file lives while it is open. As in a volume, a symbolic
+//! link is relative and cannot lead out of the directory that it is resolved in.
 //!
-//! Every call takes the lock for its own time only; nothing waits under it.
+//! Each call holds the lock only for its own duration, and never waits while holding it.
 
 mod symlink;
 
@@ -20,7 +20,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{DescriptorType, ErrorCode, 
 
 use crate::limits::memory::{Charge, MemoryBudget};
 
-/// What a file or folder takes of its file system besides its blocks: about what the host spends.
+/// What a file or directory is charged besides its blocks: about the host's overhead.
 pub const MEMORY_ENTRY_COST: u64 = 512;
 /// The longest name, as on Linux.
 const NAME_MAX: usize = 255;
@@ -32,13 +32,13 @@ const ROOT: u64 = 0;
 /// A file system in memory.
 pub(crate) struct MemoryFs(Mutex<State>);
 
-/// An open file or folder; it stays while this lives.
+/// An open file or directory, which it keeps alive.
 pub(crate) struct Open {
     pub(super) fs: Arc<MemoryFs>,
     pub(super) inode: u64,
 }
 
-/// What is known of a file or folder.
+/// The metadata of a file or directory.
 pub(crate) struct Stat {
     pub(super) kind: DescriptorType,
     pub(super) size: u64,
@@ -70,13 +70,13 @@ struct Inode {
 
 enum Content {
     File { size: u64, blocks: BTreeMap<u64, Box<[u8; BLOCK]>> },
-    Folder { parent: u64, entries: BTreeMap<String, u64> },
+    Directory { parent: u64, entries: BTreeMap<String, u64> },
     Symlink(String),
 }
 
 impl MemoryFs {
     pub(crate) fn new(size: Bytes) -> Arc<Self> {
-        let root = Inode::new(Content::Folder { parent: ROOT, entries: BTreeMap::new() });
+        let root = Inode::new(Content::Directory { parent: ROOT, entries: BTreeMap::new() });
         let inodes = BTreeMap::from([(ROOT, Box::new(root))]);
         Arc::new(Self(Mutex::new(State {
             limit: size.0,
@@ -96,13 +96,12 @@ impl MemoryFs {
         self.lock().inodes.len() == 1
     }
 
-    /// The root, open.
+    /// Opens the root.
     pub(crate) fn root(self: &Arc<Self>) -> Arc<Open> {
         self.lock().opened(self, ROOT)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic below would be our bug; the tree is still the best there is.
         self.0.lock()
     }
 }
@@ -115,9 +114,9 @@ impl Drop for Open {
     }
 }
 
-/// Calls on an open folder, with the names beneath it.
+/// Operations on an open directory, with paths relative to it.
 impl Open {
-    /// Opens, and makes if asked to.
+    /// Opens a path, and creates it if `flags` say so.
     pub(crate) fn open(&self, path: &[String], flags: OpenFlags) -> Result<Arc<Self>> {
         let mut state = self.fs.lock();
         let found = match path.split_last() {
@@ -146,8 +145,8 @@ impl Open {
             }
             (None, _) => return Err(ErrorCode::NoEntry),
         };
-        let is_folder = state.entries(inode).is_ok();
-        if flags.contains(OpenFlags::DIRECTORY) && !is_folder {
+        let is_directory = state.entries(inode).is_ok();
+        if flags.contains(OpenFlags::DIRECTORY) && !is_directory {
             return Err(ErrorCode::NotDirectory);
         }
         if flags.contains(OpenFlags::TRUNCATE) {
@@ -161,12 +160,12 @@ impl Open {
         Ok(state.inode(state.walk(self.inode, path)?).stat())
     }
 
-    /// The number that tells this file or folder from the others of its file system.
+    /// The inode number of a path.
     pub(crate) fn number(&self, path: &[String]) -> Result<u64> {
         self.fs.lock().walk(self.inode, path)
     }
 
-    /// The names in a folder that come after `after`, in their order, `max` at most.
+    /// At most `max` names of a directory that sort after `after`, in order.
     pub(crate) fn list(
         &self,
         path: &[String],
@@ -180,15 +179,15 @@ impl Open {
         Ok(rest.map(|(name, inode)| (name.clone(), state.inode(*inode).kind())).collect())
     }
 
-    pub(crate) fn make_folder(&self, path: &[String]) -> Result<()> {
+    pub(crate) fn create_directory(&self, path: &[String]) -> Result<()> {
         let (name, parents) = path.split_last().ok_or(ErrorCode::Exist)?;
         let mut state = self.fs.lock();
         let parent = state.walk(self.inode, parents)?;
-        state.add(parent, name, Content::Folder { parent, entries: BTreeMap::new() })?;
+        state.add(parent, name, Content::Directory { parent, entries: BTreeMap::new() })?;
         Ok(())
     }
 
-    pub(crate) fn remove_folder(&self, path: &[String]) -> Result<()> {
+    pub(crate) fn remove_directory(&self, path: &[String]) -> Result<()> {
         let mut state = self.fs.lock();
         let (parent, name, inode) = state.named(self.inode, path)?;
         if !state.entries(inode)?.is_empty() {
@@ -206,7 +205,7 @@ impl Open {
         state.unlink(parent, name)
     }
 
-    /// Renames; both places must be in one file system.
+    /// Renames a path within one file system.
     pub(crate) fn rename(&self, path: &[String], to: &Self, new: &[String]) -> Result<()> {
         assert!(Arc::ptr_eq(&self.fs, &to.fs), "a rename across file systems");
         let mut state = self.fs.lock();
@@ -215,15 +214,15 @@ impl Open {
         let new_parent = state.walk(to.inode, new_parents)?;
         check_name(new_name)?;
         state.check_linked(new_parent)?;
-        let is_folder = state.entries(inode).is_ok();
-        if is_folder && state.is_within(new_parent, inode) {
+        let is_directory = state.entries(inode).is_ok();
+        if is_directory && state.is_within(new_parent, inode) {
             return Err(ErrorCode::Invalid);
         }
         if let Some(old) = state.entries(new_parent)?.get(new_name).copied() {
             if old == inode {
                 return Ok(());
             }
-            match (is_folder, state.entries(old)) {
+            match (is_directory, state.entries(old)) {
                 (true, Err(_)) => return Err(ErrorCode::NotDirectory),
                 (false, Ok(_)) => return Err(ErrorCode::IsDirectory),
                 (true, Ok(entries)) if !entries.is_empty() => return Err(ErrorCode::NotEmpty),
@@ -232,13 +231,13 @@ impl Open {
         }
         state.entries_mut(parent)?.remove(name);
         state.entries_mut(new_parent)?.insert(new_name.clone(), inode);
-        if let Content::Folder { parent, .. } = &mut state.inode_mut(inode).content {
+        if let Content::Directory { parent, .. } = &mut state.inode_mut(inode).content {
             *parent = new_parent;
         }
         Ok(())
     }
 
-    /// Gives a file a second name.
+    /// Creates a hard link.
     pub(crate) fn link(&self, path: &[String], to: &Self, new: &[String]) -> Result<()> {
         assert!(Arc::ptr_eq(&self.fs, &to.fs), "a link across file systems");
         let mut state = self.fs.lock();
@@ -256,7 +255,7 @@ impl Open {
     }
 }
 
-/// Calls on an open file.
+/// Operations on an open file.
 impl Open {
     /// Up to `len` bytes from `offset`; fewer at the end of the file.
     pub(crate) fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
@@ -280,12 +279,12 @@ impl Open {
         Ok(bytes)
     }
 
-    /// Writes as much as there is room for, at least one byte.
+    /// Writes as many bytes as fit, at least one.
     pub(crate) fn write(&self, offset: u64, bytes: &[u8]) -> Result<usize> {
         self.fs.lock().write(self.inode, offset, bytes)
     }
 
-    /// Writes at the end.
+    /// Appends bytes.
     pub(crate) fn append(&self, bytes: &[u8]) -> Result<usize> {
         let mut state = self.fs.lock();
         let offset = state.inode(self.inode).size();
@@ -328,7 +327,7 @@ impl State {
 
     fn entries(&self, inode: u64) -> Result<&BTreeMap<String, u64>> {
         match &self.inode(inode).content {
-            Content::Folder { entries, .. } => Ok(entries),
+            Content::Directory { entries, .. } => Ok(entries),
             Content::File { .. } | Content::Symlink(_) => Err(ErrorCode::NotDirectory),
         }
     }
@@ -338,7 +337,7 @@ impl State {
         let inode = self.inode_mut(inode);
         inode.touch();
         match &mut inode.content {
-            Content::Folder { entries, .. } => Ok(entries),
+            Content::Directory { entries, .. } => Ok(entries),
             Content::File { .. } | Content::Symlink(_) => Err(ErrorCode::NotDirectory),
         }
     }
@@ -360,7 +359,7 @@ impl State {
     fn is_within(&self, mut inode: u64, ancestor: u64) -> bool {
         while inode != ancestor {
             match self.inode(inode).content {
-                Content::Folder { parent, .. } if inode != ROOT => inode = parent,
+                Content::Directory { parent, .. } if inode != ROOT => inode = parent,
                 _ => return false,
             }
         }
@@ -373,7 +372,7 @@ impl State {
         if self.entries(parent)?.contains_key(name) { Err(ErrorCode::Exist) } else { Ok(()) }
     }
 
-    /// A folder whose own name is gone takes no more entries: nobody could ever find them.
+    /// Refuses new entries in a removed directory, where they would be unreachable.
     fn check_linked(&self, parent: u64) -> Result<()> {
         if self.inode(parent).links == 0 { Err(ErrorCode::NoEntry) } else { Ok(()) }
     }
@@ -397,7 +396,7 @@ impl State {
         Ok(())
     }
 
-    /// Forgets an inode that neither a name nor an open file leads to.
+    /// Frees an inode that is neither linked nor open.
     fn collect(&mut self, inode: u64) {
         let Inode { links, opens, content, .. } = self.inode(inode);
         if *links > 0 || *opens > 0 {
@@ -406,7 +405,7 @@ impl State {
         let freed = match content {
             Content::File { blocks, .. } => blocks.len() * BLOCK,
             Content::Symlink(target) => target.len(),
-            Content::Folder { .. } => 0,
+            Content::Directory { .. } => 0,
         };
         self.release(freed as u64);
         self.inodes.remove(&inode);
@@ -474,7 +473,7 @@ impl State {
         if within > 0
             && let Some(block) = blocks.get_mut(&last)
         {
-            // What lies behind the end must read as zeroes if the file grows again.
+            // The bytes past the end must read as zeroes if the file grows again.
             block[within..].fill(0);
         }
         *size = new;
@@ -498,7 +497,7 @@ impl Inode {
     fn kind(&self) -> DescriptorType {
         match self.content {
             Content::File { .. } => DescriptorType::RegularFile,
-            Content::Folder { .. } => DescriptorType::Directory,
+            Content::Directory { .. } => DescriptorType::Directory,
             Content::Symlink(_) => DescriptorType::SymbolicLink,
         }
     }
@@ -507,7 +506,7 @@ impl Inode {
         match self.content {
             Content::File { size, .. } => size,
             Content::Symlink(ref target) => target.len() as u64,
-            Content::Folder { .. } => 0,
+            Content::Directory { .. } => 0,
         }
     }
 

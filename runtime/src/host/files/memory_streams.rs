@@ -11,10 +11,10 @@ use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, Stream
 use super::memory::Open;
 use super::read_stream::READ_MAX;
 
-/// The most one write takes.
+/// The size of one write.
 const WRITE_MAX: usize = 64 * 1024;
 
-/// Bytes of a file in memory, from a position on.
+/// Reads a file in memory from an offset.
 pub(super) struct MemoryReadStream {
     pub(super) open: Arc<Open>,
     pub(super) position: u64,
@@ -40,7 +40,7 @@ impl InputStream for MemoryReadStream {
     }
 }
 
-/// Writes to a file in memory: from a position on, or at its end.
+/// Writes to a file in memory from an offset, or appends to it.
 pub(super) struct MemoryWriteStream {
     pub(super) open: Arc<Open>,
     pub(super) position: Option<u64>,
@@ -78,7 +78,7 @@ impl OutputStream for MemoryWriteStream {
     }
 }
 
-/// Guests ask what a stream's error means by way of the system's error numbers.
+/// A guest decodes a stream's error through its OS error number.
 fn failed(code: ErrorCode) -> StreamError {
     let errno = match code {
         ErrorCode::InsufficientSpace => Errno::NOSPC,

@@ -1,16 +1,16 @@
-//! Virtual files: the one tree a guest sees.
+//! The virtual file system: the one tree that a guest sees.
 //!
-//! A guest gets one folder, `/`. What is in it is decided by name, in the host's memory: read-only
-//! files and the folders that lead to them ([`tree`]), folders in memory ([`memory`]), and folders
-//! of the host, where wasmtime-wasi takes over: it resolves paths beneath an open folder, so that
-//! neither `..` nor a link leads out of it. The upper layer wins: a config placed inside a volume
-//! hides the volume's own file, and listings show both layers.
+//! A guest gets one directory, `/`, whose paths are resolved by name in the host's memory. It holds
+//! read-only files and their parent directories ([`tree`]), file systems in memory ([`memory`]),
+//! and directories of the host. In those, wasmtime-wasi takes over: it resolves paths beneath an
+//! open directory, so that neither `..` nor a link leads out of it. The upper layer wins: a config
+//! placed inside a volume hides the volume's own file, and listings show both layers.
 //!
-//! What is written to the host's folders is counted against their [`Space`]; what is open there
-//! against [`OPEN_FILES_MAX`].
+//! Writes to the host's directories count against their [`Space`], and open files there against
+//! [`OPEN_FILES_MAX`].
 //!
-//! `..` is resolved by name before anything is looked up. Links inside a volume are the volume's own:
-//! they lead to its files, also where a config hides one of them under another name.
+//! `..` is resolved by name before any lookup. A link inside a volume resolves within the volume,
+//! so it reaches the volume's own file even if a config hides that file.
 
 mod archive;
 mod copy;
@@ -51,12 +51,12 @@ pub(crate) use tree::Tree;
 /// One instance's files.
 pub(crate) struct Files {
     tree: Arc<Tree>,
-    /// The open roots of the host's folders, made when first needed: by mount, the handle.
+    /// The handle of each host mount's root, opened on first use.
     roots: Vec<Option<u32>>,
-    /// What belongs to the host's files and folders that are open, those roots too, by handle.
+    /// The accounting of each open host file and directory, including those roots, by handle.
     opened: BTreeMap<u32, Arc<open_files::Opened>>,
     #[cfg(feature = "wasi-0-3")]
-    turns: p3::Turns,
+    call_permits: p3::CallPermits,
 }
 
 impl Files {
@@ -65,13 +65,13 @@ impl Files {
             roots: vec![None; tree.mounts().len()],
             opened: BTreeMap::new(),
             #[cfg(feature = "wasi-0-3")]
-            turns: p3::Turns::default(),
+            call_permits: p3::CallPermits::default(),
             tree,
         }
     }
 }
 
-/// Everything a call on files works on.
+/// The state that a file system call uses.
 pub(crate) struct FilesView<'a> {
     pub(crate) wasi: WasiFilesystemCtxView<'a>,
     pub(crate) files: &'a mut Files,

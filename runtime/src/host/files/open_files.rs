@@ -1,4 +1,4 @@
-//! The host's files and folders that a task has open: how many, and what may be written there.
+//! Accounts for the host files and directories that a task has open, and for its writes to them.
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,15 +15,15 @@ use crate::limits::memory::{Charge, MemoryBudget};
 use crate::limits::process::FILE_SLOTS;
 use crate::limits::slots::{Slot, SlotShare};
 
-/// How many files and folders of the host one task has open at once, with their streams: each is a
-/// descriptor of the node's process. Linux gives a process as many by default.
+/// How many host files and directories one task can have open, including through streams. Each
+/// takes a descriptor of the node's process. This is Linux's default limit for a process.
 pub const OPEN_FILES_MAX: u32 = 1024;
 
 /// How many streams and directory listings one task has open on the host's files: two for each file.
 /// Each can hold a buffer and one place in a queue for threads.
 const OPEN_STREAMS_MAX: usize = 2 * OPEN_FILES_MAX as usize;
 
-/// Counts what a task has open.
+/// Counts a task's open files and streams.
 pub(crate) struct FileQuota {
     files: Arc<Semaphore>,
     streams: Arc<Semaphore>,
@@ -73,12 +73,12 @@ impl FileQuota {
     }
 }
 
-/// What belongs to an open file or folder of the host, and lives as long as its last stream.
+/// The accounting of an open host file or directory. It lives as long as its last stream.
 #[derive(Debug)]
 pub(super) struct Opened {
-    /// Where it lies.
+    /// The space of its mount.
     pub(super) space: Arc<Space>,
-    /// None for the root of a mount: those are few, and the task's from the start.
+    /// `None` for the root of a mount: there are few, and the task has them from its start.
     _permit: Option<FilePermit>,
 }
 
@@ -87,7 +87,7 @@ impl Opened {
         Arc::new(Self { space, _permit: None })
     }
 
-    /// One more; none if the task has as many as it may.
+    /// Counts one more open file. `None` at the task's limit.
     pub(super) fn new(space: Arc<Space>, quota: &Arc<FileQuota>) -> Option<Arc<Self>> {
         let permit =
             (quota.files.clone().try_acquire_owned().ok()?, quota.descriptors.try_acquire()?);
@@ -140,12 +140,12 @@ impl InputStream for HostReadStream {
     }
 }
 
-/// Writes a file of the host, as far as there is room.
+/// Writes to a file of the host, while its mount has space.
 pub(super) struct HostWriteStream {
     inner: DynOutputStream,
     opened: Arc<Opened>,
-    /// Whether it was written to before: what follows fills blocks that were paid for.
-    begun: bool,
+    /// Whether it has been written to. Later writes fill blocks that are already charged.
+    has_written: bool,
     permit: StreamPermit,
     /// Set while a write may be in progress.
     lease: Option<ThreadLease>,
@@ -153,24 +153,24 @@ pub(super) struct HostWriteStream {
 
 impl HostWriteStream {
     pub(super) fn new(inner: DynOutputStream, opened: Arc<Opened>, permit: StreamPermit) -> Self {
-        Self { inner, opened, begun: false, permit, lease: None }
+        Self { inner, opened, has_written: false, permit, lease: None }
     }
 
     fn cost(&self, bytes: usize) -> u64 {
-        bytes as u64 + if self.begun { 0 } else { BLOCK_COST }
+        bytes as u64 + if self.has_written { 0 } else { BLOCK_COST }
     }
 }
 
-/// The most one write takes, as wasmtime-wasi's own streams do.
+/// The size of one write, as in wasmtime-wasi's own streams.
 const WRITE_MAX: usize = 64 * 1024;
-/// What a write takes at most where it is not known whether there is room for more: near its limit a
-/// volume is not measured for each line that is written to it.
-const SMALLER_MAX: [usize; 2] = [4096, 256];
+/// Smaller write sizes, for when a full write is not known to fit. They keep a volume near its
+/// limit from being measured for each line that is written.
+const SMALL_WRITE_SIZES: [usize; 2] = [4096, 256];
 
 #[async_trait::async_trait]
 impl Pollable for HostWriteStream {
     async fn ready(&mut self) {
-        self.opened.space.known(self.cost(SMALLER_MAX[1])).await;
+        self.opened.space.known(self.cost(SMALL_WRITE_SIZES[1])).await;
         self.inner.ready().await;
         self.lease = None;
     }
@@ -183,7 +183,7 @@ impl OutputStream for HostWriteStream {
             return Err(StreamError::trap("more was written than check-write had allowed"));
         }
         self.opened.space.take_now(self.cost(bytes.len())).map_err(no_space)?;
-        self.begun = true;
+        self.has_written = true;
         let lease = self.lease.get_or_insert_with(|| self.permit.threads.lease());
         lease.enter(|| self.inner.write(bytes))
     }
@@ -194,9 +194,10 @@ impl OutputStream for HostWriteStream {
 
     fn check_write(&mut self) -> StreamResult<usize> {
         let room = self.inner.check_write()?.min(WRITE_MAX);
-        let sizes = [WRITE_MAX, SMALLER_MAX[0], SMALLER_MAX[1]].map(|size| room.min(size));
+        let sizes =
+            [WRITE_MAX, SMALL_WRITE_SIZES[0], SMALL_WRITE_SIZES[1]].map(|size| room.min(size));
         let known = sizes.into_iter().find(|size| self.opened.space.is_known(self.cost(*size)));
-        // Whether it fits at all is found out by `ready`, which may wait.
+        // `ready`, which may wait, finds out whether anything fits.
         Ok(known.unwrap_or(0))
     }
 
@@ -205,7 +206,7 @@ impl OutputStream for HostWriteStream {
     }
 }
 
-/// Guests ask what a stream's error means by way of the system's error numbers.
+/// A guest decodes a stream's error through its OS error number.
 fn no_space(errno: Errno) -> StreamError {
     StreamError::LastOperationFailed(std::io::Error::from(errno).into())
 }

@@ -1,8 +1,8 @@
 //! `wasi:filesystem` of WASI 0.3 on the tree.
 //!
-//! A guest has many calls under way at once, so that none can have the instance's files to itself while it
-//! waits. Each gets a table of its own, with copies of the descriptors that it is about, and does there what
-//! a call of 0.2 does.
+//! A guest can have many calls in progress, so no call can borrow the instance's files while it
+//! waits. Each call gets its own table with copies of its descriptors, and runs the 0.2
+//! implementation on that.
 
 use std::future::Future;
 use std::io;
@@ -31,36 +31,36 @@ use super::resolve::PATH_MAX;
 use super::{Files, FilesView, HasFiles};
 use crate::host::p3::{self, Code, reader, writer};
 
-/// How many names a guest gets at once. What it has no room for the host keeps.
+/// How many names are offered to a guest at once. The host keeps those that do not fit.
 const NAMES_MAX: usize = 16;
 
-/// How many calls of an instance are under way at once: it may make thousands, and there are few threads for
-/// the files of all tasks.
+/// How many calls of one instance run at once. It may start thousands, and all tasks share a few
+/// file threads.
 const CALLS_MAX: usize = 4;
 
-/// An instance's right to have one more call under way.
+/// Limits an instance's concurrent calls.
 #[derive(Clone)]
-pub(super) struct Turns(Arc<Semaphore>);
+pub(super) struct CallPermits(Arc<Semaphore>);
 
-impl Default for Turns {
+impl Default for CallPermits {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(CALLS_MAX)))
     }
 }
 
-impl Turns {
+impl CallPermits {
     async fn next(self) -> FsResult<OwnedSemaphorePermit> {
         self.0.acquire_owned().await.map_err(FsError::trap)
     }
 }
 
-/// What one call works on.
+/// The state of one call.
 struct Call {
     table: ResourceTable,
     wasi: WasiFilesystemCtx,
     files: Files,
-    /// None for what only begins a stream.
-    _turn: Option<OwnedSemaphorePermit>,
+    /// `None` for a call that only opens a stream.
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Call {
@@ -75,7 +75,7 @@ impl FilesView<'_> {
     fn call<const N: usize>(&self, fds: [Fd; N]) -> FsResult<(Call, [Fd; N])> {
         let files = Files::new(self.files.tree.clone());
         let (table, wasi) = (ResourceTable::new(), WasiFilesystemCtx::default());
-        let mut call = Call { table, wasi, files, _turn: None };
+        let mut call = Call { table, wasi, files, _permit: None };
         let mut copies = fds.each_ref().map(|fd| Resource::new_borrow(fd.rep()));
         for (copy, fd) in copies.iter_mut().zip(&fds) {
             *copy = self.copy(fd, &mut call.view())?;
@@ -83,7 +83,7 @@ impl FilesView<'_> {
         Ok((call, copies))
     }
 
-    /// Opens there what is open here.
+    /// Copies an open descriptor into another table.
     fn copy(&self, fd: &Fd, to: &mut FilesView<'_>) -> FsResult<Fd> {
         if let Some(descriptor) = self.ours(fd) {
             return to.push(descriptor);
@@ -110,20 +110,20 @@ impl FilesView<'_> {
     }
 }
 
-/// A call on copies of these descriptors, and about these paths, once it is its turn.
+/// Waits for a permit, and returns a call on copies of these descriptors with these paths.
 async fn call<U, const N: usize>(
     store: &Accessor<U, HasFiles>,
     fds: [Fd; N],
     paths: &[&str],
 ) -> FilesystemResult<(Call, [Fd; N])> {
-    // Those that wait have no more of the host's memory than that.
+    // Bounds the host memory that a waiting call holds.
     if paths.iter().any(|path| path.len() > PATH_MAX) {
         return Err(types::ErrorCode::NameTooLong.into());
     }
-    let turns = store.with(|mut store| store.get().files.turns.clone());
-    let turn = turns.next().await.map_err(failed)?;
+    let call_permits = store.with(|mut store| store.get().files.call_permits.clone());
+    let permit = call_permits.next().await.map_err(failed)?;
     let (mut call, fds) = store.with(|mut store| store.get().call(fds)).map_err(failed)?;
-    call._turn = Some(turn);
+    call._permit = Some(permit);
     Ok((call, fds))
 }
 
@@ -153,7 +153,7 @@ impl<U> types::HostDescriptorWithStore<U> for HasFiles {
         fd: Fd,
         offset: u64,
     ) -> wasmtime::Result<(StreamReader<u8>, Ended)> {
-        let from = told(store.get().input(fd, offset))?;
+        let from = to_guest(store.get().input(fd, offset))?;
         reader(store, from, Box::new(|| {}))
     }
 
@@ -163,7 +163,7 @@ impl<U> types::HostDescriptorWithStore<U> for HasFiles {
         data: StreamReader<u8>,
         offset: u64,
     ) -> wasmtime::Result<Ended> {
-        let to = told(store.get().output(fd, Some(offset)))?;
+        let to = to_guest(store.get().output(fd, Some(offset)))?;
         writer(store, data, to, Box::new(|| {}))
     }
 
@@ -172,7 +172,7 @@ impl<U> types::HostDescriptorWithStore<U> for HasFiles {
         fd: Fd,
         data: StreamReader<u8>,
     ) -> wasmtime::Result<Ended> {
-        let to = told(store.get().output(fd, None))?;
+        let to = to_guest(store.get().output(fd, None))?;
         writer(store, data, to, Box::new(|| {}))
     }
 
@@ -236,8 +236,8 @@ impl<U> types::HostDescriptorWithStore<U> for HasFiles {
         mut store: Access<'_, U, Self>,
         fd: Fd,
     ) -> wasmtime::Result<(StreamReader<types::DirectoryEntry>, Ended)> {
-        let turns = store.get().files.turns.clone();
-        let (opening, of_task) = (store.get().call([fd]), turns.clone());
+        let call_permits = store.get().files.call_permits.clone();
+        let (opening, of_task) = (store.get().call([fd]), call_permits.clone());
         let next: Next = Box::pin(async move {
             let (mut call, [fd]) = opening?;
             let listing = call.view().read_directory(fd).await?;
@@ -245,7 +245,7 @@ impl<U> types::HostDescriptorWithStore<U> for HasFiles {
             names(listing, of_task).await
         });
         let (ended, end) = oneshot::channel();
-        let names = Names { next: Some(next), turns, ended: Some(ended) };
+        let names = Names { next: Some(next), call_permits, ended: Some(ended) };
         let stream = StreamReader::new(&mut store, names)?;
         let end = async move { wasmtime::error::Ok(end.await.unwrap_or(Ok(()))) };
         Ok((stream, FutureReader::new(store, end)?))
@@ -397,22 +397,22 @@ impl<U> types::HostDescriptorWithStore<U> for HasFiles {
     }
 }
 
-/// The next names of a folder, and the rest of it; none after the last.
+/// The next batch of a directory's names, and the rest of the listing; `None` after the last.
 type Next =
     Pin<Box<dyn Future<Output = FsResult<Option<(Vec<types::DirectoryEntry>, Listing)>>> + Send>>;
 
-/// Tells the names in a folder.
+/// Streams a directory's names to the guest.
 struct Names {
     next: Option<Next>,
-    turns: Turns,
+    call_permits: CallPermits,
     ended: Option<oneshot::Sender<Result<(), types::ErrorCode>>>,
 }
 
 async fn names(
     mut listing: Listing,
-    turns: Turns,
+    call_permits: CallPermits,
 ) -> FsResult<Option<(Vec<types::DirectoryEntry>, Listing)>> {
-    let _turn = turns.next().await?;
+    let _permit = call_permits.next().await?;
     let mut names = Vec::new();
     while names.len() < NAMES_MAX {
         let Some(entry) = listing.next().await? else { break };
@@ -432,19 +432,19 @@ impl<D> StreamProducer<D> for Names {
         mut to: Destination<'a, Self::Item, Self::Buffer>,
         finish: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
-        let Self { next, turns, ended } = self.get_mut();
+        let Self { next, call_permits, ended } = self.get_mut();
         let Some(reading) = next else { return Poll::Ready(Ok(StreamResult::Dropped)) };
         if to.remaining(store) == Some(0) {
             return Poll::Ready(Ok(StreamResult::Completed));
         }
         let read = match reading.as_mut().poll(cx) {
             Poll::Pending if finish => return Poll::Ready(Ok(StreamResult::Cancelled)),
-            read => told(ready!(read))?,
+            read => to_guest(ready!(read))?,
         };
         *next = None;
         Poll::Ready(Ok(match read {
             Ok(Some((entries, listing))) => {
-                *next = Some(Box::pin(names(listing, turns.clone())));
+                *next = Some(Box::pin(names(listing, call_permits.clone())));
                 to.set_buffer(entries.into());
                 StreamResult::Completed
             }
@@ -463,7 +463,7 @@ impl Code for types::ErrorCode {
     }
 }
 
-fn told<T>(result: FsResult<T>) -> wasmtime::Result<Result<T, types::ErrorCode>> {
+fn to_guest<T>(result: FsResult<T>) -> wasmtime::Result<Result<T, types::ErrorCode>> {
     result.map_or_else(|error| error.downcast().map(code).map(Err), |value| Ok(Ok(value)))
 }
 
@@ -471,7 +471,7 @@ fn failed(error: FsError) -> FilesystemError {
     error.downcast().map_or_else(FilesystemError::trap, |error| code(error).into())
 }
 
-/// The variants that both have.
+/// Converts the variants that both WASI versions have.
 macro_rules! same {
     ($value:expr, $from:path => $to:path { $($name:ident)* } $other:pat => $else:expr) => {{
         use {$from as From, $to as To};
@@ -497,7 +497,7 @@ fn kind(kind: p2::DescriptorType) -> types::DescriptorType {
     } From::Unknown => To::Other(None))
 }
 
-/// The flags that both have.
+/// Converts the flags that both WASI versions have.
 macro_rules! flags {
     ($value:expr, $from:path => $to:path { $($name:ident)* }) => {{
         use {$from as From, $to as To};
@@ -548,7 +548,7 @@ fn instant(time: Datetime) -> Option<Instant> {
     Some(Instant { seconds: time.seconds.try_into().ok()?, nanoseconds: time.nanoseconds })
 }
 
-/// Times before 1970 were none in 0.2.
+/// WASI 0.2 has no times before 1970.
 fn new_time(time: types::NewTimestamp) -> Result<p2::NewTimestamp, types::ErrorCode> {
     Ok(match time {
         types::NewTimestamp::NoChange => p2::NewTimestamp::NoChange,

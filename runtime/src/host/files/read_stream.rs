@@ -8,10 +8,10 @@ use wasmtime_wasi::p2::{InputStream, Pollable, StreamError, StreamResult};
 
 use super::tree::VirtualFile;
 
-/// The most one read gives, as wasmtime-wasi's own streams do.
+/// The size of one read, as in wasmtime-wasi's own streams.
 pub(super) const READ_MAX: usize = 64 * 1024;
 
-/// Bytes of a virtual file, from a position on.
+/// Reads a virtual file from an offset.
 pub(super) struct ReadStream {
     file: Arc<VirtualFile>,
     position: usize,
@@ -24,20 +24,20 @@ impl ReadStream {
     }
 }
 
-/// Where up to `len` bytes from `offset` lie in a file.
+/// The range of up to `len` bytes from `offset` in a file.
 pub(super) fn range(file: &VirtualFile, offset: usize, len: usize) -> Range<usize> {
     let size = file.data.bytes().len();
     let start = offset.min(size);
     start..size.min(start.saturating_add(len.min(READ_MAX)))
 }
 
-/// A piece of a file, which is not copied: a secret's bytes stay where they are overwritten.
-struct Piece {
+/// A slice of a file. It is not copied, so that a secret's bytes stay in memory that gets zeroed.
+struct Slice {
     file: Arc<VirtualFile>,
     range: Range<usize>,
 }
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for Slice {
     fn as_ref(&self) -> &[u8] {
         &self.file.data.bytes()[self.range.clone()]
     }
@@ -59,6 +59,6 @@ impl InputStream for ReadStream {
             return Err(StreamError::Closed);
         }
         self.position = range.end;
-        Ok(Bytes::from_owner(Piece { file: self.file.clone(), range }))
+        Ok(Bytes::from_owner(Slice { file: self.file.clone(), range }))
     }
 }

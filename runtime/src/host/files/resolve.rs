@@ -1,4 +1,4 @@
-//! From a descriptor and a path to the thing a call is about.
+//! Resolves a descriptor and a path to the target of a call.
 
 use std::sync::Arc;
 
@@ -16,17 +16,17 @@ use super::tree::{Found, MountSource, Place, VirtualFile};
 /// The longest path, as on Linux.
 pub const PATH_MAX: usize = 4096;
 
-/// What a call on a path is about.
+/// The target of a call on a path.
 pub(super) enum Target {
     /// A virtual file.
     File(Arc<VirtualFile>),
-    /// A virtual folder, and what shows through there.
-    Folder(Vec<String>, Option<Box<Target>>),
-    /// A name in memory.
+    /// A virtual directory, and the target in the mount beneath it.
+    Directory(Vec<String>, Option<Box<Target>>),
+    /// A path in a file system in memory.
     Memory(MemoryTarget),
-    /// A name beneath a folder of the host.
+    /// A path beneath a directory of the host.
     Host(HostTarget),
-    /// Nothing, where nothing can be made.
+    /// A path that does not exist and cannot be created.
     Missing,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct MemoryTarget {
     pub(super) path: Vec<String>,
     pub(super) read_only: bool,
     /// Whether the path ended with a slash.
-    pub(super) wants_folder: bool,
+    pub(super) wants_directory: bool,
 }
 
 pub(super) struct HostTarget {
@@ -47,25 +47,25 @@ pub(super) struct HostTarget {
     pub(super) mount: Option<usize>,
 }
 
-/// What a change of names may be about.
+/// A target whose name can be changed.
 pub(super) enum Change {
     Memory(MemoryTarget),
     Host(HostTarget),
 }
 
 impl FilesView<'_> {
-    /// Our own descriptor behind a handle, if it is one.
+    /// The descriptor behind a handle, unless it is the host's.
     pub(super) fn ours(&self, fd: &Fd) -> Option<Descriptor> {
         self.wasi.table.get(&Resource::<Descriptor>::new_borrow(fd.rep())).ok().cloned()
     }
 
-    /// Gives the guest a handle on one of our own.
+    /// Gives the guest a handle for one of our descriptors.
     pub(super) fn push(&mut self, descriptor: Descriptor) -> FsResult<Fd> {
         let resource = self.wasi.table.push(descriptor)?;
         Ok(Resource::new_own(resource.rep()))
     }
 
-    /// What `path` beneath `fd` is.
+    /// Resolves `path` relative to `fd`.
     pub(super) fn resolve(&mut self, fd: &Fd, path: &str) -> FsResult<Target> {
         check(path)?;
         let base = match self.ours(fd) {
@@ -77,45 +77,46 @@ impl FilesView<'_> {
                 return Ok(Target::Host(HostTarget { base, path, read_only, mount: None }));
             }
             Some(Descriptor::File(_)) => return Err(ErrorCode::NotDirectory.into()),
-            Some(Descriptor::Folder(base)) => base,
+            Some(Descriptor::Directory(base)) => base,
             Some(Descriptor::Memory(memory)) => {
-                let wants_folder = names_folder(path);
-                let path = join(Vec::new(), path, AtTop::Refuse)?;
+                let wants_directory = names_directory(path);
+                let path = join(Vec::new(), path, ParentOfBase::Refuse)?;
                 let (base, read_only) = (memory.open, memory.read_only);
-                return MemoryTarget { base, path, read_only, wants_folder }.resolve();
+                return MemoryTarget { base, path, read_only, wants_directory }.resolve();
             }
         };
-        let wants_folder = names_folder(path);
-        let path = join(base, path, AtTop::Stay)?;
-        self.resolve_absolute(path, wants_folder)
+        let wants_directory = names_directory(path);
+        let path = join(base, path, ParentOfBase::Stay)?;
+        self.resolve_absolute(path, wants_directory)
     }
 
     pub(super) fn resolve_absolute(
         &mut self,
         path: Vec<String>,
-        wants_folder: bool,
+        wants_directory: bool,
     ) -> FsResult<Target> {
         let tree = self.files.tree.clone();
         Ok(match tree.find(&path) {
             Found::Missing => Target::Missing,
-            Found::NotFolder => return Err(ErrorCode::NotDirectory.into()),
-            Found::File(_) if wants_folder => return Err(ErrorCode::NotDirectory.into()),
+            Found::NotDirectory => return Err(ErrorCode::NotDirectory.into()),
+            Found::File(_) if wants_directory => return Err(ErrorCode::NotDirectory.into()),
             Found::File(file) => Target::File(file.clone()),
-            Found::Place(place) => self.place(place, wants_folder)?,
-            Found::Folder(_, None) => Target::Folder(path, None),
-            Found::Folder(_, Some(place)) => {
+            Found::Place(place) => self.place(place, wants_directory)?,
+            Found::Directory(_, None) => Target::Directory(path, None),
+            Found::Directory(_, Some(place)) => {
                 // A read-only mount may have no such directory.
-                Target::Folder(path, self.place(place, true).ok().map(Box::new))
+                Target::Directory(path, self.place(place, true).ok().map(Box::new))
             }
         })
     }
 
-    /// The same for a call that makes, removes or changes the name: nothing virtual can be.
+    /// The same for a call that creates, removes or renames. It refuses virtual files and
+    /// directories.
     pub(super) fn resolve_change(&mut self, fd: &Fd, path: &str) -> FsResult<Change> {
         let (read_only, change) = match self.resolve(fd, path)? {
             Target::File(_) | Target::Missing => return Err(ErrorCode::ReadOnly.into()),
-            // Something lies in or on it.
-            Target::Folder(..) => return Err(ErrorCode::Busy.into()),
+            // It contains a virtual file or a mount, or is a mount point.
+            Target::Directory(..) => return Err(ErrorCode::Busy.into()),
             Target::Memory(target) => (target.read_only, Change::Memory(target)),
             Target::Host(target) if target.is_root() => return Err(ErrorCode::Busy.into()),
             Target::Host(target) => (target.read_only, Change::Host(target)),
@@ -123,13 +124,13 @@ impl FilesView<'_> {
         if read_only { Err(ErrorCode::ReadOnly.into()) } else { Ok(change) }
     }
 
-    fn place(&mut self, place: Place, wants_folder: bool) -> FsResult<Target> {
+    fn place(&mut self, place: Place, wants_directory: bool) -> FsResult<Target> {
         let tree = self.files.tree.clone();
         let mount = &tree.mounts()[place.mount];
         let read_only = mount.read_only;
         Ok(match &mount.source {
             MountSource::Memory(fs) => {
-                MemoryTarget { base: fs.root(), path: place.path, read_only, wants_folder }
+                MemoryTarget { base: fs.root(), path: place.path, read_only, wants_directory }
                     .resolve()?
             }
             MountSource::Host(dir, space) => {
@@ -145,7 +146,7 @@ impl FilesView<'_> {
                 let mut path = place.path.join("/");
                 if path.is_empty() {
                     path.push('.');
-                } else if wants_folder {
+                } else if wants_directory {
                     path.push('/');
                 }
                 let base = Resource::new_borrow(base);
@@ -169,7 +170,7 @@ impl MemoryTarget {
     /// Resolves the links before the last name. A path that ends with a slash cannot be a file.
     fn resolve(mut self) -> FsResult<Target> {
         self.path = self.base.resolve_links(&self.path, PathFlags::empty())?;
-        if self.wants_folder
+        if self.wants_directory
             && let Ok(stat) = self.base.stat(&self.followed(PathFlags::SYMLINK_FOLLOW)?)
             && stat.kind != DescriptorType::Directory
         {
@@ -180,44 +181,44 @@ impl MemoryTarget {
 
     /// The path, with a link at its end resolved if `flags` or a trailing slash ask for that.
     pub(super) fn followed(&self, flags: PathFlags) -> FsResult<Vec<String>> {
-        let flags = if self.wants_folder { PathFlags::SYMLINK_FOLLOW } else { flags };
+        let flags = if self.wants_directory { PathFlags::SYMLINK_FOLLOW } else { flags };
         Ok(self.base.resolve_links(&self.path, flags)?)
     }
 }
 
-/// Whether only a folder can be meant.
-fn names_folder(path: &str) -> bool {
+/// Whether the path can only name a directory.
+fn names_directory(path: &str) -> bool {
     path.ends_with('/') || path.ends_with("/.")
 }
 
 impl HostTarget {
-    /// Whether it is the place of a mount itself.
+    /// Whether it is the root of a mount.
     pub(super) fn is_root(&self) -> bool {
         self.mount.is_some() && self.path == "."
     }
 
     /// Whether the two may be in different mounts.
-    pub(super) fn is_apart_from(&self, other: &Self) -> bool {
+    pub(super) fn may_be_in_other_mount_than(&self, other: &Self) -> bool {
         matches!((self.mount, other.mount), (Some(this), Some(other)) if this != other)
     }
 }
 
-/// What `..` does where it would lead out of the base.
+/// How `..` is treated where it would leave the base.
 #[derive(Clone, Copy)]
-enum AtTop {
-    /// The base is the root of everything.
+enum ParentOfBase {
+    /// The base is the root of the tree.
     Stay,
     /// The base is all that the descriptor gives access to.
     Refuse,
 }
 
-/// What any path must be.
+/// Validates a path.
 fn check(path: &str) -> Result<(), FsError> {
     if path.len() > PATH_MAX {
         return Err(ErrorCode::NameTooLong.into());
     }
     if path.starts_with('/') {
-        // Paths are relative to a descriptor, always.
+        // Paths are always relative to a descriptor.
         return Err(ErrorCode::NotPermitted.into());
     }
     if path.is_empty() {
@@ -229,11 +230,17 @@ fn check(path: &str) -> Result<(), FsError> {
     Ok(())
 }
 
-fn join(mut base: Vec<String>, path: &str, at_top: AtTop) -> Result<Vec<String>, FsError> {
+fn join(
+    mut base: Vec<String>,
+    path: &str,
+    parent_of_base: ParentOfBase,
+) -> Result<Vec<String>, FsError> {
     for name in path.split('/') {
-        match (name, at_top) {
+        match (name, parent_of_base) {
             ("" | ".", _) => {}
-            ("..", AtTop::Refuse) if base.is_empty() => return Err(ErrorCode::NotPermitted.into()),
+            ("..", ParentOfBase::Refuse) if base.is_empty() => {
+                return Err(ErrorCode::NotPermitted.into());
+            }
             ("..", _) => {
                 base.pop();
             }
@@ -249,7 +256,7 @@ mod tests {
 
     use super::*;
 
-    /// What paths are made of: names, and all that is no name or looks like none.
+    /// Paths of ordinary names, special segments and names that resemble those.
     fn path() -> impl Strategy<Value = String> {
         let piece = prop_oneof![
             Just(".."),
@@ -269,13 +276,17 @@ mod tests {
         prop_oneof![9 => pieces.prop_map(|pieces| pieces.join("/")), 1 => any::<String>()]
     }
 
-    /// The same by counting: where each piece leads.
-    fn by_counting(base: &[String], path: &str, at_top: AtTop) -> Option<Vec<String>> {
+    /// A reference implementation that follows the path one segment at a time.
+    fn reference_join(
+        base: &[String],
+        path: &str,
+        parent_of_base: ParentOfBase,
+    ) -> Option<Vec<String>> {
         let mut at = base.to_vec();
         for piece in path.split('/').filter(|piece| !piece.is_empty() && *piece != ".") {
             if piece != ".." {
                 at.push(piece.to_owned());
-            } else if at.pop().is_none() && matches!(at_top, AtTop::Refuse) {
+            } else if at.pop().is_none() && matches!(parent_of_base, ParentOfBase::Refuse) {
                 return None;
             }
         }
@@ -288,9 +299,9 @@ mod tests {
             path in path(),
             base in proptest::collection::vec("[a-c]{1,2}", 0..4),
         ) {
-            for at_top in [AtTop::Stay, AtTop::Refuse] {
-                let joined = join(base.clone(), &path, at_top).ok();
-                prop_assert_eq!(&joined, &by_counting(&base, &path, at_top));
+            for parent_of_base in [ParentOfBase::Stay, ParentOfBase::Refuse] {
+                let joined = join(base.clone(), &path, parent_of_base).ok();
+                prop_assert_eq!(&joined, &reference_join(&base, &path, parent_of_base));
                 for name in joined.into_iter().flatten() {
                     let is_name = !name.is_empty() && name != "." && name != "..";
                     prop_assert!(is_name && !name.contains('/'), "{name:?}");
@@ -299,7 +310,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_no_path_is_refused(path in path()) {
+        fn an_invalid_path_is_refused(path in path()) {
             let bad = path.is_empty()
                 || path.starts_with('/')
                 || path.contains('\0')

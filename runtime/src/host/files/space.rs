@@ -1,11 +1,11 @@
-//! How much guests may write to a folder of the host.
+//! Limits how much guests may write to a directory of the host.
 //!
-//! Two limits: what the volume may hold, if that is stated, and what must stay free on the disk for
-//! the node itself. What is held is estimated: it is measured by going through the folder, and what
-//! is written after that is added, never less than it takes on the disk. Only when the estimate is
-//! over the limit, and something happened since the folder was measured, it is measured again; that
-//! takes at most a tenth of one thread's time, for writers wait. The disk is asked, which costs a
-//! microsecond, but not for each write.
+//! There are two limits: the volume's size, if it has one, and the disk space that must stay free
+//! for the node. Usage is an estimate. It is measured by walking the directory, and each later
+//! write adds at least what it takes on disk. The directory is measured again only if the estimate
+//! exceeds the limit and something has changed. Measuring takes at most a tenth of one thread's
+//! time, because writers wait for it. Querying the disk's free space costs a microsecond, and is
+//! not done for each write.
 
 mod shared;
 
@@ -20,34 +20,34 @@ use rustix::io::Errno;
 use skep_api::Bytes;
 use tokio::sync::watch;
 
-/// What a name takes of its volume at least; an inode and a directory's entry.
+/// The minimum charge for a name: an inode and a directory entry.
 const ENTRY_COST: u64 = 512;
-/// What a new file, or a write that follows no other, takes besides its bytes: a block.
+/// The extra charge for a new file or a non-sequential write: one block.
 pub(crate) const BLOCK_COST: u64 = 4096;
-/// How deep a folder is measured, a descriptor a level, and how many names. One that is larger keeps
-/// its estimate: what is removed there is not given back.
+/// The depth (one descriptor per level) and the number of entries that a measurement covers. A
+/// larger directory keeps its estimate, so removals there are not refunded.
 const DEPTH_MAX: usize = 256;
 const ENTRIES_MAX: u64 = 2_000_000;
-/// How long what the disk said is believed.
+/// How long the disk's free space is cached.
 const DISK_PERIOD: Duration = Duration::from_millis(100);
-/// After how long others may have changed the folder: it is measured again then if it was full.
+/// How often a full directory is measured again, because another process may have changed it.
 const FULL_PERIOD: Duration = Duration::from_secs(10);
-/// Measuring takes at most one part in so many of the time.
+/// Measuring takes at most the time divided by this.
 const MEASURE_SHARE: u32 = 10;
 
-/// What stays free on a disk for the node itself, so that a full volume never stops it.
+/// The disk space that stays free for the node, so that a full volume never stops it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskReserve {
-    /// That much.
+    /// A fixed size.
     Bytes(Bytes),
-    /// Such a share of the disk, and at least [`DiskReserve::MIN`].
+    /// A percentage of the disk, and at least [`DiskReserve::MIN`].
     Percent(u8),
 }
 
 impl DiskReserve {
-    /// The least that a share of the disk comes to.
+    /// The minimum of a reserve that is given as a percentage.
     pub const MIN: Bytes = Bytes::mib(256);
-    /// Unless a node is told otherwise.
+    /// The default reserve.
     pub const DEFAULT: Self = Self::Percent(5);
 
     /// The reserve of a disk of `total` bytes.
@@ -59,10 +59,10 @@ impl DiskReserve {
     }
 }
 
-/// How much guests may write to one folder of the host. Shared by all tasks that have the folder.
+/// How much guests may write to one directory of the host. Shared by all tasks that mount it.
 #[derive(Debug)]
 pub struct Space {
-    folder: OwnedFd,
+    directory: OwnedFd,
     reserve: DiskReserve,
     state: Mutex<State>,
     /// Whether a measurement is queued or running. All writers wait for the same one.
@@ -87,13 +87,13 @@ struct State {
     directories: Option<Vec<PathBuf>>,
     /// In a tenant's process, this decides instead.
     lease: Option<Box<dyn SpaceLease>>,
-    /// What the folder holds, at most; none before it was measured.
+    /// An upper bound on the directory's usage; `None` before the first measurement.
     used: Option<u64>,
-    /// Whether something was written or removed since.
+    /// Whether anything was written or removed since the measurement.
     changed: bool,
     measured_at: Option<Instant>,
     measure_took: Duration,
-    /// What guests may still take of the disk, as it said then.
+    /// The disk space left for guests, as of the last query.
     free: u64,
     free_at: Option<Instant>,
 }
@@ -112,7 +112,7 @@ impl State {
 enum Room {
     Taken,
     None,
-    /// The folder is to be measured, after so long.
+    /// The directory must be measured, after this delay.
     Unknown(Duration),
 }
 
@@ -123,18 +123,18 @@ pub(crate) trait SpaceLease: std::fmt::Debug + Send {
 }
 
 impl Space {
-    /// The space of a folder that may hold `limit`, on a disk that keeps `reserve` free. Nothing is
-    /// measured before something is written.
+    /// The space of a directory that may hold `limit`, on a disk that keeps `reserve` free. It is
+    /// first measured when something is written.
     pub fn new(
-        folder: &cap_std::fs::Dir,
+        directory: &cap_std::fs::Dir,
         limit: Option<Bytes>,
         reserve: DiskReserve,
     ) -> std::io::Result<Arc<Self>> {
-        // Its own descriptor: one of another task may be closed any time.
+        // A descriptor of its own, because the caller's task may close the original at any time.
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let folder = rustix::fs::openat(folder, ".", flags, Mode::empty())?;
+        let directory = rustix::fs::openat(directory, ".", flags, Mode::empty())?;
         Ok(Arc::new(Self {
-            folder,
+            directory,
             reserve,
             state: Mutex::new(State { limit, ..State::default() }),
             is_measuring: watch::Sender::new(false),
@@ -151,12 +151,12 @@ impl Space {
         Ok(space)
     }
 
-    /// The folder itself, opened once more.
-    pub(super) fn folder(&self) -> std::io::Result<cap_std::fs::Dir> {
-        cap_std::fs::Dir::reopen_dir(&self.folder)
+    /// Opens the directory again.
+    pub(super) fn directory(&self) -> std::io::Result<cap_std::fs::Dir> {
+        cap_std::fs::Dir::reopen_dir(&self.directory)
     }
 
-    /// Takes room for that many bytes, or says that there is none.
+    /// Reserves that many bytes, or fails if they do not fit.
     pub(crate) async fn take(self: &Arc<Self>, bytes: u64) -> Result<(), Errno> {
         loop {
             match self.try_take(bytes) {
@@ -167,7 +167,7 @@ impl Space {
         }
     }
 
-    /// Takes room at once, if that can be.
+    /// Like [`Self::take`], without waiting.
     pub(crate) fn take_now(&self, bytes: u64) -> Result<(), Errno> {
         match self.try_take(bytes) {
             Room::Taken => Ok(()),
@@ -196,7 +196,7 @@ impl Space {
         }
     }
 
-    /// Something was removed: there may be room again.
+    /// Records a removal, which may have freed space.
     pub(crate) fn removed(&self) {
         let mut state = self.lock();
         state.changed = true;
@@ -237,7 +237,7 @@ impl Space {
     fn disk_has(&self, state: &mut State, bytes: u64) -> bool {
         let is_old = state.free_at.is_none_or(|at| at.elapsed() > DISK_PERIOD);
         if is_old || state.free < bytes {
-            match rustix::fs::fstatvfs(&self.folder) {
+            match rustix::fs::fstatvfs(&self.directory) {
                 Ok(disk) => {
                     let reserve = self.reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize));
                     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -260,7 +260,7 @@ impl Space {
         tokio::time::sleep(after).await;
         if !self.is_measuring.send_replace(true) {
             let measurement = Measurement(self.clone());
-            // A panic there leaves the estimate as it was.
+            // A panic in the measurement leaves the estimate unchanged.
             tokio::task::spawn_blocking(move || {
                 measurement.0.measure();
                 drop(measurement);
@@ -271,27 +271,27 @@ impl Space {
         let _ = is_measuring.wait_for(|is_measuring| !*is_measuring).await;
     }
 
-    /// Goes through the folder. Blocks.
+    /// Walks the directory. Blocks.
     fn measure(&self) {
         let quota = self.lock().quota.clone();
         quota.iter().for_each(|quota| quota.measure());
         let started = Instant::now();
         {
             let mut state = self.lock();
-            // What is written from now on counts, whether it is seen or not.
+            // Later writes are added to the result, whether or not the walk sees them.
             state.changed = false;
         }
         let before = self.lock().used.unwrap_or(0);
         let directories = self.lock().directories.clone();
         let found =
-            directories.map_or_else(|| measure(&self.folder), |all| shared::measure_all(&all));
+            directories.map_or_else(|| measure(&self.directory), |all| shared::measure_all(&all));
         let mut state = self.lock();
         let written = state.used.unwrap_or(0).saturating_sub(before);
         match found {
             Ok(found) => state.used = Some(found.saturating_add(written)),
             Err(error) => {
                 tracing::debug!(%error, "cannot measure a volume's size");
-                // Better too much than too little.
+                // Overestimating is the safe choice.
                 let limit = state.limit.map_or(0, |limit| limit.0);
                 state.used = Some(state.used.unwrap_or(limit));
             }
@@ -301,23 +301,22 @@ impl Space {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing under the lock can panic half-way through a change.
         self.state.lock()
     }
 }
 
-/// What a folder and all below it takes of the disk; a file with several names its part for each.
-fn measure(folder: &OwnedFd) -> Result<u64, Errno> {
+/// The disk usage of a directory tree. A file with several links counts a share for each.
+fn measure(directory: &OwnedFd) -> Result<u64, Errno> {
     let (mut used, mut entries) = (0_u64, 0_u64);
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let open = |at: &OwnedFd, name: &std::ffi::CStr| -> Result<_, Errno> {
-        let folder = rustix::fs::openat(at, name, flags, Mode::empty())?;
-        Ok((rustix::fs::Dir::read_from(&folder)?, folder))
+        let directory = rustix::fs::openat(at, name, flags, Mode::empty())?;
+        Ok((rustix::fs::Dir::read_from(&directory)?, directory))
     };
-    let mut open_folders = vec![open(folder, c".")?];
-    while let Some((listing, folder)) = open_folders.last_mut() {
+    let mut open_directories = vec![open(directory, c".")?];
+    while let Some((listing, directory)) = open_directories.last_mut() {
         let Some(entry) = listing.next().transpose()? else {
-            open_folders.pop();
+            open_directories.pop();
             continue;
         };
         let name = entry.file_name();
@@ -325,25 +324,25 @@ fn measure(folder: &OwnedFd) -> Result<u64, Errno> {
             continue;
         }
         entries += 1;
-        let stat = match rustix::fs::statat(&*folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+        let stat = match rustix::fs::statat(&*directory, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
             Err(Errno::NOENT) => continue,
             Err(error) => return Err(error),
         };
         let blocks = u64::try_from(stat.st_blocks).unwrap_or(0).saturating_mul(512);
-        let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         #[allow(clippy::useless_conversion, reason = "the count has 32 bits on ARM")]
-        let names = if is_folder { 1 } else { u64::from(stat.st_nlink.max(1)) };
+        let names = if is_directory { 1 } else { u64::from(stat.st_nlink.max(1)) };
         used = used.saturating_add(ENTRY_COST + blocks / names);
-        if !is_folder {
+        if !is_directory {
             continue;
         }
-        match open(folder, name) {
-            Ok(_) if open_folders.len() == DEPTH_MAX || entries > ENTRIES_MAX => {
+        match open(directory, name) {
+            Ok(_) if open_directories.len() == DEPTH_MAX || entries > ENTRIES_MAX => {
                 return Err(Errno::OVERFLOW);
             }
-            Ok(inner) => open_folders.push(inner),
-            // It went, or became something else.
+            Ok(inner) => open_directories.push(inner),
+            // It was removed or replaced.
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
             Err(error) => return Err(error),
         }
@@ -360,21 +359,21 @@ mod tests {
 
     const NO_RESERVE: DiskReserve = DiskReserve::Bytes(Bytes(0));
 
-    fn folder() -> (tempfile::TempDir, Dir) {
+    fn directory() -> (tempfile::TempDir, Dir) {
         let path = tempfile::tempdir().unwrap();
         let dir = Dir::open_ambient_dir(path.path(), ambient_authority()).unwrap();
         (path, dir)
     }
 
     #[tokio::test]
-    async fn what_is_there_counts_and_what_goes_is_given_back() {
-        let (path, dir) = folder();
+    async fn existing_files_count_and_removed_ones_are_refunded() {
+        let (path, dir) = directory();
         std::fs::create_dir_all(path.path().join("a/b")).unwrap();
         std::fs::write(path.path().join("a/b/big"), vec![1; 600 << 10]).unwrap();
         let space = Space::new(&dir, Some(Bytes::mib(1)), NO_RESERVE).unwrap();
         assert_eq!(space.take_now(1), Err(Errno::NOSPC), "not before it is measured");
         assert_eq!(space.take(300 << 10).await, Ok(()));
-        // Nothing of it was written, which is seen when it is measured again.
+        // Nothing was actually written, which the next measurement finds.
         assert_eq!(space.take(300 << 10).await, Ok(()));
         assert_eq!(space.take(500 << 10).await, Err(Errno::NOSPC));
         assert_eq!(space.take_now(500 << 10), Err(Errno::NOSPC));
@@ -385,7 +384,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_writer_joins_the_measurement_in_progress() {
-        let (_path, dir) = folder();
+        let (_path, dir) = directory();
         let space = Space::new(&dir, Some(Bytes::mib(1)), NO_RESERVE).unwrap();
         space.is_measuring.send_replace(true);
         let (measurement, writer) = (Measurement(space.clone()), space.clone());
@@ -401,7 +400,7 @@ mod tests {
 
     #[tokio::test]
     async fn directories_share_a_quota_that_can_change() {
-        let ((first, _), (second, dir)) = (folder(), folder());
+        let ((first, _), (second, dir)) = (directory(), directory());
         let quota = Space::shared(first.path(), NO_RESERVE).unwrap();
         quota.cover(vec![first.path().into(), second.path().into()]);
         let space = Space::new(&dir, None, NO_RESERVE).unwrap();
@@ -418,7 +417,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_disks_reserve_is_never_touched() {
-        let (_path, dir) = folder();
+        let (_path, dir) = directory();
         let all = DiskReserve::Bytes(Bytes(u64::MAX));
         let space = Space::new(&dir, None, all).unwrap();
         assert_eq!(space.take(1).await, Err(Errno::NOSPC));
@@ -430,8 +429,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_too_deep_to_measure_keeps_its_estimate() {
-        let (path, dir) = folder();
+    async fn a_directory_too_deep_to_measure_keeps_its_estimate() {
+        let (path, dir) = directory();
         let space = Space::new(&dir, Some(Bytes::mib(100)), NO_RESERVE).unwrap();
         assert_eq!(space.take(60 << 20).await, Ok(()));
         std::fs::create_dir_all(path.path().join("d/".repeat(DEPTH_MAX + 10))).unwrap();

@@ -1,4 +1,4 @@
-//! What lies where: read-only files, the folders that lead to them, and the mounts.
+//! The layout of a task's files: read-only files, their parent directories, and the mounts.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +15,10 @@ use super::space::Space;
 use crate::limits::memory::MemoryBudget;
 use crate::{FileData, ImageFiles, PlanDir, PlanDirSource, PlanFile, StartError};
 
-/// A task's tree. It never changes: what does lies in the mounts.
+/// A task's tree. It is immutable; only the contents of its mounts change.
 #[derive(Clone)]
 pub(crate) struct Tree {
-    root: Folder,
+    root: Directory,
     mounts: Vec<Mount>,
     started: SystemTime,
     open_files: Arc<FileQuota>,
@@ -30,27 +30,27 @@ pub(crate) struct Tree {
 pub(crate) struct VirtualFile {
     pub(crate) data: FileData,
     pub(crate) mode: u32,
-    /// Its number in the tree, which tells it from others.
+    /// Its number, unique in the tree.
     pub(crate) number: u64,
 }
 
-/// A folder that something else lies on top of.
+/// A mounted directory, which virtual files may cover.
 #[derive(Clone)]
 pub(crate) struct Mount {
     pub(crate) source: MountSource,
     pub(crate) read_only: bool,
 }
 
-/// What is mounted.
+/// The source of a mount.
 #[derive(Clone)]
 pub(crate) enum MountSource {
     Host(Dir, Arc<Space>),
     Memory(Arc<MemoryFs>),
 }
 
-/// A virtual folder; where a mount lies, that shows through.
+/// A virtual directory. A mount at its path is visible beneath it.
 #[derive(Clone, Default)]
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     pub(crate) entries: BTreeMap<String, Node>,
     mount: Option<usize>,
     is_working_directory: bool,
@@ -58,49 +58,49 @@ pub(crate) struct Folder {
 
 #[derive(Clone)]
 pub(crate) enum Node {
-    Folder(Folder),
+    Directory(Directory),
     File(Arc<VirtualFile>),
 }
 
-/// A place in a mount.
+/// A path within a mount.
 pub(crate) struct Place {
     pub(crate) mount: usize,
     pub(crate) path: Vec<String>,
 }
 
-/// What a path leads to.
+/// The result of a lookup.
 pub(crate) enum Found<'a> {
-    /// Nothing, and nothing can be made there.
+    /// The path does not exist and cannot be created.
     Missing,
-    /// It leads through a file.
-    NotFolder,
+    /// A parent in the path is a file.
+    NotDirectory,
     File(&'a Arc<VirtualFile>),
-    /// A virtual folder, and the place in a mount that shows through.
-    Folder(&'a Folder, Option<Place>),
-    /// A place in a mount, which nothing virtual covers.
+    /// A virtual directory, and the path in the mount beneath it.
+    Directory(&'a Directory, Option<Place>),
+    /// A path in a mount that nothing virtual covers.
     Place(Place),
 }
 
 impl Tree {
-    /// The tree for a plan. The working folder is there in any case.
+    /// The tree for a plan. The working directory always exists.
     pub(crate) fn new(
         files: Vec<PlanFile>,
         dirs: Vec<PlanDir>,
         cwd: &str,
     ) -> Result<Self, StartError> {
         let mut tree = Self {
-            root: Folder::default(),
+            root: Directory::default(),
             mounts: Vec::new(),
             started: SystemTime::now(),
             open_files: Arc::default(),
             _image: None,
         };
-        tree.folder(&components(cwd)?, cwd)?.is_working_directory = true;
+        tree.directory(&components(cwd)?, cwd)?.is_working_directory = true;
         for dir in dirs {
             let path = dir.path.clone();
             let number = tree.mounts.len();
             tree.mounts.push(Mount::new(dir));
-            let mount = &mut tree.folder(&components(&path)?, &path)?.mount;
+            let mount = &mut tree.directory(&components(&path)?, &path)?.mount;
             if mount.replace(number).is_some() {
                 return Err(StartError::Conflict(path));
             }
@@ -110,7 +110,7 @@ impl Tree {
             let Some((name, parents)) = path.split_last() else {
                 return Err(StartError::Conflict(file.path));
             };
-            match tree.folder(parents, &file.path)?.entries.entry((*name).to_owned()) {
+            match tree.directory(parents, &file.path)?.entries.entry((*name).to_owned()) {
                 Entry::Occupied(_) => return Err(StartError::Conflict(file.path)),
                 Entry::Vacant(entry) => entry.insert(Node::File(Arc::new(VirtualFile {
                     data: file.data,
@@ -147,11 +147,11 @@ impl Tree {
     fn create_covered_directories(&self) {
         let mut pending = vec![Vec::new()];
         while let Some(path) = pending.pop() {
-            let Found::Folder(folder, below) = self.find(&path) else { continue };
+            let Found::Directory(directory, below) = self.find(&path) else { continue };
             if let Some(place) = below {
                 self.mounts[place.mount].create_directory(&place.path);
             }
-            for name in folder.entries.keys() {
+            for name in directory.entries.keys() {
                 pending.push([path.as_slice(), std::slice::from_ref(name)].concat());
             }
         }
@@ -182,67 +182,68 @@ impl Tree {
         &self.open_files
     }
 
-    /// What virtual files show as their times.
+    /// The timestamp of virtual files.
     pub(crate) fn started(&self) -> SystemTime {
         self.started
     }
 
-    /// What an absolute path leads to.
+    /// Looks up an absolute path.
     pub(crate) fn find(&self, path: &[String]) -> Found<'_> {
-        let mut folder = &self.root;
-        let mut below = folder.mount.map(|mount| (mount, 0));
+        let mut directory = &self.root;
+        let mut below = directory.mount.map(|mount| (mount, 0));
         let place = |below: Option<(usize, usize)>| {
             below.map(|(mount, depth)| Place { mount, path: path[depth..].to_vec() })
         };
         for (depth, name) in path.iter().enumerate() {
-            match folder.entries.get(name) {
-                Some(Node::Folder(inner)) => {
-                    folder = inner;
-                    // Behind a folder that a mount does not cover, the outer mount still shows.
+            match directory.entries.get(name) {
+                Some(Node::Directory(inner)) => {
+                    directory = inner;
+                    // Beneath a directory without a mount of its own, the outer mount stays
+                    // visible.
                     below = inner.mount.map(|mount| (mount, depth + 1)).or(below);
                 }
                 Some(Node::File(file)) if depth + 1 == path.len() => return Found::File(file),
-                Some(Node::File(_)) => return Found::NotFolder,
+                Some(Node::File(_)) => return Found::NotDirectory,
                 None => return place(below).map_or(Found::Missing, Found::Place),
             }
         }
-        match (folder.entries.is_empty(), place(below)) {
+        match (directory.entries.is_empty(), place(below)) {
             // The root stays virtual: the guest holds a descriptor of it from the start.
-            (true, Some(place)) if folder.mount.is_some() && !path.is_empty() => {
+            (true, Some(place)) if directory.mount.is_some() && !path.is_empty() => {
                 Found::Place(place)
             }
-            (_, place) => Found::Folder(folder, place),
+            (_, place) => Found::Directory(directory, place),
         }
     }
 
-    /// The names in a virtual folder, without what shows through.
+    /// The names in a virtual directory, without those of the mount beneath it.
     pub(crate) fn names(&self, path: &[String]) -> Vec<(String, DescriptorType)> {
-        let Found::Folder(folder, _) = self.find(path) else { return Vec::new() };
+        let Found::Directory(directory, _) = self.find(path) else { return Vec::new() };
         let kind = |node: &Node| match node {
-            Node::Folder(_) => DescriptorType::Directory,
+            Node::Directory(_) => DescriptorType::Directory,
             Node::File(_) => DescriptorType::RegularFile,
         };
-        folder.entries.iter().map(|(name, node)| (name.clone(), kind(node))).collect()
+        directory.entries.iter().map(|(name, node)| (name.clone(), kind(node))).collect()
     }
 
-    fn folder(&mut self, path: &[&str], whole: &str) -> Result<&mut Folder, StartError> {
-        let mut folder = &mut self.root;
+    fn directory(&mut self, path: &[&str], whole: &str) -> Result<&mut Directory, StartError> {
+        let mut directory = &mut self.root;
         for name in path {
-            let node = folder.entries.entry((*name).to_owned());
-            match node.or_insert_with(|| Node::Folder(Folder::default())) {
-                Node::Folder(inner) => folder = inner,
+            let node = directory.entries.entry((*name).to_owned());
+            match node.or_insert_with(|| Node::Directory(Directory::default())) {
+                Node::Directory(inner) => directory = inner,
                 Node::File(_) => return Err(StartError::Conflict(whole.to_owned())),
             }
         }
-        Ok(folder)
+        Ok(directory)
     }
 }
 
-impl Folder {
+impl Directory {
     fn remove_files(&mut self, hidden: &BTreeSet<usize>) {
         self.entries.retain(|_, node| match node {
             Node::File(file) => !hidden.contains(&(file.number as usize)),
-            Node::Folder(inner) => {
+            Node::Directory(inner) => {
                 inner.remove_files(hidden);
                 !inner.entries.is_empty() || inner.mount.is_some() || inner.is_working_directory
             }
@@ -273,16 +274,16 @@ impl Mount {
         match &self.source {
             _ if self.read_only || path.is_empty() => {}
             MountSource::Host(_, space) => {
-                let _ = space.folder().and_then(|root| root.create_dir(path.join("/")));
+                let _ = space.directory().and_then(|root| root.create_dir(path.join("/")));
             }
             MountSource::Memory(fs) => {
-                let _ = fs.root().make_folder(path);
+                let _ = fs.root().create_directory(path);
             }
         }
     }
 }
 
-/// The names in an absolute path that leads nowhere upwards.
+/// The names in an absolute path that has no `..`.
 pub(super) fn components(path: &str) -> Result<Vec<&str>, StartError> {
     let bad = || StartError::Path(path.to_owned());
     let names = path.strip_prefix('/').ok_or_else(bad)?.split('/');
@@ -308,10 +309,10 @@ mod tests {
         let place = |place: Place| format!("{}:{}", place.mount, place.path.join("/"));
         match tree.find(&path) {
             Found::Missing => "missing".into(),
-            Found::NotFolder => "not a folder".into(),
+            Found::NotDirectory => "not a directory".into(),
             Found::File(file) => format!("file {}", file.number),
-            Found::Folder(folder, below) => {
-                let names: Vec<_> = folder.entries.keys().map(String::as_str).collect();
+            Found::Directory(directory, below) => {
+                let names: Vec<_> = directory.entries.keys().map(String::as_str).collect();
                 format!("[{}] {}", names.join(" "), below.map(place).unwrap_or_default())
             }
             Found::Place(found) => place(found),
@@ -329,7 +330,7 @@ mod tests {
             ("/data", "[cache etc] 0:"),
             ("/data/etc", "[app.json] 0:etc"),
             ("/data/etc/app.json", "file 0"),
-            ("/data/etc/app.json/x", "not a folder"),
+            ("/data/etc/app.json/x", "not a directory"),
             ("/data/etc/other", "0:etc/other"),
             ("/data/x/y", "0:x/y"),
             ("/data/cache", "1:"),
@@ -379,8 +380,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a plan has, a path leads to the file of that name, or into the mount that is
-        /// nearest above it, by exactly what is left of the path.
+        /// For any plan, a path resolves to the file of that name, or to the rest of the path in
+        /// the nearest mount above it.
         #[test]
         fn a_path_leads_to_its_own_file_or_to_the_nearest_mount(
             files in proptest::collection::btree_set(place_name(), 0..4),
@@ -404,9 +405,9 @@ mod tests {
             match tree.find(&path) {
                 Found::File(file) => prop_assert_eq!(&files[file.number as usize], &asked),
                 Found::Place(place) => check(&place)?,
-                Found::Folder(_, Some(place)) => check(&place)?,
-                Found::Folder(_, None) | Found::Missing => prop_assert_eq!(nearest, None),
-                Found::NotFolder => {
+                Found::Directory(_, Some(place)) => check(&place)?,
+                Found::Directory(_, None) | Found::Missing => prop_assert_eq!(nearest, None),
+                Found::NotDirectory => {
                     let through = files.iter().any(|file| asked.starts_with(&format!("{file}/")));
                     prop_assert!(through);
                 }

@@ -1,8 +1,8 @@
-//! Requests that a guest sends: HTTP/1.1 over the task's network, a connection each; encrypted where
-//! the guest asks for `https`. A handler in this process is handed the request as it is.
+//! A guest's outgoing requests: HTTP/1.1 over the task's network, one connection each, with TLS for
+//! `https`. A handler in this process receives the request directly.
 //!
-//! What a guest asks while it answers a request is part of that one's trace, unless it says another: it
-//! need not know of traces.
+//! A request that a guest sends while it handles another joins that one's trace, unless it names its
+//! own. The guest therefore need not know about traces.
 //!
 //! Redirects are returned to the guest and never followed, so a request's credentials reach only the
 //! origin that the guest named.
@@ -35,12 +35,11 @@ use crate::host::sockets::SocketPermit;
 use crate::host::task::Task;
 use crate::{Answerer, Connection, NetworkError, Server};
 
-/// How long each step may take when the guest sets no time: wasmtime's default too.
+/// The timeout of each step if the guest sets none; also wasmtime's default.
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
-/// How much of a body a guest writes at once. The host holds one such piece of each body until it is
-/// sent on.
+/// How much of a body a guest writes at once. The host buffers one such chunk per body.
 const BODY_CHUNK_MAX: usize = 64 << 10;
 
 /// A connection, encrypted or not.
@@ -48,15 +47,15 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// Who a request is sent to.
-enum Reached {
+/// The recipient of a request.
+enum Recipient {
     Stream(Box<dyn Stream>),
     Handler(Box<dyn Answerer>),
 }
 
 type Sent = (Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>);
 
-/// Headers that say which trace a request is part of.
+/// The headers that identify a request's trace.
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
@@ -66,10 +65,10 @@ pub(crate) trait AppHandler: Send + Sync {
     fn recipient(self: Arc<Self>, to: &Internal<'_>) -> Option<Box<dyn Answerer>>;
 }
 
-/// A guest's way to send requests.
+/// Sends a guest's requests.
 pub(crate) struct Client {
     task: Arc<Task>,
-    /// The trace that it takes part in.
+    /// The trace headers of the request that the guest is handling.
     trace: HeaderMap,
     /// The bodies of its requests and responses.
     pub(crate) bodies: OutgoingBodies,
@@ -80,8 +79,8 @@ impl Client {
         Self { task, trace: HeaderMap::new(), bodies: OutgoingBodies::default() }
     }
 
-    /// What is sent from now on is sent because of a request with these headers.
-    pub(crate) fn answers(&mut self, headers: &HeaderMap) {
+    /// Makes later requests part of the trace of the request with these headers.
+    pub(crate) fn join_trace(&mut self, headers: &HeaderMap) {
         self.trace.clear();
         for name in [TRACEPARENT, TRACESTATE] {
             if let Some(value) = headers.get(&name) {
@@ -146,19 +145,19 @@ async fn send(
     let authority = request.uri().authority().ok_or(Error::HttpRequestUriInvalid)?.clone();
     let permit = task.sockets.acquire().map_err(network_error)?;
     let limit = options.connect_timeout.unwrap_or(STEP_TIMEOUT);
-    let reached = timeout(limit, reach(task, &authority, is_encrypted));
-    let reached = reached.await.map_err(|_| Error::ConnectionTimeout)??;
-    // Only a proxy is sent the whole address.
+    let connected = timeout(limit, connect(task, &authority, is_encrypted));
+    let connected = connected.await.map_err(|_| Error::ConnectionTimeout)??;
+    // Only a proxy is sent the absolute URL.
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = path.parse::<Uri>().map_err(|_| Error::HttpRequestUriInvalid)?;
-    match reached {
-        Reached::Stream(stream) => ask_over(stream, request, permit, options).await,
-        Reached::Handler(handler) => ask(handler, request, permit, options).await,
+    match connected {
+        Recipient::Stream(stream) => send_over(stream, request, permit, options).await,
+        Recipient::Handler(handler) => send_to_handler(handler, request, permit, options).await,
     }
 }
 
-/// Has a handler in this process answer.
-async fn ask(
+/// Sends a request to a handler in this process.
+async fn send_to_handler(
     handler: Box<dyn Answerer>,
     request: Request<WasiBody>,
     permit: SocketPermit,
@@ -166,49 +165,49 @@ async fn ask(
 ) -> Result<Sent, Error> {
     let is_head = request.method() == Method::HEAD;
     let limit = options.first_byte_timeout.unwrap_or(STEP_TIMEOUT);
-    let answer = timeout(limit, handler.answer(request)).await;
-    let mut answer = answer.map_err(|_| Error::ConnectionReadTimeout)?;
+    let response = timeout(limit, handler.answer(request)).await;
+    let mut response = response.map_err(|_| Error::ConnectionReadTimeout)?;
     if is_head {
-        // As on a wire, whatever the handler wrote.
-        *answer.body_mut() = Empty::new().map_err(|never| match never {}).boxed_unsync();
+        // As over a connection, the response has no body, whatever the handler wrote.
+        *response.body_mut() = Empty::new().map_err(|never| match never {}).boxed_unsync();
     }
     let between = options.between_bytes_timeout.unwrap_or(STEP_TIMEOUT);
-    // It counts as one of the task's sockets until all of the answer was read.
-    let answer = answer.map(|body| TimedBody::new(body, between, Some(permit)).boxed_unsync());
-    Ok((answer, Box::new(std::future::ready(Ok(())))))
+    // It counts as one of the task's sockets until the whole response has been read.
+    let response = response.map(|body| TimedBody::new(body, between, Some(permit)).boxed_unsync());
+    Ok((response, Box::new(std::future::ready(Ok(())))))
 }
 
-async fn ask_over(
+async fn send_over(
     stream: Box<dyn Stream>,
     request: Request<WasiBody>,
     permit: SocketPermit,
     options: RequestOptions,
 ) -> Result<Sent, Error> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // The connection must be driven while the answer's head is awaited, and then for its body.
+    // The connection must be polled while the response's head is awaited, and then for its body.
     let mut driving = Some(Box::pin(async move {
         let _permit = permit;
         connection.await.map_err(Error::from)
     }));
     let limit = options.first_byte_timeout.unwrap_or(STEP_TIMEOUT);
-    let answer = async {
-        let answer = sender.send_request(request);
-        tokio::pin!(answer);
+    let response = async {
+        let response = sender.send_request(request);
+        tokio::pin!(response);
         if let Some(connection) = &mut driving {
             tokio::select! {
                 biased;
-                answer = &mut answer => return answer.map_err(Error::from),
+                response = &mut response => return response.map_err(Error::from),
                 result = connection => result?,
             }
         }
         driving = None;
-        answer.await.map_err(Error::from)
+        response.await.map_err(Error::from)
     };
-    let answer = timeout(limit, answer).await.map_err(|_| Error::ConnectionReadTimeout)??;
+    let response = timeout(limit, response).await.map_err(|_| Error::ConnectionReadTimeout)??;
     let between = options.between_bytes_timeout.unwrap_or(STEP_TIMEOUT);
-    let answer = answer.map(|body| TimedBody::new(body, between, None).boxed_unsync());
+    let response = response.map(|body| TimedBody::new(body, between, None).boxed_unsync());
     Ok((
-        answer,
+        response,
         Box::new(async move {
             match driving {
                 Some(connection) => connection.await,
@@ -218,8 +217,12 @@ async fn ask_over(
     ))
 }
 
-/// Who answers at the host and port of an authority, at the first of its addresses that takes requests.
-async fn reach(task: &Task, authority: &Authority, is_encrypted: bool) -> Result<Reached, Error> {
+/// Connects to the first address of an authority that accepts requests.
+async fn connect(
+    task: &Task,
+    authority: &Authority,
+    is_encrypted: bool,
+) -> Result<Recipient, Error> {
     let port = authority.port_u16().unwrap_or(if is_encrypted { HTTPS_PORT } else { HTTP_PORT });
     let host = authority.host();
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -231,7 +234,7 @@ async fn reach(task: &Task, authority: &Authority, is_encrypted: bool) -> Result
         if let Some(to) = Internal::of(&host) {
             let app = task.app_handler.get().and_then(Weak::upgrade);
             let recipient = app.and_then(|app| app.recipient(&to));
-            return recipient.map(Reached::Handler).ok_or(Error::DestinationNotFound);
+            return recipient.map(Recipient::Handler).ok_or(Error::DestinationNotFound);
         }
         network = &scope.egress.network;
     }
@@ -248,12 +251,12 @@ async fn reach(task: &Task, authority: &Authority, is_encrypted: bool) -> Result
         };
         match server {
             Ok(Server::Connection(Connection { pipe, .. })) if is_encrypted => {
-                return Ok(Reached::Stream(Box::new(tls::encrypt(pipe, host).await?)));
+                return Ok(Recipient::Stream(Box::new(tls::encrypt(pipe, host).await?)));
             }
             Ok(Server::Connection(Connection { pipe, .. })) => {
-                return Ok(Reached::Stream(Box::new(pipe)));
+                return Ok(Recipient::Stream(Box::new(pipe)));
             }
-            Ok(Server::Handler(handler)) => return Ok(Reached::Handler(handler)),
+            Ok(Server::Handler(handler)) => return Ok(Recipient::Handler(handler)),
             Err(error) => last = error,
         }
     }
@@ -277,17 +280,17 @@ fn network_error(error: NetworkError) -> Error {
     }
 }
 
-/// An answer's body whose next bytes must come in time.
+/// A response body with a timeout between its frames.
 struct TimedBody<B> {
     body: B,
     limit: Duration,
-    late: Pin<Box<Sleep>>,
+    deadline: Pin<Box<Sleep>>,
     _permit: Option<SocketPermit>,
 }
 
 impl<B> TimedBody<B> {
     fn new(body: B, limit: Duration, permit: Option<SocketPermit>) -> Self {
-        Self { body, limit, late: Box::pin(tokio::time::sleep(limit)), _permit: permit }
+        Self { body, limit, deadline: Box::pin(tokio::time::sleep(limit)), _permit: permit }
     }
 }
 
@@ -301,10 +304,10 @@ impl<B: Body<Data = Bytes, Error: Into<Error>> + Unpin> Body for TimedBody<B> {
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
             let next = Instant::now() + self.limit;
-            self.late.as_mut().reset(next);
+            self.deadline.as_mut().reset(next);
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
-        ready!(self.late.as_mut().poll(cx));
+        ready!(self.deadline.as_mut().poll(cx));
         Poll::Ready(Some(Err(Error::ConnectionReadTimeout)))
     }
 

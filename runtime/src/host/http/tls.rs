@@ -1,7 +1,8 @@
-//! TLS for requests to `https://`: the guest names the host, the connection is encrypted here.
+//! TLS for requests to `https://`. The guest names the server, and the host encrypts the
+//! connection.
 //!
-//! Who may vouch for a server is what the machine's own certificate authorities say (or the file that
-//! `SSL_CERT_FILE` names), as for any program on it.
+//! As for any program, servers are verified against the machine's certificate authorities, or the
+//! file that `SSL_CERT_FILE` names.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -17,10 +18,10 @@ use wasmtime_wasi_http::Error;
 
 use crate::Pipe;
 
-/// After so long the machine's certificates are read again: they change with its updates.
+/// How often the machine's certificates are read again, because system updates change them.
 pub(crate) const ROOTS_AGE_MAX: Duration = Duration::from_secs(3600);
 
-/// The settings that are in use, and since when.
+/// The current settings, and when they were loaded.
 static SETTINGS: Mutex<Option<(Instant, Arc<ClientConfig>)>> = Mutex::new(None);
 
 /// Returns the machine's root certificates. May block.
@@ -33,15 +34,15 @@ pub(crate) fn use_roots_from(source: RootSource) {
     ROOT_SOURCE.get_or_init(|| source);
 }
 
-/// Encrypts a connection to a host, which must prove that it is that.
+/// Encrypts a connection, and verifies the server's certificate for `host`.
 pub(super) async fn encrypt(pipe: Pipe, host: &str) -> Result<TlsStream<Pipe>, Error> {
     let name = ServerName::try_from(host.to_owned()).map_err(|_| Error::HttpRequestUriInvalid)?;
     let settings = tokio::task::spawn_blocking(settings).await;
     let settings = settings.map_err(|_| Error::ConfigurationError)??;
-    TlsConnector::from(settings).connect(name, pipe).await.map_err(|error| refused(&error))
+    TlsConnector::from(settings).connect(name, pipe).await.map_err(|error| handshake_error(&error))
 }
 
-/// Reads the machine's certificates if need be, which waits for the disk.
+/// The TLS settings. Blocks if the machine's certificates must be read.
 fn settings() -> Result<Arc<ClientConfig>, Error> {
     let mut known = SETTINGS.lock();
     if let Some((since, settings)) = &*known
@@ -66,15 +67,15 @@ fn settings() -> Result<Arc<ClientConfig>, Error> {
     let versions = versions.map_err(|_| Error::ConfigurationError)?;
     let mut settings = versions.with_root_certificates(roots).with_no_client_auth();
     settings.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // Tasks share the settings, and must not be known to a server by another one's session.
+    // Tasks share the settings, so a resumed session would let a server link one task to another.
     settings.resumption = Resumption::disabled();
     let settings = Arc::new(settings);
     *known = Some((Instant::now(), settings.clone()));
     Ok(settings)
 }
 
-/// What a guest is told of a handshake that failed.
-fn refused(error: &io::Error) -> Error {
+/// The guest's error for a failed handshake.
+fn handshake_error(error: &io::Error) -> Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => {
@@ -82,13 +83,13 @@ fn refused(error: &io::Error) -> Error {
         }
         Some(rustls::Error::AlertReceived(alert)) => Error::TlsAlertReceived {
             alert_id: Some(u8::from(*alert)),
-            alert_message: Some(words(*alert)),
+            alert_message: Some(alert_name(*alert)),
         },
         Some(_) => Error::TlsProtocolError,
         None => Error::ConnectionTerminated,
     }
 }
 
-fn words(alert: AlertDescription) -> String {
+fn alert_name(alert: AlertDescription) -> String {
     format!("{alert:?}")
 }

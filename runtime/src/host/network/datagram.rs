@@ -1,7 +1,7 @@
-//! The place where a network hands datagrams to a guest.
+//! The queue through which a network delivers datagrams to a guest.
 //!
-//! The network keeps the [`InboxHandle`], the guest's socket the [`Inbox`]. Datagrams arrive whole or
-//! not at all: what does not fit is lost, as it is with UDP. Either side ends it.
+//! The network holds the [`InboxHandle`], and the guest's socket the [`Inbox`]. As with UDP, a
+//! datagram arrives whole, or is dropped if it does not fit. Either side can close the queue.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -11,31 +11,32 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-/// The longest datagram: what UDP over IPv4 carries.
+/// The longest datagram that UDP over IPv4 carries.
 pub const DATAGRAM_MAX: usize = 65_507;
-/// How many bytes wait in an inbox at most, each datagram with [`DATAGRAM_COST`]. Linux has the same.
+/// The capacity of an inbox in bytes, counting [`DATAGRAM_COST`] per datagram. Linux has the same
+/// default.
 pub const INBOX_MAX: usize = 212_992;
-/// What a datagram takes of its inbox besides its bytes: about what the host spends.
+/// What a datagram is charged besides its bytes: about the host's overhead.
 pub const DATAGRAM_COST: usize = 128;
 
 const _: () = assert!(INBOX_MAX > DATAGRAM_MAX + DATAGRAM_COST, "the longest must fit");
 
-/// A datagram that arrived.
+/// A received datagram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Datagram {
     /// Its bytes.
     pub data: Bytes,
-    /// Who sent it.
+    /// Its sender.
     pub peer: SocketAddr,
 }
 
-/// A place for datagrams to `addr`.
+/// Creates an inbox for datagrams to `addr`.
 pub fn inbox(addr: SocketAddr) -> (InboxHandle, Inbox) {
     let queue = Arc::new(Queue { addr, state: Mutex::default() });
     (InboxHandle(queue.clone()), Inbox(queue))
 }
 
-/// The network's side. Dropping it ends the inbox: nothing arrives any more.
+/// The network's side. Dropping it closes the inbox to new datagrams.
 #[derive(Debug)]
 pub struct InboxHandle(Arc<Queue>);
 
@@ -45,7 +46,7 @@ impl InboxHandle {
         self.0.addr
     }
 
-    /// Hands a datagram over; says whether it was taken.
+    /// Delivers a datagram, and returns whether it was accepted.
     pub fn offer(&self, datagram: Datagram) -> bool {
         let mut state = self.0.lock();
         let cost = datagram.data.len() + DATAGRAM_COST;
@@ -77,7 +78,7 @@ impl Drop for InboxHandle {
     }
 }
 
-/// The guest's side. Dropping it ends the inbox.
+/// The guest's side. Dropping it closes the inbox.
 #[derive(Debug)]
 pub struct Inbox(Arc<Queue>);
 
@@ -92,7 +93,7 @@ impl Inbox {
         self.0.lock().kept = Some(Box::new(value));
     }
 
-    /// The next datagram, if one waits; `None` once the network has ended it and all were taken.
+    /// The next datagram. `None` once the network has closed the inbox and it is empty.
     pub fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Option<Datagram>> {
         let mut state = self.0.lock();
         if let Some(datagram) = state.waiting.pop_front() {
@@ -152,7 +153,6 @@ enum End {
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing above can panic half-way through a change.
         self.state.lock()
     }
 }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn datagrams_arrive_whole_in_order_and_what_does_not_fit_is_lost() {
+    async fn datagrams_arrive_whole_and_in_order_or_are_dropped() {
         let (handle, mut inbox) = inbox(SocketAddr::from(([10, 0, 0, 1], 53)));
         assert!(handle.offer(datagram(3)));
         assert!(handle.offer(datagram(0)), "an empty one is one");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_on_either_side_is_seen_on_the_other() {
+    async fn a_close_on_either_side_is_seen_on_the_other() {
         let addr = SocketAddr::from(([10, 0, 0, 1], 53));
         let (handle, mut ended) = inbox(addr);
         assert!(handle.offer(datagram(1)));

@@ -1,9 +1,9 @@
-//! The place where a network hands connections to a guest that listens.
+//! The queue through which a network delivers connections to a listening guest.
 //!
-//! The network keeps the [`ListenerHandle`], the guest's socket the [`Listener`]. Either side ends
-//! it: offers are given back from then on. A guest whose network ended it can still accept what waits,
-//! so that a server that stops loses nobody; its next `accept` fails with connection-aborted. When the
-//! guest's side goes, connections that nobody accepted are reset.
+//! The network holds the [`ListenerHandle`], and the guest's socket the [`Listener`]. Either side
+//! can close it, after which offers are refused. If the network closes it, the guest can still
+//! accept the queued connections, so a stopping server loses no client; the next `accept` after
+//! those fails with connection-aborted. If the guest closes it, the queued connections are reset.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -14,17 +14,17 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::Connection;
 
-/// How many connections may wait to be accepted, whatever a guest asks for; Linux has the same.
+/// The largest backlog, whatever a guest requests. Linux has the same.
 pub const BACKLOG_MAX: usize = 4096;
 
-/// A place to listen at `addr`, where `backlog` connections may wait.
+/// Creates a listener at `addr` that queues up to `backlog` connections.
 pub fn listener(addr: SocketAddr, backlog: usize) -> (ListenerHandle, Listener) {
     let backlog = backlog.clamp(1, BACKLOG_MAX);
     let queue = Arc::new(Queue { addr, state: Mutex::new(State { backlog, ..State::default() }) });
     (ListenerHandle(queue.clone()), Listener(queue))
 }
 
-/// The network's side. Dropping it ends the listener, but for the connections that wait.
+/// The network's side. Dropping it closes the listener; queued connections can still be accepted.
 #[derive(Debug)]
 pub struct ListenerHandle(Arc<Queue>);
 
@@ -34,7 +34,7 @@ impl ListenerHandle {
         self.0.addr
     }
 
-    /// Hands a connection over, or gives it back if nobody listens any more or too many wait.
+    /// Queues a connection, or returns it if the listener is closed or its backlog is full.
     pub fn offer(&self, connection: Connection) -> Result<(), Connection> {
         let mut state = self.0.lock();
         if state.closed || state.waiting.len() >= state.backlog {
@@ -59,7 +59,7 @@ impl Drop for ListenerHandle {
     }
 }
 
-/// The guest's side. Dropping it ends the listener.
+/// The guest's side. Dropping it closes the listener.
 #[derive(Debug)]
 pub struct Listener(Arc<Queue>);
 
@@ -69,7 +69,7 @@ impl Listener {
         self.0.addr
     }
 
-    /// The next connection, if one waits; `None` once the listener has ended.
+    /// The next connection. `None` once the listener is closed.
     pub fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<Option<Connection>> {
         let mut state = self.0.lock();
         if let Some(connection) = state.waiting.pop_front() {
@@ -92,7 +92,7 @@ impl Listener {
         Poll::Pending
     }
 
-    /// How many connections may wait from now on.
+    /// Changes the backlog.
     pub fn set_backlog(&mut self, backlog: usize) {
         self.0.lock().backlog = backlog.clamp(1, BACKLOG_MAX);
     }
@@ -102,7 +102,7 @@ impl Listener {
         self.0.lock().kept = Some(Box::new(value));
     }
 
-    /// What ends this listener from elsewhere.
+    /// A handle that can close this listener.
     pub(crate) fn closer(&self) -> ListenerCloser {
         ListenerCloser(Arc::downgrade(&self.0))
     }
@@ -114,19 +114,19 @@ impl Drop for Listener {
     }
 }
 
-/// Ends a listener, if it is still there.
+/// Closes a listener, if it still exists.
 #[derive(Debug)]
 pub(crate) struct ListenerCloser(std::sync::Weak<Queue>);
 
 impl ListenerCloser {
-    /// Ends the listener, but for the connections that wait.
+    /// Closes the listener; queued connections can still be accepted.
     pub(crate) fn close(&self) {
         if let Some(queue) = self.0.upgrade() {
             queue.end();
         }
     }
 
-    /// Whether it has ended already.
+    /// Whether it is closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.0.upgrade().is_none_or(|queue| queue.lock().closed)
     }
@@ -149,11 +149,10 @@ struct State {
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing above can panic half-way through a change.
         self.state.lock()
     }
 
-    /// Takes no more.
+    /// Refuses further connections.
     fn end(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -163,7 +162,7 @@ impl Queue {
         }
     }
 
-    /// Takes no more, and lets go of those that wait.
+    /// Refuses further connections, and resets the queued ones.
     fn close(&self) {
         self.end();
         let waiting = std::mem::take(&mut self.lock().waiting);
@@ -198,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_on_either_side_is_seen_on_the_other() {
+    async fn a_close_on_either_side_is_seen_on_the_other() {
         let addr = SocketAddr::from(([10, 0, 0, 1], 80));
         let (handle, mut ending) = listener(addr, 1);
         handle.offer(connection().0).unwrap();

@@ -1,7 +1,7 @@
-//! What a sandbox may ask of the world outside: names, connections, places to listen.
+//! A sandbox's access to the network: names, connections and listeners.
 //!
-//! The runtime decides nothing here. Which names exist, which addresses a task has and whom it may
-//! connect to is known to the [`Network`] that its plan came with.
+//! The runtime decides nothing here. The [`Network`] of a task's plan knows which names exist,
+//! which addresses the task has and where it may connect.
 
 pub(crate) mod datagram;
 pub(crate) mod listener;
@@ -16,32 +16,32 @@ use http::{Request, Response};
 
 use crate::{HttpBody, Inbox, Listener, Pipe};
 
-/// A task's way out.
+/// A task's network.
 #[async_trait]
 pub trait Network: Send + Sync {
-    /// The addresses behind a name.
+    /// Resolves a name.
     async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError>;
 
-    /// A connection to an address.
+    /// Connects to an address.
     async fn connect(&self, to: SocketAddr) -> Result<Connection, NetworkError>;
 
-    /// Who a request to an address goes to, over http without encryption.
+    /// The recipient of a plaintext HTTP request to an address.
     async fn request_to(&self, to: SocketAddr) -> Result<Server, NetworkError> {
         self.connect(to).await.map(Server::Connection)
     }
 
-    /// A place to listen; for port 0 the network chooses one. The listener knows its address. Asked
-    /// when a guest listens, not when it binds: an address is taken as long as its listener lives
-    /// (see [`ListenerHandle::is_closed`](crate::ListenerHandle::is_closed)).
+    /// Opens a listener; for port 0 the network chooses a port. Called when a guest listens, not
+    /// when it binds. The address is in use as long as the listener lives (see
+    /// [`ListenerHandle::is_closed`](crate::ListenerHandle::is_closed)).
     fn listen(&self, at: SocketAddr) -> Result<Listener, NetworkError>;
 
-    /// A place for datagrams; for port 0 the network chooses one. The inbox knows its address, which
-    /// is taken as long as it lives (see [`InboxHandle::is_closed`](crate::InboxHandle::is_closed)).
+    /// Opens an inbox for datagrams; for port 0 the network chooses a port. The address is in use
+    /// as long as the inbox lives (see [`InboxHandle::is_closed`](crate::InboxHandle::is_closed)).
     fn receive_at(&self, at: SocketAddr) -> Result<Inbox, NetworkError>;
 
-    /// Sends a datagram from an address that [`Network::receive_at`] gave. Never waits: what nobody
-    /// takes, or has no room for, is lost without a word, as with UDP. What the task may not reach
-    /// is an error.
+    /// Sends a datagram from an address that [`Network::receive_at`] returned. Never waits: as with
+    /// UDP, the datagram is dropped silently if there is no receiver or its inbox is full. A
+    /// forbidden destination is an error.
     fn send(&self, from: SocketAddr, to: SocketAddr, data: Bytes) -> Result<(), NetworkError>;
 }
 
@@ -56,45 +56,45 @@ pub struct Connection {
     pub peer: SocketAddr,
 }
 
-/// Who answers a request.
+/// The recipient of a request.
 pub enum Server {
-    /// A handler in this process: the request is handed to it as it is.
+    /// A handler in this process, which receives the request directly.
     Handler(Box<dyn Answerer>),
-    /// Whoever listens at the other end.
+    /// A connection to a server.
     Connection(Connection),
 }
 
-/// The right to have one request answered by a handler.
+/// A permit to send one request to a handler.
 #[async_trait]
 pub trait Answerer: Send {
-    /// Has it answered. Given up if this is dropped.
+    /// Sends the request. Dropping the future cancels it.
     async fn answer(self: Box<Self>, request: Request<HttpBody>) -> Response<HttpBody>;
 }
 
-/// Why a network refused.
+/// Why a network operation failed.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize,
 )]
 pub enum NetworkError {
-    /// The name means nothing to this task.
+    /// The name does not exist for this task.
     #[error("no such name")]
     NameUnknown,
-    /// The name may mean something, but not now.
+    /// The name cannot be resolved at the moment.
     #[error("the name can't be resolved now")]
     NameUnavailable,
-    /// The task may not go there.
+    /// The task may not reach that destination.
     #[error("access denied")]
     AccessDenied,
-    /// Nobody listens there.
+    /// Nothing listens at that address.
     #[error("connection refused")]
     ConnectionRefused,
-    /// The other end broke the connection off.
+    /// The peer reset the connection.
     #[error("connection reset")]
     ConnectionReset,
-    /// There is no way there.
+    /// There is no route to that address.
     #[error("unreachable")]
     Unreachable,
-    /// No answer in time.
+    /// The operation timed out.
     #[error("timed out")]
     TimedOut,
     /// Another socket of the task listens there.
@@ -103,10 +103,10 @@ pub enum NetworkError {
     /// The task does not have that address.
     #[error("the address does not belong to the task")]
     AddressNotBindable,
-    /// The task holds as many sockets as it may.
+    /// The task has reached its socket limit.
     #[error("too many sockets")]
     LimitReached,
-    /// This network does not do that.
+    /// This network does not support the operation.
     #[error("not supported")]
     NotSupported,
 }

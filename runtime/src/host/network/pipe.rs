@@ -1,9 +1,9 @@
-//! A connection in memory: two byte streams between two ends.
+//! A connection in memory: one byte stream in each direction.
 //!
-//! It behaves as a TCP connection does for those at its ends: bytes arrive in order, each direction
-//! ends by itself (`shutdown`), an end that goes away ends both, and `reset` breaks both at once.
-//! At most [`PIPE_BUFFER_MAX`] bytes wait in each direction; a writer then waits for the reader.
-//! Bytes are copied once, when they are written; what a guest writes while nothing waits not even then.
+//! It behaves like TCP: bytes arrive in order, each direction closes separately (`shutdown`),
+//! dropping an end closes both, and `reset` aborts both at once. Each direction buffers at most
+//! [`PIPE_BUFFER_MAX`] bytes, after which the writer waits for the reader. Bytes are copied once,
+//! when they are written, and a guest's write to an empty buffer is not copied at all.
 
 use std::any::Any;
 use std::io;
@@ -15,7 +15,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How many bytes may wait in one direction: what one read or write of a guest moves at most.
+/// The buffer of one direction: the most that one read or write of a guest moves.
 pub const PIPE_BUFFER_MAX: usize = 64 * 1024;
 
 /// One end of a connection in memory. Dropping it closes it.
@@ -43,20 +43,20 @@ impl Pipe {
         )
     }
 
-    /// Breaks the connection: bytes on their way are lost, both ends get "connection reset".
+    /// Aborts the connection. Buffered bytes are lost, and both ends get "connection reset".
     pub fn reset(self) {
         self.reader.0.reset();
         self.writer.0.reset();
     }
 
-    /// The two halves of this end, for somebody who may have to [`reset`](Self::reset) it.
+    /// Borrows the two halves of this end, so that the caller can still [`reset`](Self::reset) it.
     pub fn halves(&mut self) -> (&mut PipeReader, &mut PipeWriter) {
         (&mut self.reader, &mut self.writer)
     }
 
-    /// Keeps something until both ends are gone.
-    pub fn keep(&self, thing: impl Any + Send + Sync) {
-        self.writer.0.lock().kept = Some(Box::new(thing));
+    /// Keeps a value alive until both ends are dropped.
+    pub fn keep(&self, value: impl Any + Send + Sync) {
+        self.writer.0.lock().kept = Some(Box::new(value));
     }
 
     /// The two halves of this end.
@@ -66,7 +66,7 @@ impl Pipe {
 }
 
 impl PipeReader {
-    /// Up to `size` bytes as soon as there are any; none once the stream has ended.
+    /// Reads up to `size` bytes as soon as there are any. Empty at the end of the stream.
     pub fn poll_bytes(&mut self, cx: &mut Context<'_>, size: usize) -> Poll<io::Result<Bytes>> {
         let mut state = self.0.lock();
         match state.take(size) {
@@ -78,12 +78,12 @@ impl PipeReader {
         }
     }
 
-    /// What is there now, up to `size` bytes: `None` if a read would wait.
+    /// Reads up to `size` buffered bytes. `None` if a read would wait.
     pub fn try_bytes(&mut self, size: usize) -> Option<io::Result<Bytes>> {
         self.0.lock().take(size)
     }
 
-    /// Waits until a read would not wait.
+    /// Waits until the stream is readable.
     pub fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.0.lock();
         if state.waiting() > 0 || state.end != End::Open || state.reader_gone {
@@ -93,7 +93,7 @@ impl PipeReader {
         Poll::Pending
     }
 
-    /// Takes no more: the other end's writes fail from now on.
+    /// Stops reading, so that the other end's writes fail.
     pub fn close(&mut self) {
         self.0.lock().close_reader();
     }
@@ -117,7 +117,7 @@ impl PipeWriter {
         }
     }
 
-    /// Waits until the other end reads no more.
+    /// Waits until the other end stops reading.
     pub fn poll_unread(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.0.lock();
         if state.room().is_err() {
@@ -127,17 +127,17 @@ impl PipeWriter {
         Poll::Pending
     }
 
-    /// Writes what there is room for, and says how much that was.
+    /// Writes as many bytes as fit, and returns their number.
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().put(bytes)
     }
 
-    /// As [`try_write`](Self::try_write), of bytes that the reader may have as they are.
+    /// Like [`try_write`](Self::try_write), but can pass the bytes on without a copy.
     pub fn try_give(&mut self, bytes: Bytes) -> io::Result<usize> {
         self.0.lock().put_whole(bytes)
     }
 
-    /// Ends the stream: the other end reads what was written, then its end.
+    /// Closes the stream. The other end reads the buffered bytes, then the end of the stream.
     pub fn close(&mut self) {
         self.0.lock().close_writer();
     }
@@ -196,7 +196,7 @@ struct Channel(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// What was given whole; it comes before the buffer.
+    /// Bytes that were passed without a copy. They precede the buffer.
     whole: Bytes,
     buffer: BytesMut,
     end: End,
@@ -216,7 +216,6 @@ enum End {
 
 impl Channel {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing below can panic half-way through a change.
         self.0.lock()
     }
 
@@ -229,7 +228,7 @@ impl Channel {
 }
 
 impl State {
-    /// How many bytes were not read yet.
+    /// The number of unread bytes.
     fn waiting(&self) -> usize {
         self.whole.len() + self.buffer.len()
     }
@@ -353,7 +352,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_that_were_given_keep_their_order_and_count() {
+    async fn bytes_passed_without_a_copy_keep_their_order_and_count() {
         let (mut left, mut right) = Pipe::pair();
         let whole = Bytes::from(vec![1; 5000]);
         let at = whole.as_ptr();

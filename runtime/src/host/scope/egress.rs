@@ -17,7 +17,7 @@ const RESOLVED_MAX: usize = 256;
 /// The shortest time between two denials in the log, so that a retry loop cannot flood it.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// A network that refuses the destinations that a component's manifest does not list.
 pub(crate) struct Egress {
     /// The task's network, for destinations that passed [`Self::check`].
     pub(crate) network: Arc<dyn Network>,

@@ -93,7 +93,7 @@ impl HostTcpSocket for SocketsView<'_> {
         &mut self,
         this: Resource<Handle>,
     ) -> SocketResult<(Resource<Handle>, Resource<DynInputStream>, Resource<DynOutputStream>)> {
-        // Checked first: a connection that was taken from the queue and not given on would be lost.
+        // Checked first, because a connection that is dequeued and then refused would be lost.
         let permit = self.task.sockets.acquire().map_err(error_code)?;
         let listening = self.socket(&this)?;
         let connection = listening.accept()?;
@@ -242,7 +242,7 @@ fn ours(handle: &Resource<Handle>) -> Resource<TcpSocket> {
     Resource::new_borrow(handle.rep())
 }
 
-/// Options can't be zero.
+/// Options cannot be zero.
 pub(super) fn positive<N: Default + PartialEq>(value: N) -> Result<N, ErrorCode> {
     if value == N::default() { Err(ErrorCode::InvalidArgument) } else { Ok(value) }
 }

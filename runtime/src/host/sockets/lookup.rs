@@ -1,4 +1,4 @@
-//! Names: `wasi:sockets/ip-name-lookup` on the task's network.
+//! Name resolution: `wasi:sockets/ip-name-lookup` on the task's network.
 
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
@@ -15,18 +15,18 @@ use wasmtime_wasi::p2::{DynPollable, Pollable, SocketResult, subscribe};
 use super::{SocketsView, error_code};
 use crate::NetworkError;
 
-/// The longest name of DNS.
+/// The longest DNS name.
 const NAME_MAX: usize = 253;
 
-/// What a guest asks for.
-pub(super) enum Question {
-    /// An address needs no answer.
+/// A guest's query.
+pub(super) enum Query {
+    /// An IP address needs no lookup.
     Address(IpAddr),
     Name(String),
 }
 
-impl Question {
-    /// None if it can't be a name.
+impl Query {
+    /// `None` if it is not a valid name.
     pub(super) fn new(name: String) -> Option<Self> {
         let name = name.strip_suffix('.').unwrap_or(&name).to_owned();
         match name.parse() {
@@ -38,7 +38,7 @@ impl Question {
 
 type Answer = Result<std::vec::IntoIter<IpAddr>, NetworkError>;
 
-/// The answer to one question.
+/// The result of one query.
 enum Lookup {
     Waiting(Pin<Box<dyn Future<Output = Result<Vec<IpAddr>, NetworkError>> + Send>>),
     Done(Answer),
@@ -70,9 +70,9 @@ impl Host for SocketsView<'_> {
         _network: Resource<Network>,
         name: String,
     ) -> SocketResult<Resource<ResolveAddressStream>> {
-        let lookup = match Question::new(name).ok_or(ErrorCode::InvalidArgument)? {
-            Question::Address(ip) => Lookup::Done(Ok(vec![ip].into_iter())),
-            Question::Name(name) => {
+        let lookup = match Query::new(name).ok_or(ErrorCode::InvalidArgument)? {
+            Query::Address(ip) => Lookup::Done(Ok(vec![ip].into_iter())),
+            Query::Name(name) => {
                 let network = self.task.network.clone();
                 Lookup::Waiting(Box::pin(async move { network.resolve(&name).await }))
             }

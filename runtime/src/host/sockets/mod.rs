@@ -1,12 +1,12 @@
 //! Virtual sockets: `wasi:sockets` on the task's network.
 //!
-//! A socket here is no socket of the host: it is a [`Listener`](crate::Listener) or one end of a
-//! [`Pipe`](crate::Pipe) that the plan's [`Network`](crate::Network) gave, or an
-//! [`Inbox`](crate::Inbox) for datagrams. Both behave as a program written for the real ones
-//! expects, down to the errors; but nobody is told that a datagram found no receiver.
+//! These are not sockets of the host. Each is a [`Listener`](crate::Listener), one end of a
+//! [`Pipe`](crate::Pipe) or an [`Inbox`](crate::Inbox) for datagrams, provided by the plan's
+//! [`Network`](crate::Network). They behave as a program expects of real sockets, including the
+//! errors, except that a sender never learns that a datagram had no receiver.
 //!
-//! The bindings type a guest's handles as wasmtime-wasi's sockets; ours lie in the same table and are
-//! found by their index.
+//! The bindings type a guest's handles as wasmtime-wasi's sockets. Ours are in the same table and
+//! are looked up by index.
 
 mod host;
 mod lookup;
@@ -29,7 +29,7 @@ use crate::host::task::Task;
 use crate::limits::memory::{Charge, MemoryBudget};
 use crate::{NetworkError, PIPE_BUFFER_MAX};
 
-/// Everything a call on sockets works on.
+/// The state that a socket call uses.
 pub(crate) struct SocketsView<'a> {
     pub(crate) table: &'a mut ResourceTable,
     pub(crate) task: &'a Arc<Task>,
@@ -72,7 +72,7 @@ impl SocketQuota {
         })
     }
 
-    /// One more socket, if the task may have it.
+    /// A permit for one more socket, unless the task is at its limit.
     pub(crate) fn acquire(self: &Arc<Self>) -> Result<SocketPermit, NetworkError> {
         let buffer = self.memory.charge_node(PIPE_BUFFER_MAX as u64);
         let _buffer = buffer.map_err(|_| NetworkError::LimitReached)?;
@@ -81,11 +81,11 @@ impl SocketQuota {
         if held_before < self.max { Ok(permit) } else { Err(NetworkError::LimitReached) }
     }
 
-    /// One more socket, once the task may have it.
+    /// Waits for a permit for one more socket.
     #[cfg(feature = "wasi-0-3")]
-    pub(crate) async fn acquire_in_turn(self: &Arc<Self>) -> SocketPermit {
+    pub(crate) async fn acquire_when_free(self: &Arc<Self>) -> SocketPermit {
         loop {
-            // In this order: a socket that is let go of meanwhile is heard of.
+            // Registered before the attempt, so that a concurrent release is not missed.
             let mut freed = std::pin::pin!(self.freed.notified());
             freed.as_mut().enable();
             if let Ok(permit) = self.acquire() {
@@ -99,7 +99,7 @@ impl SocketQuota {
 impl Drop for SocketPermit {
     fn drop(&mut self) {
         let _held = self.quota.held.fetch_sub(1, Ordering::Relaxed);
-        // One too many is let go of by who was refused it, and frees nothing.
+        // A permit above the limit belongs to a refused attempt, and frees no socket.
         #[cfg(feature = "wasi-0-3")]
         if _held <= self.quota.max {
             self.quota.freed.notify_one();
@@ -107,7 +107,7 @@ impl Drop for SocketPermit {
     }
 }
 
-/// What a guest is told.
+/// The guest's error code for a network error.
 fn error_code(error: NetworkError) -> ErrorCode {
     match error {
         NetworkError::NameUnknown => ErrorCode::NameUnresolvable,

@@ -1,5 +1,5 @@
-//! The state machines of sockets under calls in any order: each answers what WASI says, whatever the
-//! guest did before, and none ever comes to a state that it can't be in.
+//! Property tests of the socket state machines. For calls in any order, each returns what WASI
+//! specifies and never reaches an invalid state.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 
 use super::tcp::{Family, State, TcpSocket};
 use super::udp::{self, UdpSocket};
-use crate::host::lifecycle::Stops;
+use crate::host::lifecycle::StopSignals;
 use crate::host::network::listener::listener;
 use crate::host::task::Task;
 use crate::limits::executor::{Executor, Share};
@@ -23,12 +23,12 @@ use crate::{
     OutputStream, Pipe, Plan, inbox,
 };
 
-/// A network where port 1 refuses, port 2 is taken, and everybody else answers.
+/// A network where port 1 refuses, port 2 is in use, and every other port accepts.
 #[derive(Default)]
-struct Anything(Mutex<(Vec<ListenerHandle>, Vec<InboxHandle>, Vec<Pipe>)>);
+struct FakeNetwork(Mutex<(Vec<ListenerHandle>, Vec<InboxHandle>, Vec<Pipe>)>);
 
 #[async_trait]
-impl Network for Anything {
+impl Network for FakeNetwork {
     async fn resolve(&self, _: &str) -> Result<Vec<IpAddr>, NetworkError> {
         Err(NetworkError::NameUnknown)
     }
@@ -65,7 +65,7 @@ impl Network for Anything {
     }
 }
 
-impl Output for Anything {
+impl Output for FakeNetwork {
     fn line(&self, _: OutputStream, _: &[u8]) {}
 }
 
@@ -79,14 +79,16 @@ fn task() -> Arc<Task> {
         grant,
         files: Vec::new(),
         dirs: Vec::new(),
-        network: Arc::<Anything>::default(),
-        output: Arc::<Anything>::default(),
+        network: Arc::<FakeNetwork>::default(),
+        output: Arc::<FakeNetwork>::default(),
         tracer: None,
     };
     let executor = Executor::new(1, Ticker::default()).unwrap();
     let account = executor.account(Share::new(NanoCpus(0), NanoCpus(0)));
     let memory = MemoryBudget::standalone(skep_api::Bytes(u64::MAX));
-    Arc::new(Task::new(plan, Default::default(), account, memory, Stops::default()).ok().unwrap())
+    Arc::new(
+        Task::new(plan, Default::default(), account, memory, StopSignals::default()).ok().unwrap(),
+    )
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -102,9 +104,9 @@ enum Call {
     Stream(Option<u16>),
 }
 
-/// What the specification calls the states, of both kinds.
+/// The specification's states of TCP and UDP sockets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Is {
+enum SpecState {
     New,
     Binding,
     Bound,
@@ -128,56 +130,63 @@ fn call() -> impl Strategy<Value = Call> {
     ]
 }
 
-/// Whether something is under way that must be finished first.
-fn refusal(is: Is) -> ErrorCode {
+/// The error for a call in the wrong state, which depends on whether an operation is in progress.
+fn refusal(is: SpecState) -> ErrorCode {
     match is {
-        Is::Binding | Is::StartingToListen | Is::Connecting => ErrorCode::ConcurrencyConflict,
+        SpecState::Binding | SpecState::StartingToListen | SpecState::Connecting => {
+            ErrorCode::ConcurrencyConflict
+        }
         _ => ErrorCode::InvalidState,
     }
 }
 
-/// What TCP's state becomes and what is answered. `bound` and `to` are the ports of earlier calls.
-fn tcp(is: Is, call: Call, bound: u16, to: u16) -> (Is, Result<(), ErrorCode>) {
+/// The next state of a TCP socket and the call's result. `bound` and `to` are the ports of earlier
+/// calls.
+fn tcp(is: SpecState, call: Call, bound: u16, to: u16) -> (SpecState, Result<(), ErrorCode>) {
     match (call, is) {
-        (Call::StartBind(_), Is::New) => (Is::Binding, Ok(())),
+        (Call::StartBind(_), SpecState::New) => (SpecState::Binding, Ok(())),
         (Call::StartBind(_) | Call::StartListen | Call::StartConnect(_), _)
             if refusal(is) == ErrorCode::ConcurrencyConflict =>
         {
             (is, Err(ErrorCode::ConcurrencyConflict))
         }
-        (Call::FinishBind, Is::Binding) => (Is::Bound, Ok(())),
-        (Call::StartListen, Is::Bound) if bound == 2 => (is, Err(ErrorCode::AddressInUse)),
-        (Call::StartListen, Is::Bound) => (Is::StartingToListen, Ok(())),
-        (Call::FinishListen, Is::StartingToListen) => (Is::Listening, Ok(())),
-        (Call::StartConnect(0), Is::New | Is::Bound) => (is, Err(ErrorCode::InvalidArgument)),
-        (Call::StartConnect(_), Is::New | Is::Bound) => (Is::Connecting, Ok(())),
-        (Call::FinishConnect, Is::Connecting) if to == 1 => {
-            (Is::Dead, Err(ErrorCode::ConnectionRefused))
+        (Call::FinishBind, SpecState::Binding) => (SpecState::Bound, Ok(())),
+        (Call::StartListen, SpecState::Bound) if bound == 2 => (is, Err(ErrorCode::AddressInUse)),
+        (Call::StartListen, SpecState::Bound) => (SpecState::StartingToListen, Ok(())),
+        (Call::FinishListen, SpecState::StartingToListen) => (SpecState::Listening, Ok(())),
+        (Call::StartConnect(0), SpecState::New | SpecState::Bound) => {
+            (is, Err(ErrorCode::InvalidArgument))
         }
-        (Call::FinishConnect, Is::Connecting) => (Is::Open, Ok(())),
+        (Call::StartConnect(_), SpecState::New | SpecState::Bound) => {
+            (SpecState::Connecting, Ok(()))
+        }
+        (Call::FinishConnect, SpecState::Connecting) if to == 1 => {
+            (SpecState::Dead, Err(ErrorCode::ConnectionRefused))
+        }
+        (Call::FinishConnect, SpecState::Connecting) => (SpecState::Open, Ok(())),
         (Call::FinishBind | Call::FinishListen | Call::FinishConnect, _) => {
             (is, Err(ErrorCode::NotInProgress))
         }
-        (Call::Accept, Is::Listening) => (is, Err(ErrorCode::WouldBlock)),
+        (Call::Accept, SpecState::Listening) => (is, Err(ErrorCode::WouldBlock)),
         (Call::Stream(_), _) => (is, Ok(())),
         _ => (is, Err(ErrorCode::InvalidState)),
     }
 }
 
-fn is_of(state: &State) -> Is {
+fn is_of(state: &State) -> SpecState {
     match state {
-        State::New => Is::New,
-        State::Binding(_) => Is::Binding,
-        State::Bound(_) => Is::Bound,
-        State::StartingToListen(_) => Is::StartingToListen,
-        State::Listening(_) => Is::Listening,
-        State::Connecting(_) | State::Connected(_) => Is::Connecting,
-        State::Open { .. } => Is::Open,
-        State::Dead => Is::Dead,
+        State::New => SpecState::New,
+        State::Binding(_) => SpecState::Binding,
+        State::Bound(_) => SpecState::Bound,
+        State::StartingToListen(_) => SpecState::StartingToListen,
+        State::Listening(_) => SpecState::Listening,
+        State::Connecting(_) | State::Connected(_) => SpecState::Connecting,
+        State::Open { .. } => SpecState::Open,
+        State::Dead => SpecState::Dead,
     }
 }
 
-/// Which address a call is about is wrong in some of them: another family, a group's.
+/// Addresses that are invalid for these calls, such as another family's or a multicast address.
 fn wrong() -> impl Strategy<Value = SocketAddr> {
     const ADDRS: &[&str] = &["[::1]:80", "224.0.0.1:80", "[::ffff:10.0.0.1]:80", "[ff02::1]:80"];
     proptest::sample::select(ADDRS).prop_map(|addr| addr.parse().unwrap())
@@ -185,10 +194,10 @@ fn wrong() -> impl Strategy<Value = SocketAddr> {
 
 proptest! {
     #[test]
-    fn tcp_answers_as_specified_in_any_order(calls in proptest::collection::vec(call(), 1..24)) {
+    fn tcp_follows_the_specification_in_any_order(calls in proptest::collection::vec(call(), 1..24)) {
         let task = task();
         let mut socket = TcpSocket::new(Family::V4, task.sockets.acquire().unwrap());
-        let (mut is, mut bound, mut to) = (Is::New, 0, 0);
+        let (mut is, mut bound, mut to) = (SpecState::New, 0, 0);
         for call in calls {
             let answer = match call {
                 Call::StartBind(port) => socket.start_bind(addr(port)),
@@ -206,11 +215,11 @@ proptest! {
             prop_assert_eq!(answer, expected, "{:?} when {:?}", call, is);
             prop_assert_eq!(is_of(&socket.state), next, "after {:?}", call);
             match call {
-                Call::StartBind(port) if is == Is::New => bound = port,
-                Call::StartConnect(port) if next == Is::Connecting && is != next => to = port,
+                Call::StartBind(port) if is == SpecState::New => bound = port,
+                Call::StartConnect(port) if next == SpecState::Connecting && is != next => to = port,
                 _ => {}
             }
-            let is_known = matches!(next, Is::Bound | Is::StartingToListen | Is::Listening | Is::Open);
+            let is_known = matches!(next, SpecState::Bound | SpecState::StartingToListen | SpecState::Listening | SpecState::Open);
             prop_assert_eq!(socket.local().is_some(), is_known);
             is = next;
         }
@@ -219,31 +228,31 @@ proptest! {
     }
 
     #[test]
-    fn udp_answers_as_specified_in_any_order(calls in proptest::collection::vec(call(), 1..24)) {
+    fn udp_follows_the_specification_in_any_order(calls in proptest::collection::vec(call(), 1..24)) {
         let task = task();
         let mut socket = UdpSocket::new(Family::V4, task.sockets.acquire().unwrap());
-        let (mut is, mut streams) = (Is::New, None);
+        let (mut is, mut streams) = (SpecState::New, None);
         for call in calls {
             match (call, is) {
                 (Call::StartBind(port), _) => {
                     let expected = match (is, port) {
-                        (Is::New, 2) => Err(ErrorCode::AddressInUse),
-                        (Is::New, _) => Ok(()),
+                        (SpecState::New, 2) => Err(ErrorCode::AddressInUse),
+                        (SpecState::New, _) => Ok(()),
                         _ => Err(refusal(is)),
                     };
                     prop_assert_eq!(socket.start_bind(&task, addr(port)), expected);
                     if expected.is_ok() {
-                        is = Is::Binding;
+                        is = SpecState::Binding;
                     }
                 }
-                (Call::FinishBind, Is::Binding) => {
+                (Call::FinishBind, SpecState::Binding) => {
                     prop_assert_eq!(socket.finish_bind(), Ok(()));
-                    is = Is::Bound;
+                    is = SpecState::Bound;
                 }
                 (Call::FinishBind, _) => {
                     prop_assert_eq!(socket.finish_bind(), Err(ErrorCode::NotInProgress));
                 }
-                (Call::Stream(peer), Is::Bound) => {
+                (Call::Stream(peer), SpecState::Bound) => {
                     let before = socket.peer();
                     let made = socket.stream(peer.map(addr));
                     match (streams.is_some(), peer) {
@@ -280,17 +289,17 @@ proptest! {
                 }
                 (Call::StartListen | Call::FinishListen, _) => {}
             }
-            prop_assert_eq!(socket.local().is_some(), is == Is::Bound);
+            prop_assert_eq!(socket.local().is_some(), is == SpecState::Bound);
         }
     }
 
     #[test]
-    fn addresses_that_can_not_be_meant_change_nothing(wrong in wrong()) {
+    fn invalid_addresses_change_nothing(wrong in wrong()) {
         let task = task();
         let mut tcp = TcpSocket::new(Family::V4, task.sockets.acquire().unwrap());
         prop_assert_eq!(tcp.start_bind(wrong), Err(ErrorCode::InvalidArgument));
         prop_assert_eq!(tcp.start_connect(&task, wrong), Err(ErrorCode::InvalidArgument));
-        prop_assert_eq!(is_of(&tcp.state), Is::New);
+        prop_assert_eq!(is_of(&tcp.state), SpecState::New);
         let mut udp = UdpSocket::new(Family::V4, task.sockets.acquire().unwrap());
         prop_assert_eq!(udp.start_bind(&task, wrong), Err(ErrorCode::InvalidArgument));
         prop_assert_eq!(udp.start_bind(&task, addr(5)), Ok(()));

@@ -11,14 +11,14 @@ use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, Stream
 
 use crate::host::network::pipe::{PipeReader, PipeWriter};
 
-/// The most one read gives.
+/// The size of one read.
 const READ_MAX: usize = 64 * 1024;
 
-/// What a guest receives. Shared by the stream and its socket, which may shut it down.
+/// A guest's input stream. Shared with its socket, which may shut it down.
 #[derive(Clone)]
 pub(super) struct Receiver(Arc<Mutex<PipeReader>>);
 
-/// What a guest sends. Shared by the stream and its socket, which may shut it down.
+/// A guest's output stream. Shared with its socket, which may shut it down.
 #[derive(Clone)]
 pub(super) struct Sender(Arc<Mutex<Sending>>);
 
@@ -30,9 +30,9 @@ struct Sending {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Open,
-    /// The other end took no more; the guest was not told yet.
+    /// The peer has stopped reading, and the guest has not seen the error yet.
     Broken,
-    /// The guest shut it down, or was told.
+    /// The guest has shut it down, or has seen the error.
     Closed,
 }
 
@@ -46,7 +46,6 @@ impl Receiver {
     }
 
     fn lock(&self) -> MutexGuard<'_, PipeReader> {
-        // Nothing under the lock can panic half-way through a change.
         self.0.lock()
     }
 }
@@ -85,7 +84,6 @@ impl Sender {
     }
 
     fn lock(&self) -> MutexGuard<'_, Sending> {
-        // Nothing under the lock can panic half-way through a change.
         self.0.lock()
     }
 
@@ -105,9 +103,9 @@ impl Pollable for Sender {
     }
 }
 
-/// As with TCP, the first write after the other end went away succeeds and is lost, the next one
-/// fails. C libraries flush after each write, and a failing flush would be taken for a failure of
-/// the write before it, which did arrive.
+/// As with TCP, the first write after the peer has closed succeeds and is lost, and the next one
+/// fails. C libraries flush after each write, and would blame a failed flush on the preceding
+/// write, which did arrive.
 #[async_trait::async_trait]
 impl OutputStream for Sender {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
@@ -149,7 +147,7 @@ impl OutputStream for Sender {
         match sending.state {
             State::Closed => Err(StreamError::Closed),
             State::Broken => Ok(READ_MAX),
-            // What is wrong the write will tell.
+            // The write will report any error.
             State::Open => Ok(sending.pipe.room().unwrap_or(READ_MAX)),
         }
     }
@@ -159,7 +157,7 @@ fn failed(error: io::Error) -> StreamError {
     if error.kind() == io::ErrorKind::BrokenPipe {
         return StreamError::Closed;
     }
-    // Guests ask what a stream's error means by way of the system's error numbers.
+    // A guest decodes a stream's error through its OS error number.
     let errno = match error.kind() {
         io::ErrorKind::ConnectionReset => rustix::io::Errno::CONNRESET,
         _ => rustix::io::Errno::IO,
@@ -173,7 +171,7 @@ mod tests {
     use crate::Pipe;
 
     #[test]
-    fn the_first_write_after_the_peer_went_is_lost_and_the_next_fails() {
+    fn the_first_write_after_the_peer_closed_is_lost_and_the_next_fails() {
         let (near, far) = Pipe::pair();
         let mut sender = Sender::new(near.into_split().1);
         sender.write(Bytes::from_static(b"arrives")).unwrap();

@@ -1,4 +1,4 @@
-//! A TCP socket and the states it goes through.
+//! The state machine of a TCP socket.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use super::{SocketPermit, error_code};
 use crate::host::task::Task;
 use crate::{Connection, Listener, NetworkError};
 
-/// How many connections wait to be accepted unless the guest says otherwise, as Rust's std asks for.
+/// The backlog unless the guest sets one. Rust's standard library requests the same.
 const BACKLOG_DEFAULT: usize = 128;
 
 /// A guest's socket.
@@ -34,7 +34,7 @@ pub(super) enum Family {
     V6,
 }
 
-/// What guests set and read back. Nothing here changes how a connection in memory behaves.
+/// The options that guests set and read back. They have no effect on a connection in memory.
 #[derive(Clone)]
 pub(super) struct Options {
     pub(super) keep_alive: bool,
@@ -50,11 +50,11 @@ pub(super) enum State {
     New,
     Binding(SocketAddr),
     Bound(SocketAddr),
-    /// The listener is there; the guest has not finished the call.
+    /// The listener is open, and the guest has not finished the call.
     StartingToListen(Listener),
     Listening(Listener),
     Connecting(Pin<Box<dyn Future<Output = Result<Connection, NetworkError>> + Send>>),
-    /// The outcome is there; the guest has not asked for it.
+    /// The result is known, and the guest has not fetched it.
     Connected(Result<Connection, NetworkError>),
     Open {
         receiver: Receiver,
@@ -62,12 +62,12 @@ pub(super) enum State {
         local: SocketAddr,
         peer: SocketAddr,
     },
-    /// It failed, and can't be used again.
+    /// It failed, and cannot be used again.
     Dead,
 }
 
 impl Default for Options {
-    /// Linux's.
+    /// Linux's defaults.
     fn default() -> Self {
         const SECOND: u64 = 1_000_000_000;
         Self {
@@ -87,9 +87,9 @@ impl Family {
         if addr.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    /// Any address, and a port that the network chooses.
+    /// The unspecified address, with a port that the network chooses.
     #[cfg(feature = "wasi-0-3")]
-    pub(super) const fn anywhere(self) -> SocketAddr {
+    pub(super) const fn unspecified(self) -> SocketAddr {
         let ip = match self {
             Self::V4 => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             Self::V6 => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
@@ -109,7 +109,7 @@ impl TcpSocket {
         }
     }
 
-    /// The socket of an accepted connection: it has its listener's options.
+    /// The socket of an accepted connection, which inherits its listener's options.
     pub(super) fn accepted(&self, permit: SocketPermit) -> Self {
         Self {
             state: State::New,
@@ -160,8 +160,8 @@ impl TcpSocket {
         }
     }
 
-    /// The next connection. Once the listener has ended, which is how a task is told to stop, this
-    /// fails for good.
+    /// The next connection. Fails permanently once the listener is closed, which tells the task to
+    /// stop.
     pub(super) fn accept(&mut self) -> Result<Connection, ErrorCode> {
         let State::Listening(listener) = &mut self.state else {
             return Err(ErrorCode::InvalidState);
@@ -182,8 +182,8 @@ impl TcpSocket {
             return Err(self.busy_or_invalid());
         }
         let ip = to.ip();
-        let is_nowhere = ip.is_unspecified() || ip.is_multicast() || to.port() == 0;
-        if is_nowhere || Family::of(&to) != self.family {
+        let is_unspecified_address = ip.is_unspecified() || ip.is_multicast() || to.port() == 0;
+        if is_unspecified_address || Family::of(&to) != self.family {
             return Err(ErrorCode::InvalidArgument);
         }
         let network = task.network.clone();
@@ -191,9 +191,9 @@ impl TcpSocket {
         Ok(())
     }
 
-    /// The connection, once it is there.
+    /// The connection, once it is established.
     pub(super) fn finish_connect(&mut self) -> Result<Connection, ErrorCode> {
-        // The waker may be none that wakes: a guest that waits polls again, with its own.
+        // A no-op waker is enough: a guest that waits polls again with its own.
         if self.poll_connect(&mut no_waker()).is_pending() {
             return Err(ErrorCode::WouldBlock);
         }
@@ -206,7 +206,7 @@ impl TcpSocket {
         }
     }
 
-    /// Takes a connection over, and gives its streams.
+    /// Takes over a connection, and returns its streams.
     pub(super) fn open(&mut self, connection: Connection) -> (Receiver, Sender) {
         let (reader, writer) = connection.pipe.into_split();
         let (receiver, sender) = (Receiver::new(reader), Sender::new(writer));

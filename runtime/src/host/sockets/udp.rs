@@ -28,40 +28,40 @@ pub(super) struct UdpSocket {
     pub(super) hop_limit: u8,
     pub(super) receive_buffer: u64,
     pub(super) send_buffer: u64,
-    /// How many streams the guest holds of it: it gets new ones once these are gone.
+    /// Counts the streams that the guest holds. It gets new ones only after dropping these.
     streams: Arc<()>,
     _permit: SocketPermit,
 }
 
 pub(super) enum State {
     New,
-    /// The address is there; the guest has not finished the call.
+    /// The address is bound, and the guest has not finished the call.
     Binding(Shared),
     Bound(Shared, Option<SocketAddr>),
 }
 
-/// The inbox, shared by the socket and its streams. The address is free when the last is gone.
+/// The inbox, shared by the socket and its streams. Dropping the last of them frees the address.
 #[derive(Clone)]
 pub(super) struct Shared {
     inbox: Arc<Mutex<Inbox>>,
     addr: SocketAddr,
 }
 
-/// What a guest receives from: all datagrams, or those of one peer.
+/// A guest's incoming stream: all datagrams, or those of one peer.
 pub(super) struct Incoming {
     shared: Shared,
     peer: Option<SocketAddr>,
-    /// Taken out of the inbox while a wait was about whether there is one for this stream.
+    /// A datagram that a readiness check has already taken from the inbox.
     next: Option<Datagram>,
     _alive: Arc<()>,
 }
 
-/// What a guest sends with: to anybody, or to one peer.
+/// A guest's outgoing stream: to any address, or to one peer.
 pub(super) struct Outgoing {
     shared: Shared,
     family: Family,
     peer: Option<SocketAddr>,
-    /// How many datagrams the next `send` may have.
+    /// How many datagrams the next `send` may pass.
     pub(super) permitted: usize,
     _alive: Arc<()>,
 }
@@ -108,8 +108,8 @@ impl UdpSocket {
         }
     }
 
-    /// New streams, with one peer or with anybody. `None` while the guest holds the ones before,
-    /// which is its own fault.
+    /// New streams, optionally connected to a peer. `None` if the guest still holds the previous
+    /// ones, which is an error of the guest.
     pub(super) fn stream(
         &mut self,
         peer: Option<SocketAddr>,
@@ -147,13 +147,12 @@ impl UdpSocket {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Inbox> {
-        // Nothing under the lock can panic half-way through a change.
         self.inbox.lock()
     }
 }
 
 impl Incoming {
-    /// What is there now, `max` datagrams at most; an error once nothing can come any more.
+    /// Up to `max` queued datagrams. Fails once the inbox is closed and empty.
     pub(super) fn receive(&mut self, max: usize) -> Result<Vec<Datagram>, ErrorCode> {
         let mut got = VecDeque::new();
         let mut bytes = 0;
@@ -171,7 +170,7 @@ impl Incoming {
         Ok(got.into())
     }
 
-    /// The next datagram; an error once none can come any more.
+    /// The next datagram. Fails once the inbox is closed and empty.
     #[cfg(feature = "wasi-0-3")]
     pub(super) fn poll_receive(
         &mut self,
@@ -180,14 +179,14 @@ impl Incoming {
         self.poll_next(cx).map(|_| self.next.take().ok_or(ErrorCode::ConnectionAborted))
     }
 
-    /// Waits until there is one for this stream (true), or never will be.
+    /// Waits for a datagram for this stream (`true`), or until the inbox is closed.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut inbox = self.shared.lock();
         while self.next.is_none() {
             match inbox.poll_receive(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(None) => return Poll::Ready(false),
-                // Others may send to a connected socket; it does not hear them.
+                // A connected socket drops the datagrams of other senders.
                 Poll::Ready(Some(other)) if self.peer.is_some_and(|peer| peer != other.peer) => {}
                 Poll::Ready(Some(datagram)) => self.next = Some(datagram),
             }
@@ -204,7 +203,7 @@ impl Pollable for Incoming {
 }
 
 impl Outgoing {
-    /// Sends one datagram. To nobody in particular only a connected socket can.
+    /// Sends one datagram. Only a connected socket may omit the destination.
     pub(super) fn send(
         &self,
         task: &Task,
@@ -222,14 +221,14 @@ impl Outgoing {
             return Err(ErrorCode::DatagramTooLarge);
         }
         match task.network.send(self.shared.addr, to, Bytes::from(data)) {
-            // Nobody told the sender of a datagram that nobody listens.
+            // The sender of a datagram is not told that there is no receiver.
             Err(NetworkError::ConnectionRefused) => Ok(()),
             result => result.map_err(error_code),
         }
     }
 }
 
-/// Where datagrams can be sent to at all.
+/// Refuses an address that cannot be a destination.
 fn check_peer(family: Family, peer: SocketAddr) -> Result<(), ErrorCode> {
     let ip = peer.ip();
     let is_mapped = matches!(ip, std::net::IpAddr::V6(ip) if ip.to_ipv4_mapped().is_some());

@@ -121,13 +121,13 @@ impl HostUdpSocket for SocketsView<'_> {
     }
 }
 
-/// Nothing that is done with the socket itself ever waits.
+/// No operation on the socket itself waits.
 #[async_trait::async_trait]
 impl Pollable for UdpSocket {
     async fn ready(&mut self) {}
 }
 
-/// A datagram can always be sent: what has no room is lost.
+/// Sending never waits: a datagram that does not fit is dropped.
 #[async_trait::async_trait]
 impl Pollable for Outgoing {
     async fn ready(&mut self) {}
@@ -186,7 +186,7 @@ impl HostOutgoingDatagramStream for SocketsView<'_> {
             let to = datagram.remote_address.map(SocketAddr::from);
             match stream.send(self.task, datagram.data, to) {
                 Ok(()) => sent += 1,
-                // What was sent counts; the next call tells of the error.
+                // Reports the datagrams that were sent. The next call reports the error.
                 Err(_) if sent > 0 => break,
                 Err(error) => return Err(error.into()),
             }

@@ -1,8 +1,8 @@
 //! Hands responses to their connections in batches.
 //!
-//! Each hand-over wakes another thread, which on a busy machine takes the core from the guest. While a
-//! guest thread runs short jobs of one task back to back, it collects their hand-overs. They never wait
-//! for another task's job, nor for a thread that is idle.
+//! Each hand-over wakes another thread, which on a busy machine takes the core from the guest.
+//! While a guest thread runs short jobs of one task back to back, it collects their hand-overs.
+//! They never wait for another task's job, nor for a thread that is idle.
 
 use std::cell::RefCell;
 

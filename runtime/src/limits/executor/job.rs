@@ -1,4 +1,4 @@
-//! One future that runs on the executor, and its states.
+//! A job: one future on the executor, and its states.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,15 +12,15 @@ use tokio::sync::oneshot;
 use super::pool::{Account, Pool};
 use crate::os::panic::contain;
 
-/// It waits for something.
+/// It waits to be woken.
 const IDLE: u8 = 0;
 /// It waits for a thread.
 const QUEUED: u8 = 1;
-/// A thread polls it.
+/// A thread is polling it.
 const RUNNING: u8 = 2;
-/// A thread polls it, and it is to be polled again.
+/// A thread is polling it, and it must be polled again.
 const WOKEN: u8 = 3;
-/// Its future is gone.
+/// Its future has been dropped.
 const DONE: u8 = 4;
 
 /// A future that runs on the executor, accounted to a task.
@@ -32,22 +32,22 @@ pub(super) struct Job {
     work: Mutex<Option<Box<dyn Work>>>,
 }
 
-/// What is to follow a poll.
+/// The result of a poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Polled {
-    /// Nothing: it waits, or is over.
-    Rests,
-    /// It wants to run again.
+    /// It is pending or finished.
+    Idle,
+    /// It is runnable again.
     Again,
 }
 
-/// A future and the place its result goes to.
+/// A future and the sender of its result.
 trait Work: Send {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 }
 
 struct Delivery<F: Future> {
-    /// Goes before the sender: whoever waits for the result finds the future gone.
+    /// Dropped before the sender, so that the future is gone when the receiver wakes.
     future: Option<Pin<Box<F>>>,
     sender: Option<oneshot::Sender<F::Output>>,
 }
@@ -62,41 +62,41 @@ where
         let output = ready!(future.as_mut().poll(cx));
         self.future = None;
         if let Some(sender) = self.sender.take() {
-            // Nobody need be interested.
+            // The receiver may have been dropped.
             let _ = sender.send(output);
         }
         Poll::Ready(())
     }
 }
 
-/// Waits for a job's result: none if it was aborted. Dropping it leaves the job alone.
+/// Waits for a job's result, which is `None` if the job was aborted. Dropping it detaches the job.
 pub(crate) struct JobHandle<T> {
     job: Arc<Job>,
     result: oneshot::Receiver<T>,
 }
 
-/// Waits for a job's result, and ends the job if nobody does any more.
+/// Like [`JobHandle`], but dropping it aborts the job.
 pub(crate) struct OwnedJob<T>(JobHandle<T>);
 
-/// Ends a job from elsewhere.
+/// Aborts a job.
 #[derive(Clone)]
 pub(crate) struct Abort(Arc<Job>);
 
 impl Abort {
-    /// Drops the job's future as soon as it is not being polled; a guest that computes is
-    /// interrupted for that, and no quota or queue is waited for.
+    /// Drops the job's future as soon as it is not being polled. A running guest is interrupted,
+    /// and neither its quota nor the queue delays this.
     pub(crate) fn abort(&self) {
         self.0.abort();
     }
 }
 
 impl<T> JobHandle<T> {
-    /// What ends the job.
+    /// A handle that aborts the job.
     pub(crate) fn aborter(&self) -> Abort {
         Abort(self.job.clone())
     }
 
-    /// Makes the job end when this goes.
+    /// Makes dropping the handle abort the job.
     pub(crate) fn abort_on_drop(self) -> OwnedJob<T> {
         OwnedJob(self)
     }
@@ -112,7 +112,7 @@ impl<T> Future for OwnedJob<T> {
 
 impl<T> Drop for OwnedJob<T> {
     fn drop(&mut self) {
-        // Of a job that is over nothing is left to end.
+        // Aborting a finished job has no effect.
         self.0.job.abort();
     }
 }
@@ -146,16 +146,16 @@ where
 }
 
 impl Job {
-    /// Whether its future is to be dropped instead of polled.
+    /// Whether its future must be dropped instead of polled.
     pub(super) fn is_aborted(&self) -> bool {
-        self.is_aborted.load(Ordering::SeqCst) || self.account.is_cut()
+        self.is_aborted.load(Ordering::SeqCst) || self.account.is_killed()
     }
 
     fn abort(self: &Arc<Self>) {
         self.is_aborted.store(true, Ordering::SeqCst);
         loop {
             let (from, to) = match self.state.load(Ordering::SeqCst) {
-                // It is in the queue, maybe for long: it is dropped ahead of that.
+                // It may stay queued for a long time, so it is dropped ahead of its turn.
                 QUEUED => return self.pool.drop_soon(self.clone()),
                 IDLE => (IDLE, QUEUED),
                 RUNNING => (RUNNING, WOKEN),
@@ -173,23 +173,23 @@ impl Job {
 
     /// Polls it once, or drops its future if it was aborted.
     pub(super) fn run(self: &Arc<Self>) -> Polled {
-        // Somebody else may have dropped it, from the head of the queue.
+        // Another thread may already have dropped it ahead of its turn.
         if !self.change(QUEUED, RUNNING) {
-            return Polled::Rests;
+            return Polled::Idle;
         }
         let is_over = self.is_aborted() || self.poll() || self.is_aborted();
         if is_over {
             self.finish();
-            return Polled::Rests;
+            return Polled::Idle;
         }
         if self.change(RUNNING, IDLE) {
-            return Polled::Rests;
+            return Polled::Idle;
         }
         self.state.store(QUEUED, Ordering::SeqCst);
         Polled::Again
     }
 
-    /// Whether it is over.
+    /// Returns whether it has finished.
     fn poll(self: &Arc<Self>) -> bool {
         let waker = Waker::from(self.clone());
         // The job's state admits one thread at a time.
@@ -199,7 +199,7 @@ impl Job {
         contain(|| work.poll(&mut cx)).is_none_or(|poll| poll.is_ready())
     }
 
-    /// Lets go of the future.
+    /// Drops the future.
     fn finish(&self) {
         let work = self.work.lock().take();
         // Dropping an instance runs host code too, and this thread serves all tasks.

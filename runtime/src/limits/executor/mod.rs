@@ -1,13 +1,13 @@
-//! The threads that guests run on, and who of them runs when.
+//! The threads that run guests, and their scheduler.
 //!
-//! Guests have an executor of their own, apart from the node's control work: as many threads as the
-//! machine has cores, one queue ordered by [`share`]'s bookkeeping, and the CPU time of each poll
-//! measured by the thread's own clock. What a guest's future does while it is polled counts, that is
-//! the guest's code and the host calls it makes; what the host does for it elsewhere (connections
-//! that are served, files that are read on other threads) is bounded by other limits.
+//! Guests have their own executor, separate from the node's control plane. It has one thread per
+//! core and one queue ordered by [`share`], and measures each poll with the thread's CPU clock. A
+//! task is charged for everything that happens during its polls: the guest's code and its host
+//! calls. Other limits bound what the host does for it elsewhere, such as serving connections or
+//! reading files on other threads.
 //!
-//! Everything a guest waits for is tokio's, on a small runtime of the executor's own ([`io`]), so
-//! that a guest's slow files or busy connections hold up none of the node's work either.
+//! Guests' I/O and timers use a small tokio runtime that belongs to the executor ([`io`]), so slow
+//! files or busy connections do not delay the node's work either.
 //!
 //! [`io`]: Executor::io
 

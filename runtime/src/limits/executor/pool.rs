@@ -1,4 +1,4 @@
-//! The threads.
+//! The executor's thread pool.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,50 +14,50 @@ use super::job::{self, Job, JobHandle, Polled};
 use super::share::{GroupId, Nanos, Pick, Share, Shares, Urgency};
 use crate::limits::ticker::Ticker;
 
-/// How many threads wait for files on behalf of all guests: a disk that is slow for one guest holds
-/// up the files of others, but nothing else.
+/// The threads for all guests' file operations. A disk that is slow for one guest delays other
+/// guests' files, but nothing else.
 const FILE_THREADS_MAX: usize = 8;
 /// Threads that drive guests' timers and connections.
 const IO_THREADS: usize = 2;
-/// How often at most those who run are interrupted for one who wakes: guests that do nothing but wake
-/// each other must not keep all others from getting anywhere.
+/// The shortest time between two preemptions by a waking job. Otherwise guests that only wake each
+/// other would starve all others.
 const PREEMPT_PERIOD_MIN: Nanos = 100_000;
 
-/// Runs guests. Dropping it ends its threads; what runs then is dropped.
+/// Runs guests. Dropping it stops its threads and drops their jobs.
 pub(crate) struct Executor {
     pool: Arc<Pool>,
     io: Option<Runtime>,
 }
 
-/// What guests' CPU time is accounted to: a task.
+/// The CPU account of one task.
 pub(crate) struct Account {
     group: GroupId,
     pool: Arc<Pool>,
-    is_cut: AtomicBool,
+    is_killed: AtomicBool,
     cpu: AtomicU64,
 }
 
-/// What the threads share.
+/// The state that the threads share.
 pub(super) struct Pool {
     began: Instant,
     ticker: Ticker,
     state: Mutex<State>,
-    /// Something is to be done.
+    /// Signals that there is work.
     work: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     shares: Shares<Arc<Job>>,
-    /// Jobs whose futures are to be dropped, before anything else.
+    /// Aborted jobs, whose futures are dropped before any other work.
     dropping: Vec<Arc<Job>>,
-    /// Threads that wait.
+    /// The number of idle threads.
     idle: usize,
     /// How many of them were notified and have not woken yet.
     notified: usize,
     /// Whether one of them waits for the next parked group.
     has_timer: bool,
-    /// When those who ran were last interrupted for one who woke.
+    /// When a waking job last preempted the running ones.
     preempted: Nanos,
     has_ended: bool,
 }
@@ -65,13 +65,13 @@ struct State {
 enum Next {
     Run(Arc<Job>),
     Drop(Arc<Job>),
-    /// Nothing, and the thread must not wait yet.
+    /// There is no work, and the thread must not wait yet.
     Idle,
     End,
 }
 
 impl Executor {
-    /// Starts so many threads.
+    /// Starts that many threads.
     pub(crate) fn new(threads: usize, ticker: Ticker) -> std::io::Result<Self> {
         let io = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(IO_THREADS)
@@ -85,7 +85,7 @@ impl Executor {
             state: Mutex::default(),
             work: Condvar::new(),
         });
-        // Made before its threads: if one of them can't be, the others end with it.
+        // Created before its threads, so that a failed spawn stops those that have started.
         let executor = Self { pool: pool.clone(), io: Some(io) };
         for number in 0..threads.max(1) {
             let (pool, io) = (pool.clone(), executor.io());
@@ -102,8 +102,8 @@ impl Executor {
     /// An account for one task.
     pub(crate) fn account(&self, share: Share) -> Arc<Account> {
         let group = self.pool.lock().shares.add(share);
-        let (is_cut, cpu) = (AtomicBool::new(false), AtomicU64::new(0));
-        Arc::new(Account { group, pool: self.pool.clone(), is_cut, cpu })
+        let (is_killed, cpu) = (AtomicBool::new(false), AtomicU64::new(0));
+        Arc::new(Account { group, pool: self.pool.clone(), is_killed, cpu })
     }
 
     /// Runs a future on the guests' threads, accounted to a task.
@@ -128,7 +128,7 @@ impl Drop for Executor {
         drop(waiting);
         self.pool.ticker.stop();
         if let Some(io) = self.io.take() {
-            // The last one to hold the executor may itself be a future.
+            // The last reference to the executor may be dropped in an async context.
             io.shutdown_background();
         }
     }
@@ -145,10 +145,10 @@ impl Account {
         Duration::from_nanos(self.pool.lock().shares.parked_for(self.group))
     }
 
-    /// Has all futures of the task dropped: those that run are interrupted, those that want to run
-    /// don't any more. Those that wait for something must be woken by that.
-    pub(crate) fn cut(&self) {
-        self.is_cut.store(true, Ordering::SeqCst);
+    /// Aborts all jobs of the task. Running ones are interrupted, and queued ones are not polled
+    /// again. The caller must wake those that are pending.
+    pub(crate) fn kill(&self) {
+        self.is_killed.store(true, Ordering::SeqCst);
         let mut state = self.pool.lock();
         let waiting = state.shares.drain(self.group);
         state.dropping.extend(waiting);
@@ -157,20 +157,20 @@ impl Account {
         self.pool.interrupt();
     }
 
-    pub(super) fn is_cut(&self) -> bool {
-        self.is_cut.load(Ordering::SeqCst)
+    pub(super) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::SeqCst)
     }
 }
 
 impl Drop for Account {
     fn drop(&mut self) {
-        // Its jobs hold it: none is left.
+        // Each job holds the account, so no job is left.
         self.pool.lock().shares.remove(self.group);
     }
 }
 
 impl Pool {
-    /// A job wants to run.
+    /// Queues a runnable job.
     pub(super) fn push(&self, job: Arc<Job>) {
         let mut state = self.lock();
         if state.has_ended {
@@ -201,7 +201,7 @@ impl Pool {
         }
     }
 
-    /// A job that waits is to be dropped.
+    /// Schedules a queued job to be dropped.
     pub(super) fn drop_soon(&self, job: Arc<Job>) {
         let mut state = self.lock();
         if !state.has_ended {
@@ -212,12 +212,12 @@ impl Pool {
         self.interrupt();
     }
 
-    /// Guests that compute are to yield now.
+    /// Makes all running guests yield.
     pub(super) fn interrupt(&self) {
         self.ticker.tick();
     }
 
-    /// A thread's life.
+    /// The main loop of a thread.
     fn work(&self) {
         // Reading this clock is a system call. It stands still while the thread waits, so one
         // reading ends a poll and begins the next.
@@ -260,7 +260,7 @@ impl Pool {
         }
     }
 
-    /// Finds something to do.
+    /// Finds the thread's next work.
     fn next(&self, may_wait: bool) -> Next {
         let mut state = self.lock();
         loop {
@@ -272,7 +272,7 @@ impl Pool {
             }
             match state.shares.pick(self.now()) {
                 Pick::Run(_, job) => {
-                    // Whoever waited for the next parked group may be this thread.
+                    // This thread may have been the one that waited for the next parked group.
                     let is_needed = state.shares.next_due().is_some() && !state.has_timer;
                     if is_needed && state.idle > 0 {
                         self.work.notify_one();
@@ -285,7 +285,7 @@ impl Pool {
         }
     }
 
-    /// Waits for a notice; one thread of those that wait also for a moment.
+    /// Waits for a notification. One of the idle threads also waits for the deadline.
     fn wait<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,
@@ -306,7 +306,7 @@ impl Pool {
         state
     }
 
-    /// No thread takes anything more; answers what waited, to be dropped outside the lock.
+    /// Stops the threads. Returns the queued jobs, which must be dropped outside the lock.
     fn end(&self) -> Vec<Arc<Job>> {
         let mut state = self.lock();
         state.has_ended = true;
@@ -322,7 +322,6 @@ impl Pool {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing above can panic half-way through a change.
         self.state.lock()
     }
 }

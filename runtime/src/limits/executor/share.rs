@@ -1,17 +1,17 @@
-//! Who runs next, and who has had enough: the bookkeeping of the executor, as a pure piece.
+//! The executor's scheduler, as a pure data structure.
 //!
-//! Jobs belong to groups (a task is a group, its requests are jobs of it), and CPU time is shared
-//! between groups. Time is passed in; nothing here measures or waits.
+//! Jobs belong to groups (a task is a group, and its requests are jobs), and CPU time is shared
+//! between groups. The caller passes the time in; nothing here measures or waits.
 //!
-//! - Each group has a *virtual time*: the CPU time it used, divided by its weight. The group that
-//!   is furthest behind runs next, so that groups which always want to run get CPU time in
-//!   proportion to their weights. Who slept keeps at most [`CREDIT`] of what it did not use.
-//! - Who keeps up with its work, so that it rests now and then, weighs a little more until it has been
-//!   busy for [`PATIENCE`]. A service that needs just its fair share would else stay late for ever once
-//!   something held it up. Who always wants to run has no part in that.
-//! - A group with a quota has so much CPU time in each [`PERIOD`]; once that is used up it is parked
-//!   until the next one. What it used too much, since a guest runs until it yields, is taken from
-//!   the periods that follow: over time the quota is exact.
+//! - Each group has a *virtual time*: the CPU time that it used, divided by its weight. The group
+//!   with the lowest runs next, so groups that are always runnable get CPU time in proportion to
+//!   their weights. A group that slept keeps at most [`CREDIT`] of its unused time.
+//! - A group that sometimes idles gets extra weight until it has been busy for [`BOOST_TIME_MAX`].
+//!   Otherwise a service that needs exactly its fair share could never catch up after a delay. A
+//!   group that is always runnable does not get this boost.
+//! - A group with a quota gets that much CPU time in each [`PERIOD`], and is then parked until the
+//!   next one. A guest runs until it yields, so it can overdraw. The excess is deducted from later
+//!   periods, which makes the quota exact over time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,30 +19,30 @@ use skep_api::NanoCpus;
 
 use super::job::Polled;
 
-/// Nanoseconds, of CPU time or since the executor began.
+/// Nanoseconds, of CPU time or since the executor started.
 pub(super) type Nanos = u64;
 
-/// Over which quotas are kept: what Docker's `--cpus` means (`cpu.cfs_period_us`).
+/// The period of a quota, as for Docker's `--cpus` (`cpu.cfs_period_us`).
 pub(super) const PERIOD: Nanos = 100_000_000;
-/// How much CPU time a group that slept may use before those that did not: a few requests' worth,
-/// so that a service answers at once beside busy loops, and little enough that sleeping pays nobody.
+/// The head start in CPU time of a group that slept. A few requests' worth lets a service respond
+/// at once beside busy loops, and is too little to reward sleeping.
 pub(super) const CREDIT: Nanos = 10_000_000;
-/// How much CPU time a group may use without a rest until it counts as one that always wants to run: a
-/// service that was held up for half a second has caught up by then.
-pub(super) const PATIENCE: Nanos = 1_000_000_000;
-/// By how much CPU time a running group must be ahead of one that wants to run, to be interrupted
-/// for it. Smaller, and groups of equal standing would do nothing but take turns.
+/// The CPU time after which a group that never idles counts as always runnable. A service that was
+/// delayed by half a second has caught up by then.
+pub(super) const BOOST_TIME_MAX: Nanos = 1_000_000_000;
+/// How far in CPU time a running group must be ahead of a runnable one to be preempted. With less,
+/// equal groups would switch constantly.
 pub(super) const LEAD_MIN: Nanos = 1_000_000;
-/// The weight of a group for which nothing is reserved, and the least one: fifty such weigh as much
-/// as one for which a CPU is reserved, so that what is reserved can be had.
+/// The weight of a group without a reservation, and the minimum weight. Fifty such groups weigh as
+/// much as one reserved CPU, so reservations can be honoured.
 pub(super) const WEIGHT_DEFAULT: NanoCpus = NanoCpus(20_000_000);
 
-/// How far the periods of two groups are apart, so that not all that wait go on at one moment.
+/// The offset between the periods of two groups, so that parked groups do not all resume at once.
 const STAGGER: Nanos = 7_300_000;
 
 const CPU: u128 = 1_000_000_000;
 
-/// What a group may have.
+/// A group's weight and quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Share {
     weight: NanoCpus,
@@ -50,20 +50,19 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    /// The share of a task that may use `limit` at most, and for which `reserved` is kept free;
-    /// zero stands for neither.
+    /// The share of a task with a CPU limit and a reservation. Zero stands for none.
     pub(crate) fn new(limit: NanoCpus, reserved: NanoCpus) -> Self {
         Self { weight: reserved.max(WEIGHT_DEFAULT), quota: (limit.0 > 0).then_some(limit) }
     }
 
-    /// The same while its group keeps up with its work: half as much again if nothing is reserved for it.
-    fn of_who_keeps_up(self) -> Self {
-        // Not in proportion: what is reserved for others can still be had.
+    /// The share while its group sometimes idles: 50% more weight if it has no reservation.
+    fn boosted(self) -> Self {
+        // A constant, not a factor, so that other groups still get their reservations.
         let weight = self.weight.0.saturating_add(WEIGHT_DEFAULT.0 / 2);
         Self { weight: NanoCpus(weight), ..self }
     }
 
-    /// CPU time as virtual time.
+    /// Converts CPU time to virtual time.
     fn virtual_time(self, cpu: Nanos) -> u64 {
         saturate(u128::from(cpu) * CPU / u128::from(self.weight.0))
     }
@@ -71,7 +70,7 @@ impl Share {
     /// The CPU time of one period.
     fn allowance(self) -> Option<Nanos> {
         let of_period = |quota: NanoCpus| saturate(u128::from(quota.0) * u128::from(PERIOD) / CPU);
-        // Of nothing nothing would ever be repaid.
+        // With an allowance of zero, an overdraft would never be repaid.
         self.quota.map(|quota| of_period(quota).max(1))
     }
 }
@@ -93,16 +92,16 @@ pub(super) enum Pick<J> {
     Wait(Option<Nanos>),
 }
 
-/// Whether a job that wants to run is to wait for a thread that becomes free.
+/// Whether a runnable job should wait for a free thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// It is.
+    /// It should wait.
     Waits,
-    /// Somebody runs who had clearly more: that one should yield now.
+    /// A running group has had clearly more CPU time, and should yield now.
     Preempts,
 }
 
-/// All groups, and the jobs that want to run.
+/// All groups and their runnable jobs.
 #[derive(Debug)]
 pub(super) struct Shares<J> {
     groups: BTreeMap<GroupId, Group<J>>,
@@ -110,7 +109,7 @@ pub(super) struct Shares<J> {
     ready: BTreeSet<(u64, GroupId)>,
     /// Groups out of quota with jobs, by the end of their period.
     parked: BTreeSet<(Nanos, GroupId)>,
-    /// The virtual time that who runs has reached; it only rises.
+    /// The highest virtual time of a group that was picked. It only rises.
     floor: u64,
     added: u64,
 }
@@ -119,12 +118,12 @@ pub(super) struct Shares<J> {
 struct Group<J> {
     share: Share,
     virtual_time: u64,
-    /// What was used of this period's allowance, and is owed from earlier ones.
+    /// The used part of this period's allowance, including overdrafts of earlier periods.
     used: Nanos,
     period_end: Nanos,
-    /// The CPU time that it used since none of its jobs wanted to run.
+    /// The CPU time that it has used since it was last idle.
     busy_for: Nanos,
-    /// How long it was parked in all.
+    /// How long it has been parked in total.
     parked_for: Nanos,
     jobs: VecDeque<J>,
     running: usize,
@@ -133,8 +132,8 @@ struct Group<J> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// No job of it waits.
-    Nowhere,
+    /// It has no queued job.
+    Unqueued,
     Ready,
     Parked(Nanos),
 }
@@ -161,43 +160,43 @@ impl<J> Shares<J> {
             virtual_time: self.floor,
             used: 0,
             period_end: id.0.wrapping_mul(STAGGER) % PERIOD,
-            // It has to rest first to be told from one that never does.
-            busy_for: PATIENCE,
+            // It gets the extra weight only after it has been idle once.
+            busy_for: BOOST_TIME_MAX,
             parked_for: 0,
             jobs: VecDeque::new(),
             running: 0,
-            place: Place::Nowhere,
+            place: Place::Unqueued,
         };
         self.groups.insert(id, group);
         id
     }
 
-    /// Forgets a group; its jobs that wait are returned.
+    /// Removes a group, and returns its queued jobs.
     pub(super) fn remove(&mut self, id: GroupId) -> VecDeque<J> {
         let jobs = self.drain(id);
         self.groups.remove(&id);
         jobs
     }
 
-    /// Takes out the jobs of a group that wait.
+    /// Removes the queued jobs of a group.
     pub(super) fn drain(&mut self, id: GroupId) -> VecDeque<J> {
         let Some(group) = self.groups.get_mut(&id) else { return VecDeque::new() };
         let jobs = std::mem::take(&mut group.jobs);
-        self.place(id, Place::Nowhere);
+        self.place(id, Place::Unqueued);
         jobs
     }
 
-    /// Takes out all jobs that wait.
+    /// Removes all queued jobs.
     pub(super) fn drain_all(&mut self) -> Vec<J> {
         let ids: Vec<_> = self.groups.keys().copied().collect();
         ids.into_iter().flat_map(|id| self.drain(id)).collect()
     }
 
-    /// A job of a group wants to run. One of a group that is gone is given back.
+    /// Queues a job. Returns it if its group has been removed.
     pub(super) fn push(&mut self, id: GroupId, job: J) -> Result<Urgency, J> {
         let Some(group) = self.groups.get_mut(&id) else { return Err(job) };
         group.jobs.push_back(job);
-        if group.place == Place::Nowhere {
+        if group.place == Place::Unqueued {
             if group.running == 0 {
                 let credit = group.share.virtual_time(CREDIT);
                 let earliest = self.floor.saturating_sub(credit);
@@ -212,7 +211,7 @@ impl<J> Shares<J> {
     pub(super) fn pick(&mut self, now: Nanos) -> Pick<J> {
         while let Some((end, id)) = self.parked.first().copied().filter(|(end, _)| *end <= now) {
             self.parked.remove(&(end, id));
-            self.set_place(id, Place::Nowhere);
+            self.set_place(id, Place::Unqueued);
             self.place(id, Place::Ready);
         }
         while let Some((virtual_time, id)) = self.ready.first().copied() {
@@ -223,46 +222,45 @@ impl<J> Shares<J> {
                 continue;
             }
             let Some(job) = group.jobs.pop_front() else {
-                self.place(id, Place::Nowhere);
+                self.place(id, Place::Unqueued);
                 continue;
             };
             group.running += 1;
             let is_last = group.jobs.is_empty();
             self.floor = self.floor.max(virtual_time);
             if is_last {
-                self.place(id, Place::Nowhere);
+                self.place(id, Place::Unqueued);
             }
             return Pick::Run(id, job);
         }
         Pick::Wait(self.parked.first().map(|(end, _)| *end))
     }
 
-    /// How long a group's jobs were kept waiting by its quota, until the end of the period that they wait
-    /// for now.
+    /// How long a group's quota has delayed its jobs, including the rest of the current wait.
     pub(super) fn parked_for(&self, id: GroupId) -> Nanos {
         self.groups.get(&id).map_or(0, |group| group.parked_for)
     }
 
-    /// When the next parked group may go on.
+    /// When the next parked group may resume.
     pub(super) fn next_due(&self) -> Option<Nanos> {
         self.parked.first().map(|(end, _)| *end)
     }
 
-    /// A job that was picked has run for that long, and rests now or is pushed again.
+    /// Charges a picked job's CPU time. The job is now idle, or is pushed again.
     pub(super) fn charge(&mut self, id: GroupId, cpu: Nanos, polled: Polled) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let place = group.place;
         if place == Place::Ready {
-            self.place(id, Place::Nowhere);
+            self.place(id, Place::Unqueued);
         }
         if let Some(group) = self.groups.get_mut(&id) {
             group.running = group.running.saturating_sub(1);
             group.used = group.used.saturating_add(cpu);
-            let keeps_up = group.busy_for < PATIENCE;
-            let share = if keeps_up { group.share.of_who_keeps_up() } else { group.share };
+            let is_boosted = group.busy_for < BOOST_TIME_MAX;
+            let share = if is_boosted { group.share.boosted() } else { group.share };
             let passed = share.virtual_time(cpu);
             group.virtual_time = group.virtual_time.saturating_add(passed);
-            let rests = polled == Polled::Rests && group.running == 0 && group.jobs.is_empty();
+            let rests = polled == Polled::Idle && group.running == 0 && group.jobs.is_empty();
             group.busy_for = if rests { 0 } else { group.busy_for.saturating_add(cpu) };
         }
         if place == Place::Ready {
@@ -270,10 +268,10 @@ impl<J> Shares<J> {
         }
     }
 
-    /// Whether a group that runs is further ahead of this one than is fair.
+    /// Whether a running group is unfairly far ahead of this one.
     fn urgency(&self, id: GroupId) -> Urgency {
         let Some(group) = self.groups.get(&id) else { return Urgency::Waits };
-        // Whoever runs was at the floor or behind it when it was picked.
+        // A running group was at or below the floor when it was picked.
         let is_behind =
             group.virtual_time.saturating_add(group.share.virtual_time(LEAD_MIN)) <= self.floor;
         let may_run = group.place == Place::Ready;
@@ -285,12 +283,12 @@ impl<J> Shares<J> {
         match group.place {
             Place::Ready => self.ready.remove(&(group.virtual_time, id)),
             Place::Parked(end) => self.parked.remove(&(end, id)),
-            Place::Nowhere => false,
+            Place::Unqueued => false,
         };
         match place {
             Place::Ready => self.ready.insert((group.virtual_time, id)),
             Place::Parked(end) => self.parked.insert((end, id)),
-            Place::Nowhere => false,
+            Place::Unqueued => false,
         };
         group.place = place;
     }
@@ -303,7 +301,7 @@ impl<J> Shares<J> {
 }
 
 impl<J> Group<J> {
-    /// Until when it must not run, if it has used up what it may.
+    /// When it may run again, if it has used up its quota.
     fn out_of_quota(&mut self, now: Nanos) -> Option<Nanos> {
         let allowance = self.share.allowance()?;
         if now >= self.period_end {
@@ -314,7 +312,7 @@ impl<J> Group<J> {
         if self.used < allowance {
             return None;
         }
-        // Whole periods may have to pass until what is owed is repaid.
+        // Repaying the overdraft may take whole periods.
         let owed = (self.used - allowance) / allowance;
         Some(self.period_end.saturating_add(owed.saturating_mul(PERIOD)))
     }

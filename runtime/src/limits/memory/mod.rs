@@ -23,10 +23,10 @@ use crate::Outcome;
 use crate::limits::outcome::spaced;
 use crate::limits::slots::{SlotPool, SlotShare};
 
-/// The limit of a task that states none. Without one a single guest could take the machine.
+/// The limit of a task that states none. Without a limit, one guest could use the whole machine.
 pub const MEMORY_DEFAULT: Bytes = Bytes::mib(256);
-/// What the host keeps for an instance besides its memory: its stack, its handles, the two lines it
-/// has begun, and what it is sending as an answer.
+/// What the host keeps for an instance besides its memory: its stack, its handles, two unfinished
+/// log lines, and the buffer of its response.
 pub const INSTANCE_COST: Bytes = Bytes::kib(128);
 
 /// In a tenant's process, the memory quota of the tenant.
@@ -142,7 +142,7 @@ impl MemoryBudget {
         Charge { budget: self.clone(), scope, size: 0 }
     }
 
-    /// How much the task may hold, if the others leave as much.
+    /// How much the task may hold, if other tasks leave that much free.
     pub(crate) fn limit(&self) -> Bytes {
         self.limit.min(self.node.limit)
     }

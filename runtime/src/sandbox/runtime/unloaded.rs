@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use skep_api::Digest;
 
-use super::{Maker, Runtime, blocking, not_kept};
+use super::{CodeSource, Runtime, blocking, cache_error};
 use crate::code::target::OWN;
 use crate::{CompileLimit, Compiled, PrepareError};
 
@@ -20,7 +20,7 @@ impl<F: FnMut(Duration)> Drop for Stopwatch<F> {
 
 impl Runtime {
     /// The verified cache entry of a component.
-    pub(crate) async fn code_file(&self, component: Digest, by: &Maker) -> Option<PathBuf> {
+    pub(crate) async fn code_file(&self, component: Digest, by: &CodeSource) -> Option<PathBuf> {
         let inner = self.0.clone();
         let (path, kept) = blocking(move || Ok(inner.cache().find(&component))).await.ok()??;
         let made = Compiled { component, engine: OWN.engine(), code: kept.code };
@@ -31,7 +31,7 @@ impl Runtime {
     pub(crate) async fn compile_file(
         &self,
         component: Digest,
-        by: &Maker,
+        by: &CodeSource,
         limit: Duration,
         charge: impl FnMut(Duration),
     ) -> Result<PathBuf, PrepareError> {
@@ -40,12 +40,12 @@ impl Runtime {
             return Ok(path);
         }
         let (cache, stopwatch) = (self.0.cache_of(&OWN), Stopwatch(Instant::now(), charge));
-        let draft = cache.draft(&component).map_err(not_kept)?;
+        let draft = cache.draft(&component).map_err(cache_error)?;
         // A download from a manager has its own timeout, which allows for slow links.
         let limit = if by.others().is_some() { Duration::MAX } else { limit };
         let compiled = tokio::time::timeout(limit, self.compile_into(&OWN, component, by, &draft));
         compiled.await.unwrap_or(Err(PrepareError::Limit(CompileLimit::Time(limit))))?;
         self.0.engines.compiles.add(stopwatch.0.elapsed());
-        blocking(move || Ok(cache.keep(draft).map_err(not_kept)?.path)).await
+        blocking(move || Ok(cache.keep(draft).map_err(cache_error)?.path)).await
     }
 }

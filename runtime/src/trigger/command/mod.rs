@@ -111,7 +111,7 @@ impl Command {
         let guest = async move {
             tokio::select! {
                 biased;
-                () = task.stops.cut.cancelled() => None,
+                () = task.stops.killed.cancelled() => None,
                 outcome = run(component.linked(), &task, &engines.instantiations) => Some(outcome),
             }
         };

@@ -20,14 +20,14 @@ pub(super) struct GuestBody {
     progress: Progress,
     sent: u64,
     length: Option<u64>,
-    /// The task ends when its last answer was taken, or when its time is over.
+    /// A stopping task waits for its last response to be read, up to its grace period.
     _open: TaskTrackerToken,
 }
 
 #[derive(PartialEq, Eq)]
 enum Progress {
-    /// The server has not asked: it need not, for an answer without a body.
-    Unasked,
+    /// The server has not polled it, and need not for a response without a body.
+    Unpolled,
     Sending,
     Ended,
 }
@@ -42,7 +42,7 @@ impl FailureFlag {
         (Self(Some(failed.clone())), failed)
     }
 
-    /// The guest returned as it should.
+    /// The guest returned normally.
     pub(super) fn disarm(mut self) {
         self.0 = None;
     }
@@ -65,7 +65,7 @@ impl GuestBody {
         let length = headers.get(http::header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
         delivery.enter(Phase::AwaitingClient);
-        Self { body, delivery, progress: Progress::Unasked, sent: 0, length, _open: open }
+        Self { body, delivery, progress: Progress::Unpolled, sent: 0, length, _open: open }
     }
 }
 
@@ -77,7 +77,7 @@ impl Body for GuestBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
-        if self.progress == Progress::Unasked {
+        if self.progress == Progress::Unpolled {
             self.progress = Progress::Sending;
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
@@ -91,7 +91,7 @@ impl Body for GuestBody {
             Poll::Ready(None) => self.progress = Progress::Ended,
             Poll::Ready(Some(Ok(frame))) => {
                 self.sent += frame.data_ref().map_or(0, |data| data.len() as u64);
-                // A server need not ask for the end after trailers, or when it knows the length.
+                // A server need not poll for the end after trailers, or when it knows the length.
                 if frame.is_trailers() || self.length.is_some_and(|length| self.sent >= length) {
                     self.progress = Progress::Ended;
                 }

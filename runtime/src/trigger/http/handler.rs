@@ -1,8 +1,8 @@
-//! Http tasks: an instance for each request, or for several one after the other if the service says so.
+//! Handles a task's requests, each in a new instance unless the service reuses instances.
 //!
-//! At most [`REQUESTS_MAX`] requests of a task run at once and [`REQUESTS_QUEUED_MAX`] wait; the
-//! rest is turned away with 503. A request that fails is answered with 500, told on the task's
-//! standard error and counted; the task goes on.
+//! At most [`REQUESTS_MAX`] requests of a task run at once and [`REQUESTS_QUEUED_MAX`] wait.
+//! Further ones are refused with 503. A failed request gets a 500, is logged on the task's standard
+//! error and is counted, and the task keeps running.
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ use super::routes::Routes;
 use super::upload::UploadWatch;
 use crate::host::engine::Engines;
 use crate::host::http::AppHandler;
-use crate::host::lifecycle::Stops;
+use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
 use crate::limits::executor::{Abort, Executor, JobHandle};
 use crate::limits::slots::{Slot, SlotShare};
@@ -37,13 +37,12 @@ use crate::os::panic::{PANICKED, contain_async};
 use crate::trigger::Running;
 use crate::{Outcome, Output, OutputStream, RequestCounts};
 
-/// How many requests of a task run at once if its service states nothing: each holds an instance,
-/// with a memory of its own.
+/// The default limit of a task's concurrent requests. Each holds an instance with its own memory.
 pub const REQUESTS_MAX: usize = 128;
-/// How many more wait for their turn.
+/// How many more can be queued.
 pub const REQUESTS_QUEUED_MAX: usize = 1024;
-/// How many health checks of a task run at once. They are sent one at a time, but a handler may go on
-/// after its response.
+/// How many health checks of a task run at once. They are sent one at a time, but a handler may
+/// keep running after its response.
 const HEALTH_CHECKS_MAX: usize = 4;
 
 /// Which slots a request waits for.
@@ -56,17 +55,17 @@ pub(super) enum Lane {
     Internal,
 }
 
-pub(super) type Answer = Response<WasiBody>;
-/// A guest's answer, or the error that it gave instead.
-pub(super) type Answered = Result<Answer, String>;
+pub(super) type HttpResponse = Response<WasiBody>;
+/// A guest's response, or the error that it returned instead.
+pub(super) type GuestResult = Result<HttpResponse, String>;
 
-/// Why a connection was not served to its end.
+/// Why a connection was not served to completion.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The task is a command: it has no handler.
+    /// The task has no HTTP trigger.
     #[error("the component does not handle http requests")]
     NotHttp,
-    /// The task is stopping, or was cut off meanwhile.
+    /// The task is stopping, or has been killed.
     #[error("the task is being stopped")]
     Stopping,
     /// The connection broke, or the client did not speak HTTP.
@@ -74,17 +73,17 @@ pub enum ServeError {
     Connection(String),
 }
 
-/// Answers the requests of one task.
+/// Handles the requests of one task.
 pub(crate) struct Handler {
     engines: Arc<Engines>,
     pub(super) routes: Routes,
     task: Arc<Task>,
-    pub(super) stops: Stops,
-    /// Visits and guests that are not finished.
+    pub(super) stops: StopSignals,
+    /// The permits and guests that have not finished.
     open: TaskTracker,
-    /// Answers that were not taken to their end.
-    answers: TaskTracker,
-    /// None until the task was tried.
+    /// The responses whose bodies have not been read to the end.
+    responses: TaskTracker,
+    /// Has no permits until the trial instance has succeeded.
     slots: Arc<Semaphore>,
     check_slots: Arc<Semaphore>,
     node_slots: Arc<SlotShare>,
@@ -101,7 +100,7 @@ impl Running for Handler {
     async fn run(self: Arc<Self>, executor: &Executor) -> Option<Outcome> {
         let outcome = tokio::select! {
             biased;
-            () = self.stops.cut.cancelled() => Some(Outcome::Killed),
+            () = self.stops.killed.cancelled() => Some(Outcome::Killed),
             outcome = self.serve_until_stopped(executor) => outcome,
         };
         self.finished().await;
@@ -112,9 +111,9 @@ impl Running for Handler {
         Outcome::Failed("an http handler has no `run`".into())
     }
 
-    /// Whether it has started, and no request or guest is under way.
+    /// Whether it has started, and no request or guest is in progress.
     fn is_idle(&self) -> bool {
-        self.slots.available_permits() > 0 && self.open.is_empty() && self.answers.is_empty()
+        self.slots.available_permits() > 0 && self.open.is_empty() && self.responses.is_empty()
     }
 
     fn load(&self) -> RequestCounts {
@@ -144,7 +143,7 @@ impl Handler {
             stops: task.stops.clone(),
             task,
             open: TaskTracker::new(),
-            answers: TaskTracker::new(),
+            responses: TaskTracker::new(),
             slots: Arc::new(Semaphore::new(0)),
             queued: AtomicUsize::new(0),
             check_slots: Arc::new(Semaphore::new(0)),
@@ -155,12 +154,12 @@ impl Handler {
         }
     }
 
-    /// The task's life: one instance to see whether it can be made at all, then until the stop, then
-    /// until what is under way is done.
+    /// Creates a trial instance to check that the component can be instantiated, serves until the
+    /// stop, and then waits for the requests in progress.
     async fn serve_until_stopped(self: &Arc<Self>, executor: &Executor) -> Option<Outcome> {
         let handler: Weak<Self> = Arc::downgrade(self);
         self.task.app_handler.get_or_init(|| handler as Weak<dyn AppHandler>);
-        // Requests wait for its end: they would be in each other's way.
+        // Requests wait for the trial, because they would compete with it for resources.
         let tried = self.spawn_trial(executor).await;
         let Some(None) = tried else {
             self.slots.close();
@@ -173,16 +172,16 @@ impl Handler {
             stated => stated as usize,
         });
         tokio::select! {
-            () = self.stops.asked.cancelled() => {}
-            never = self.instances.warm.tend() => match never {},
+            () = self.stops.requested.cancelled() => {}
+            never = self.instances.warm.expire() => match never {},
         }
         self.finished().await;
-        self.answers.close();
-        self.answers.wait().await;
+        self.responses.close();
+        self.responses.wait().await;
         Some(Outcome::Stopped)
     }
 
-    /// Waits until no visit and no guest is left. Only ends once the task is stopping.
+    /// Waits until no permit and no guest is left. Call it only once the task is stopping.
     async fn finished(&self) {
         self.open.close();
         self.open.wait().await;
@@ -194,7 +193,7 @@ impl Handler {
         let trial = async move {
             tokio::select! {
                 biased;
-                () = handler.stops.cut.cancelled() => None,
+                () = handler.stops.killed.cancelled() => None,
                 tried = Box::pin(handler.trial()) => tried.err(),
             }
         };
@@ -209,20 +208,21 @@ impl Handler {
         tried
     }
 
-    /// Lets somebody in, unless the task is stopping: its end waits for them from now on.
+    /// Admits a caller, unless the task is stopping. The task does not end before the token is
+    /// dropped.
     pub(super) fn enter(&self) -> Option<TaskTrackerToken> {
-        // In this order: who comes in before the stop is seen by it.
+        // Taken before the check, so that a stop either waits for this caller or refuses it.
         let token = self.open.token();
-        (!self.stops.asked.is_cancelled()).then_some(token)
+        (!self.stops.requested.is_cancelled()).then_some(token)
     }
 
-    /// Answers a request, or gives it back untouched if too many wait already.
-    pub(super) async fn answer_in(
+    /// Handles a request, or returns it unchanged if the queue is full.
+    pub(super) async fn handle_in(
         self: Arc<Self>,
         lane: Lane,
         request: Request<WasiBody>,
         peer: SocketAddr,
-    ) -> Result<Answer, Request<WasiBody>> {
+    ) -> Result<HttpResponse, Request<WasiBody>> {
         let began = Instant::now();
         let Some(admission) = self.admit(lane).await else {
             self.refused.fetch_add(1, Ordering::Relaxed);
@@ -234,9 +234,9 @@ impl Handler {
             return Ok(plain(StatusCode::BAD_REQUEST, "the request has no host\n"));
         }
         self.served.fetch_add(1, Ordering::Relaxed);
-        let answer = contain_async(pin!(self.dispatch(request, peer, admission))).await;
+        let response = contain_async(pin!(self.dispatch(request, peer, admission))).await;
         self.took.add(began.elapsed());
-        Ok(answer.unwrap_or_else(|| {
+        Ok(response.unwrap_or_else(|| {
             self.fail(PANICKED);
             failure()
         }))
@@ -264,7 +264,7 @@ impl Handler {
             biased;
             admission = slots => admission,
             // The end of a killed task waits for all its requests.
-            () = self.stops.cut.cancelled() => None,
+            () = self.stops.killed.cancelled() => None,
         }
     }
 
@@ -284,7 +284,7 @@ impl Handler {
         request: Request<WasiBody>,
         peer: SocketAddr,
         admission: Admission,
-    ) -> Answer {
+    ) -> HttpResponse {
         let (mut parts, body) = request.into_parts();
         if parts.extensions.get::<Forwarded>().is_none() {
             set_forwarded(&mut parts.headers, peer, "http");
@@ -292,28 +292,29 @@ impl Handler {
         let (method, path) = (&parts.method, parts.uri.path());
         let tracer = self.task.tracer.as_ref();
         let answered = tracer.and_then(|tracer| tracer.begun(method, path, &mut parts.headers));
-        let answer = match self.routes.route(&mut parts, peer) {
+        let response = match self.routes.route(&mut parts, peer) {
             Ok(target) => {
                 let (body, upload) = UploadWatch::start(body, Some(&self.task.output));
                 let request = Request::from_parts(parts, body);
                 upload
                     .responded(self.call(target, request, admission).await.unwrap_or_else(failure))
             }
-            Err(answer) => *answer,
+            Err(response) => *response,
         };
         if let Some(answered) = answered {
-            answered(answer.status());
+            answered(response.status());
         }
-        answer
+        response
     }
 
-    /// Gives the request to an instance, in a job of its own: it may go on after it answered.
+    /// Passes the request to an instance. That runs as a separate job, because it may continue
+    /// after its response.
     async fn call(
         self: &Arc<Self>,
         target: usize,
         request: Request<WasiBody>,
         admission: Admission,
-    ) -> Option<Answer> {
+    ) -> Option<HttpResponse> {
         let (sender, head) = oneshot::channel();
         let (flag, failed) = FailureFlag::new();
         let (delivery, lane) = (Arc::<Delivery>::default(), admission.lane);
@@ -326,16 +327,16 @@ impl Handler {
                 // In this order, a request that never waits sets no timer.
                 biased;
                 ended = contain_async(run) => ended.unwrap_or_else(|| handler.fail(PANICKED)),
-                () = handler.stops.cut.cancelled() => {}
+                () = handler.stops.killed.cancelled() => {}
                 reason = watched.overdue() => handler.fail(&reason),
             }
         };
         let job = self.engines.executor().ok()?.spawn(&self.task.account, guest);
         let check = (lane == Lane::HealthCheck).then(|| job.aborter());
         let mut waiting = WaitingClient { delivery: Some(delivery), check };
-        let answer = match head.await {
-            Ok(Ok(answer)) => answer,
-            // A guest that failed has said why.
+        let response = match head.await {
+            Ok(Ok(response)) => response,
+            // A guest that failed has already been logged.
             Err(_) if failed.load(Ordering::Acquire) => return None,
             other => {
                 job.aborter().abort();
@@ -346,8 +347,8 @@ impl Handler {
                 return None;
             }
         };
-        let (parts, body) = answer.into_parts();
-        let tied = (waiting.delivery.take()?, self.answers.token());
+        let (parts, body) = response.into_parts();
+        let tied = (waiting.delivery.take()?, self.responses.token());
         let body = GuestBody::new(body, &parts.headers, tied);
         Some(Response::from_parts(parts, body.boxed_unsync()))
     }
@@ -357,7 +358,7 @@ impl Handler {
         lane: Lane,
         index: usize,
         request: Request<WasiBody>,
-        sender: oneshot::Sender<Answered>,
+        sender: oneshot::Sender<GuestResult>,
         flag: FailureFlag,
     ) {
         let target = &self.routes.targets()[index];
@@ -370,7 +371,7 @@ impl Handler {
             Ok(instance) => instance,
             Err(outcome) => return self.fail(&outcome.to_string()),
         };
-        // Moved behind the instance, so that it goes before it.
+        // Rebound after the instance, so that it is dropped first.
         let flag = flag;
         let early_body = instance.early_body();
         let served = tokio::select! {
@@ -399,15 +400,15 @@ impl Handler {
     }
 }
 
-fn failure() -> Answer {
+fn failure() -> HttpResponse {
     plain(StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n")
 }
 
-pub(crate) fn plain(status: StatusCode, text: &'static str) -> Answer {
+pub(crate) fn plain(status: StatusCode, text: &'static str) -> HttpResponse {
     let body = Full::new(Bytes::from_static(text.as_bytes()));
-    let mut answer = Response::new(body.map_err(|never| match never {}).boxed_unsync());
-    *answer.status_mut() = status;
-    answer
+    let mut response = Response::new(body.map_err(|never| match never {}).boxed_unsync());
+    *response.status_mut() = status;
+    response
 }
 
 /// The right to run one request.
@@ -456,7 +457,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_requests_wait_than_there_are_places() {
+    fn the_request_queue_is_bounded() {
         let queued = AtomicUsize::new(0);
         let mut places: Vec<_> =
             std::iter::from_fn(|| Queued::enter(&queued)).take(2 * REQUESTS_QUEUED_MAX).collect();

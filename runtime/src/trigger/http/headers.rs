@@ -1,10 +1,10 @@
-//! What a handler is told about who asks.
+//! The headers that tell a handler about the client.
 
 use std::net::{IpAddr, SocketAddr};
 
 use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue};
 
-/// Headers that proxies write. A client's own are removed: it could claim to be anybody.
+/// Headers that proxies set. A client's own are removed, because it could forge them.
 const SPOOFABLE: [HeaderName; 6] = [
     FORWARDED,
     HeaderName::from_static("x-forwarded-for"),
@@ -42,7 +42,7 @@ pub(super) fn set_forwarded(headers: &mut HeaderMap, peer: SocketAddr, scheme: &
         IpAddr::V6(ip) => format!("\"[{ip}]\""),
     };
     let mut set = |name, value: String| {
-        // Addresses and schemes are made of visible ASCII.
+        // Addresses and schemes consist of visible ASCII.
         if let Ok(value) = HeaderValue::try_from(value) {
             headers.insert(name, value);
         }
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_can_not_say_who_it_is() {
+    fn a_client_cannot_forge_its_address() {
         for (peer, forwarded, plain) in [
             ("192.0.2.7:99", "for=192.0.2.7;proto=http", "192.0.2.7"),
             ("[2001:db8::1]:99", "for=\"[2001:db8::1]\";proto=http", "2001:db8::1"),

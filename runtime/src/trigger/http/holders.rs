@@ -1,18 +1,18 @@
-//! Who waits for the memory that other requests of the task hold.
+//! The queue of requests that wait for memory which other requests of the task hold.
 //!
-//! A request that finds too little waits for those who hold some, and only fails if nobody else did while it
-//! tried. They wait in a queue, so that who came first is served first; the first of them tries again each
-//! time that somebody leaves.
+//! A request that finds too little memory waits for the holders, and fails only if there was no
+//! other holder during its attempt. The queue is first in, first out, and its head retries whenever
+//! a holder leaves.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
-/// Counts one who came, in the upper half, and one who is there, in the lower.
-const CAME: u64 = 1 << 32;
-const IS_THERE: u64 = 1;
+/// The upper half of the counter counts arrivals, and the lower half the current holders.
+const ONE_ARRIVAL: u64 = 1 << 32;
+const ONE_HOLDER: u64 = 1;
 
-/// See the module.
+/// Counts the holders of a task's memory, and queues the requests that wait for them.
 #[derive(Default)]
 pub(super) struct Holders {
     counts: AtomicU64,
@@ -20,47 +20,47 @@ pub(super) struct Holders {
     queue: Mutex<()>,
 }
 
-/// One who may hold memory. It has to go after that.
+/// A request that may hold memory. It must be dropped after that memory.
 pub(super) struct Holder<'a>(&'a Holders);
 
-/// The first place in the queue.
+/// The head of the queue.
 pub(super) struct Turn<'a> {
     holders: &'a Holders,
     _first: MutexGuard<'a, ()>,
 }
 
-/// Who came and who was there at some moment.
+/// A snapshot of the counter.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seen(u64);
+pub(super) struct Snapshot(u64);
 
 impl Holders {
     pub(super) fn enter(&self) -> Holder<'_> {
-        self.counts.fetch_add(CAME + IS_THERE, Ordering::SeqCst);
+        self.counts.fetch_add(ONE_ARRIVAL + ONE_HOLDER, Ordering::SeqCst);
         Holder(self)
     }
 
-    /// Whether somebody stands in the queue: then who comes now has to, too.
-    pub(super) fn are_awaited(&self) -> bool {
+    /// Whether any request is queued, in which case a new one must queue too.
+    pub(super) fn has_queue(&self) -> bool {
         self.queue.try_lock().is_err()
     }
 
-    /// Stands in the queue.
+    /// Joins the queue, and waits to become its head.
     pub(super) async fn turn(&self) -> Turn<'_> {
         Turn { _first: self.queue.lock().await, holders: self }
     }
 
-    pub(super) fn seen(&self) -> Seen {
-        Seen(self.counts.load(Ordering::SeqCst))
+    pub(super) fn snapshot(&self) -> Snapshot {
+        Snapshot(self.counts.load(Ordering::SeqCst))
     }
 
-    /// Whether nobody held anything, then and up to now.
-    pub(super) fn were_none_since(&self, seen: Seen) -> bool {
-        seen.0.is_multiple_of(CAME) && self.seen() == seen
+    /// Whether there has been no holder since the snapshot, or at its time.
+    pub(super) fn had_none_since(&self, snapshot: Snapshot) -> bool {
+        snapshot.0.is_multiple_of(ONE_ARRIVAL) && self.snapshot() == snapshot
     }
 }
 
 impl Turn<'_> {
-    /// Waits until somebody leaves. Who left since the last time counts, so nobody is missed.
+    /// Waits until a holder leaves. One that left since the last call counts, so none is missed.
     pub(super) async fn one_left(&self) {
         self.holders.left.notified().await;
     }
@@ -68,7 +68,7 @@ impl Turn<'_> {
 
 impl Drop for Holder<'_> {
     fn drop(&mut self) {
-        self.0.counts.fetch_sub(IS_THERE, Ordering::SeqCst);
+        self.0.counts.fetch_sub(ONE_HOLDER, Ordering::SeqCst);
         self.0.left.notify_one();
     }
 }
@@ -85,28 +85,28 @@ mod tests {
     }
 
     #[test]
-    fn only_who_was_alone_all_the_time_knows_that_it_never_fits() {
+    fn only_a_request_that_was_alone_knows_that_it_never_fits() {
         let holders = Holders::default();
-        let seen = holders.seen();
-        assert!(holders.were_none_since(seen));
+        let snapshot = holders.snapshot();
+        assert!(holders.had_none_since(snapshot));
         let one = holders.enter();
-        assert!(!holders.were_none_since(seen), "one came");
-        let seen = holders.seen();
+        assert!(!holders.had_none_since(snapshot), "one came");
+        let snapshot = holders.snapshot();
         drop(one);
-        assert!(!holders.were_none_since(seen), "one was there");
-        let seen = holders.seen();
+        assert!(!holders.had_none_since(snapshot), "one was there");
+        let snapshot = holders.snapshot();
         drop(holders.enter());
-        assert!(!holders.were_none_since(seen), "one came and left");
-        assert!(holders.were_none_since(holders.seen()));
+        assert!(!holders.had_none_since(snapshot), "one came and left");
+        assert!(holders.had_none_since(holders.snapshot()));
     }
 
     #[test]
-    fn who_waits_is_told_of_each_that_leaves_and_served_in_order() {
+    fn waiters_see_each_release_and_are_served_in_order() {
         let holders = Holders::default();
-        assert!(!holders.are_awaited());
+        assert!(!holders.has_queue());
         let one = holders.enter();
         let Poll::Ready(turn) = poll(pin!(holders.turn())) else { panic!("nobody else waits") };
-        assert!(holders.are_awaited());
+        assert!(holders.has_queue());
         let mut next = pin!(holders.turn());
         assert!(poll(next.as_mut()).is_pending());
         {

@@ -1,4 +1,4 @@
-//! One instance of an http component.
+//! One instance of an HTTP component.
 
 use http::Request;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -12,7 +12,7 @@ use wasmtime_wasi_http::p2::types::{
 };
 use wasmtime_wasi_http::{WasiBody, WasiHttpView};
 
-use super::handler::Answered;
+use super::handler::GuestResult;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
 use crate::host::http::{EarlyBody, SettleOnDrop};
@@ -25,7 +25,7 @@ use crate::trigger::pooled::Pooled;
 use crate::trigger::trap;
 use crate::{Outcome, PrepareError};
 
-/// How many requests one instance serves: what a guest forgets to give back adds up.
+/// How many requests one instance serves, because a guest's leaks add up.
 const SERVED_MAX: u32 = 1000;
 
 /// A component's handler, linked with the host.
@@ -62,23 +62,24 @@ impl Export {
         }
     }
 
-    /// Whether its instances serve several requests if nobody says otherwise: those of WASI 0.3 are made
-    /// for it.
+    /// Whether its instances serve several requests by default. Those of WASI 0.3 are designed for
+    /// that.
     pub(super) fn expects_reuse(&self) -> bool {
         !matches!(self, Self::V2(_))
     }
 }
 
-/// An instance, and all that it holds.
+/// An instance and its resources.
 pub(super) struct Instance {
     /// Declared before the store, so that it is dropped first.
     _bodies: SettleOnDrop,
     store: Store<State>,
     guest: Guest,
     served: u32,
-    /// Waits for an answer, until the instance is gone: then it is known that the guest failed.
+    /// The sender of a response that is still missing. It is dropped with the instance, by which
+    /// time the guest's failure has been recorded.
     #[cfg(feature = "wasi-0-3")]
-    unanswered: Option<oneshot::Sender<Answered>>,
+    responder: Option<oneshot::Sender<GuestResult>>,
     /// Its slot in the resident pool, which is free only after the store is dropped.
     _slot: Option<OwnedSemaphorePermit>,
 }
@@ -98,7 +99,7 @@ impl Instance {
                 guest,
                 served: 0,
                 #[cfg(feature = "wasi-0-3")]
-                unanswered: None,
+                responder: None,
                 _slot: None,
             }),
             Err(error) => Err(trap::outcome(store.data(), &error)),
@@ -113,16 +114,16 @@ impl Instance {
         self.store.data().early_body.clone()
     }
 
-    /// Has the guest answer a request; it may go on after that.
+    /// Has the guest handle a request. It may keep running after its response.
     pub(super) async fn serve(
         &mut self,
         request: Request<WasiBody>,
-        answer: oneshot::Sender<Answered>,
+        sender: oneshot::Sender<GuestResult>,
     ) -> Result<(), Outcome> {
         self.served += 1;
-        // It is behind by as long as it waited, and would yield at once.
+        // The epoch has advanced while the instance was idle, so it would yield at once.
         self.store.set_epoch_deadline(1);
-        let result = self.handle(request, answer).await;
+        let result = self.handle(request, sender).await;
         result.map_err(|error| trap::outcome(self.store.data(), &error))?;
         self.store.data().client.bodies.release_responses();
         Ok(())
@@ -131,10 +132,10 @@ impl Instance {
     async fn handle(
         &mut self,
         request: Request<WasiBody>,
-        answer: oneshot::Sender<Answered>,
+        sender: oneshot::Sender<GuestResult>,
     ) -> wasmtime::Result<()> {
         let state = self.store.data_mut();
-        state.client.answers(request.headers());
+        state.client.join_trace(request.headers());
         match &self.guest {
             Guest::V2(proxy) => {
                 let early_body = state.early_body.clone();
@@ -142,25 +143,25 @@ impl Instance {
                 let is_https = super::headers::is_https(request.headers());
                 let scheme = if is_https { Scheme::Https } else { Scheme::Http };
                 let request = view.new_incoming_request(scheme, request)?;
-                let out = view.new_response_outparam_from_callback(move |answered| {
+                let out = view.new_response_outparam_from_callback(move |result| {
                     early_body.stop_buffering();
-                    let answered = answered.map_err(|code| format!("{code:?}"));
-                    // Nobody waits for it if the client went away.
-                    defer(Box::new(move || drop(answer.send(answered))));
+                    let result = result.map_err(|code| format!("{code:?}"));
+                    // The receiver is gone if the client disconnected.
+                    defer(Box::new(move || drop(sender.send(result))));
                 })?;
                 let handler = proxy.wasi_http_incoming_handler();
                 handler.call_handle(&mut self.store, request, out).await
             }
             #[cfg(feature = "wasi-0-3")]
             Guest::V3(service) => {
-                self.unanswered = Some(answer);
-                p3::handle(&mut self.store, *service, request, &mut self.unanswered).await
+                self.responder = Some(sender);
+                p3::handle(&mut self.store, *service, request, &mut self.responder).await
             }
         }
     }
 
-    /// Whether it is as good as new after a request that went well. One that ran into its memory's limit
-    /// holds as much as it may; one that kept a part of the request has somebody wait for that.
+    /// Whether it can be reused after a successful request. One that hit its memory limit would
+    /// keep all that memory, and one that kept part of the request would keep its client waiting.
     pub(super) fn is_reusable(&mut self) -> bool {
         let state = self.store.data_mut();
         self.served < SERVED_MAX

@@ -54,22 +54,22 @@ impl Instances {
 
     /// Waits, in order of arrival, while the task's other requests hold what this one needs.
     pub(super) async fn for_traffic(&self, index: usize, target: &Target) -> Provided<'_> {
-        let fits = |made: &_| !is_shortage(made) && self.has_headroom(target);
-        if !self.holders.are_awaited() {
+        let fits = |created: &_| !is_shortage(created) && self.has_headroom(target);
+        if !self.holders.has_queue() {
             let holder = self.holders.enter();
-            let made = self.reuse_or_create(index, target).await;
-            if fits(&made) {
-                return (holder, made);
+            let created = self.reuse_or_create(index, target).await;
+            if fits(&created) {
+                return (holder, created);
             }
         }
         let turn = self.holders.turn().await;
         loop {
-            let seen = self.holders.seen();
-            let made = self.reuse_or_create(index, target).await;
-            if fits(&made) || self.holders.were_none_since(seen) {
-                return (self.holders.enter(), made);
+            let snapshot = self.holders.snapshot();
+            let created = self.reuse_or_create(index, target).await;
+            if fits(&created) || self.holders.had_none_since(snapshot) {
+                return (self.holders.enter(), created);
             }
-            drop(made);
+            drop(created);
             turn.one_left().await;
         }
     }
@@ -80,9 +80,9 @@ impl Instances {
         // Entered first, so that requests wait for this instance instead of failing because of it.
         let holder = self.holders.enter();
         loop {
-            let made = self.reuse_or_create(index, target).await;
-            if !is_shortage(&made) {
-                return (holder, made);
+            let created = self.reuse_or_create(index, target).await;
+            if !is_shortage(&created) {
+                return (holder, created);
             }
             tokio::time::sleep(CHECK_RETRY_PERIOD).await;
         }
@@ -114,10 +114,10 @@ impl Instances {
             if let Some((_, instance)) = self.warm.take(|(of, _)| *of == index) {
                 return Ok(instance);
             }
-            let made = create(target).await;
+            let created = create(target).await;
             // The idle instances of the task's other components make way.
-            if !is_shortage(&made) || self.warm.take(|(of, _)| *of != index).is_none() {
-                return made;
+            if !is_shortage(&created) || self.warm.take(|(of, _)| *of != index).is_none() {
+                return created;
             }
         }
     }
@@ -134,9 +134,9 @@ async fn create(target: &Target) -> Result<Instance, Outcome> {
 }
 
 /// Whether the instance could be created once others are gone.
-fn is_shortage(made: &Result<Instance, Outcome>) -> bool {
+fn is_shortage(created: &Result<Instance, Outcome>) -> bool {
     matches!(
-        made,
+        created,
         Err(Outcome::OutOfMemory { .. } | Outcome::OutOfGuestMemory { .. } | Outcome::Failed(_))
     )
 }

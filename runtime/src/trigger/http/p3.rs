@@ -15,7 +15,7 @@ use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::{self, Response};
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView};
 
-use super::handler::Answered;
+use super::handler::GuestResult;
 use crate::host::http::Message;
 use crate::host::state::State;
 
@@ -23,16 +23,16 @@ use crate::host::state::State;
 pub(super) type Handle =
     TypedFunc<(Resource<p3::Request>,), (Result<Resource<Response>, ErrorCode>,)>;
 
-/// Tells whether the request was received whole.
+/// Resolves when the request has been received completely, or has failed.
 type Received = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
-/// Has the guest answer a request, and waits until it is done and its answer was taken. Whoever waits for that
-/// stays in `unanswered` if it fails.
+/// Has the guest handle a request, and waits until it has finished and its response has been read.
+/// If the guest fails first, the response's sender stays in `responder`.
 pub(super) async fn handle(
     store: &mut Store<State>,
     service: Handle,
     request: Request<WasiBody>,
-    unanswered: &mut Option<oneshot::Sender<Answered>>,
+    responder: &mut Option<oneshot::Sender<GuestResult>>,
 ) -> wasmtime::Result<()> {
     let bodies = store.data().client.bodies.clone();
     let done = store.run_concurrent(async |store| {
@@ -47,14 +47,14 @@ pub(super) async fn handle(
             request.authority = request.authority.or(host);
             (store.data_mut().table().push(request), received)
         });
-        let (answered, taken) = match service.call_concurrent(store, (request?,)).await?.0 {
+        let (result, taken) = match service.call_concurrent(store, (request?,)).await?.0 {
             Ok(response) => {
                 let response = store.with(|mut store| store.data_mut().table().delete(response))?;
                 let response =
                     store.with(|store| Response::into_http(response, store, received))?;
                 let response = response.map(|body| bodies.track(Message::Response, body));
                 let (taking, taken) = oneshot::channel::<()>();
-                // Goes with the body.
+                // Dropped with the body.
                 let tied = move |error| {
                     let _taking = &taking;
                     error
@@ -63,11 +63,11 @@ pub(super) async fn handle(
             }
             Err(code) => (Err(format!("{code:?}")), None),
         };
-        if let Some(answer) = unanswered.take() {
-            // Nobody waits for it if the client went away.
-            let _ = answer.send(answered);
+        if let Some(sender) = responder.take() {
+            // The receiver is gone if the client disconnected.
+            let _ = sender.send(result);
         }
-        // What the guest writes is only moved while this runs.
+        // The guest's writes are forwarded only while this future runs.
         if let Some(taken) = taken {
             let _ = taken.await;
         }
@@ -77,7 +77,7 @@ pub(super) async fn handle(
     done.await?
 }
 
-/// Whether it is a part of a request or an answer.
+/// Whether it is part of a request or a response.
 pub(super) fn is_of_request(entry: &dyn Any) -> bool {
     entry.is::<p3::Request>() || entry.is::<Response>()
 }

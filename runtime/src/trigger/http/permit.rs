@@ -1,8 +1,8 @@
-//! Being let in by an http task.
+//! Admission to an HTTP task.
 //!
-//! Whoever has a connection or a request for a task asks to be let in first. A task that is stopping
-//! refuses, and what was to come can go elsewhere, untouched; one that let somebody in does not end
-//! before they were served, or its grace period is over.
+//! A caller with a connection or a request first gets a permit. A stopping task refuses, so the
+//! caller can send the request elsewhere unchanged. A task that has issued a permit does not end
+//! until its holder has been served or the grace period has expired.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -24,11 +24,11 @@ use wasmtime_wasi_http::{Error, WasiBody};
 use super::handler::{Handler, Lane, ServeError, plain};
 use super::http_server;
 
-/// How long a stopping task waits for the first request of a connection that it let in: it was on its
-/// way as a rule.
+/// How long a stopping task waits for the first request on an admitted connection, which is usually
+/// already in transit.
 const FIRST_REQUEST_MAX: Duration = Duration::from_secs(1);
 
-/// The right to one connection, or to one request, of an http task.
+/// A permit for one connection or one request to an HTTP task.
 pub struct Visit {
     handler: Arc<Handler>,
     open: TaskTrackerToken,
@@ -36,7 +36,7 @@ pub struct Visit {
 }
 
 impl Visit {
-    /// None if the task is stopping.
+    /// `None` if the task is stopping.
     pub(crate) fn new(handler: &Arc<Handler>) -> Option<Self> {
         Some(Self { open: handler.enter()?, handler: handler.clone(), lane: Lane::Traffic })
     }
@@ -47,14 +47,14 @@ impl Visit {
         Self { lane: Lane::HealthCheck, ..self }
     }
 
-    /// Has a request from `peer` answered. It comes back untouched if too many wait already.
+    /// Sends a request from `peer`. It is returned unchanged if the queue is full.
     pub async fn answer(
         self,
         request: Request<WasiBody>,
         peer: SocketAddr,
     ) -> Result<Response<WasiBody>, Request<WasiBody>> {
         let _open = self.open;
-        self.handler.answer_in(self.lane, request, peer).await
+        self.handler.handle_in(self.lane, request, peer).await
     }
 
     /// Serves HTTP/1.1 and HTTP/2 on a connection from `peer`, until it ends or the task does.
@@ -74,7 +74,7 @@ impl Visit {
             let handler = handler.clone();
             async move {
                 let request = request.map(|body| body.map_err(Error::from).boxed_unsync());
-                Ok::<_, Infallible>(handler.answer_in(lane, request, peer).await.unwrap_or_else(
+                Ok::<_, Infallible>(handler.handle_in(lane, request, peer).await.unwrap_or_else(
                     |_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many queued requests\n"),
                 ))
             }
@@ -86,18 +86,18 @@ impl Visit {
         };
         tokio::select! {
             result = connection.as_mut() => return result.map_err(failed),
-            () = stops.asked.cancelled() => {}
+            () = stops.requested.cancelled() => {}
         }
         tokio::select! {
             result = connection.as_mut() => return result.map_err(failed),
             () = begun.cancelled() => {}
             () = tokio::time::sleep(FIRST_REQUEST_MAX) => {}
-            () = stops.cut.cancelled() => {}
+            () = stops.killed.cancelled() => {}
         }
         connection.as_mut().graceful_shutdown();
         tokio::select! {
             result = connection => result.map_err(failed),
-            () = stops.cut.cancelled() => Err(ServeError::Stopping),
+            () = stops.killed.cancelled() => Err(ServeError::Stopping),
         }
     }
 }

@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, Full};
 use skep_api::{App, Error};
 use tokio::sync::Semaphore;
 
-use super::handler::{Answer, Handler, Lane, plain};
+use super::handler::{Handler, HttpResponse, Lane, plain};
 use super::instance::Export;
 use super::router::{Destination, Match, Route, Router};
 use crate::host::http::AppHandler;
@@ -84,7 +84,7 @@ impl Routes {
         &self,
         request: &mut Parts,
         peer: SocketAddr,
-    ) -> Result<usize, Box<Answer>> {
+    ) -> Result<usize, Box<HttpResponse>> {
         let Some(router) = &self.router else { return Ok(0) };
         let uri = request.uri.clone();
         if let Some(&Chained { target: Some(target) }) = request.extensions.get() {
@@ -122,7 +122,7 @@ struct InternalCall(Arc<Handler>, Chained);
 
 #[async_trait]
 impl Answerer for InternalCall {
-    async fn answer(self: Box<Self>, mut request: Request<HttpBody>) -> Answer {
+    async fn answer(self: Box<Self>, mut request: Request<HttpBody>) -> HttpResponse {
         let Self(handler, chained) = *self;
         if chained.target.is_none() {
             // A relative URL has no host.
@@ -130,7 +130,7 @@ impl Answerer for InternalCall {
         }
         request.extensions_mut().insert(chained);
         let response =
-            handler.answer_in(Lane::Internal, request, (Ipv4Addr::LOCALHOST, 0).into()).await;
+            handler.handle_in(Lane::Internal, request, (Ipv4Addr::LOCALHOST, 0).into()).await;
         response.unwrap_or_else(|_| plain(StatusCode::SERVICE_UNAVAILABLE, "too many requests\n"))
     }
 }

@@ -1,4 +1,4 @@
-//! How connections are spoken to, here and wherever else requests for handlers come in.
+//! The HTTP server settings for handlers, which the node's ingress also uses.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const STREAMS_MAX: u32 = 128;
 /// How long a client may take to send a request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Speaks HTTP/1.1 and HTTP/2 on connections, within the limits that protect a node from its clients.
+/// A server for HTTP/1.1 and HTTP/2, with the limits that protect a node from its clients.
 pub fn http_server() -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);

@@ -1,8 +1,8 @@
-//! Instances that wait for their next request (`skep.instance_reuse`).
+//! Idle instances that are kept for reuse (`skep.instance_reuse`).
 //!
-//! They hold memory of their task, and places of the node's pool: there are so many for all tasks, and what
-//! finds none is let go of, so that nothing that waits stands in the way of what is to run. Who served last
-//! serves next, and the others' time is soon over when there is less to do.
+//! They hold their task's memory and slots of the node's pool. All tasks share a fixed number of
+//! such slots, and an instance that finds none is dropped, so idle instances never block new ones.
+//! The most recently used is reused first, so the others soon expire when the load falls.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,79 +12,79 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// How long an instance waits: past the pauses of a client that asks on, and no burden for long.
+/// How long an instance is kept: longer than the pauses of an active client, but too short to be a
+/// burden.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The idle instances of one task.
 pub(super) struct Warm<T> {
-    places: Arc<Semaphore>,
-    /// Those that wait longest come first.
-    waiting: Mutex<Vec<Waiting<T>>>,
-    /// One came.
-    came: Notify,
+    slots: Arc<Semaphore>,
+    /// The oldest first.
+    idle: Mutex<Vec<Idle<T>>>,
+    /// Signals that an instance was added.
+    added: Notify,
 }
 
-struct Waiting<T> {
+struct Idle<T> {
     instance: T,
     since: Instant,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 impl<T> Warm<T> {
-    pub(super) fn new(places: Arc<Semaphore>) -> Self {
-        Self { places, waiting: Mutex::default(), came: Notify::new() }
+    pub(super) fn new(slots: Arc<Semaphore>) -> Self {
+        Self { slots, idle: Mutex::default(), added: Notify::new() }
     }
 
-    /// The one that served last, of those that match.
+    /// Takes the most recently used instance that matches.
     pub(super) fn take(&self, matches: impl Fn(&T) -> bool) -> Option<T> {
-        let mut waiting = self.lock();
-        let index = waiting.iter().rposition(|one| matches(&one.instance))?;
-        Some(waiting.remove(index).instance)
+        let mut idle = self.lock();
+        let index = idle.iter().rposition(|one| matches(&one.instance))?;
+        Some(idle.remove(index).instance)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 
-    /// Has it wait, if there is a place.
+    /// Keeps an instance, if a slot is free.
     pub(super) fn keep(&self, instance: T) {
-        let Ok(place) = self.places.clone().try_acquire_owned() else { return };
-        let mut waiting = self.lock();
-        waiting.push(Waiting { instance, since: Instant::now(), _place: place });
-        drop(waiting);
-        self.came.notify_one();
+        let Ok(slot) = self.slots.clone().try_acquire_owned() else { return };
+        let mut idle = self.lock();
+        idle.push(Idle { instance, since: Instant::now(), _slot: slot });
+        drop(idle);
+        self.added.notify_one();
     }
 
-    /// Lets go of those that waited too long, for as long as this is polled.
-    pub(super) async fn tend(&self) -> Infallible {
+    /// Drops expired instances, for as long as this is polled.
+    pub(super) async fn expire(&self) -> Infallible {
         loop {
-            let oldest = self.lock().first().map(|waiting| waiting.since);
+            let oldest = self.lock().first().map(|idle| idle.since);
             match oldest {
                 Some(since) => {
                     tokio::time::sleep_until(since + IDLE_MAX).await;
                     drop(self.expired(Instant::now()));
                 }
-                None => self.came.notified().await,
+                None => self.added.notified().await,
             }
         }
     }
 
-    /// Lets go of all.
+    /// Drops all instances.
     pub(super) fn clear(&self) {
         let all = std::mem::take(&mut *self.lock());
-        // Outside the lock: an instance has much to take down.
+        // Outside the lock, because dropping an instance is slow.
         drop(all);
     }
 
-    fn expired(&self, now: Instant) -> Vec<Waiting<T>> {
-        let mut waiting = self.lock();
-        let count = waiting.partition_point(|one| now.duration_since(one.since) >= IDLE_MAX);
-        waiting.drain(..count).collect()
+    fn expired(&self, now: Instant) -> Vec<Idle<T>> {
+        let mut idle = self.lock();
+        let count = idle.partition_point(|one| now.duration_since(one.since) >= IDLE_MAX);
+        idle.drain(..count).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Waiting<T>>> {
-        // Each change is one call on a vector.
-        self.waiting.lock()
+    fn lock(&self) -> MutexGuard<'_, Vec<Idle<T>>> {
+        self.idle.lock()
     }
 }
 
@@ -93,9 +93,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_wait_than_there_are_places_for_all_tasks() {
-        let places = Arc::new(Semaphore::new(3));
-        let (one, other) = (Warm::new(places.clone()), Warm::new(places));
+    fn all_tasks_share_the_slots_for_idle_instances() {
+        let slots = Arc::new(Semaphore::new(3));
+        let (one, other) = (Warm::new(slots.clone()), Warm::new(slots));
         for instance in 0..3 {
             one.keep(instance);
         }
@@ -105,11 +105,11 @@ mod tests {
         other.keep(10);
         assert_eq!(other.take(|_| true), Some(10));
         one.clear();
-        assert_eq!((one.take(|_| true), one.places.available_permits()), (None, 3));
+        assert_eq!((one.take(|_| true), one.slots.available_permits()), (None, 3));
     }
 
     #[test]
-    fn who_waited_too_long_goes() {
+    fn an_idle_instance_expires() {
         let warm = Warm::new(Arc::new(Semaphore::new(3)));
         warm.keep('a');
         assert!(warm.expired(Instant::now()).is_empty());

@@ -47,9 +47,9 @@ impl Export<'_> {
     fn visit(&mut self, path: &str) -> io::Result<()> {
         let (tree, names) = (self.tree, split(path));
         match tree.find(&names) {
-            Found::Missing | Found::NotFolder => {}
+            Found::Missing | Found::NotDirectory => {}
             Found::File(_) => (self.warn)(format!("skipped {path:?}: it is a config or a secret")),
-            Found::Folder(_, below) => {
+            Found::Directory(_, below) => {
                 self.append(path, &Stat::directory(tree.started()), &mut io::empty())?;
                 for (name, _) in tree.names(&names) {
                     self.enqueue(path, name.into())?;

@@ -159,11 +159,11 @@ impl Import<'_> {
         let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
         for prefix in ends.map(|end| &path[..end]) {
             let existing = match self.tree.find(&split(prefix)) {
-                Found::Folder(_, Some(place)) if self.tree.mounts()[place.mount].read_only => {
+                Found::Directory(_, Some(place)) if self.tree.mounts()[place.mount].read_only => {
                     continue;
                 }
-                Found::Folder(_, None) => continue,
-                Found::Folder(_, Some(place)) | Found::Place(place) => {
+                Found::Directory(_, None) => continue,
+                Found::Directory(_, Some(place)) | Found::Place(place) => {
                     Location::new(self.tree, place)?.stat().ok()
                 }
                 _ => None,
@@ -185,7 +185,7 @@ impl Import<'_> {
 
     fn writable(&self, path: &str) -> io::Result<Location> {
         let reason = match self.tree.find(&split(path)) {
-            Found::Place(place) | Found::Folder(_, Some(place)) => {
+            Found::Place(place) | Found::Directory(_, Some(place)) => {
                 if !self.tree.mounts()[place.mount].read_only {
                     return Location::new(self.tree, place);
                 }

@@ -64,7 +64,7 @@ impl Location {
         Ok(match &tree.mounts()[place.mount].source {
             MountSource::Host(_, space) => {
                 let path = Path::new(".").join(place.path.join("/"));
-                Self::Host { root: space.folder()?, path, space: space.clone() }
+                Self::Host { root: space.directory()?, path, space: space.clone() }
             }
             MountSource::Memory(fs) => Self::Memory { root: fs.root(), path: place.path },
         })
@@ -133,7 +133,7 @@ impl Location {
             Self::Host { root, path, .. } => {
                 root.create_dir_with(path, DirBuilder::new().mode(mode & PERMISSION_BITS | 0o700))
             }
-            Self::Memory { root, path } => root.make_folder(path).map_err(in_memory),
+            Self::Memory { root, path } => root.create_directory(path).map_err(in_memory),
         }
     }
 
@@ -204,7 +204,7 @@ impl Location {
                 .or_else(|_| root.remove_dir(path))
                 .inspect(|()| space.removed()),
             Self::Memory { root, path } => {
-                root.remove_file(path).or_else(|_| root.remove_folder(path)).map_err(in_memory)
+                root.remove_file(path).or_else(|_| root.remove_directory(path)).map_err(in_memory)
             }
         }
     }

@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn links_resolve_inside_the_mount() {
         let root = MemoryFs::new(Bytes::mib(1)).root();
-        root.make_folder(&names("dir")).unwrap();
+        root.create_directory(&names("dir")).unwrap();
         let links = [("a", "dir"), ("dir/up", "../new"), ("out", "dir/../.."), ("self", "self")];
         for (link, target) in links {
             root.symlink(&names(link), target.to_owned()).unwrap();

@@ -11,7 +11,7 @@ use wasmtime_wasi::p3::bindings::sockets::ip_name_lookup;
 use wasmtime_wasi::p3::bindings::sockets::types::{self, ErrorCode, IpAddress, IpAddressFamily};
 use wasmtime_wasi::p3::sockets::SocketError;
 
-use super::lookup::Question;
+use super::lookup::Query;
 use super::tcp::Family;
 use super::{HasSockets, SocketsView};
 use crate::NetworkError;
@@ -30,9 +30,9 @@ impl<U> ip_name_lookup::HostWithStore<U> for HasSockets {
         name: String,
     ) -> wasmtime::Result<Result<Vec<IpAddress>, ip_name_lookup::ErrorCode>> {
         let network = store.with(|mut store| store.get().task.network.clone());
-        let found = match Question::new(name) {
-            Some(Question::Address(ip)) => Ok(vec![ip]),
-            Some(Question::Name(name)) => network.resolve(&name).await,
+        let found = match Query::new(name) {
+            Some(Query::Address(ip)) => Ok(vec![ip]),
+            Some(Query::Name(name)) => network.resolve(&name).await,
             None => return Ok(Err(ip_name_lookup::ErrorCode::InvalidArgument)),
         };
         Ok(found.map(|ips| ips.into_iter().map(IpAddress::from).collect()).map_err(unresolved))
@@ -74,7 +74,7 @@ impl crate::host::p3::Code for ErrorCode {
     }
 }
 
-/// What a call of 0.2 would have said, as 0.3 says it.
+/// Converts an error code of WASI 0.2 to 0.3.
 fn code(code: Code) -> ErrorCode {
     match code {
         Code::AccessDenied => ErrorCode::AccessDenied,
@@ -103,7 +103,7 @@ fn code(code: Code) -> ErrorCode {
     }
 }
 
-/// Getters and setters of what guests set and read back.
+/// Defines the getters and setters of options that guests only set and read back.
 macro_rules! options {
     ($handle:ty, $get:ident: $($getter:ident $setter:ident $type:ty = $($field:ident).+;)*) => {
         $(

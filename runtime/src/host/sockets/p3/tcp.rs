@@ -1,4 +1,4 @@
-//! TCP sockets: their streams are given away once, and stay when the socket is dropped.
+//! TCP sockets. The guest takes each stream once, and the streams outlive the socket.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -29,9 +29,9 @@ use crate::host::task::Task;
 /// A guest's socket.
 struct Tcp {
     socket: TcpSocket,
-    /// Where it listens: its listener is in the stream of connections.
+    /// Its listening address. The listener itself has moved into the stream of connections.
     listens: Option<SocketAddr>,
-    /// What the guest has not taken yet.
+    /// The direction that the guest has not taken yet.
     receiver: Option<Receiver>,
     sender: Option<Sender>,
 }
@@ -48,7 +48,7 @@ impl Tcp {
 
     fn listen(&mut self, task: &Arc<Task>) -> Result<Connections, ErrorCode> {
         if matches!(self.socket.state, State::New) {
-            self.socket.state = State::Bound(self.socket.family.anywhere());
+            self.socket.state = State::Bound(self.socket.family.unspecified());
         }
         self.socket.start_listen(task).map_err(code)?;
         let State::StartingToListen(listener) =
@@ -195,7 +195,7 @@ impl HostTcpSocket for SocketsView<'_> {
     }
 }
 
-/// A listener's connections, each a socket as it had been set up.
+/// A listener's connections. Each becomes a socket with the listener's options.
 struct Connections {
     listener: Listener,
     family: Family,
@@ -204,7 +204,7 @@ struct Connections {
     permit: Permit,
 }
 
-/// The right to hold the next connection: one that has no socket yet stays in the listener's queue.
+/// The permit for the next connection. Without one, connections stay in the listener's queue.
 enum Permit {
     None,
     Waiting(Pin<Box<dyn Future<Output = SocketPermit> + Send>>),
@@ -212,14 +212,14 @@ enum Permit {
 }
 
 impl Connections {
-    /// The next one; none once the listener has ended, which is how a task is told to stop.
+    /// The next connection. `None` once the listener is closed, which tells the task to stop.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Tcp>> {
         ready!(self.listener.poll_ready(cx));
         loop {
             self.permit = match std::mem::replace(&mut self.permit, Permit::None) {
                 Permit::None => {
                     let sockets = self.task.sockets.clone();
-                    Permit::Waiting(Box::pin(async move { sockets.acquire_in_turn().await }))
+                    Permit::Waiting(Box::pin(async move { sockets.acquire_when_free().await }))
                 }
                 Permit::Waiting(mut waiting) => match waiting.as_mut().poll(cx) {
                     Poll::Ready(permit) => Permit::Held(permit),
@@ -246,7 +246,7 @@ impl Connections {
     }
 }
 
-/// Gives a guest the connections as its sockets.
+/// Streams the connections to a guest as sockets.
 struct Accepting<T> {
     connections: Connections,
     getter: fn(&mut T) -> SocketsView<'_>,
@@ -264,7 +264,7 @@ impl<T: 'static> StreamProducer<T> for Accepting<T> {
         finish: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
         let Self { connections, getter } = self.get_mut();
-        // Who reads nothing asks whether there is one.
+        // A read of zero items is a readiness check.
         let next = if to.remaining(&mut store) == Some(0) {
             connections.listener.poll_ready(cx).map(|()| None)
         } else {

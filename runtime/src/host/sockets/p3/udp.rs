@@ -1,4 +1,4 @@
-//! UDP sockets: bound when they are first used, and sent and received from one datagram at a time.
+//! UDP sockets. They are bound on first use, and send and receive one datagram at a time.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::host::task::Task;
 /// A guest's socket.
 struct Udp {
     socket: UdpSocket,
-    /// None until it is bound.
+    /// `None` until it is bound.
     streams: Option<(Incoming, Outgoing)>,
 }
 
@@ -29,23 +29,23 @@ impl Udp {
     fn bind(&mut self, task: &Arc<Task>, at: SocketAddr) -> Result<(), ErrorCode> {
         let bound = self.socket.start_bind(task, at).and_then(|()| self.socket.finish_bind());
         bound.map_err(code)?;
-        self.talk_to(None)
+        self.set_peer(None)
     }
 
     fn bind_if_new(&mut self, task: &Arc<Task>) -> Result<(), ErrorCode> {
         match self.socket.state {
-            State::New => self.bind(task, self.socket.family.anywhere()),
+            State::New => self.bind(task, self.socket.family.unspecified()),
             _ => Ok(()),
         }
     }
 
-    /// Talks to one peer from now on, or to anybody.
-    fn talk_to(&mut self, peer: Option<SocketAddr>) -> Result<(), ErrorCode> {
+    /// Connects to a peer, or disconnects.
+    fn set_peer(&mut self, peer: Option<SocketAddr>) -> Result<(), ErrorCode> {
         let peer_before = self.socket.peer();
-        // There are new ones once these are gone.
+        // New streams are available only after the old ones are dropped.
         self.streams = None;
         let streams = self.socket.stream(peer).map_err(|error| {
-            // Whom it can't talk to changes nothing.
+            // An invalid peer leaves the socket as it was.
             self.streams = self.socket.stream(peer_before).ok().flatten();
             code(error)
         });
@@ -116,13 +116,13 @@ impl HostUdpSocket for SocketsView<'_> {
         let task = self.task.clone();
         let udp = self.udp3(&this)?;
         udp.bind_if_new(&task)?;
-        Ok(udp.talk_to(Some(to.into()))?)
+        Ok(udp.set_peer(Some(to.into()))?)
     }
 
     fn disconnect(&mut self, this: Resource<Handle>) -> SocketResult<()> {
         let udp = self.udp3(&this)?;
         udp.socket.peer().ok_or(ErrorCode::InvalidState)?;
-        Ok(udp.talk_to(None)?)
+        Ok(udp.set_peer(None)?)
     }
 
     fn get_local_address(&mut self, this: Resource<Handle>) -> SocketResult<IpSocketAddress> {

@@ -1,4 +1,4 @@
-//! The shell around the bookkeeping: that jobs run, end and are ended. None waits by the clock.
+//! Tests that the thread pool runs, finishes and aborts jobs. No test waits for a fixed time.
 
 use std::future::pending;
 
@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 
-/// Long enough for anything that happens at all, on a busy machine.
+/// A timeout that is long enough for a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn executor(threads: usize) -> Executor {
@@ -18,7 +18,7 @@ fn share(limit_milli: u64) -> Share {
     Share::new(NanoCpus(limit_milli * 1_000_000), NanoCpus(0))
 }
 
-/// Computes for ever, and yields now and then as a guest does.
+/// Computes forever, and yields now and then as a guest does.
 async fn busy_loop() {
     loop {
         let begin = thread_cpu_time();
@@ -42,7 +42,7 @@ async fn yield_once() {
     .await;
 }
 
-/// Tells when it is dropped.
+/// Signals when it is dropped.
 struct Dropped(Option<oneshot::Sender<()>>);
 
 impl Drop for Dropped {
@@ -83,8 +83,8 @@ async fn jobs_of_many_accounts_run_to_their_ends_and_are_accounted() {
 async fn whatever_a_job_is_doing_an_abort_drops_it() {
     let executor = executor(1);
     let (free, strict) = (executor.account(share(0)), executor.account(share(1)));
-    // One waits for something, one computes, one has used up its quota for many periods, and one
-    // has not begun.
+    // One job is pending, one is running, one has overdrawn its quota by many periods, and one has
+    // not started.
     let waits = executor.spawn(&free, pending());
     let computes = executor.spawn(&free, busy_loop());
     let (sender, has_run) = oneshot::channel();
@@ -107,14 +107,14 @@ async fn whatever_a_job_is_doing_an_abort_drops_it() {
 }
 
 #[tokio::test]
-async fn a_cut_ends_what_computes_and_what_waits_for_its_quota() {
+async fn a_kill_ends_running_and_throttled_jobs() {
     let executor = executor(2);
     let account = executor.account(share(10));
     let jobs: Vec<_> = (0..5).map(|_| executor.spawn(&account, busy_loop())).collect();
     while account.cpu_time() < Duration::from_millis(2) {
         tokio::task::yield_now().await;
     }
-    account.cut();
+    account.kill();
     for job in jobs {
         assert_eq!(soon(job).await, None);
     }
@@ -131,7 +131,7 @@ async fn a_panic_ends_its_job_alone() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_executor_drops_what_it_held() {
+async fn dropping_the_executor_drops_its_jobs() {
     let executor = executor(2);
     let account = executor.account(share(0));
     let (flag, is_dropped) = dropped();

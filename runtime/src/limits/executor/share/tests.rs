@@ -1,4 +1,4 @@
-//! A row: the groups, and the CPU time that each gets in a second.
+//! Table tests of the CPU time that each group gets.
 
 use super::*;
 
@@ -15,8 +15,8 @@ fn share(limit_milli: u64, reserved_milli: u64) -> Share {
     Share::new(cpus(limit_milli), cpus(reserved_milli))
 }
 
-/// Busy loops: each group's share and how many loops it has. Answers what each got of CPU time in
-/// `span`, in milliseconds, with so many threads. The first group may rest for a moment after each slice.
+/// Simulates busy loops, given each group's share and number of loops. Returns each group's CPU
+/// time within `span`, in milliseconds. The first group may idle briefly after each slice.
 fn busy(threads: usize, groups: &[(Share, usize)], first: Polled, span: Nanos) -> Vec<u64> {
     let mut shares = Shares::default();
     let ids: Vec<GroupId> = groups.iter().map(|(share, _)| shares.add(*share)).collect();
@@ -26,7 +26,7 @@ fn busy(threads: usize, groups: &[(Share, usize)], first: Polled, span: Nanos) -
         }
     }
     let mut used: BTreeMap<GroupId, Nanos> = BTreeMap::new();
-    // Threads, by when they are free again.
+    // When each thread is free again.
     let mut free: Vec<(Nanos, Option<GroupId>)> = vec![(0, None); threads];
     loop {
         free.sort();
@@ -47,7 +47,7 @@ fn busy(threads: usize, groups: &[(Share, usize)], first: Polled, span: Nanos) -
     ids.iter().map(|id| used.get(id).copied().unwrap_or(0) / MS).collect()
 }
 
-/// What it is about, how many cores there are, the tasks and how many jobs each has, what each gets.
+/// A description, the number of cores, the tasks with their job counts, and the expected times.
 type Row<'a> = (&'a str, usize, &'a [(Share, usize)], &'a [u64]);
 
 #[test]
@@ -88,8 +88,8 @@ fn busy_groups_get_their_shares() {
 }
 
 #[test]
-fn who_rests_now_and_then_has_half_as_much_again_but_not_of_what_is_reserved_for_others() {
-    let got = |groups: &[(Share, usize)]| busy(1, groups, Polled::Rests, 10 * SECOND);
+fn a_group_that_sometimes_idles_is_boosted_but_not_into_reservations() {
+    let got = |groups: &[(Share, usize)]| busy(1, groups, Polled::Idle, 10 * SECOND);
     let free = got(&[(share(0, 0), 1); 3]);
     assert!(free[0].abs_diff(4280) <= 100 && free[1].abs_diff(2850) <= 100, "{free:?}");
     let reserved = got(&[(share(0, 1000), 1); 2]);
@@ -97,7 +97,7 @@ fn who_rests_now_and_then_has_half_as_much_again_but_not_of_what_is_reserved_for
 }
 
 #[test]
-fn a_group_that_wakes_goes_first_and_interrupts_but_has_not_saved_up_what_it_slept() {
+fn a_waking_group_preempts_but_has_only_its_credit() {
     let mut shares = Shares::default();
     let (sleeper, one, other) = (share(0, 0), share(0, 0), share(0, 0));
     let [sleeper, one, other] = [sleeper, one, other].map(|share| shares.add(share));
@@ -123,8 +123,9 @@ fn a_group_that_wakes_goes_first_and_interrupts_but_has_not_saved_up_what_it_sle
     assert_eq!(turns.iter().filter(|is_sleeper| !**is_sleeper).count() as u64, 6 - first);
 }
 
-/// One core, four busy loops, and a service that needs a fifth of it: a millisecond every five. How late
-/// the requests of the last second were begun at most, if the machine was taken away for `held_up` once.
+/// One core, four busy loops, and a service that needs a fifth of it: a millisecond in every five.
+/// Returns the longest delay of a request in the last second, after the machine stalled once for
+/// `held_up`.
 fn latest(held_up: Nanos) -> Nanos {
     let mut shares = Shares::default();
     let service = shares.add(share(0, 0));
@@ -147,7 +148,7 @@ fn latest(held_up: Nanos) -> Nanos {
         if was_before && now >= 5 * SECOND {
             now += held_up;
         }
-        let polled = if id == service { Polled::Rests } else { Polled::Again };
+        let polled = if id == service { Polled::Idle } else { Polled::Again };
         shares.charge(id, MS, polled);
         if id != service {
             shares.push(id, 0).unwrap();
@@ -165,7 +166,7 @@ fn a_service_that_needs_its_fair_share_catches_up_after_it_was_held_up() {
 }
 
 #[test]
-fn a_group_out_of_quota_waits_for_its_period_and_pays_back_what_it_took_too_much() {
+fn a_group_out_of_quota_waits_for_its_period_and_repays_its_overdraft() {
     let mut shares = Shares::default();
     let id = shares.add(share(100, 0));
     shares.push(id, "job").unwrap();
@@ -178,8 +179,8 @@ fn a_group_out_of_quota_waits_for_its_period_and_pays_back_what_it_took_too_much
     assert_eq!(shares.pick(PERIOD * 3 - 1), Pick::Wait(Some(PERIOD * 3)));
     assert_eq!(shares.pick(PERIOD * 3), Pick::Run(id, "job"));
     assert_eq!(shares.parked_for(id), PERIOD * 3 - MS);
-    // It had slept since: nothing is saved up for it.
-    shares.charge(id, 0, Polled::Rests);
+    // It has slept since, which saves up no quota.
+    shares.charge(id, 0, Polled::Idle);
     shares.push(id, "job").unwrap();
     assert_eq!(shares.pick(PERIOD * 90), Pick::Run(id, "job"));
     shares.charge(id, 10 * MS, Polled::Again);
@@ -197,8 +198,8 @@ fn jobs_of_a_group_run_in_order_and_leave_with_it() {
     assert_eq!(shares.pick(0), Pick::Run(goes, "a"));
     shares.push(stays, "d").unwrap();
     assert_eq!(shares.remove(goes), ["b", "c"]);
-    // The end of what ran when its group went is no news.
-    shares.charge(goes, SECOND, Polled::Rests);
+    // A charge to a removed group is ignored.
+    shares.charge(goes, SECOND, Polled::Idle);
     assert_eq!(shares.push(goes, "a"), Err("a"));
     assert_eq!(shares.pick(0), Pick::Run(stays, "d"));
     assert_eq!(shares.pick(0), Pick::Wait(None));
