@@ -1,29 +1,29 @@
-//! Services that have no task while nobody uses them: `x-skep.scale_to_zero`.
+//! Services that have no task while they are idle: `x-skep.scale_to_zero`.
 
 use std::time::Duration;
 
-use crate::{Autoscale, Mode, Service, ServiceOptions, Time, parse_duration};
+use crate::{Autoscale, Mode, Service, ServiceOptions, ServiceSpec, Time, parse_duration};
 
-/// `skep.scale_to_zero`: the service sleeps while nobody uses it, and grows with its clients.
+/// `skep.scale_to_zero`: the service has no task while it is idle, and grows with its load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScaleToZero {
-    /// How long nobody has to use it before it sleeps.
+    /// How long it must be idle before it scales to zero.
     pub idle: Duration,
-    /// How many tasks its clients bring it to at most. Its replicas, if those are more.
+    /// The most tasks that load can bring it to, unless it has more replicas.
     pub max: u64,
 }
 
-/// How much a service is used that sleeps otherwise, as managers noted it last.
+/// The task count that a service's load needs, as the leader last recorded it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Demand {
-    /// How many tasks its clients have use for; none if it sleeps.
+    /// The task count; zero if the service is scaled to zero.
     pub tasks: u64,
-    /// When that was noted, in cluster time; the store's to stamp.
+    /// When it was recorded, in cluster time. The store sets this.
     pub at: Time,
 }
 
 impl ScaleToZero {
-    /// The least that [`Self::idle`] may be: nodes tell managers several times in it.
+    /// The shortest [`Self::idle`]: nodes must report several times within it.
     pub const IDLE_MIN: Duration = Duration::from_secs(1);
 
     /// Reads `idle=60s,max=4`, or `{"idle":"60s","max":4}`, which is what a map in a compose file
@@ -49,28 +49,44 @@ impl ScaleToZero {
     }
 }
 
-impl Service {
-    /// When it sleeps, if it ever does.
+impl ServiceSpec {
+    /// When the service scales to zero, if it ever does.
     pub fn scale_to_zero(&self) -> Option<ScaleToZero> {
-        let label = self.spec.labels.get(ServiceOptions::SCALE_TO_ZERO);
+        let label = self.labels.get(ServiceOptions::SCALE_TO_ZERO);
         let stated = label.and_then(|text| ScaleToZero::parse(text));
-        let Some(policy) = self.spec.autoscale() else { return stated };
+        let Some(policy) = self.autoscale() else { return stated };
         let implied = (policy.min == 0).then_some(Autoscale::IDLE_DEFAULT);
         let idle = stated.map(|stated| stated.idle).or(implied)?;
         Some(ScaleToZero { idle, max: policy.max })
     }
+}
 
-    /// How many tasks a replicated service is to have now: its replicas, unless it sleeps or its clients
-    /// have use for more. Whoever writes a service wakes it, so that it is seen whether it runs.
+impl Service {
+    /// When it scales to zero, if it ever does.
+    pub fn scale_to_zero(&self) -> Option<ScaleToZero> {
+        self.spec.scale_to_zero()
+    }
+
+    /// How many tasks a replicated service should have now: its replicas, unless it is scaled to
+    /// zero or its load needs more. Any write wakes a service, to show whether its spec runs.
     pub fn replicas(&self) -> Option<u64> {
+        self.replicas_under(self.spec.autoscale(), self.spec.scale_to_zero())
+    }
+
+    /// [`Self::replicas`], for a caller that has already parsed the spec's two policies.
+    pub fn replicas_under(
+        &self,
+        autoscale: Option<Autoscale>,
+        scale_to_zero: Option<ScaleToZero>,
+    ) -> Option<u64> {
         let Mode::Replicated { replicas } = self.spec.mode else { return None };
-        if let Some(policy) = self.spec.autoscale() {
+        if let Some(policy) = autoscale {
             let tasks = self.demand.map_or(replicas, |demand| demand.tasks);
             let is_written = self.demand.is_some_and(|demand| demand.at < self.meta.updated_at);
-            let sleeps = tasks == 0 && !is_written && self.scale_to_zero().is_some();
+            let sleeps = tasks == 0 && !is_written && scale_to_zero.is_some();
             return Some(if sleeps { 0 } else { tasks.clamp(policy.floor(), policy.max) });
         }
-        let (Some(scale), Some(demand)) = (self.scale_to_zero(), self.demand) else {
+        let (Some(scale), Some(demand)) = (scale_to_zero, self.demand) else {
             return Some(replicas);
         };
         Some(match demand.tasks {
@@ -80,7 +96,7 @@ impl Service {
         })
     }
 
-    /// Whether it has no task because nobody uses it: the next who does wakes it.
+    /// Whether it is scaled to zero. The next client wakes it.
     pub fn is_asleep(&self) -> bool {
         self.replicas() == Some(0) && self.scale_to_zero().is_some()
     }

@@ -346,6 +346,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_backup_with_a_damaged_record_is_refused() {
+        let mut snapshot = view().snapshot();
+        snapshot.objects.push(crate::storage::tests::damaged_settings());
+        let bytes = snapshot_to_pb(&snapshot).encode_to_vec();
+        let error = read(&bytes, FEATURE_LEVEL).map(drop).expect_err("refused");
+        assert!(error.message.contains("record `settings/swarm` is damaged"), "{error}");
+    }
+
     fn written(key: &BackupKey) -> Vec<u8> {
         Writing::begin(&view(), key, 0).collect::<io::Result<Vec<_>>>().expect("sealed").concat()
     }

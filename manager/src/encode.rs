@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{Id, SpecVersion, TaskState, Time};
-use skep_manager_core::{Change, Entry, KeptSpec, Key, Object, Snapshot};
+use skep_manager_core::{
+    Change, Entry, KeptSpec, Key, Object, RecordError, RestoreError, Snapshot,
+};
 use skep_wire::{WireError, pb};
 
 /// A message is not what it should be.
@@ -20,6 +22,12 @@ pub(crate) enum DecodeError {
     /// An object in it is not what it should be.
     #[error(transparent)]
     Wire(WireError),
+    /// A record in it is damaged.
+    #[error(transparent)]
+    Record(RecordError),
+    /// The objects of a snapshot do not form a store.
+    #[error(transparent)]
+    Snapshot(RestoreError),
 }
 
 /// An entry as it is stored and sent.
@@ -31,9 +39,12 @@ pub(crate) fn entry_to_pb(entry: &Entry) -> pb::Entry {
     }
 }
 
-/// An entry that was stored or sent.
+/// An entry that was stored or sent. A damaged record makes it unreadable: if the store only refused
+/// the entry, this manager would continue without a change that others may have applied.
 pub(crate) fn entry_from_pb(entry: pb::Entry) -> Result<Entry, DecodeError> {
-    let changes = entry.changes.into_iter().map(change_from_pb).collect::<Result<_, _>>()?;
+    let changes: Vec<_> =
+        entry.changes.into_iter().map(change_from_pb).collect::<Result<_, _>>()?;
+    changes.iter().try_for_each(Change::check_record).map_err(DecodeError::Record)?;
     Ok(Entry { time: Time::from_nanos(entry.time), changes })
 }
 

@@ -1,5 +1,5 @@
-//! The table of service options. To add an option, add a row here and read its label where it
-//! takes effect. `cargo xtask fix` regenerates the reference page and the JSON Schema.
+//! The table of service options. To add an option, add a row here and a field to the manager's
+//! `ServiceSettings`. `cargo xtask fix` regenerates the reference page and the JSON Schema.
 
 use super::declaration::{Kind, OptionChange, ROW, ServiceOption, refused};
 use super::{PlacementStrategy, ServiceOptions, max_age};

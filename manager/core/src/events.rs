@@ -79,7 +79,8 @@ fn runs(before: &View, after: &View, event: &Event) -> Option<Vec<Told>> {
     let Event::Object { key: Key::Config(record), .. } = *event else { return None };
     let job = after.job_of_record(record)?;
     let id = job.id.to_string();
-    let [old, new] = [before, after].map(|v| v.record::<ScheduleStatus>(&id).unwrap_or_default());
+    let [old, new] =
+        [before, after].map(|v| v.get::<ScheduleStatus>(&id).cloned().unwrap_or_default());
     let changed = new.runs.iter().filter(|run| !old.runs.contains(run)).map(|run| {
         let attributes = BTreeMap::from([
             ("name".to_owned(), job.spec.name.clone()),
@@ -93,12 +94,12 @@ fn runs(before: &View, after: &View, event: &Event) -> Option<Vec<Told>> {
 }
 
 /// The event of a service whose load changed its task count.
-fn scaled(old: &Service, new: &Service) -> Option<Parts> {
+fn scaled(view: &View, old: &Service, new: &Service) -> Option<Parts> {
     let (from, to) = (old.replicas()?, new.replicas()?);
     let mut changes = of_service(old, new);
     changes.push(changed("replicas", [from, to].map(|count| count.to_string())));
     let mut attributes = attributes(new.spec.name.clone(), changes);
-    attributes.insert("reason".to_owned(), autoscale::reason(new, from)?);
+    attributes.insert("reason".to_owned(), autoscale::reason(view, new, from)?);
     Some(("service", "update", new.id.to_string(), attributes))
 }
 
@@ -121,7 +122,7 @@ fn object(before: &View, after: &View, key: Key, happened: Happened) -> Option<P
             ("node", id.to_string(), node.description.hostname.clone(), changed)
         }
         Key::Service(id) if happened == Happened::Used => {
-            return scaled(before.service(id)?, after.service(id)?);
+            return scaled(after, before.service(id)?, after.service(id)?);
         }
         Key::Service(id) => {
             let service = view.service(id)?;

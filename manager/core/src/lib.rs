@@ -79,8 +79,8 @@ pub use revise::REVISIONS_MAX;
 pub use routes::{RouteStatus, admit_routes, route_statuses, route_warnings};
 pub use status::{ServiceStatus, service_status, service_status_of};
 pub use store::{
-    ApplyError, Event, Happened, KeptSpec, RECORDS_LEVEL, RestoreError, Snapshot, Store, TaskEvent,
-    TaskHappened, View,
+    ApplyError, Event, Happened, KeptSpec, PrunedService, RECORDS_LEVEL, ReadmissionApproval,
+    RecordError, RestoreError, Snapshot, Store, TaskEvent, TaskHappened, View,
 };
 pub use stores::StoreName;
 pub use tenancy::{

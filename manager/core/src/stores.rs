@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_api::{
-    Error, ErrorKind, HostedStore, Id, Item, Node, Result, STACK_LABEL, STORES_MAX, Service,
-    ServiceSpec, StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
+    Error, ErrorKind, HostedStore, Id, Item, Node, Result, STORES_MAX, Service, ServiceSpec,
+    StoreLocation, StoreRecord, StoreSpec, StoreTable, Task,
 };
 
 use crate::change::Change;
 use crate::path::{self, SECRETS_DIR};
-use crate::store::{RECORDS_LEVEL, View};
+use crate::store::{RECORDS_LEVEL, ServiceSettings, View};
 
 /// Marks an owner that is a service outside any stack.
 const LONE: &str = "service:";
@@ -43,7 +43,7 @@ impl StoreName {
     /// The store that a task of `node` means by `label`, if it is granted one.
     pub fn granted(view: &View, node: Id<Node>, task: Id<Task>, label: &str) -> Result<Self> {
         let running = view.task(task).filter(|task| task.node == Some(node) && may_run(task));
-        let declares = |task: &&Task| view.spec_of(task).is_some_and(|spec| opens(spec, label));
+        let declares = |task: &&Task| view.task_settings(task).is_some_and(|of| opens(of, label));
         let owner = running.filter(declares).and_then(|task| task_owner(view, task));
         let owner = owner.ok_or_else(|| {
             let message = format!("task {task} has no store {label:?} on this node");
@@ -59,7 +59,7 @@ impl StoreName {
 
     /// The store's record.
     pub fn find(&self, view: &View) -> Result<StoreRecord> {
-        view.record(&self.to_string()).ok_or_else(|| {
+        view.get::<StoreRecord>(&self.to_string()).copied().ok_or_else(|| {
             Error::not_found(format!("no such store: {self}"))
                 .hint("a store exists once a task has used it; see `skep store ls`")
         })
@@ -68,17 +68,18 @@ impl StoreName {
     /// The services that may open the store.
     pub fn services<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a Service> {
         view.services().filter(|service| {
-            let is_owner = match stack(service) {
+            let settings = view.service_settings(service);
+            let is_owner = match stack(service, &settings) {
                 Some(stack) => stack == self.owner,
                 None => self.owner.strip_prefix(LONE) == Some(&service.spec.name),
             };
-            is_owner && opens(&service.spec, &self.label)
+            is_owner && opens(&settings, &self.label)
         })
     }
 
     /// The largest size that a service declares, or the default.
     pub fn size_bytes(&self, view: &View) -> u64 {
-        let size = |of: &Service| StoreSpec::declared(&of.spec.labels).get(&self.label)?.size_bytes;
+        let size = |of: &Service| view.service_settings(of).stores.get(&self.label)?.size_bytes;
         self.services(view).filter_map(size).max().unwrap_or(StoreSpec::SIZE_DEFAULT.0)
     }
 
@@ -123,7 +124,8 @@ impl StoreName {
 
     /// All stores, in no particular order.
     pub fn all(view: &View) -> impl Iterator<Item = (Self, StoreRecord)> {
-        view.records().filter_map(|(name, record)| Some((Self::parse(name).ok()?, record)))
+        view.all::<StoreRecord>()
+            .filter_map(|(name, record)| Some((Self::parse(name).ok()?, *record)))
     }
 }
 
@@ -216,30 +218,56 @@ fn may_run(task: &Task) -> bool {
     !task.status.state.is_terminal()
 }
 
-fn opens(spec: &ServiceSpec, label: &str) -> bool {
-    label == StoreSpec::DEFAULT || StoreSpec::declared(&spec.labels).contains_key(label)
+/// The home nodes of the stores that `services` may open, before or after a change.
+pub(crate) fn homes_serving(
+    before: &View,
+    after: &View,
+    services: &BTreeSet<Id<Service>>,
+) -> BTreeSet<Id<Node>> {
+    let mut owners = BTreeSet::new();
+    for view in [before, after] {
+        for id in services {
+            match view.service(*id) {
+                Some(service) => {
+                    let settings = view.service_settings(service);
+                    owners.insert(owner(stack(service, &settings), &service.spec));
+                }
+                None => owners.extend(view.tasks_of(*id).filter_map(|task| task_owner(view, task))),
+            }
+        }
+    }
+    let opened = StoreName::all(after).filter(|(name, _)| owners.contains(&name.owner));
+    opened.map(|(_, record)| record.home).collect()
 }
 
-fn stack(service: &Service) -> Option<&str> {
+fn opens(settings: &ServiceSettings, label: &str) -> bool {
+    label == StoreSpec::DEFAULT || settings.stores.contains_key(label)
+}
+
+fn stack<'a>(service: &'a Service, settings: &'a ServiceSettings) -> Option<&'a str> {
     // A service from before objects had owners has only the label.
     let owner = Some(service.meta.stack.as_str()).filter(|stack| !stack.is_empty());
-    owner.or_else(|| stack_label(&service.spec))
+    owner.or_else(|| stack_label(settings))
 }
 
-fn stack_label(spec: &ServiceSpec) -> Option<&str> {
-    spec.labels.get(STACK_LABEL).map(String::as_str).filter(|stack| !stack.is_empty())
+fn stack_label(settings: &ServiceSettings) -> Option<&str> {
+    Some(settings.stack.as_str()).filter(|stack| !stack.is_empty())
+}
+
+fn owner(stack: Option<&str>, spec: &ServiceSpec) -> String {
+    stack.map_or_else(|| format!("{LONE}{}", spec.name), str::to_owned)
 }
 
 fn task_owner(view: &View, task: &Task) -> Option<String> {
     let spec = view.spec_of(task)?;
-    let stack = match view.service(task.service) {
-        Some(service) => stack(service),
+    let settings = view.task_settings(task)?;
+    Some(match view.service(task.service) {
+        Some(service) => owner(stack(service, &view.service_settings(service)), spec),
         // Only the spec of a removed service is left. A stack-scoped credential cannot forge the
         // label, but can leave it out of a service named `STACK_...`.
-        None if spec.name.contains('_') => Some(stack_label(spec)?),
-        None => stack_label(spec),
-    };
-    Some(stack.map_or_else(|| format!("{LONE}{}", spec.name), str::to_owned))
+        None if spec.name.contains('_') => stack_label(settings)?.to_owned(),
+        None => owner(stack_label(settings), spec),
+    })
 }
 
 #[cfg(test)]

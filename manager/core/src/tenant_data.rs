@@ -136,7 +136,7 @@ pub(crate) fn tombstone(view: &View, tenant: &Tenant) -> Change {
     tombstone.stores = stores.map(|(_, record)| record.id).collect();
     tombstone.removed_secs = view.time().as_nanos() / 1_000_000_000;
 
-    let mut all: Tombstones = view.record(Tombstones::KEY).unwrap_or_default();
+    let mut all: Tombstones = view.get(Tombstones::KEY).cloned().unwrap_or_default();
     if view.nodes().all(|node| node.status.state == NodeState::Ready) {
         all.0.retain(|old| old.removed_secs + DELIVERY_TIME_MAX.as_secs() > tombstone.removed_secs);
     }

@@ -7,26 +7,13 @@ use std::time::Duration;
 
 use rcgen::PublicKeyData;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
-use serde::{Deserialize, Serialize};
-use skep_api::{Error, ErrorKind, Id, Node, NodeRole, NodeState, Peer, Record, Result, Time};
-use skep_manager_core::{Change, View};
+use skep_api::{Error, ErrorKind, Id, Node, NodeRole, NodeState, Peer, Result, Time};
+use skep_manager_core::{Change, ReadmissionApproval, View};
 use skep_wire::pb;
 use x509_parser::parse_x509_certificate;
 
 use super::{authority, leaf, may_renew, role_name};
 use crate::access::proof_of;
-
-/// The approval for a node, stored under its id.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Approval {
-    pub(super) until_ns: u64,
-    /// The digest of the public key that it was used for.
-    pub(super) used_for: Option<String>,
-}
-
-impl Record for Approval {
-    const KIND: &'static str = "readmission";
-}
 
 /// The bytes that a node signs with its old key to have the key in `csr` certified.
 pub fn readmission_challenge(csr: &[u8]) -> Vec<u8> {
@@ -38,18 +25,18 @@ pub(crate) fn approve(view: &View, name: &str, within: Duration, now: Time) -> R
     let node = view.find_node(name)?;
     let key = node.id.to_string();
     if within.is_zero() {
-        return Ok(Vec::from_iter(view.remove_record::<Approval>(&key)));
+        return Ok(Vec::from_iter(view.remove_record::<ReadmissionApproval>(&key)));
     }
     if node.status.state == NodeState::Ready {
         let message = format!("node {name} is ready: only a disconnected node can be readmitted");
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("a connected node renews its certificate automatically"));
     }
-    let approval = Approval { until_ns: now.after(within).as_nanos(), used_for: None };
+    let approval = ReadmissionApproval::new(now.after(within).as_nanos(), None);
     let lapsed = view
-        .records::<Approval>()
+        .all::<ReadmissionApproval>()
         .filter(|(other, old)| *other != key && old.until_ns <= now.as_nanos());
-    let removals = lapsed.filter_map(|(other, _)| view.remove_record::<Approval>(other));
+    let removals = lapsed.filter_map(|(other, _)| view.remove_record::<ReadmissionApproval>(other));
     Ok(removals.chain([view.put_record(&key, "", &approval)]).collect())
 }
 
@@ -68,9 +55,12 @@ pub(crate) fn redeem(
     })?;
     let node = may_renew(view, peer)?;
     let key = node.to_string();
-    match view.record::<Approval>(&key).filter(|approval| now.as_nanos() < approval.until_ns) {
-        Some(Approval { until_ns, used_for: None }) => {
-            let used = Approval { until_ns, used_for: Some(new_key) };
+    match view
+        .get::<ReadmissionApproval>(&key)
+        .filter(|approval| now.as_nanos() < approval.until_ns)
+    {
+        Some(ReadmissionApproval { until_ns, used_for: None, .. }) => {
+            let used = ReadmissionApproval::new(*until_ns, Some(new_key));
             Ok((node, vec![view.put_record(&key, "", &used)]))
         }
         Some(approval) if approval.used_for == Some(new_key) => Ok((node, Vec::new())),

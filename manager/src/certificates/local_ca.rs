@@ -19,7 +19,7 @@ const BACKDATE: Duration = Duration::HOUR;
 
 /// The swarm's local CA, which is created on first use.
 pub(crate) async fn local_ca(group: &Group) -> Result<LocalCa> {
-    let stored = |view: &View| view.record::<LocalCa>(LocalCa::KEY);
+    let stored = |view: &View| view.get::<LocalCa>(LocalCa::KEY).cloned();
     let view = group.board().view();
     if let Some(ca) = stored(&view) {
         return Ok(ca);

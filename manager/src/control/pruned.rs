@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
-use serde::{Deserialize, Serialize};
-use skep_api::{Record, STACK_LABEL, Service, Time};
-use skep_manager_core::{Change, ENTRY_BYTES_MAX, Key, RECORDS_LEVEL, View};
+use skep_api::{Error, Result, STACK_LABEL, Service, Time};
+use skep_manager_core::{Change, ENTRY_BYTES_MAX, Key, PrunedService, RECORDS_LEVEL, View};
 use skep_wire::pb;
 
 /// How many pruning deploys of a stack are kept: as many as `stack history` lists.
@@ -19,29 +18,21 @@ const PRUNES_MAX: usize = 5;
 /// The largest service that is kept. In base64 it still fits into one Raft entry.
 const SERVICE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 3 * 2;
 
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    /// The stack in the service's label.
-    stack: String,
-    /// A `pb::Service` in base64.
-    service: String,
-}
-
-impl Record for Stored {
-    const KIND: &'static str = "pruned-service";
-}
-
 /// The services that were pruned from `stack`, and when.
-pub(super) fn list(view: &View, stack: &str) -> Vec<(Service, Time)> {
-    let decode = |(key, stored): (&str, Stored)| {
-        let bytes = STANDARD.decode(stored.service).ok()?;
-        let service = Service::try_from(pb::Service::decode(bytes.as_slice()).ok()?).ok()?;
-        Some((service, view.record_meta::<Stored>(key)?.created_at))
+pub(super) fn list(view: &View, stack: &str) -> Result<Vec<(Service, Time)>> {
+    let decode = |stored: &PrunedService| {
+        let bytes = STANDARD.decode(&stored.service).ok()?;
+        Service::try_from(pb::Service::decode(bytes.as_slice()).ok()?).ok()
     };
-    view.records::<Stored>()
-        .filter(|(_, stored)| stored.stack == stack)
-        .filter_map(decode)
-        .collect()
+    let decoded =
+        all(view).filter(|(_, stored, _)| stored.stack == stack).map(|(id, stored, at)| {
+            let service = decode(stored).ok_or_else(|| {
+                Error::internal(format!("the record of pruned service {id} is damaged"))
+                    .hint("deploy the stack from its earlier compose file instead")
+            })?;
+            Ok((service, at))
+        });
+    decoded.collect()
 }
 
 /// Adds a record for each service that `changes` remove from `stack`. Removes the oldest records,
@@ -55,7 +46,8 @@ pub(super) fn record(view: &View, stack: &str, changes: &mut Vec<Change>) {
         _ => None,
     });
     let added: Vec<_> = removed.filter_map(|service| put(view, stack, service)).collect();
-    let times: BTreeSet<Time> = list(view, stack).into_iter().map(|(_, at)| at).collect();
+    let own = all(view).filter(|(_, stored, _)| stored.stack == stack);
+    let times: BTreeSet<Time> = own.map(|(.., at)| at).collect();
     let expired = times.into_iter().nth_back(PRUNES_MAX - usize::from(!added.is_empty()));
     changes.extend(remove_if(view, |of, at| {
         (of == stack && Some(at) <= expired) || !exists(view, of)
@@ -75,18 +67,21 @@ fn put(view: &View, stack: &str, service: &Service) -> Option<Change> {
         message.history.clear();
     }
     (message.encoded_len() <= SERVICE_BYTES_MAX).then(|| {
-        let stored =
-            Stored { stack: stack.to_owned(), service: STANDARD.encode(message.encode_to_vec()) };
+        let stored = PrunedService::new(stack.to_owned(), STANDARD.encode(message.encode_to_vec()));
         view.put_record(&message.id, &service.meta.stack, &stored)
     })
 }
 
 fn remove_if(view: &View, is_obsolete: impl Fn(&str, Time) -> bool) -> Vec<Change> {
-    let obsolete = view.records::<Stored>().filter(|(key, stored)| {
-        view.record_meta::<Stored>(key)
-            .is_some_and(|meta| is_obsolete(&stored.stack, meta.created_at))
-    });
-    obsolete.filter_map(|(key, _)| view.remove_record::<Stored>(key)).collect()
+    let obsolete = all(view).filter(|(_, stored, at)| is_obsolete(&stored.stack, *at));
+    obsolete.filter_map(|(key, ..)| view.remove_record::<PrunedService>(key)).collect()
+}
+
+/// Each record with its key and the time at which its service was pruned.
+fn all(view: &View) -> impl Iterator<Item = (&str, &PrunedService, Time)> {
+    view.all::<PrunedService>().filter_map(|(key, stored)| {
+        Some((key, stored, view.record_meta::<PrunedService>(key)?.created_at))
+    })
 }
 
 fn exists(view: &View, stack: &str) -> bool {

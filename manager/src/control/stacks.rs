@@ -15,7 +15,8 @@ impl pb::stacks_server::Stacks for Control {
         let control = self
             .for_caller(request.extensions(), "ListPrunedServices")
             .map_err(|e| to_status(&e))?;
-        let kept = pruned::list(&control.view(), &request.get_ref().name);
+        let kept =
+            pruned::list(&control.view(), &request.get_ref().name).map_err(|e| to_status(&e))?;
         let services = kept.iter().map(|(service, at)| pb::PrunedService {
             service: Some(list::service(service)),
             pruned_at_ns: at.as_nanos(),

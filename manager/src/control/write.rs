@@ -291,7 +291,7 @@ impl Inner {
     ) -> Result<pb::DeployStackResponse> {
         self.expect_own_stack(&request.stack)?;
         let (view, stack) = (self.view(), &request.stack);
-        let kept = pruned::list(&view, stack);
+        let kept = pruned::list(&view, stack)?;
         let mut steps = Vec::new();
         for id in &request.remove {
             steps.push(RollbackStep::Remove(view.find_service(id)?.id));

@@ -10,7 +10,9 @@ use std::time::Duration;
 use openraft::error::{ClientWriteError, Fatal};
 use prost::Message;
 use skep_api::{Error, ErrorKind};
-use skep_manager_core::{ApplyError, Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, Object};
+use skep_manager_core::{
+    ApplyError, Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, Object, RecordError,
+};
 use tokio::time::Instant;
 
 use super::Group;
@@ -31,6 +33,9 @@ pub(crate) enum ProposeError {
     /// The store rejected it because of a conflicting write.
     #[error(transparent)]
     Refused(ApplyError),
+    /// It writes a record that no manager could read back.
+    #[error(transparent)]
+    Record(RecordError),
     /// It is larger than an entry may be.
     #[error("a change of {bytes} bytes is larger than {ENTRY_BYTES_MAX} bytes")]
     TooLarge {
@@ -74,6 +79,7 @@ impl From<ProposeError> for Error {
         let message = error.to_string();
         match error {
             ProposeError::Refused(reason) => refused(&reason),
+            ProposeError::Record(_) => Self::invalid(message).hint("nothing was changed"),
             ProposeError::TooLarge { .. } => Self::invalid(message),
             ProposeError::Level { .. } => Self::new(ErrorKind::FailedPrecondition, message).hint(
                 "the level rises automatically once all managers run the new version: `skep node ls` \
@@ -327,10 +333,11 @@ struct Batch {
     bytes: usize,
 }
 
-/// Splits changes into batches that each fit into an entry.
+/// Splits changes into batches that each fit into an entry. Refuses a damaged record.
 fn split(changes: Vec<Change>) -> Result<Vec<Batch>, ProposeError> {
     let mut batches: Vec<Batch> = Vec::new();
     for change in changes {
+        change.check_record().map_err(ProposeError::Record)?;
         // Eight bytes cover the protobuf field's key and length.
         let size = change_to_pb(&change).encoded_len() + 8;
         if size > ENTRY_BYTES_MAX {
@@ -394,6 +401,12 @@ mod tests {
         assert!(check_level(&changes, 1).is_ok(), "a raise is no use of the level");
         let refused = check_level(&changes, 0).map_err(Error::from).expect_err("refused");
         assert_eq!(refused.message, "this change requires feature level 1, but the swarm has 0");
+    }
+
+    #[test]
+    fn a_damaged_record_is_never_proposed() {
+        let changes = vec![config(1), Change::Create(crate::storage::tests::damaged_settings())];
+        assert!(matches!(split(changes), Err(ProposeError::Record(_))));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! rejected without changing a byte.
 
 mod compaction;
+mod record_check;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -20,6 +21,7 @@ use redb::{
     Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, ReadableTableMetadata,
     StorageBackend, TableDefinition, TableError, WriteTransaction,
 };
+use skep_manager_core::FEATURE_LEVEL;
 use skep_wire::pb;
 use tokio::sync::{oneshot, watch};
 use zeroize::Zeroizing;
@@ -284,6 +286,7 @@ impl Db {
             return Err(damaged(format!("it has no record `{}`", record::SELF)));
         }
         let (cipher, mut last, mut level) = (self.cipher(), None::<u64>, 0);
+        let mut records = Ok(());
         for row in txn.open_table(LOG).map_err(failed)?.iter().map_err(failed)? {
             let (index, ciphertext) = row.map_err(failed)?;
             let index = index.value();
@@ -295,12 +298,18 @@ impl Db {
             let needs = pb::LeveledEntry::decode(plaintext.as_slice());
             let needs = needs.map_err(|e| DbError::Content(place, e.to_string()))?;
             level = level.max(needs.normal.map_or(0, |entry| entry.level));
+            records = records.and_then(|()| record_check::entry(place, &plaintext));
             last = Some(index);
             self.log_bytes.fetch_add(ciphertext.value().len() as u64, Ordering::Relaxed);
         }
         if let Some((meta, bytes)) = self.snapshot()? {
             self.note_snapshot(&meta, &bytes);
             level = level.max(of_snapshot(&bytes));
+            records = records.and_then(|()| record_check::snapshot(&bytes));
+        }
+        // A later release's records are not damaged. The caller refuses them for their level.
+        if level <= FEATURE_LEVEL {
+            records?;
         }
         Ok(level)
     }

@@ -158,8 +158,7 @@ impl Machine {
     fn restore(&mut self, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), DecodeError> {
         let snapshot = pb::Snapshot::decode(bytes)
             .map_err(|e| DecodeError::Value(e.to_string(), "snapshot"))?;
-        self.store = Store::restore(snapshot_from_pb(snapshot)?)
-            .map_err(|e| DecodeError::Value(e.to_string(), "snapshot of a store"))?;
+        self.store = Store::restore(snapshot_from_pb(snapshot)?).map_err(DecodeError::Snapshot)?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         Ok(())

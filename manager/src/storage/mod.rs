@@ -14,7 +14,7 @@ mod raft_pb;
 mod reencrypt;
 mod space;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::io::Cursor;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 mod fuzz;
 mod golden;
+mod records;
 mod snapshots;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use skep_manager_core::{Change, Entry, Key, Object, View};
 use skep_wire::pb;
 use tempfile::TempDir;
 
+pub(crate) use self::records::damaged_settings;
 use super::db::{Batch, DB_FILE, Db, DbError, record};
 use super::log::LogStore;
 use super::machine::{Board, Machine};

@@ -128,7 +128,7 @@ impl<C: Default> Assigner<C> {
             note(Part::Ports, self.ports.replace(*id, ports));
             note(Part::Services, self.services.replace(*id, items));
         }
-        if stale.everything {
+        if stale.everything || stale.swarm {
             note(Part::Swarm, replace(&mut self.swarm, parts::of_swarm(view), Sharing::Shared));
             let removed = peer::removed(view).collect();
             note(Part::Removed, replace(&mut self.removed, removed, Sharing::Shared));

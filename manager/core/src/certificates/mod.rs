@@ -16,11 +16,11 @@ use skep_api::{
 };
 
 pub use self::plan::{Plan, inputs, plan};
-use self::records::Renewal;
 pub use self::records::{
     AcmeAccount, Failure, LocalCa, PendingOrder, admit_renewal, fail, install, pending_order,
     save_order,
 };
+pub(crate) use self::records::{Renewal, Retired};
 pub use crate::admit::route_secret::admit_route_secrets;
 use crate::change::Key;
 use crate::store::View;
@@ -29,8 +29,8 @@ use crate::store::View;
 pub fn status(view: &View, host: &str) -> CertificateStatus {
     let time = |seconds| Time::ZERO.after(std::time::Duration::from_secs(seconds));
     let mut status = CertificateStatus::default();
-    let Some(certificate) = view.record::<RouteCertificate>(host) else { return status };
-    let renewal: Renewal = view.record(host).unwrap_or_default();
+    let Some(certificate) = view.get::<RouteCertificate>(host).cloned() else { return status };
+    let renewal: Renewal = view.get(host).cloned().unwrap_or_default();
     status.source = certificate.source.name().to_owned();
     status.expires_at = Some(time(certificate.not_after));
     status.renews_at = match certificate.source {
@@ -55,15 +55,16 @@ pub(crate) fn event(
 ) -> Option<(&'static str, &'static str, String, BTreeMap<String, String>)> {
     let (kind, host) = after.name_of(Key::Config(id)).split_once('/')?;
     let (action, key, value) = if kind == Renewal::KIND {
-        let [old, new] = [before, after].map(|v| v.record::<Renewal>(host).unwrap_or_default());
+        let [old, new] =
+            [before, after].map(|v| v.get::<Renewal>(host).cloned().unwrap_or_default());
         let is_new = (old.failures, &old.error) != (new.failures, &new.error);
         (is_new && !new.error.is_empty()).then_some(("fail", "error", new.error))?
     } else if kind == RouteCertificate::KIND {
         // Every route starts with a local certificate, which is not worth an event.
         let [old, new] = [before, after].map(|view| {
-            view.record::<RouteCertificate>(host).filter(|c| c.source != CertificateSource::Local)
+            view.get::<RouteCertificate>(host).filter(|c| c.source != CertificateSource::Local)
         });
-        let new = new.filter(|new| old.as_ref().is_none_or(|old| old.pem != new.pem))?;
+        let new = new.filter(|new| old.is_none_or(|old| old.pem != new.pem))?;
         (if old.is_some() { "renew" } else { "issue" }, "source", new.source.name().to_owned())
     } else {
         return None;

@@ -62,10 +62,10 @@ pub fn plan(
     import: &dyn Fn(&str, &Secret) -> Result<RouteCertificate>,
 ) -> Plan {
     let mut hosts: BTreeSet<_> = view.routes().map(|(_, route)| route.host.as_str()).collect();
-    hosts.extend(view.encoded_records::<RouteCertificate>().map(|(host, _)| host));
-    hosts.extend(view.encoded_records::<Renewal>().map(|(host, _)| host));
-    hosts.extend(view.encoded_records::<Retired>().map(|(host, _)| host));
-    let acme = view.settings().acme;
+    hosts.extend(view.all::<RouteCertificate>().map(|(host, _)| host));
+    hosts.extend(view.all::<Renewal>().map(|(host, _)| host));
+    hosts.extend(view.all::<Retired>().map(|(host, _)| host));
+    let acme = view.swarm_settings().acme.clone();
     let mut planner = Planner { view, now, acme, import, plan: Plan::default(), due: Vec::new() };
     hosts.into_iter().for_each(|host| planner.host(host));
     planner.start_orders(ordering)
@@ -84,14 +84,14 @@ struct Planner<'a> {
 impl<'a> Planner<'a> {
     fn host(&mut self, host: &'a str) {
         let view = self.view;
-        let retired = view.record::<Retired>(host).map(|retired| retired.0);
+        let retired = view.get::<Retired>(host).cloned().map(|retired| retired.0);
         if retired.as_ref().is_some_and(|retired| self.reached(retired.not_after)) {
             self.plan.changes.extend(view.remove_record::<Retired>(host));
             self.plan.wake_at = Some(self.now);
             return;
         }
-        let current = view.record::<RouteCertificate>(host);
-        let renewal: Renewal = view.record(host).unwrap_or_default();
+        let current = view.get::<RouteCertificate>(host).cloned();
+        let renewal: Renewal = view.get(host).cloned().unwrap_or_default();
         let (source, is_due) = match &current {
             Some(current) => (current.source.name(), self.reached(renew_at(current))),
             None => ("local", true),
@@ -173,7 +173,8 @@ impl<'a> Planner<'a> {
     }
 
     fn start_orders(mut self, ordering: &BTreeSet<String>) -> Plan {
-        let mut account: AcmeAccount = self.view.record(&self.acme.directory).unwrap_or_default();
+        let mut account: AcmeAccount =
+            self.view.get(&self.acme.directory).cloned().unwrap_or_default();
         // The first order registers the account that the others use.
         let running_max = if account.url.is_empty() { 1 } else { ORDERS_MAX };
         let mut due = std::mem::take(&mut self.due);

@@ -27,7 +27,7 @@ const ERROR_CHARS_MAX: usize = 600;
 
 /// The CA that signs the certificates of routes with no other source. It is separate from the
 /// swarm's CA, so that trusting it in a browser does not extend to nodes.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct LocalCa {
@@ -38,7 +38,7 @@ pub struct LocalCa {
 }
 
 /// The swarm's account at an ACME server. Its record's key is the directory URL.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct AcmeAccount {
@@ -77,7 +77,7 @@ pub struct Failure {
 /// An unfinished replacement of a host's certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Renewal {
+pub(crate) struct Renewal {
     pub(super) directory: String,
     /// A digest of the ACME settings of the last attempt. Correcting them ends the back-off.
     pub(super) settings: String,
@@ -92,8 +92,8 @@ pub(super) struct Renewal {
 
 /// An ACME certificate that no route uses. It is kept until it expires, so that deploying the route
 /// again orders nothing.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Retired(pub(super) RouteCertificate);
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Retired(pub(super) RouteCertificate);
 
 impl Record for LocalCa {
     const KIND: &'static str = "route-ca";
@@ -131,7 +131,7 @@ impl AcmeAccount {
 impl Renewal {
     /// The stored renewal, without the parts that belong to other settings.
     pub(super) fn under(view: &View, acme: &AcmeSettings, host: &str) -> Self {
-        let stored: Self = view.record(host).unwrap_or_default();
+        let stored: Self = view.get(host).cloned().unwrap_or_default();
         let digest = Sha256::new().chain_update(&acme.email).chain_update(&acme.ca).finalize();
         let (directory, settings) = (acme.directory.clone(), Digest(digest.into()).to_string());
         if stored.directory != directory {
@@ -175,7 +175,7 @@ pub fn fail(view: &View, acme: &AcmeSettings, host: &str, why: &Failure, now: u6
     let (mut renewal, mut changes) = (Renewal::under(view, acme, host), Vec::new());
     if let Some(delay) = why.retry_after_secs {
         renewal.limited_until = now + delay.min(RETRY_AFTER_SECS_MAX);
-        let mut account: AcmeAccount = view.record(&acme.directory).unwrap_or_default();
+        let mut account: AcmeAccount = view.get(&acme.directory).cloned().unwrap_or_default();
         account.paused_until = account.paused_until.max(now + delay.min(PAUSE_SECS_MAX));
         changes.push(view.put_record(&acme.directory, "", &account));
     }
@@ -191,7 +191,7 @@ pub fn fail(view: &View, acme: &AcmeSettings, host: &str, why: &Failure, now: u6
 pub fn install(view: &View, new: &RouteCertificate, now: u64) -> Vec<Change> {
     let host = new.host.as_str();
     let mut changes = put(view, host, new);
-    let mut renewal: Renewal = view.record(host).unwrap_or_default();
+    let mut renewal: Renewal = view.get(host).cloned().unwrap_or_default();
     if !matches!(new.source, CertificateSource::Acme(_)) {
         changes.extend(retire(view, host));
         if std::mem::take(&mut renewal.requested) {
@@ -210,7 +210,7 @@ pub fn install(view: &View, new: &RouteCertificate, now: u64) -> Vec<Change> {
 
 /// Admits a user's request to replace a certificate now.
 pub fn admit_renewal(view: &View, host: &str, now: u64) -> Result<Vec<Change>> {
-    let acme = view.settings().acme;
+    let acme = view.swarm_settings().acme.clone();
     let renewal = Renewal::under(view, &acme, host);
     let refused = |message| Err(Error::new(ErrorKind::FailedPrecondition, message));
     match wanted(view, &acme, host) {
@@ -230,7 +230,7 @@ pub fn admit_renewal(view: &View, host: &str, now: u64) -> Result<Vec<Change>> {
 
 /// Sets the current certificate of `host` aside if it came from ACME.
 pub(super) fn retire(view: &View, host: &str) -> Vec<Change> {
-    let current = view.record::<RouteCertificate>(host);
+    let current = view.get::<RouteCertificate>(host).cloned();
     let ordered = current.filter(|current| matches!(current.source, CertificateSource::Acme(_)));
     ordered.map(|certificate| put(view, host, &Retired(certificate))).unwrap_or_default()
 }
@@ -250,7 +250,7 @@ pub(super) fn put<T: Record>(view: &View, host: &str, value: &T) -> Vec<Change> 
 }
 
 fn set_challenge(view: &View, host: &str, challenge: Option<&str>) -> Vec<Change> {
-    let Some(mut current) = view.record::<RouteCertificate>(host) else { return Vec::new() };
+    let Some(mut current) = view.get::<RouteCertificate>(host).cloned() else { return Vec::new() };
     current.challenge = challenge.map(str::to_owned);
     put(view, host, &current)
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use skep_api::{Autoscale, Id, LoadMetric, NanoCpus, Service, Time, UpdateState, format_duration};
 
-use super::scale_to_zero::{NOTES, heard_at, note, silence_max};
+use super::scale_to_zero::{RECORDS_PER_PERIOD, reports_due_at, set_demand, silence_max};
 use crate::change::Change;
 use crate::store::View;
 
@@ -26,36 +26,41 @@ const STEP_DIVISOR: u64 = 4;
 /// The change for a service whose tasks use `cpu` in all, if it autoscales on CPU.
 pub fn cpu_demand(view: &View, service: Id<Service>, cpu: NanoCpus, now: Time) -> Option<Change> {
     // Tasks that are stopping do not wake a service.
-    let service = view.service(service).filter(|service| !service.is_asleep())?;
-    on_load(service, &service.spec.autoscale()?, (LoadMetric::Cpu, cpu.0), now)
+    let service = view.service(service).filter(|service| !view.is_asleep(service))?;
+    let policy = view.service_settings(service).autoscale?;
+    on_load(view, service, &policy, (LoadMetric::Cpu, cpu.0), now)
 }
 
 /// The change that a load report leads to.
 pub(super) fn on_load(
+    view: &View,
     service: &Service,
     policy: &Autoscale,
     (metric, load): (LoadMetric, u64),
     now: Time,
 ) -> Option<Change> {
-    let tasks = service.replicas()?;
+    let tasks = view.replicas(service)?;
     let needed = if metric == policy.metric { load.div_ceil(policy.target) } else { 0 };
     let needed = needed.clamp(policy.floor(), policy.max);
     if needed > tasks {
-        return Some(note(service, needed));
+        return Some(set_demand(service, needed));
     }
     let valid_for = if tasks > policy.floor() {
         (needed > step_down(policy, tasks)).then_some(policy.scale_down_delay)?
     } else {
-        service.scale_to_zero().filter(|_| metric == LoadMetric::Requests)?.idle
+        view.service_settings(service)
+            .scale_to_zero
+            .filter(|_| metric == LoadMetric::Requests)?
+            .idle
     };
-    let noted = service.demand.unwrap_or_default();
-    (now.since(noted.at) >= valid_for / NOTES).then(|| note(service, tasks))
+    let recorded = service.demand.unwrap_or_default();
+    (now.since(recorded.at) >= valid_for / RECORDS_PER_PERIOD).then(|| set_demand(service, tasks))
 }
 
 /// Scales services down.
 pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
     let mut due = steps(view).filter(|(at, _)| *at <= now).peekable();
-    if due.peek().is_none() || heard_at(view) > now {
+    if due.peek().is_none() || reports_due_at(view) > now {
         return Vec::new();
     }
     due.map(|(_, change)| change).collect()
@@ -64,19 +69,20 @@ pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
 /// When the next service scales down, unless its load is confirmed.
 pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let next = steps(view).map(|(at, _)| at).min();
-    next.map(|at| (at.max(heard_at(view)), "a service scales down"))
+    next.map(|at| (at.max(reports_due_at(view)), "a service scales down"))
 }
 
 /// Why a service went from `old` tasks to its present count.
-pub(crate) fn reason(service: &Service, old: u64) -> Option<String> {
-    let new = service.replicas().filter(|new| *new != old)?;
+pub(crate) fn reason(view: &View, service: &Service, old: u64) -> Option<String> {
+    let settings = view.service_settings(service);
+    let new = view.replicas(service).filter(|new| *new != old)?;
     if new == 0 {
-        return Some(format!("no traffic for {}", format_duration(service.scale_to_zero()?.idle)));
+        return Some(format!("no traffic for {}", format_duration(settings.scale_to_zero?.idle)));
     }
     if old == 0 {
         return Some("a client is waiting".to_owned());
     }
-    let Some(policy) = service.spec.autoscale() else {
+    let Some(policy) = settings.autoscale else {
         let relation = if new > old { "exceed" } else { "are below" };
         return Some(format!("requests in flight {relation} the tasks' max_concurrency"));
     };
@@ -97,21 +103,21 @@ pub(crate) fn reason(service: &Service, old: u64) -> Option<String> {
 /// The next step down of each service that has one, and its time.
 fn steps(view: &View) -> impl Iterator<Item = (Time, Change)> {
     view.autoscaled().filter_map(|service| {
-        let policy = service.spec.autoscale()?;
-        let tasks = service.replicas().filter(|tasks| *tasks > policy.floor())?;
+        let policy = view.service_settings(service).autoscale?;
+        let tasks = view.replicas(service).filter(|tasks| *tasks > policy.floor())?;
         let update = service.update_status.as_ref().map(|status| status.state);
         if update.is_some_and(UpdateState::is_in_progress) {
             return None;
         }
         let confirmed = service.demand.unwrap_or_default().at.max(service.meta.updated_at);
-        Some((confirmed.after(hold(view, &policy)), note(service, step_down(&policy, tasks))))
+        Some((confirmed.after(hold(view, &policy)), set_demand(service, step_down(&policy, tasks))))
     })
 }
 
 /// How long a confirmation holds. It covers the reports after it that were not written.
 fn hold(view: &View, policy: &Autoscale) -> Duration {
     let delay = policy.scale_down_delay;
-    delay.saturating_add(delay / NOTES).max(silence_max(view))
+    delay.saturating_add(delay / RECORDS_PER_PERIOD).max(silence_max(view))
 }
 
 fn step_down(policy: &Autoscale, tasks: u64) -> u64 {

@@ -36,11 +36,14 @@ pub(super) fn cut_short(view: &View, task: &Task, now: Time) -> Option<Change> {
     let is_cured = task.origin == Origin::Move && task.status.state == TaskState::Ready;
     // Its own spec decides, because a change of the service does not mark this slot.
     let spec = view.spec_of(task)?;
+    let backs_off = view.task_settings(task)?.backs_off;
     let start = now.after(spec.task.restart.delay);
-    (is_cured && held_until(task)? > start && spec.backs_off() && view.compat() == Compat::Skep)
+    (is_cured && held_until(task)? > start && backs_off && view.compat() == Compat::Skep)
         .then(|| Change::Update(Object::Task(Task { start_after: Some(start), ..task.clone() })))
 }
 
 fn applies(view: &View, service: &Service, task: &Task) -> bool {
-    view.compat() == Compat::Skep && service.spec.backs_off() && is_up_to_date(view, service, task)
+    view.compat() == Compat::Skep
+        && view.service_settings(service).backs_off
+        && is_up_to_date(view, service, task)
 }

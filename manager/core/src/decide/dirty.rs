@@ -1,4 +1,4 @@
-//! What must be looked at again.
+//! The objects that need reconciling.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use skep_api::{Id, Network, Node, Service, Slot};
 use crate::change::Key;
 use crate::store::{Event, Happened, TaskEvent, TaskHappened, View};
 
-/// What must be looked at again. Events only mark; the decision looks at the view alone, so marking
-/// too much costs time and changes nothing.
+/// The objects that need reconciling. Events only mark them and decisions read only the view, so
+/// marking too much costs time but changes no result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dirty {
     everything: bool,
@@ -18,7 +18,7 @@ pub struct Dirty {
     pub(super) slots: BTreeSet<(Id<Service>, Slot)>,
     pub(super) nodes: BTreeSet<Id<Node>>,
     pub(super) networks: BTreeSet<Id<Network>>,
-    /// Records that were written, which may be tenants.
+    /// Records that were written, whose kinds say which services they affect.
     pub(super) records: BTreeSet<Id<skep_api::Config>>,
     /// The certificate authority.
     pub(super) authority: bool,
@@ -30,7 +30,7 @@ impl Dirty {
         Self::default()
     }
 
-    /// All there is: where a new leader starts. There is no other start-up path.
+    /// Everything. A new leader starts with this, and has no other start-up path.
     pub fn everything() -> Self {
         Self { everything: true, ..Self::default() }
     }
@@ -40,20 +40,20 @@ impl Dirty {
         *self == Self::default()
     }
 
-    /// Marks what an event may have changed decisions about.
+    /// Marks the objects that an event affects.
     pub fn mark(&mut self, event: &Event) {
         match *event {
-            // What managers write of a service makes no difference to its tasks, and updates that
-            // are under way are looked at in every pass.
+            // A write that keeps the spec does not affect tasks, and every pass checks the updates
+            // in progress.
             Event::Object { key: Key::Service(_), happened: Happened::Noted } => {}
             Event::Object { key: Key::Service(id), .. } => drop(self.services.insert(id)),
             Event::Object { key: Key::Node(id), .. } => drop(self.nodes.insert(id)),
-            // A new network wants a subnet; one that is gone leaves a subnet.
+            // A new network needs a subnet, and a removed one frees its subnet.
             Event::Object { key: Key::Network(id), happened } if happened != Happened::Updated => {
                 self.networks.insert(id);
             }
             Event::Object { key: Key::Authority(_), .. } => self.authority = true,
-            // Its settings say how everything is decided.
+            // The swarm's spec affects every decision.
             Event::Object { key: Key::Cluster(_), .. } => self.everything = true,
             Event::Object { key: Key::Config(id), .. } => drop(self.records.insert(id)),
             Event::Object { .. } => {}
@@ -66,7 +66,7 @@ impl Dirty {
         }
     }
 
-    /// Marks what another set has marked; for a loop whose proposal failed.
+    /// Adds the marks of `other`, for example after a failed proposal.
     pub fn merge(&mut self, other: &Self) {
         self.everything |= other.everything;
         self.services.extend(&other.services);
@@ -78,13 +78,13 @@ impl Dirty {
         self.authority |= other.authority;
     }
 
-    /// The same with "everything" spelt out.
-    pub(super) fn spelt_out(&self, view: &View) -> Self {
+    /// A copy that lists each object instead of "everything".
+    pub(super) fn expanded(&self, view: &View) -> Self {
         let mut all = self.clone();
         if std::mem::take(&mut all.everything) {
             all.services.extend(view.services().map(|service| service.id));
             all.slots.extend(view.slots());
-            // Tasks whose services are gone are ended by looking at those services.
+            // Reconciling a removed service ends its tasks.
             all.services.extend(view.slots().map(|(service, _)| service));
             all.services.extend(super::schedule::recorded(view));
             all.nodes.extend(view.nodes().map(|node| node.id));

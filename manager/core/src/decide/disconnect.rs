@@ -29,12 +29,15 @@ pub(crate) fn stays(view: &View, task: &Task) -> bool {
     task.is_wanted()
         && task.status.state == TaskState::Running
         && task.node.and_then(|node| view.node(node)).is_some_and(is_away)
-        && view.service(task.service).is_some_and(|service| service.spec.stays_on_disconnect())
+        && view
+            .service(task.service)
+            .is_some_and(|service| view.service_settings(service).stays_on_disconnect)
 }
 
 /// The tasks of `service` that stay on nodes that are down.
 pub(super) fn staying<'a>(view: &'a View, service: &Service) -> impl Iterator<Item = &'a Task> {
-    let may_stay = service.spec.stays_on_disconnect() && view.nodes_down().next().is_some();
+    let may_stay =
+        view.service_settings(service).stays_on_disconnect && view.nodes_down().next().is_some();
     let tasks = may_stay.then(|| view.tasks_of(service.id));
     tasks.into_iter().flatten().filter(|task| stays(view, task))
 }

@@ -1,17 +1,17 @@
-//! What a service waits for before it starts for the first time: `depends_on`, kept as the label
-//! `skep.depends_on`. Swarm ignores it, and so does this with `--compat=swarm`.
+//! Holds a service's first start until its `depends_on` conditions are met. Swarm ignores them, and
+//! so does `--compat=swarm`.
 //!
 //! | situation | the gate |
 //! |---|---|
-//! | a task of the service was ever told to run | open, whatever becomes of the others: restarts and updates don't wait |
+//! | a task of the service was ever told to run | open: restarts and updates never wait |
 //! | `started`: a task of the other service runs, or completed | open |
-//! | `healthy`: a task of the other service runs: one with a health check does not before it is healthy | open |
-//! | `completed_successfully`: a task of the other service completed; of a job, as many as it is to have | open |
-//! | the other service sleeps until somebody uses it | open, but for `completed_successfully`: who starts will |
+//! | `healthy`: a task of the other service runs, which implies that its health check passed | open |
+//! | `completed_successfully`: a task of the other service completed, or all tasks of a job | open |
+//! | the other service is scaled to zero | open, except for `completed_successfully`: the first request wakes it |
 //! | there is no service of that name | closed |
 //!
-//! Tasks behind a closed gate are made, placed and prepared, and held in desired READY, as those that
-//! wait for a restart's delay are: once the gate opens, they start at once.
+//! Tasks behind a closed gate are created, placed and prepared. They are held in desired READY, as
+//! during a restart delay, so they start as soon as the gate opens.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use skep_api::{Compat, Dependency, DependencyCondition, Id, Mode, Service, TaskS
 
 use crate::store::View;
 
-/// Gates that were looked at, so that a service with many held tasks costs one look.
+/// Caches each service's gate, so that it is evaluated once for all its held tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Gates(BTreeMap<Id<Service>, bool>);
 
@@ -37,14 +37,15 @@ pub(crate) fn is_closed(view: &View, service: &Service) -> bool {
     !waits_for(view, service).is_empty()
 }
 
-/// What a service waits for before it starts for the first time, in words; nothing if it may start.
+/// Describes each condition that delays a service's first start. It is empty if the service may
+/// start.
 pub(crate) fn waits_for(view: &View, service: &Service) -> Vec<String> {
-    // Most services wait for nothing, and this is asked for each of their tasks.
-    if !service.spec.labels.contains_key(Dependency::LABEL) || view.compat() == Compat::Swarm {
+    if view.compat() == Compat::Swarm {
         return Vec::new();
     }
-    let needs = Dependency::of(&service.spec.labels);
-    let unmet: Vec<String> = needs.iter().filter_map(|need| unmet(view, need)).collect();
+    let settings = view.service_settings(service);
+    let unmet: Vec<String> =
+        settings.depends_on.iter().filter_map(|need| unmet(view, need)).collect();
     match unmet.is_empty() || has_started(view, service) {
         true => Vec::new(),
         false => unmet,
@@ -56,8 +57,9 @@ pub fn unmet_dependencies(view: &View, service: &Service) -> Vec<String> {
     if !is_closed(view, service) {
         return Vec::new();
     }
-    let needs = Dependency::of(&service.spec.labels).into_iter();
-    needs.filter(|need| unmet(view, need).is_some()).map(|need| need.service).collect()
+    let settings = view.service_settings(service);
+    let needs = settings.depends_on.iter();
+    needs.filter(|need| unmet(view, need).is_some()).map(|need| need.service.clone()).collect()
 }
 
 fn has_started(view: &View, service: &Service) -> bool {
@@ -76,11 +78,12 @@ fn unmet(view: &View, need: &Dependency) -> Option<String> {
         view.tasks_of(service.id).any(|task| states.contains(&task.status.state))
     };
     let (met, wanted) = match need.condition {
-        DependencyCondition::Started => {
-            (is_in(&[TaskState::Running, TaskState::Complete]) || service.is_asleep(), "to start")
-        }
+        DependencyCondition::Started => (
+            is_in(&[TaskState::Running, TaskState::Complete]) || view.is_asleep(service),
+            "to start",
+        ),
         DependencyCondition::Healthy => {
-            (is_in(&[TaskState::Running]) || service.is_asleep(), "to be healthy")
+            (is_in(&[TaskState::Running]) || view.is_asleep(service), "to be healthy")
         }
         DependencyCondition::CompletedSuccessfully => (has_completed(view, service), "to complete"),
     };

@@ -39,9 +39,9 @@ use crate::change::Change;
 use crate::draft::{Making, new_task};
 use crate::store::View;
 
-/// What a node is to a service with one task on each node.
+/// Whether a node may run a task of a global service or job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Door {
+pub(crate) enum Eligibility {
     /// It gets a task.
     Open,
     /// It keeps the task it has.
@@ -50,7 +50,7 @@ pub(crate) enum Door {
     Closed,
 }
 
-/// Decides about one global service on all nodes, or on some if it makes many changes.
+/// Reconciles one global service on all nodes, up to the limit of changes in a pass.
 pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdGen) -> Vec<Change> {
     let outdated = Outdated::new(view, service);
     let mut changes = leave_gone_nodes(view, service);
@@ -63,7 +63,7 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
     changes
 }
 
-/// Decides about all global services on one node: it came or went, or became another.
+/// Reconciles all global services on a node that joined, left or changed.
 pub(crate) fn on_node(view: &View, node: Id<Node>, now: Time, ids: &mut IdGen) -> Vec<Change> {
     let mut changes = Vec::new();
     for service in view.global_services().filter(|service| service.spec.mode == Mode::Global) {
@@ -76,29 +76,29 @@ pub(crate) fn on_node(view: &View, node: Id<Node>, now: Time, ids: &mut IdGen) -
     changes
 }
 
-/// What a node is to a service.
-pub(crate) fn door(view: &View, service: &Service, node: &Node) -> Door {
+/// Whether `node` may run a task of `service`.
+pub(crate) fn eligibility(view: &View, service: &Service, node: &Node) -> Eligibility {
     let tenant = view.tenant_of_stack(&service.meta.stack);
     if tenant.is_some_and(|tenant| !crate::tenancy::tasks::allows_node(tenant, node)) {
-        return Door::Closed;
+        return Eligibility::Closed;
     }
     let lost = node.status.state == NodeState::Down;
     match node.spec.availability {
-        _ if lost || !constraint::all_hold(&service.spec, node) => Door::Closed,
-        Availability::Drain => Door::Closed,
-        Availability::Pause => Door::Paused,
-        Availability::Active => Door::Open,
+        _ if lost || !constraint::all_hold(&service.spec, node) => Eligibility::Closed,
+        Availability::Drain => Eligibility::Closed,
+        Availability::Pause => Eligibility::Paused,
+        Availability::Active => Eligibility::Open,
     }
 }
 
-/// Whether a task may be made in a slot now, be it a restart's or an update's. A slot without a node
-/// of its own can go anywhere.
+/// Whether a restart or an update may create a task in a slot now. A slot that is not bound to a
+/// node always qualifies.
 pub(crate) fn is_open(view: &View, service: &Service, slot: Slot) -> bool {
     let Some(node) = slot.node() else { return true };
-    view.node(node).is_some_and(|node| door(view, service, node) == Door::Open)
+    view.node(node).is_some_and(|node| eligibility(view, service, node) == Eligibility::Open)
 }
 
-/// A task for a slot whose other tasks are on their way out; held as long as they may still run.
+/// A task for a slot whose other tasks are stopping. It is held while they may still run.
 pub(crate) fn fill(
     view: &View,
     service: &Service,
@@ -125,12 +125,12 @@ fn one_node(
 ) -> Vec<Change> {
     let slot = Slot::Node(node.id);
     let wanted: Vec<_> = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).collect();
-    match door(view, service, node) {
-        Door::Closed => {
+    match eligibility(view, service, node) {
+        Eligibility::Closed => {
             wanted.into_iter().filter(|task| !disconnect::stays(view, task)).map(shut).collect()
         }
-        Door::Paused => surplus(&wanted).into_iter().map(shut).collect(),
-        Door::Open if wanted.is_empty() => {
+        Eligibility::Paused => surplus(&wanted).into_iter().map(shut).collect(),
+        Eligibility::Open if wanted.is_empty() => {
             let newest = view.newest_in(service.id, slot);
             let given_up = newest.is_some_and(|newest| {
                 !restart::is_restarted(view, newest, now)
@@ -138,7 +138,7 @@ fn one_node(
             });
             if given_up { Vec::new() } else { vec![fill(view, service, slot, now, ids)] }
         }
-        Door::Open => {
+        Eligibility::Open => {
             let mut changes: Vec<_> = surplus(&wanted).into_iter().map(shut).collect();
             // One that is up to date beside an older one is about to take over from it.
             if wanted.iter().all(|task| is_replaced(view, service, outdated, task)) {
@@ -166,7 +166,7 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
     // The node went down during its turn, which stopped the new task and left this one.
     let was_interrupted = || {
         let newest = view.newest_in(service.id, task.slot);
-        service.spec.stays_on_disconnect()
+        view.service_settings(service).stays_on_disconnect
             && newest.is_some_and(|newest| restart::is_restarted(view, newest, view.time()))
     };
     over && outdated.is_outdated(task) && (!had_turn() || was_interrupted())
@@ -185,7 +185,7 @@ fn surplus<'a>(wanted: &[&'a Task]) -> Vec<&'a Task> {
     order
 }
 
-/// Tells the tasks of nodes that are gone to go.
+/// Removes the tasks of nodes that no longer exist.
 fn leave_gone_nodes(view: &View, service: &Service) -> Vec<Change> {
     let gone = |task: &&Task| task.slot.node().is_some_and(|node| view.node(node).is_none());
     view.tasks_of(service.id).filter(gone).filter_map(removed).collect()

@@ -1,12 +1,12 @@
-//! Jobs: tasks that run to completion (semantics parts 3.7 and 3.8).
+//! Jobs: tasks that run to completion.
 //!
-//! Every change of a job's spec begins another *iteration* of it, which starts over. A slot of the
-//! current iteration is *done* once one of its tasks is COMPLETE, *active* while one of them is
-//! wanted, and *given up* if its newest task failed and the restart policy leaves it at that.
+//! Each change of a job's spec starts a new *iteration*. A slot of the current iteration is *done*
+//! once one of its tasks is COMPLETE, *active* while one of them is wanted, and *given up* if its
+//! newest task failed and the restart policy does not replace it.
 //!
 //! | situation | change |
 //! |---|---|
-//! | a task of an older iteration | desired REMOVE, be it at work or done |
+//! | a task of an older iteration | desired REMOVE, whether it runs or is done |
 //! | ... of a recent run of a scheduled job | told to stop, and kept as history |
 //! | a scheduled job is between two runs ([`super::schedule`]) | no new tasks |
 //! | a replicated job has fewer active slots than it may have at once, and slots left | tasks in the lowest of these, desired COMPLETE |
@@ -16,9 +16,9 @@
 //! | a slot is given up | none: it stays taken, and its job never completes |
 //! | a task failed, or lost its node | none here: [`super::restart`] replaces it, or gives its slot up |
 //!
-//! A slot whose task was told to stop, since its node was drained, is filled again. Slots that were
-//! given up take nothing from those that may be active at once: the other slots still get their turn.
-//! Nodes that join a swarm later run its global jobs too.
+//! A slot whose task was stopped by a drain is filled again. Slots that were given up do not count
+//! towards the concurrency limit, so the others still run. Nodes that join later also run the
+//! swarm's global jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,19 +27,19 @@ use skep_api::{
     Time,
 };
 
-use super::global::{Door, door, fill};
+use super::global::{Eligibility, eligibility, fill};
 use super::replicated::removed;
 use super::{PASS_CHANGES_MAX, SlotKey, restart, schedule};
 use crate::change::Change;
 use crate::store::View;
 
-/// What is to be looked at of a job.
+/// The part of a job to reconcile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Part {
     /// All of it.
     All,
-    /// The slots that something happened to. What that makes room for is found without looking at the others,
-    /// so that a job costs the same at its end as at its beginning.
+    /// The slots that changed. The slots that can start as a result are found without a scan, so a
+    /// pass costs the same throughout a job.
     Slots(BTreeSet<Slot>),
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn parts(
     some.chain(all).collect()
 }
 
-/// Decides about a part of a job; not about all of it if it makes many changes.
+/// Reconciles a part of a job, up to the limit of changes in a pass.
 pub(crate) fn reconcile(
     view: &View,
     (id, part): (Id<Service>, &Part),
@@ -81,13 +81,14 @@ pub(crate) fn reconcile(
         tasks.into_iter().partition(|task| is_current(service, task));
     let superfluous = superfluous(view, service, &current);
     let stopped = old.iter().filter(|task| task.is_wanted()).count() + superfluous.len();
-    let mut changes: Vec<_> = old.into_iter().filter_map(|task| retire(service, task)).collect();
+    let mut changes: Vec<_> =
+        old.into_iter().filter_map(|task| retire(view, service, task)).collect();
     changes.extend(superfluous.into_iter().map(restart::shut));
     changes.truncate(PASS_CHANGES_MAX);
     if schedule::is_idle(view, service) {
         return changes;
     }
-    // A slot gets no new task before its old ones were told to go.
+    // A slot gets a new task only after its old ones were told to stop.
     let left = PASS_CHANGES_MAX - changes.len();
     let more = match service.spec.mode {
         Mode::ReplicatedJob { max_concurrent, .. } => {
@@ -107,10 +108,14 @@ pub(super) fn outcome(view: &View, service: &Service, now: Time) -> Option<RunSt
     let may_fill = |slot: Slot| {
         let node = slot.node().and_then(|node| view.node(node));
         // A node that has yet to reconnect to a new leader still gets its turn.
-        node.is_none_or(|node| door(view, service, node) == Door::Open)
+        node.is_none_or(|node| eligibility(view, service, node) == Eligibility::Open)
             && needs_task(view, service, slot, now)
     };
-    let is_suspended = service.spec.replicas_max() == Some(0);
+    let is_suspended = matches!(
+        service.spec.mode,
+        Mode::ReplicatedJob { max_concurrent: 0, .. }
+            | Mode::ReplicatedJob { total_completions: 0, .. }
+    );
     if view.at_work(service.id) > 0
         || (!is_suspended && open_slots(view, service, &Part::All).any(may_fill))
     {
@@ -126,15 +131,15 @@ pub(super) fn outcome(view: &View, service: &Service, now: Time) -> Option<RunSt
 }
 
 /// Ends a task of an older iteration.
-fn retire(service: &Service, task: &Task) -> Option<Change> {
+fn retire(view: &View, service: &Service, task: &Task) -> Option<Change> {
     let age = service.job?.iteration.saturating_sub(task.job_iteration);
-    if service.spec.is_scheduled() && age < ScheduleStatus::RUNS_MAX as u64 {
+    if view.service_settings(service).is_scheduled && age < ScheduleStatus::RUNS_MAX as u64 {
         return task.is_wanted().then(|| restart::shut(task));
     }
     removed(task)
 }
 
-/// The slots among which those are that want a task, the lowest first.
+/// The slots that may need a task, lowest first.
 pub(super) fn open_slots(
     view: &View,
     service: &Service,
@@ -145,12 +150,14 @@ pub(super) fn open_slots(
             (BTreeSet::new(), 0..total_completions)
         }
         // Its runs share a spec version, so the index below cannot tell them apart.
-        (Mode::ReplicatedJob { total_completions, .. }, _) if service.spec.is_scheduled() => {
+        (Mode::ReplicatedJob { total_completions, .. }, _)
+            if view.service_settings(service).is_scheduled =>
+        {
             (BTreeSet::new(), 0..total_completions)
         }
         (Mode::ReplicatedJob { total_completions, .. }, Part::Slots(slots)) => {
-            // They are filled from the lowest on. One below the last is free only since something happened to
-            // it just now, and that made room for it, too.
+            // Slots are filled in ascending order. One below the last filled slot can be free only
+            // if it just changed.
             let last = view.last_head(service.id, service.spec_version);
             let next = last.map_or(0, |last| last.number() + 1);
             (slots.range(..Slot::Number(next)).copied().collect(), next..total_completions)
@@ -161,9 +168,8 @@ pub(super) fn open_slots(
     some.into_iter().chain(rest.map(Slot::Number))
 }
 
-/// The tasks that are to stop, of these of the current iteration: those whose slot is done (one that was to
-/// stop itself, and was replaced, came to its end all the same), and those that wait for a node that is not
-/// theirs any more.
+/// The tasks of the current iteration that must stop: those whose slot another task completed, and
+/// those that wait for a node that is no longer eligible.
 fn superfluous<'a>(view: &View, service: &Service, tasks: &[&'a Task]) -> Vec<&'a Task> {
     let is_done = |tasks: &[&Task]| tasks.iter().any(|t| t.status.state == TaskState::Complete);
     let slots = tasks.chunk_by(|a, b| a.slot == b.slot);
@@ -174,19 +180,21 @@ fn superfluous<'a>(view: &View, service: &Service, tasks: &[&'a Task]) -> Vec<&'
     wanted.copied().filter(|task| task.is_wanted()).collect()
 }
 
-/// Whether a task waits for a node that it may not go to any more. One that is on its node is judged
-/// with all others there.
+/// Whether a task waits for a node that is no longer eligible. [`super::nodes`] handles the tasks
+/// that are already on their node.
 fn is_misplaced(view: &View, service: &Service, task: &Task) -> bool {
-    let closed =
-        |node| view.node(node).is_none_or(|node| door(view, service, node) == Door::Closed);
+    let closed = |node| {
+        view.node(node).is_none_or(|node| eligibility(view, service, node) == Eligibility::Closed)
+    };
     task.node.is_none() && task.slot.node().is_some_and(closed)
 }
 
-/// Whether a slot is to get a task now.
+/// Whether a slot should get a task now.
 fn is_free(view: &View, service: &Service, slot: Slot, now: Time) -> bool {
     let is_open = slot.node().is_none_or(|node| {
         view.node(node).is_some_and(|node| {
-            node.status.state == NodeState::Ready && door(view, service, node) == Door::Open
+            node.status.state == NodeState::Ready
+                && eligibility(view, service, node) == Eligibility::Open
         })
     });
     is_open && needs_task(view, service, slot, now)
@@ -205,7 +213,7 @@ pub(super) fn is_current(service: &Service, task: &Task) -> bool {
     service.job.is_some_and(|job| job.iteration == task.job_iteration)
 }
 
-/// Whether a task ended, and not because it was told to or lost its node.
+/// Whether a task ended by itself, rather than by a stop or the loss of its node.
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
     let state = task.status.state;
     matches!(state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)

@@ -1,10 +1,9 @@
-//! What managers do by themselves.
+//! The leader's reconcilers.
 //!
-//! [`decide`] is called by the one loop of a leader: with a view, with what events marked, and with
-//! the time. It returns changes and keeps nothing. It runs the reconcilers in a fixed order over a
-//! draft, so that one pass turns a new service into tasks that have their addresses and nodes; a
-//! task is running two status reports later. Applying what it returned and deciding again gives
-//! nothing new.
+//! The leader's loop calls [`decide`] with a view, the dirty objects and the time. It returns
+//! changes and keeps no state. The reconcilers run in a fixed order over a draft, so one pass turns
+//! a new service into tasks with addresses and nodes. It is idempotent: after its changes are
+//! applied, another pass returns none.
 
 pub(crate) mod autoscale;
 mod backoff;
@@ -63,29 +62,29 @@ use crate::draft::Draft;
 use crate::store::View;
 use crate::tenancy;
 
-/// How many changes a pass makes before it leaves the rest to the next one (a few more, since what
-/// was begun is finished): 50 raft entries, so that a service of a million tasks neither fills the
-/// memory nor keeps all others waiting.
+/// The changes after which a pass leaves the rest to the next one; it finishes the current step
+/// first. This is 50 Raft entries, so that a service of a million tasks neither fills the memory
+/// nor delays all others.
 pub const PASS_CHANGES_MAX: usize = 10_000;
 
-/// What was decided.
+/// The result of a pass.
 #[derive(Debug, Default)]
 pub struct Decision {
-    /// What is to change, in the order in which it can be applied. A caller that cuts the list into
-    /// entries keeps the order; what was not stored is decided again, since its keys stay dirty.
+    /// The changes, in the order in which they must be applied, even across entries. Any that are
+    /// not stored are decided again, because their objects stay dirty.
     pub changes: Vec<Change>,
-    /// What is still dirty once the changes are applied, [`PASS_CHANGES_MAX`] being reached or a
-    /// service having gone back to the spec before.
+    /// The objects that stay dirty after the changes are applied, because the pass reached
+    /// [`PASS_CHANGES_MAX`] or a service was rolled back.
     pub left: Dirty,
 }
 
-/// Decides what is to change.
+/// Reconciles the dirty objects.
 pub fn decide(view: &View, dirty: &Dirty, now: Time, ids: &mut IdGen) -> Decision {
     #[cfg(feature = "planted-bugs")]
     let now = planted_now(view, dirty, now);
     let mut pass = Pass {
         draft: Draft::new(view, now.max(view.time())),
-        dirty: dirty.spelt_out(view),
+        dirty: dirty.expanded(view),
         left: Dirty::new(),
         updates_seen: None,
         ids,
@@ -96,8 +95,10 @@ pub fn decide(view: &View, dirty: &Dirty, now: Time, ids: &mut IdGen) -> Decisio
     if std::mem::take(&mut pass.dirty.authority) || !pass.dirty.nodes.is_empty() {
         pass.step(|view, _, ids| rotation::finish(view, ids));
     }
-    // Before all else: an update that goes back writes its service.
+    // First, because a rollback writes its service.
     pass.updates();
+    pass.step(|view, now, _| tenancy::tasks::expire(view, now));
+    pass.mark_affected_by_records();
     pass.tenants();
     let mut services = pass.services();
     let nodes = pass.nodes();
@@ -106,9 +107,9 @@ pub fn decide(view: &View, dirty: &Dirty, now: Time, ids: &mut IdGen) -> Decisio
     pass.step(|view, now, _| schedule::reconcile(view, now));
     // A new run concerns all slots of its job.
     services.extend(&pass.dirty.services);
-    // After the restarts: what these gave up makes room for the slots that wait for their turn.
+    // After the restarts, because a slot that they give up lets a waiting slot start.
     pass.jobs(&services, &nodes);
-    // Again: what the restarts told to stop is no longer in flight.
+    // Again, because tasks that the restarts stopped are no longer in flight.
     pass.updates();
     pass.step(|view, _, _| place::end(view));
     let placed = pass.place();
@@ -120,7 +121,7 @@ pub fn decide(view: &View, dirty: &Dirty, now: Time, ids: &mut IdGen) -> Decisio
     Decision { changes: pass.draft.finish(), left: pass.left }
 }
 
-/// When [`decide`] is to be called though nothing happened, and why.
+/// The next deadline at which [`decide`] must run without an event, and its reason.
 pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let deadlines = [
         restart::wake_at(view),
@@ -135,7 +136,7 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     deadlines.into_iter().flatten().min()
 }
 
-/// To a leader that forgets delays, every delay of a held task is over when it begins.
+/// With this bug, a new leader treats the delays of all held tasks as expired.
 #[cfg(feature = "planted-bugs")]
 fn planted_now(view: &View, dirty: &Dirty, now: Time) -> Time {
     use crate::planted::{Bug, is_planted};
@@ -147,20 +148,20 @@ fn planted_now(view: &View, dirty: &Dirty, now: Time) -> Time {
 /// A slot of a service.
 type SlotKey = (Id<Service>, Slot);
 
-/// One pass: what it decided so far, and what it has still to look at.
+/// One pass: its changes so far, and the objects that it has yet to reconcile.
 struct Pass<'a> {
     draft: Draft,
     dirty: Dirty,
     left: Dirty,
-    /// How far the draft was when the updates were looked at last.
+    /// The draft's change count when the updates were last reconciled.
     updates_seen: Option<usize>,
     ids: &'a mut IdGen,
 }
 
 impl Pass<'_> {
-    /// Adds what a reconciler decides and marks what that touches. Returns how many changes it were.
+    /// Adds a reconciler's changes and marks the objects that they affect. Returns their number.
     fn step(&mut self, decide: impl FnOnce(&View, Time, &mut IdGen) -> Vec<Change>) -> usize {
-        // The draft is only written in place once nobody looks at it any more.
+        // The draft is modified in place only while no view of it is held.
         let view = self.draft.view();
         let mut changes = decide(&view, self.draft.now(), self.ids);
         tenancy::tasks::record_owners(&view, &mut changes);
@@ -172,9 +173,8 @@ impl Pass<'_> {
         made
     }
 
-    /// Takes the updates that are under way further. There are few, each costs what is in flight,
-    /// and any of them may have waited for just this moment: so all of them are looked at, unless
-    /// nothing moved since that was done last.
+    /// Advances all updates in progress, unless the draft is unchanged since the last call. They
+    /// are few and cheap, and any change may unblock one.
     fn updates(&mut self) {
         let moves = Some(self.draft.moves());
         if std::mem::replace(&mut self.updates_seen, moves) == moves {
@@ -198,13 +198,13 @@ impl Pass<'_> {
         self.left.nodes.extend(update::left_behind(&view, service, view.tasks_of(id)));
         let state = service.update_status.as_ref().map(|update| update.state);
         if state == Some(UpdateState::RollbackPaused) {
-            // What failed before the rollback is no longer left to it.
+            // The paused rollback no longer handles the tasks that failed before it.
             self.left.services.insert(id);
         }
     }
 
-    /// Leaves to the next pass what updates have to do by now. What else was decided may be what one
-    /// waited for: a task that never got a node and was ended.
+    /// Leaves to the next pass the updates that this one unblocked, for example by ending a task
+    /// that never got a node.
     fn leave_updates(&mut self) {
         if self.updates_seen != Some(self.draft.moves()) {
             let (view, now) = (self.draft.view(), self.draft.now());
@@ -213,11 +213,18 @@ impl Pass<'_> {
         }
     }
 
-    /// Suspends expired tenants, and stops the tasks that their tenants may no longer run.
+    /// Marks the services that the written records affect.
+    fn mark_affected_by_records(&mut self) {
+        let view = self.draft.view();
+        for record in std::mem::take(&mut self.dirty.records) {
+            self.dirty.services.extend(view.services_affected_by(record));
+        }
+    }
+
+    /// Stops the tasks that their tenants may no longer run.
     fn tenants(&mut self) {
-        self.step(|view, now, _| tenancy::tasks::expire(view, now));
-        let Dirty { records, nodes, services, .. } = &self.dirty;
-        let affected = tenancy::tasks::affected(&self.draft.view(), records, nodes, services);
+        let Dirty { nodes, services, .. } = &self.dirty;
+        let affected = tenancy::tasks::affected(&self.draft.view(), nodes, services);
         self.step(|view, now, ids| tenancy::tasks::evict(view, &affected, now, ids));
         // A resumed tenant's slots have history to trim.
         let view = self.draft.view();
@@ -226,7 +233,7 @@ impl Pass<'_> {
         self.dirty.services.extend(affected);
     }
 
-    /// Decides about services; returns those that it looked at.
+    /// Reconciles the dirty services, and returns them.
     fn services(&mut self) -> BTreeSet<Id<Service>> {
         self.step(|view, now, _| autoscale::reconcile(view, now));
         self.step(|view, now, _| scale_to_zero::reconcile(view, now));
@@ -258,8 +265,8 @@ impl Pass<'_> {
         services
     }
 
-    /// Decides about nodes; returns those that it looked at. After the services: a task that an update replaces is to stop in order,
-    /// and is not thrown out for constraints that it was not made with.
+    /// Reconciles the dirty nodes, and returns them. This follows the services, so that a task that
+    /// an update replaces stops gracefully instead of being rejected for the new constraints.
     fn nodes(&mut self) -> BTreeSet<Id<Node>> {
         let nodes = std::mem::take(&mut self.dirty.nodes);
         for node in nodes.iter().copied() {
@@ -284,7 +291,7 @@ impl Pass<'_> {
         self.draft.close(raised.into_iter().collect());
     }
 
-    /// Replaces what ended or lost its node, and starts what waited for long enough.
+    /// Replaces tasks that ended or lost their node, and starts those whose delay is over.
     fn slots(&mut self) {
         let (view, now) = (self.draft.view(), self.draft.now());
         self.dirty.slots.extend(restart::due(&view, now));
@@ -300,7 +307,7 @@ impl Pass<'_> {
             if restart::is_bare(&view, slot, self.draft.now()) {
                 self.left.services.insert(slot.0);
             }
-            // Only if something became of the slot: looking at its node looks at the slot again.
+            // Only if the slot changed, because reconciling its node marks the slot again.
             if let Some(service) = view.service(slot.0).filter(|_| made > 0) {
                 let tasks = view.tasks_in(slot.0, slot.1);
                 self.left.nodes.extend(update::left_behind(&view, service, tasks));
@@ -308,7 +315,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Decides about jobs, given the services and nodes that were looked at.
+    /// Reconciles the jobs that these services and nodes affect.
     fn jobs(&mut self, services: &BTreeSet<Id<Service>>, nodes: &BTreeSet<Id<Node>>) {
         for (service, part) in job::parts(&self.draft.view(), services, &self.dirty.slots, nodes) {
             let made = if self.draft.len() < PASS_CHANGES_MAX {
@@ -322,8 +329,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Gives addresses and nodes to what has none. Nothing that follows looks at it, so that a task
-    /// that is made and placed in one pass is tried once.
+    /// Allocates addresses and nodes. No later step reads the result, so it is not applied to the
+    /// draft.
     fn place(&mut self) -> Vec<Change> {
         // They may wait for their service's endpoint.
         for service in self.draft.view().services_with_fresh() {
@@ -341,8 +348,8 @@ impl Pass<'_> {
         scheduled.changes
     }
 
-    /// Moves tasks, of one service at a time, once there is nothing else to do: what a move is weighed
-    /// against is what there is.
+    /// Moves the tasks of at most one service, and only in a pass without other changes, so that
+    /// moves are judged against the actual placement.
     fn rebalance(&mut self) {
         let all: Vec<_> = self.draft.view().rebalanced().map(|service| service.id).collect();
         let mut moved = false;
@@ -360,8 +367,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Forgets the tasks that slots have too many of. Nothing is decided from that in this pass: each slot
-    /// stands for itself, and what is forgotten is an event that begins another pass.
+    /// Removes tasks beyond the history limit. No later step of this pass reads the result: slots
+    /// are independent, and each removal starts another pass.
     fn reap(&mut self) {
         for slot in &self.dirty.slots {
             if self.draft.len() >= PASS_CHANGES_MAX {
@@ -379,24 +386,24 @@ impl Pass<'_> {
     }
 }
 
-/// What its mode makes of a service. Jobs have their turn after the restarts.
+/// Reconciles a service's tasks according to its mode. Jobs are reconciled after the restarts.
 fn service(view: &View, id: Id<Service>, now: Time, ids: &mut IdGen) -> Vec<Change> {
     let changes = match view.service(id) {
         None => replicated::remove_all(view, id),
         Some(service) => match service.spec.mode {
             Mode::Replicated { replicas } => {
-                let replicas = service.replicas().unwrap_or(replicas);
+                let replicas = view.replicas(service).unwrap_or(replicas);
                 replicated::reconcile(view, service, replicas, now, ids)
             }
             Mode::Global => global::reconcile(view, service, now, ids),
             Mode::ReplicatedJob { .. } | Mode::GlobalJob => Vec::new(),
         },
     };
-    cut(changes)
+    truncate(changes)
 }
 
-/// As many changes as a pass may make; each of them stands on its own.
-fn cut(mut changes: Vec<Change>) -> Vec<Change> {
+/// Truncates independent changes to the limit of a pass.
+fn truncate(mut changes: Vec<Change>) -> Vec<Change> {
     changes.truncate(PASS_CHANGES_MAX);
     changes
 }

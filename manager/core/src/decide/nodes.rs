@@ -126,7 +126,8 @@ fn misfits<'a>(view: &'a View, node: &Node) -> Vec<&'a Task> {
 /// until then if it meets those of either spec.
 fn suits(view: &View, task: &Task, own: &ServiceSpec, node: &Node) -> bool {
     // An update of a scheduled job leaves its active run alone.
-    let Some(service) = view.service(task.service).filter(|s| !s.spec.is_scheduled()) else {
+    let is_scheduled = |service: &Service| view.service_settings(service).is_scheduled;
+    let Some(service) = view.service(task.service).filter(|s| !is_scheduled(s)) else {
         return constraint::all_hold(own, node);
     };
     constraint::all_hold(&service.spec, node)

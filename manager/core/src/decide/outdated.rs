@@ -1,4 +1,4 @@
-//! Whether a task is still what its service wants (semantics part 3.1).
+//! Whether a task still matches its service's spec.
 //!
 //! | the task was made from | it is |
 //! |---|---|
@@ -12,12 +12,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use skep_api::{Service, ServiceOption, ServiceSpec, SpecVersion, Task, TaskState};
+use skep_api::{Service, ServiceSpec, SpecVersion, Task, TaskState};
 
 use super::constraint;
 use crate::store::View;
 
-/// Whether a task is what its service wants now: an update that changes no task leaves all as they are.
+/// Whether a task matches its service's current spec, or differs in nothing that would replace it.
 pub fn is_up_to_date(view: &View, service: &Service, task: &Task) -> bool {
     !Outdated::new(view, service).is_outdated(task)
 }
@@ -29,14 +29,14 @@ pub(crate) struct Outdated<'a> {
     known: RefCell<BTreeMap<SpecVersion, Difference>>,
 }
 
-/// What of an older spec differs, as far as tasks are concerned.
+/// How an older spec differs from the current one, as far as it affects tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Difference {
     /// None of its tasks is out of date.
     Nothing,
-    /// Its tasks have to be looked at.
+    /// A task is out of date if its node does not meet the new constraints.
     Placement,
-    /// Its tasks have to be looked at.
+    /// A task is out of date if it has not fetched its image.
     Credentials,
     /// All of its tasks are out of date.
     Task,
@@ -57,7 +57,7 @@ impl<'a> Outdated<'a> {
                 .home()
                 .and_then(|node| self.view.node(node))
                 .is_some_and(|node| constraint::all_hold(&self.service.spec, node)),
-            // What became of it since makes no difference: that is for the restart policy to judge.
+            // The restart policy judges what happened after the image was fetched.
             Difference::Credentials => {
                 let state = task.status.state;
                 let is_fetched = state >= TaskState::Ready && state != TaskState::Rejected;
@@ -67,7 +67,7 @@ impl<'a> Outdated<'a> {
         }
     }
 
-    /// What a kept spec of the service differs in.
+    /// How this version of the service's spec differs from the current one.
     pub(super) fn difference(&self, version: SpecVersion) -> Difference {
         if version == self.service.spec_version {
             return Difference::Nothing;
@@ -75,15 +75,23 @@ impl<'a> Outdated<'a> {
         if let Some(known) = self.known.borrow().get(&version) {
             return *known;
         }
-        let old = self.view.spec(self.service.id, version);
-        let found = old.map_or(Difference::Task, |old| difference(old, &self.service.spec));
+        let Self { view, service, .. } = self;
+        let found =
+            match view.spec(service.id, version).zip(view.spec_settings(service.id, version)) {
+                Some((old, settings))
+                    if !view.service_settings(service).replaces_tasks_of(settings) =>
+                {
+                    difference(old, &service.spec)
+                }
+                _ => Difference::Task,
+            };
         self.known.borrow_mut().insert(version, found);
         found
     }
 }
 
 fn difference(old: &ServiceSpec, new: &ServiceSpec) -> Difference {
-    if old.endpoint != new.endpoint || ServiceOption::replaces_tasks(&old.labels, &new.labels) {
+    if old.endpoint != new.endpoint {
         return Difference::Task;
     }
     if old.task == new.task {

@@ -17,9 +17,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{
-    Digest, Node, PlacementStrategy, Preference, ServiceOptions, ServiceSpec, Task, Time,
-};
+use skep_api::{Digest, Node, PlacementStrategy, Preference, ServiceSpec, Task, Time};
 
 use super::candidate::{Seat, Seats};
 use super::filter::Want;
@@ -216,8 +214,7 @@ impl Measure {
             }
         }
         failures.retain(|_, count| *count >= FAILURES_MAX);
-        // Admission refuses labels that don't parse.
-        let strategy = ServiceOptions::of_admitted(&spec.labels).strategy;
+        let strategy = view.task_settings(task).map(|of| of.options.strategy).unwrap_or_default();
         let image = spec.task.component.image.rsplit_once('@');
         let image: Option<Digest> = image.and_then(|(_, digest)| digest.parse().ok());
         let compiled = image.map_or_else(Vec::new, |image| compiled(view, seats, image));

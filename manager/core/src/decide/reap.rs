@@ -1,4 +1,4 @@
-//! Tasks that are forgotten (semantics part 2.2).
+//! Removes tasks that are no longer needed, even as history.
 //!
 //! | situation | change |
 //! |---|---|
@@ -31,7 +31,7 @@ const HISTORY_DEFAULT: i64 = 5;
 /// as restarted without limit: a higher number of attempts is never reached.
 const COUNTED_MAX: usize = 1000;
 
-/// Decides about one slot.
+/// Reconciles one slot.
 pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let remove = |task: &Task| Change::Remove(Key::Task(task.id));
     let Some(service) = view.service(service) else {
@@ -58,7 +58,7 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let surplus = number.saturating_sub(limit);
     let kept = Kept::new(view, newest);
     let mut counted = 0;
-    // From the newest on, so that of those to be counted the oldest are let go first.
+    // Newest first, so that the oldest counted attempts are removed first.
     let mut old: Vec<_> = tasks.into_iter().rev().collect();
     old.retain(|task| {
         let stays = kept.counts(task) && counted < kept.counted_max;
@@ -69,25 +69,26 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     changes
 }
 
-/// How many tasks a slot keeps; none if all. What counts is the policy of its newest task, since that
-/// is the one that its attempts are counted under: a new spec changes nothing in a slot by itself.
+/// How many tasks a slot keeps; `None` for all. The policy of its newest task applies, because
+/// attempts are counted under that policy.
 fn limit(view: &View, newest: &Task) -> Option<usize> {
     let spec = view.spec_of(newest)?;
-    if spec.mode.is_job() && !spec.is_scheduled() && view.compat() == Compat::Swarm {
+    let is_scheduled = view.task_settings(newest)?.is_scheduled;
+    if spec.mode.is_job() && !is_scheduled && view.compat() == Compat::Swarm {
         return None;
     }
     let history = view.cluster().map_or(HISTORY_DEFAULT, |c| c.spec.task_history_limit);
     let limit = match spec.task.restart.max_attempts {
         0 => history,
         // The attempts of the current run stay in any case.
-        _ if spec.is_scheduled() => history,
+        _ if is_scheduled => history,
         attempts => i64::try_from(attempts.saturating_add(1)).unwrap_or(i64::MAX),
     };
     // A negative limit keeps all.
     usize::try_from(limit).ok()
 }
 
-/// What stays in a slot whatever the limit.
+/// The tasks that a slot keeps regardless of the limit.
 struct Kept<'a> {
     view: &'a View,
     newest: &'a Task,
@@ -116,14 +117,14 @@ impl<'a> Kept<'a> {
         let mut later = self.view.tasks_in(task.service, task.slot);
         let by_update = is_of_update(task)
             && !later.any(|t| is_of_update(t) && t.meta.created_at > task.meta.created_at);
-        // Whatever was wanted of it in the end: its slot is done.
+        // Its slot is done, whatever its desired state.
         let is_current = self.view.service(task.service).is_some_and(|s| s.job.is_some())
             && task.job_iteration == self.newest.job_iteration;
         by_update || (is_current && task.status.state == TaskState::Complete)
     }
 }
 
-/// Whether no node has anything of the task any more.
+/// Whether no node still holds the task.
 fn has_gone(task: &Task) -> bool {
     task.status.state.is_terminal() || task.status.state < TaskState::Assigned
 }

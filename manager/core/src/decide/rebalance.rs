@@ -1,4 +1,4 @@
-//! Services that ask to be rebalanced: their tasks move to nodes that came back or are new.
+//! Moves the tasks of services with `skep.rebalance` to nodes that joined or came back.
 //!
 //! | situation | change |
 //! |---|---|
@@ -16,8 +16,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use skep_api::{
-    Compat, Id, IdGen, Origin, PlacementStrategy, Service, ServiceOptions, Slot, Task, TaskState,
-    Time, UpdateOrder, UpdateState,
+    Compat, Id, IdGen, Origin, PlacementStrategy, Service, Slot, Task, TaskState, Time,
+    UpdateOrder, UpdateState,
 };
 
 use super::candidate::Seats;
@@ -29,10 +29,10 @@ use crate::change::Change;
 use crate::draft::{Making, new_task};
 use crate::store::View;
 
-/// How many tasks move at once at most, whatever the update config says: each is weighed against
+/// The most tasks that move at once, whatever the update config says. Each move is compared against
 /// all nodes.
 const MOVES_MAX: usize = 10;
-/// How many nodes are looked at that tasks might leave: each costs a look at all others.
+/// The most nodes that are considered as the source of a move. Each costs a scan of all others.
 const TRIES_MAX: usize = 20;
 
 /// Moves tasks of one service.
@@ -53,7 +53,7 @@ pub(crate) fn reconcile(
     moves.flat_map(|task| replace(service, task, order, now, ids)).collect()
 }
 
-/// When tasks may move that have to wait for it.
+/// When the next delayed move may happen.
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let waiting = view.rebalanced().filter(|service| may_move(view, service));
     let moments = waiting.filter_map(|service| {
@@ -65,9 +65,9 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     moments.min().map(|at| (at, "tasks may move"))
 }
 
-/// Whether the service asks for it, and nothing else is to be done with it.
+/// Whether the service enables rebalancing and has no other work pending.
 fn may_move(view: &View, service: &Service) -> bool {
-    let options = ServiceOptions::of_admitted(&service.spec.labels);
+    let options = view.service_settings(service).options;
     let update = service.update_status.as_ref().map(|status| status.state);
     let is_done = matches!(
         update,
@@ -77,16 +77,15 @@ fn may_move(view: &View, service: &Service) -> bool {
         && options.rebalance
         && options.strategy == PlacementStrategy::Spread
         && is_done
-        // Nobody has more of it than any other could have: asked before its tasks are.
+        // A cheap test for an even spread, before the tasks are scanned.
         && view.spread_of(service.id).any(|(_, count)| count > 1)
         && is_settled(view, service)
         && super::disconnect::staying(view, service).next().is_none()
 }
 
-/// Whether every slot of a service has one task, of its current spec, that runs, and nothing else of
-/// it is left on any node.
+/// Whether each slot has one running task of the current spec, and no other task is left on a node.
 fn is_settled(view: &View, service: &Service) -> bool {
-    let Some(replicas) = service.replicas() else { return false };
+    let Some(replicas) = view.replicas(service) else { return false };
     let outdated = Outdated::new(view, service);
     let mut slots = 0;
     let mut before: Option<Slot> = None;
@@ -106,8 +105,8 @@ fn is_settled(view: &View, service: &Service) -> bool {
     slots == replicas
 }
 
-/// From when on tasks may move: the update's delay after the last one did, and not while a service
-/// fails, which moving would not make better.
+/// The earliest time for a move: the update delay after the last one, and not while the service is
+/// failing, which a move would not fix.
 fn ready_at(view: &View, service: &Service) -> Time {
     let delay = service.spec.update.as_ref().map(|update| update.delay).unwrap_or_default();
     let moved = view.last_move(service.id).map(|at| at.after(delay));
@@ -132,7 +131,7 @@ fn moves<'a>(view: &'a View, service: &Service, order: UpdateOrder, now: Time) -
     std::iter::from_fn(|| mover.next()).take(limit).collect()
 }
 
-/// Weighs moves one after the other; each counts for the next.
+/// Evaluates moves in order, each after the effects of the earlier ones.
 struct Mover<'a> {
     view: &'a View,
     want: Want<'a>,
@@ -145,8 +144,8 @@ struct Mover<'a> {
 }
 
 impl<'a> Mover<'a> {
-    /// The next task to be moved. Of each branch of the placement preferences, the most crowded node
-    /// speaks for all: what is better for it is so for the others of the branch, if for any.
+    /// The next task to move. Only the most crowded node of each preference branch is tried: if no
+    /// move improves it, none improves the others.
     fn next(&mut self) -> Option<&'a Task> {
         let field = field(&self.seats, self.view, &self.want);
         let suits = (0..field.homes.len()).filter(|at| field.homes[*at].is_some());
@@ -172,12 +171,13 @@ impl<'a> Mover<'a> {
         None
     }
 
-    /// A task of a node that is to move, if the scheduler would choose a better place for it.
+    /// A task of this node for which the scheduler would choose a better node.
     fn from(&mut self, at: usize) -> Option<&'a Task> {
         let (node, count) = (self.seats.room(at).id, self.seats.seat(at).of_service);
         let nth = self.wanted.iter().rposition(|task| task.node == Some(node))?;
         let task = self.wanted[nth];
-        // Start-first, the scheduler still counts the old one: it must be better both ways.
+        // With start-first, the scheduler still counts the old task, so the move must be better
+        // both with and without it.
         if self.order == UpdateOrder::StartFirst {
             self.better(task, count)?;
         }

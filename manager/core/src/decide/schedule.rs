@@ -32,9 +32,10 @@ const LATE_MAX: Duration = Duration::from_secs(60);
 
 /// The runs of a scheduled job, as stored or, for a new schedule, as they are about to be.
 pub fn schedule_status(view: &View, service: &Service, now: Time) -> Option<ScheduleStatus> {
-    let schedule = schedule_of(service)?;
-    let mut status = stored(view, service.id).unwrap_or_default();
-    adopt(&mut status, &schedule, now);
+    let settings = view.service_settings(service);
+    let schedule = settings.schedule.as_ref()?;
+    let mut status = stored(view, service.id).cloned().unwrap_or_default();
+    adopt(&mut status, schedule, now);
     Some(status)
 }
 
@@ -42,18 +43,22 @@ pub fn schedule_status(view: &View, service: &Service, now: Time) -> Option<Sche
 pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
     let mut changes = Vec::new();
     for service in view.scheduled() {
-        let (Some(schedule), Some(job)) = (schedule_of(service), service.job) else { continue };
+        let settings = view.service_settings(service);
+        let Some((schedule, job)) = settings.schedule.as_ref().zip(service.job) else { continue };
         let before = stored(view, service.id);
-        let mut status = before.clone().unwrap_or_else(|| first_status(view, service, job, now));
-        adopt(&mut status, &schedule, now);
+        if before.is_some_and(|status| awaits_next_run(status, schedule, job, now)) {
+            continue;
+        }
+        let mut status = before.cloned().unwrap_or_else(|| first_status(view, service, job, now));
+        adopt(&mut status, schedule, now);
         if status.iteration < job.iteration {
             start(&mut status, now, now);
             status.iteration = job.iteration;
         }
         if status.iteration == job.iteration {
-            advance(view, service, &schedule, &mut status, now);
+            advance(view, service, schedule, &mut status, now);
         }
-        if before.as_ref() != Some(&status) {
+        if before != Some(&status) {
             changes.push(view.put_record(&service.id.to_string(), &service.meta.stack, &status));
         }
         if status.iteration > job.iteration {
@@ -66,13 +71,14 @@ pub(super) fn reconcile(view: &View, now: Time) -> Vec<Change> {
 
 /// Removes the record of a service that is gone or has no schedule.
 pub(super) fn clean_up(view: &View, id: Id<Service>) -> Option<Change> {
-    let is_unused = view.service(id).is_none_or(|s| s.job.is_some() && !s.spec.is_scheduled());
+    let is_unused =
+        view.service(id).is_none_or(|s| s.job.is_some() && !view.service_settings(s).is_scheduled);
     is_unused.then(|| view.remove_record::<ScheduleStatus>(&id.to_string()))?
 }
 
 /// The services that have a record, including removed ones.
 pub(super) fn recorded(view: &View) -> impl Iterator<Item = Id<Service>> {
-    view.records::<ScheduleStatus>().filter_map(|(key, _)| key.parse().ok())
+    view.all::<ScheduleStatus>().filter_map(|(key, _)| key.parse().ok())
 }
 
 /// When the next run is due.
@@ -83,15 +89,31 @@ pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
 
 /// Whether a job has a schedule and is between two runs.
 pub(super) fn is_idle(view: &View, service: &Service) -> bool {
-    service.spec.is_scheduled() && !stored(view, service.id).is_some_and(|s| s.is_running())
+    view.service_settings(service).is_scheduled
+        && !stored(view, service.id).is_some_and(|s| s.is_running())
 }
 
-fn schedule_of(service: &Service) -> Option<Schedule> {
-    Schedule::parse(service.spec.labels.get(Schedule::LABEL)?).ok()
+fn stored(view: &View, service: Id<Service>) -> Option<&ScheduleStatus> {
+    view.get(&service.to_string())
 }
 
-fn stored(view: &View, service: Id<Service>) -> Option<ScheduleStatus> {
-    view.record(&service.to_string())
+/// Whether a job has nothing to decide before its next run is due.
+fn awaits_next_run(
+    status: &ScheduleStatus,
+    schedule: &Schedule,
+    job: JobStatus,
+    now: Time,
+) -> bool {
+    follows(status, schedule)
+        && status.iteration == job.iteration
+        && !status.is_running()
+        && status.queued.is_none()
+        && status.next.is_none_or(|next| next > now)
+}
+
+/// Whether `status.next` was computed from `schedule`.
+fn follows(status: &ScheduleStatus, schedule: &Schedule) -> bool {
+    status.cron == schedule.cron && status.timezone == schedule.timezone
 }
 
 /// A job that gains a schedule finishes the iteration that it is working on.
@@ -108,7 +130,7 @@ fn first_status(view: &View, service: &Service, job: JobStatus, now: Time) -> Sc
 
 /// Computes the next run if the expression or the time zone is new.
 fn adopt(status: &mut ScheduleStatus, schedule: &Schedule, now: Time) {
-    if (&status.cron, &status.timezone) != (&schedule.cron, &schedule.timezone) {
+    if !follows(status, schedule) {
         status.cron.clone_from(&schedule.cron);
         status.timezone.clone_from(&schedule.timezone);
         status.next = next_after(schedule, now);

@@ -241,7 +241,7 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
 
 /// The out-of-date replicas that an update cannot reach. A global service catches up by itself.
 fn disconnected(view: &View, service: &Service, outdated: &Outdated<'_>) -> Option<UpdateReason> {
-    service.replicas()?;
+    view.replicas(service)?;
     let mut tasks = disconnect::staying(view, service).filter(|task| outdated.is_outdated(task));
     Some(UpdateReason::Tasks { first: tasks.next()?.id, more: tasks.count() })
 }

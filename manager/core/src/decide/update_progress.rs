@@ -18,8 +18,8 @@
 use std::time::Duration;
 
 use skep_api::{
-    Compat, Id, Service, ServiceOptions, Slot, Task, TaskState, Time, UpdateConfig,
-    UpdateFailureAction, UpdateOrder, UpdateState,
+    Compat, Id, Service, Slot, Task, TaskState, Time, UpdateConfig, UpdateFailureAction,
+    UpdateOrder, UpdateState,
 };
 
 use super::restart::{Fate, STOP_WAIT_MAX, fate, is_finished, is_thrown_out};
@@ -57,7 +57,7 @@ impl Pace {
         };
         let compat = view.compat();
         let config = stated.cloned().unwrap_or_default();
-        let options = ServiceOptions::of_admitted(&service.spec.labels);
+        let options = view.service_settings(service).options;
         let deadline = options.start_deadline;
         let order = service.update_order(stated, compat);
         Some(Self {

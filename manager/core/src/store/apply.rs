@@ -1,23 +1,24 @@
-//! How a change moves the tables. Every change checks first and writes then, so that one that fails
-//! has written nothing.
+//! Applies changes to the tables. Each change is checked before it writes, so a failed one has no
+//! effect.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    Id, JobStatus, Meta, Node, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState,
+    Config, Id, JobStatus, Meta, Node, Service, ServiceSpec, Slot, SpecVersion, Task, TaskState,
     TaskStatus, Time,
 };
 
 use super::eligibility::Fields;
-use super::table::{Record, Table};
+use super::records::Decoded;
+use super::table::{Row, Table};
 use super::{SharedSpec, Tables, automation};
 use crate::change::{Change, Key, Object};
 
-/// Why an entry was not applied. Nothing of it was.
+/// Why an entry was refused. None of its changes was applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// An object of that id is there already.
+    /// An object with that ID exists.
     #[error("cannot create {key}: the id is already in use")]
     IdTaken {
         /// The object.
@@ -31,7 +32,7 @@ pub enum ApplyError {
         /// The name.
         name: String,
     },
-    /// It was written since the writer read it: read again and decide again.
+    /// The object changed after the writer read it. Read it again and retry.
     #[error("cannot write {key}: version {given} was read, but {stored} is stored")]
     Stale {
         /// The object.
@@ -41,13 +42,13 @@ pub enum ApplyError {
         /// The version that is stored.
         stored: u64,
     },
-    /// The object to be written is gone.
+    /// The object to be written is gone, or is a record whose content is damaged.
     #[error("cannot write {key}: it no longer exists")]
     Missing {
         /// The object.
         key: Key,
     },
-    /// A task was made from a spec that is not kept any more: its service was written or removed.
+    /// A new task's spec is no longer stored, because its service was updated or removed.
     #[error("cannot create task {task}: spec version {} of service {service} no longer exists", version.0)]
     SpecGone {
         /// The task.
@@ -82,13 +83,13 @@ pub enum Event {
 /// What happened to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Happened {
-    /// It was made.
+    /// It was created.
     Created,
     /// It was written.
     Updated,
-    /// Managers noted something in it: a service whose spec is what it was.
+    /// Managers wrote a service without changing its spec.
     Noted,
-    /// Managers noted how many tasks a service's clients have use for.
+    /// Managers recorded the task count that a service's load needs.
     Used,
     /// It is gone.
     Removed,
@@ -112,7 +113,7 @@ pub struct TaskEvent {
 /// What happened to a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TaskHappened {
-    /// It was made.
+    /// It was created.
     Created,
     /// Its status was written.
     Status,
@@ -120,9 +121,9 @@ pub enum TaskHappened {
     Desired,
     /// It was given addresses or a node.
     Assigned,
-    /// It was written whole.
+    /// It was replaced as a whole.
     Updated,
-    /// It is gone. `wanted` says whether managers still wanted it to live.
+    /// It was removed. `wanted` says whether it was still meant to run.
     Removed {
         /// See [`Task::is_wanted`].
         wanted: bool,
@@ -130,8 +131,8 @@ pub enum TaskHappened {
 }
 
 impl Tables {
-    /// Moves on to the next entry. No two entries share a moment, whatever their clocks say: which
-    /// of two tasks is the newer one must never be a matter of chance.
+    /// Advances to the next entry. Entries get distinct, increasing times even if the leaders'
+    /// clocks disagree, so that tasks can be ordered by age.
     pub(super) fn advance(&mut self, version: u64, time: Time) {
         self.version = version;
         self.time = time.max(self.time.after(Duration::from_nanos(1)));
@@ -160,7 +161,7 @@ impl Tables {
                     next.ports.clone_from(ports);
                     next.addresses.clone_from(addresses);
                     next.generic.clone_from(generic);
-                    move_on(&mut next.status, status, time);
+                    advance_status(&mut next.status, status, time);
                 })),
         }
     }
@@ -181,8 +182,8 @@ impl Tables {
             Object::Network(o) => create(&mut self.networks, o, meta)?,
             Object::Secret(o) => create(&mut self.secrets, o, meta)?,
             Object::Config(o) => {
-                create(self.config_table(o), o, meta)?;
-                self.index_tenant(o.id);
+                self.config_table(o).check_create(o)?;
+                self.write_config(o, meta)?;
             }
             Object::Image(o) => create(&mut self.images, o, meta)?,
             Object::Access(o) => create(&mut self.accesses, o, meta)?,
@@ -230,8 +231,8 @@ impl Tables {
             Object::Network(o) => update(&mut self.networks, o, meta)?,
             Object::Secret(o) => update(&mut self.secrets, o, meta)?,
             Object::Config(o) => {
-                update(self.config_table(o), o, meta)?;
-                self.index_tenant(o.id);
+                let meta = meta(&self.config_table(o).check_update(o)?.meta);
+                self.write_config(o, meta)?;
             }
             Object::Image(o) => update(&mut self.images, o, meta)?,
             Object::Access(o) => update(&mut self.accesses, o, meta)?,
@@ -240,7 +241,7 @@ impl Tables {
                 let stored = self.services.check_update(o)?;
                 // Any write wakes a sleeping service, which then needs tasks.
                 let same = stored.spec_version == o.spec_version
-                    && !stored.is_asleep()
+                    && !self.service_settings(stored).is_asleep(stored)
                     && stored.job.map(|job| job.iteration) == o.job.map(|job| job.iteration);
                 let (meta, before) = (meta(&stored.meta), stored.job);
                 let demand = automation::kept_demand(stored, o);
@@ -275,40 +276,45 @@ impl Tables {
             Key::Cluster(id) => drop(self.clusters.remove(id)?),
             Key::Authority(id) => drop(self.authorities.remove(id)?),
             Key::Node(id) => {
-                let gone = self.nodes.remove(id)?;
-                self.index.move_node(Some(&gone), None);
+                let removed = self.nodes.remove(id)?;
+                self.index.move_node(Some(&removed), None);
                 self.fields = Fields::default();
             }
             Key::Network(id) => drop(self.networks.remove(id)?),
             Key::Secret(id) => drop(self.secrets.remove(id)?),
-            Key::Config(id) => {
-                self.configs.remove(id).or_else(|| self.records.remove(id))?;
-                self.index_tenant(id);
-            }
+            Key::Config(id) => drop(self.remove_config(id)?),
             Key::Image(id) => drop(self.images.remove(id)?),
             Key::Access(id) => drop(self.accesses.remove(id)?),
             Key::Deed(id) => drop(self.deeds.remove(id)?),
             Key::Service(id) => {
-                let gone = self.services.remove(id)?;
-                self.index.take_service(&gone);
-                self.release_spec(id, gone.spec_version);
+                let removed = self.services.remove(id)?;
+                self.index.remove_service(&removed);
+                self.release_spec(id, removed.spec_version);
             }
             Key::Task(id) => {
-                let gone = self.tasks.remove(id)?;
-                if let Some(shared) = self.specs.get(&(gone.service, gone.spec_version)) {
-                    self.index.move_task(Some(&gone), None, &shared.spec);
+                let removed = self.tasks.remove(id)?;
+                if let Some(shared) = self.specs.get(&(removed.service, removed.spec_version)) {
+                    self.index.move_task(Some(&removed), None, &shared.spec);
                 }
-                self.release_spec(gone.service, gone.spec_version);
-                let wanted = gone.is_wanted();
-                return Some(task_event(&gone, TaskHappened::Removed { wanted }));
+                self.release_spec(removed.service, removed.spec_version);
+                let wanted = removed.is_wanted();
+                return Some(task_event(&removed, TaskHappened::Removed { wanted }));
             }
         }
         Some(Event::Object { key, happened: Happened::Removed })
     }
 
+    fn write_config(&mut self, config: &Config, meta: Meta) -> Result<(), ApplyError> {
+        // `ApplyError` is exhaustive and released, so it cannot gain a variant for this.
+        let key = Key::Config(config.id);
+        let decoded = Decoded::new(config).map_err(|_| ApplyError::Missing { key })?;
+        self.put_config(Arc::new(Config { meta, ..config.clone() }), decoded);
+        Ok(())
+    }
+
     fn task_status(&mut self, task: Id<Task>, status: &TaskStatus) -> Option<Event> {
         self.write_task(task, TaskHappened::Status, |next, time| {
-            move_on(&mut next.status, status, time);
+            advance_status(&mut next.status, status, time);
         })
     }
 
@@ -328,12 +334,14 @@ impl Tables {
 
     fn service_demand(&mut self, id: Id<Service>, tasks: u64) -> Option<Event> {
         let mut service = Service::clone(self.services.get(id)?);
-        service.demand = Some(automation::demand(&service, tasks, self.time));
+        let demand =
+            automation::demand(&service, &self.service_settings(&service), tasks, self.time);
+        service.demand = Some(demand);
         self.put_service(service);
         Some(Event::Object { key: Key::Service(id), happened: Happened::Used })
     }
 
-    /// Writes parts of a task, if it is there and they are new.
+    /// Modifies a task. There is no event if it does not exist or stays the same.
     fn write_task(
         &mut self,
         id: Id<Task>,
@@ -353,16 +361,17 @@ impl Tables {
         Some(event)
     }
 
-    /// Writes the moment into what a writer who knows no time began or ended.
+    /// Fills in the times that the writer left at zero, because only the store knows the entry's
+    /// time.
     fn stamp(&self, service: &mut Service) {
         let revisions = service.history.iter_mut().map(|revision| &mut revision.until);
         let update = service.update_status.as_mut().map(|status| &mut status.started_at);
-        for moment in revisions.chain(update).filter(|moment| **moment == Time::ZERO) {
-            *moment = self.time;
+        for time in revisions.chain(update).filter(|time| **time == Time::ZERO) {
+            *time = self.time;
         }
     }
 
-    /// A service's spec may only differ from the kept one of its spec version if there is none.
+    /// Refuses a spec that differs from the stored spec of the same version.
     fn check_spec(&self, service: &Service) -> Result<(), ApplyError> {
         match self.specs.get(&(service.id, service.spec_version)) {
             Some(kept) if kept.spec != service.spec => {
@@ -372,29 +381,30 @@ impl Tables {
         }
     }
 
-    /// Stores a service, shares its spec, and lets go of the spec it had.
+    /// Stores a service, shares its spec, and releases its previous spec.
     pub(super) fn put_service(&mut self, mut service: Service) {
-        service.spec = self.share_spec(service.id, service.spec_version, &service.spec);
+        let shared = self.share_spec(service.id, service.spec_version, &service.spec);
+        service.spec = shared.spec;
         if let Some(before) = self.services.get(service.id).cloned() {
-            self.index.take_service(&before);
+            self.index.remove_service(&before);
             self.release_spec(before.id, before.spec_version);
         }
-        self.index.add_service(&service);
+        self.index.add_service(&service, &shared.settings);
         self.services.put(Arc::new(service));
     }
 
-    /// Stores a node, and counts it in.
+    /// Stores and indexes a node.
     pub(super) fn put_node(&mut self, node: Node) {
         self.index.move_node(self.nodes.get(node.id).map(Arc::as_ref), Some(&node));
         self.fields = Fields::default();
         self.nodes.put(Arc::new(node));
     }
 
-    /// Stores a new task, and counts it in.
+    /// Stores and indexes a new task.
     pub(super) fn add_task(&mut self, task: Task) -> Result<(), ApplyError> {
         let (id, service, version) = (task.id, task.service, task.spec_version);
-        let gone = ApplyError::SpecGone { task: id, service, version };
-        let spec = Arc::clone(&self.specs.get(&(service, version)).ok_or(gone)?.spec);
+        let missing = ApplyError::SpecGone { task: id, service, version };
+        let spec = Arc::clone(&self.specs.get(&(service, version)).ok_or(missing)?.spec);
         let task = Arc::new(task);
         self.tasks.add(Arc::clone(&task))?;
         self.index.move_task(None, Some(&task), &spec);
@@ -404,30 +414,30 @@ impl Tables {
         Ok(())
     }
 
-    /// Stores a task again, and counts it as it is now.
+    /// Replaces a task and updates the indexes.
     fn put_task(&mut self, before: &Task, task: Task) {
         let Some(shared) = self.specs.get(&(task.service, task.spec_version)) else { return };
         self.index.move_task(Some(before), Some(&task), &shared.spec);
         self.tasks.put(Arc::new(task));
     }
 
-    /// One more user of a spec. Returns the kept copy, so that equal specs are stored once.
-    pub(super) fn share_spec(
+    /// Adds a reference to a spec. Returns the stored copy, so that each version is stored and
+    /// parsed once.
+    fn share_spec(
         &mut self,
         service: Id<Service>,
         version: SpecVersion,
         spec: &Arc<ServiceSpec>,
-    ) -> Arc<ServiceSpec> {
+    ) -> SharedSpec {
         let key = (service, version);
         let kept = self.specs.get(&key).cloned();
-        let mut shared = kept.unwrap_or(SharedSpec { spec: Arc::clone(spec), users: 0 });
+        let mut shared = kept.unwrap_or_else(|| SharedSpec::new(Arc::clone(spec)));
         shared.users += 1;
-        let spec = Arc::clone(&shared.spec);
-        self.specs.insert(key, shared);
-        spec
+        self.specs.insert(key, shared.clone());
+        shared
     }
 
-    /// One user less of a spec; the last one takes it away.
+    /// Drops a reference to a spec, and removes the spec with the last one.
     pub(super) fn release_spec(&mut self, service: Id<Service>, version: SpecVersion) {
         let key = (service, version);
         match self.specs.get(&key).cloned() {
@@ -439,7 +449,7 @@ impl Tables {
     }
 }
 
-fn create<T: Record>(table: &mut Table<T>, object: &T, meta: Meta) -> Result<(), ApplyError> {
+fn create<T: Row>(table: &mut Table<T>, object: &T, meta: Meta) -> Result<(), ApplyError> {
     table.check_create(object)?;
     let mut object = object.clone();
     *object.meta_mut() = meta;
@@ -447,7 +457,7 @@ fn create<T: Record>(table: &mut Table<T>, object: &T, meta: Meta) -> Result<(),
     Ok(())
 }
 
-fn update<T: Record>(
+fn update<T: Row>(
     table: &mut Table<T>,
     object: &T,
     meta: impl Fn(&Meta) -> Meta,
@@ -459,9 +469,9 @@ fn update<T: Record>(
     Ok(())
 }
 
-/// Takes a new status over unless it is a step back, or another end of a task that has ended. The
-/// moment it is stamped with is the entry's: cluster time, when the state was reached.
-fn move_on(status: &mut TaskStatus, new: &TaskStatus, time: Time) {
+/// Adopts a new status, unless it goes backwards or would change a terminal state. A new state gets
+/// the entry's time.
+fn advance_status(status: &mut TaskStatus, new: &TaskStatus, time: Time) {
     if new.state < status.state || (new.state > status.state && status.state.is_terminal()) {
         return;
     }

@@ -1,8 +1,8 @@
 //! Scheduled and autoscaled services in the store.
 
-use skep_api::{Autoscale, Config, Demand, Id, Record, ScheduleStatus, Service, Time};
+use skep_api::{Autoscale, Config, Demand, Id, ScheduleStatus, Service, Time};
 
-use super::View;
+use super::{ServiceSettings, View};
 
 impl View {
     /// The jobs that have a schedule, by id.
@@ -17,19 +17,23 @@ impl View {
 
     /// The job whose [`ScheduleStatus`] is stored under `record`, if it is one.
     pub(crate) fn job_of_record(&self, record: Id<Config>) -> Option<&Service> {
-        let name = &self.tables().records.get(record)?.spec.name;
-        self.service(name.strip_prefix(ScheduleStatus::KIND)?.strip_prefix('/')?.parse().ok()?)
+        self.service(self.record_key::<ScheduleStatus>(record)?.parse().ok()?)
     }
 }
 
 /// The demand to store for a change that asks for `tasks`. Such changes carry no version, so one
 /// that raced with a scale-up must not undo it.
-pub(super) fn demand(service: &Service, tasks: u64, at: Time) -> Demand {
-    let is_held =
-        service.spec.autoscale().zip(service.demand).is_some_and(|(policy, noted)| {
-            tasks > 0 && at.since(noted.at) < policy.scale_down_delay
-        });
-    let least = if is_held { service.replicas().unwrap_or_default() } else { 0 };
+pub(super) fn demand(
+    service: &Service,
+    settings: &ServiceSettings,
+    tasks: u64,
+    at: Time,
+) -> Demand {
+    let is_held = settings
+        .autoscale
+        .zip(service.demand)
+        .is_some_and(|(policy, noted)| tasks > 0 && at.since(noted.at) < policy.scale_down_delay);
+    let least = if is_held { settings.replicas(service).unwrap_or_default() } else { 0 };
     Demand { tasks: tasks.max(least), at }
 }
 

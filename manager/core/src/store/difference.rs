@@ -1,16 +1,23 @@
 //! The objects that differ between two views.
 
+use std::collections::BTreeSet;
+
 use skep_api::{Node, Service, Task};
 
 use super::View;
 use super::map::Versions;
-use super::table::{Record, Table};
+use super::records::{Recompute, recompute};
+use super::table::{Row, Table};
 
 /// The changes between two views that can affect assignments.
 pub(crate) struct Difference<'a> {
+    /// The earlier view.
+    pub(crate) before: &'a View,
     pub(crate) nodes: Vec<Versions<'a, Node>>,
     pub(crate) services: Vec<Versions<'a, Service>>,
     pub(crate) tasks: Vec<Versions<'a, Task>>,
+    /// What the kinds of the written and removed records affect.
+    pub(crate) records: BTreeSet<Recompute>,
     /// Whether the swarm's spec, authority or feature level changed.
     pub(crate) swarm: bool,
     /// Whether another object changed that any task may depend on.
@@ -18,18 +25,21 @@ pub(crate) struct Difference<'a> {
 }
 
 impl View {
-    /// What changed since `old`.
-    pub(crate) fn difference<'a>(&'a self, old: &'a Self) -> Difference<'a> {
-        let (new, old) = (self.tables(), old.tables());
+    /// What changed since `before`.
+    pub(crate) fn difference<'a>(&'a self, before: &'a Self) -> Difference<'a> {
+        let new = self.tables();
+        let old = before.tables();
+        let records = new.records.changed_since(&old.records);
         Difference {
+            before,
+            records: records.into_iter().flatten().flatten().map(recompute).collect(),
             nodes: new.nodes.changed_since(&old.nodes),
             services: new.services.changed_since(&old.services),
             tasks: new.tasks.changed_since(&old.tasks),
             swarm: new.level != old.level
                 || differs(&new.clusters, &old.clusters)
                 || differs(&new.authorities, &old.authorities),
-            other: differs(&new.records, &old.records)
-                || differs(&new.accesses, &old.accesses)
+            other: differs(&new.accesses, &old.accesses)
                 || differs(&new.images, &old.images)
                 || is_rewritten(&new.networks, &old.networks)
                 || is_rewritten(&new.secrets, &old.secrets)
@@ -38,11 +48,11 @@ impl View {
     }
 }
 
-fn differs<T: Record>(new: &Table<T>, old: &Table<T>) -> bool {
+fn differs<T: Row>(new: &Table<T>, old: &Table<T>) -> bool {
     !new.changed_since(old).is_empty()
 }
 
 /// Ignores new objects, to which only a changed service or task can refer.
-fn is_rewritten<T: Record>(new: &Table<T>, old: &Table<T>) -> bool {
+fn is_rewritten<T: Row>(new: &Table<T>, old: &Table<T>) -> bool {
     new.changed_since(old).iter().any(|[before, _]| before.is_some())
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -67,6 +68,9 @@ struct Known {
     rooms: OnceLock<Vec<Room>>,
     fields: Mutex<BTreeMap<FieldKey, Arc<Field>>>,
 }
+
+// Keeps `View` unwind safe. A panic can only leave a cache entry missing.
+impl RefUnwindSafe for Known {}
 
 impl Fields {
     /// All nodes, by id.

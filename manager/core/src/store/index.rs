@@ -1,47 +1,47 @@
-//! What can be counted from the objects, kept up to date with every write of them.
+//! The indexes of the store, updated with every write.
 //!
-//! All of it follows from the tables: a restored store builds the same. Whoever writes an object
-//! takes the old one out here and puts the new one in.
+//! They derive from the tables alone, so a restored store builds the same ones. Each write removes
+//! the old object's keys and adds the new one's.
 
 use std::net::IpAddr;
 
 use skep_api::{
     Availability, Bytes, Digest, Id, Mode, NanoCpus, Network, Node, NodeState, Origin, PortConfig,
-    Protocol, PublishMode, Service, ServiceOptions, ServiceSpec, Slot, SpecVersion, Task,
-    TaskAddress, TaskState, Time, UpdateState,
+    Protocol, PublishMode, Service, ServiceSpec, Slot, SpecVersion, Task, TaskAddress, TaskState,
+    Time, UpdateState,
 };
 
+use super::ServiceSettings;
 use super::map::{Counts, Map, Set};
 use super::tasks::Place;
 
 /// The indexes of the store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Indexes {
-    /// Tasks that updates made, by how far they got.
+    /// Tasks created by updates, by progress.
     pub(crate) made: Set<Made>,
     /// Services whose update or rollback is under way.
     pub(crate) updating: Set<Id<Service>>,
     /// Services with one task on each node, jobs included.
     pub(crate) global: Set<Id<Service>>,
-    /// Tasks of jobs that are at work or about to be.
+    /// The number of wanted tasks of each job.
     pub(crate) at_work: Counts<Id<Service>>,
     /// Nodes that are down, by when they went down.
     pub(crate) down: Set<(Time, Id<Node>)>,
-    /// Nodes that tasks can count on: neither down nor drained.
+    /// Nodes that are neither down nor drained.
     pub(crate) sound: Set<Id<Node>>,
-    /// Nodes with a Raft seat.
-    pub(crate) seated: Set<Id<Node>>,
+    /// Raft members.
+    pub(crate) raft_members: Set<Id<Node>>,
     /// Nodes by the images that they have compiled.
     pub(crate) compiled: Set<(Digest, Id<Node>)>,
     /// Tasks by node.
     pub(crate) on_node: Set<(Id<Node>, Id<Task>)>,
     /// Tasks that wait for ports and addresses, and then for a node.
     pub(crate) fresh: Set<Place>,
-    /// Other tasks without a node that have not ended: some wait for a place, some are to be
-    /// forgotten. Those of global services wait here too, until the scheduler confirms their slots'
-    /// node.
+    /// The other live tasks without a node, which wait to be scheduled or removed. Tasks of global
+    /// services wait here until the scheduler confirms their slot's node.
     pub(crate) pending: Set<Place>,
-    /// Tasks that may be prepared but not started yet, by when they may.
+    /// Tasks that may be prepared but not started yet, by their earliest start.
     pub(crate) held: Set<(Time, Place)>,
     /// Addresses of services and of tasks that have not ended.
     pub(crate) addresses: Counts<(IpAddr, Id<Network>)>,
@@ -53,17 +53,17 @@ pub(crate) struct Indexes {
     pub(crate) routes: super::routes::RouteIndex,
     /// Services that ask to be rebalanced.
     pub(crate) rebalanced: Set<Id<Service>>,
-    /// Services that sleep while nobody uses them.
-    pub(crate) sleepers: Set<Id<Service>>,
+    /// Services that scale to zero.
+    pub(crate) scale_to_zero: Set<Id<Service>>,
     /// Services that autoscale.
     pub(crate) autoscaled: Set<Id<Service>>,
     /// Jobs with a schedule.
     pub(crate) scheduled: Set<Id<Service>>,
-    /// Tasks that were moved, by when they ran, ended, or were made.
+    /// Tasks that were moved, by the time at which they ended, started or were created.
     pub(crate) moved: Set<(Id<Service>, Time, Id<Task>)>,
     /// Tasks that failed or were rejected on a node that the scheduler chose, by when.
     pub(crate) failed: Set<(Id<Service>, SpecVersion, Time, Id<Task>)>,
-    /// What the active tasks of a node keep for themselves.
+    /// The resources that a node's active tasks reserve.
     pub(crate) loads: Map<Id<Node>, Load>,
     /// Active tasks of a service on a node.
     pub(crate) spread: Counts<(Id<Service>, Id<Node>)>,
@@ -71,7 +71,7 @@ pub(crate) struct Indexes {
     pub(crate) host_ports: Counts<(Id<Node>, Protocol, u16)>,
 }
 
-/// What the active tasks of a node keep for themselves.
+/// The resources that a node's active tasks reserve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) tasks: u64,
@@ -79,22 +79,22 @@ pub(crate) struct Load {
     pub(crate) memory: Bytes,
 }
 
-/// A task that an update made: its service and spec version, how far it got, since when, itself, and
-/// its slot, where it is found.
+/// The key of a task created by an update: service, spec version, progress, the time of that
+/// progress, ID and slot.
 pub(crate) type Made = (Id<Service>, SpecVersion, Progress, Time, Id<Task>, Slot);
 
-/// How far a task that an update made got.
+/// The progress of a task created by an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Progress {
-    /// It ended; since it ran first, or ended without having run.
+    /// It ended. The time is that of its start, or of its end if it never ran.
     Ended,
-    /// It runs, since then.
+    /// It is running. The time is that of its start.
     Runs,
-    /// It has not run yet; since it was made.
+    /// It has not run yet. The time is that of its creation.
     Starts,
 }
 
-/// Where a task stands in [`Indexes::made`]; nowhere unless an update made it.
+/// A task's key in [`Indexes::made`], if an update created it.
 fn made(task: &Task) -> Option<Made> {
     let state = task.status.state;
     let (progress, since) = match task.status.started_at {
@@ -113,14 +113,14 @@ fn is_updating(service: &Service) -> bool {
     state.is_some_and(UpdateState::is_in_progress)
 }
 
-/// The moment from which a held task may be started, if nothing else holds it.
+/// The earliest start of a held task.
 pub(crate) fn held_until(task: &Task) -> Option<Time> {
     let held = task.desired == TaskState::Ready;
     held.then(|| task.start_after.unwrap_or(task.meta.created_at))
 }
 
 impl Indexes {
-    pub(crate) fn add_service(&mut self, service: &Service) {
+    pub(crate) fn add_service(&mut self, service: &Service, settings: &ServiceSettings) {
         self.routes.add(service);
         for (address, network) in vips(service) {
             self.addresses.add((address, network));
@@ -137,21 +137,21 @@ impl Indexes {
         if is_global(service) {
             self.global.add(service.id);
         }
-        if is_rebalanced(service) {
+        if settings.options.rebalance {
             self.rebalanced.add(service.id);
         }
-        if service.scale_to_zero().is_some() {
-            self.sleepers.add(service.id);
+        if settings.scale_to_zero.is_some() {
+            self.scale_to_zero.add(service.id);
         }
-        if service.spec.autoscale().is_some() {
+        if settings.autoscale.is_some() {
             self.autoscaled.add(service.id);
         }
-        if service.spec.is_scheduled() {
+        if settings.is_scheduled {
             self.scheduled.add(service.id);
         }
     }
 
-    pub(crate) fn take_service(&mut self, service: &Service) {
+    pub(crate) fn remove_service(&mut self, service: &Service) {
         self.routes.take(service);
         for (address, network) in vips(service) {
             self.addresses.take(&(address, network));
@@ -168,21 +168,13 @@ impl Indexes {
         if is_global(service) {
             self.global.take(&service.id);
         }
-        if is_rebalanced(service) {
-            self.rebalanced.take(&service.id);
-        }
-        if service.scale_to_zero().is_some() {
-            self.sleepers.take(&service.id);
-        }
-        if service.spec.autoscale().is_some() {
-            self.autoscaled.take(&service.id);
-        }
-        if service.spec.is_scheduled() {
-            self.scheduled.take(&service.id);
-        }
+        self.rebalanced.take(&service.id);
+        self.scale_to_zero.take(&service.id);
+        self.autoscaled.take(&service.id);
+        self.scheduled.take(&service.id);
     }
 
-    /// Counts a node as it is now in place of what it was, if it was there.
+    /// Replaces the keys of `before` with those of `after`.
     pub(crate) fn move_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let is_down = |node: &Node| node.status.state == NodeState::Down;
         let down = |node: &Node| is_down(node).then_some((node.status.since, node.id));
@@ -191,8 +183,8 @@ impl Indexes {
         let sound = |node: &Node| is_sound(node).then_some(node.id);
         self.down.shift(before.and_then(down), after.and_then(down));
         self.sound.shift(before.and_then(sound), after.and_then(sound));
-        let seated = |node: &Node| node.seat.as_ref().map(|_| node.id);
-        self.seated.shift(before.and_then(seated), after.and_then(seated));
+        let raft_members = |node: &Node| node.seat.as_ref().map(|_| node.id);
+        self.raft_members.shift(before.and_then(raft_members), after.and_then(raft_members));
         let [old, new] = [before, after].map(|node| node.map(|node| &node.description.compiled));
         if old != new {
             before.into_iter().for_each(|n| compiled(n).for_each(|key| self.compiled.take(&key)));
@@ -200,14 +192,14 @@ impl Indexes {
         }
     }
 
-    /// What is counted from the nodes alone.
+    /// The indexes that derive from nodes alone.
     pub(crate) fn of_nodes(&self) -> Self {
-        let Self { down, sound, seated, compiled, .. } = self.clone();
-        Self { down, sound, seated, compiled, ..Self::default() }
+        let Self { down, sound, raft_members, compiled, .. } = self.clone();
+        Self { down, sound, raft_members, compiled, ..Self::default() }
     }
 
-    /// Counts a task as it is now in place of what it was, if it was there; `spec` is the one that it
-    /// was made from. What did not change is not touched: most writes move one key or two.
+    /// Replaces the keys of `before` with those of `after`. `spec` is the task's own. Unchanged
+    /// keys are left alone, because most writes move only one or two.
     pub(crate) fn move_task(
         &mut self,
         before: Option<&Task>,
@@ -239,16 +231,16 @@ impl Indexes {
             old.iter().for_each(|a| self.addresses.take(&(a.addr, a.network)));
             new.iter().for_each(|a| self.addresses.add((a.addr, a.network)));
         }
-        let (old, new) = (before.filter(is_seated), after.filter(is_seated));
-        if old.map(seat) != new.map(seat) {
-            old.into_iter().for_each(|task| self.unseat(task, spec));
-            new.into_iter().for_each(|task| self.seat(task, spec));
+        let (old, new) = (before.filter(holds_resources), after.filter(holds_resources));
+        if old.map(reservation) != new.map(reservation) {
+            old.into_iter().for_each(|task| self.release(task, spec));
+            new.into_iter().for_each(|task| self.reserve(task, spec));
         }
         #[cfg(feature = "planted-bugs")]
         self.free_again(before, after, spec);
     }
 
-    /// A task that was told to stop gave back what it held; with this bug it does so twice.
+    /// A task releases its resources when it is told to stop. This bug releases them again.
     #[cfg(feature = "planted-bugs")]
     fn free_again(&mut self, before: Option<&Task>, after: Option<&Task>, spec: &ServiceSpec) {
         use crate::planted::{Bug, is_planted};
@@ -264,8 +256,8 @@ impl Indexes {
         }
     }
 
-    /// Counts a task in on its node.
-    fn seat(&mut self, task: &Task, spec: &ServiceSpec) {
+    /// Adds a task's reservations and ports to its node.
+    fn reserve(&mut self, task: &Task, spec: &ServiceSpec) {
         let Some(node) = task.node else { return };
         let reserved = &spec.task.reservations;
         match self.loads.get_mut(&node) {
@@ -283,12 +275,12 @@ impl Indexes {
         host_ports(&task.ports).for_each(|(proto, port)| self.host_ports.add((node, proto, port)));
     }
 
-    /// Takes a task out on its node that was counted in just like that.
-    fn unseat(&mut self, task: &Task, spec: &ServiceSpec) {
+    /// Reverses [`Self::reserve`].
+    fn release(&mut self, task: &Task, spec: &ServiceSpec) {
         let Some(node) = task.node else { return };
         if let Some(load) = self.loads.get_mut(&node) {
             load.tasks = load.tasks.saturating_sub(1);
-            // Wrapping, as it was added: sums of absurd reservations come back to zero too.
+            // Wrapping, like the addition, so that an overflowing sum also returns to zero.
             load.cpus.0 = load.cpus.0.wrapping_sub(spec.task.reservations.cpus.0);
             load.memory.0 = load.memory.0.wrapping_sub(spec.task.reservations.memory.0);
             if *load == Load::default() {
@@ -301,23 +293,19 @@ impl Indexes {
     }
 }
 
-/// Where a task stands in [`Indexes::moved`].
+/// A task's key in [`Indexes::moved`].
 fn moved(task: &Task) -> Option<(Id<Service>, Time, Id<Task>)> {
     let ended = task.status.state.is_terminal().then_some(task.status.at);
     let at = ended.or(task.status.started_at).unwrap_or(task.meta.created_at);
     (task.origin == Origin::Move).then_some((task.service, at, task.id))
 }
 
-/// Where a node stands in [`Indexes::compiled`].
+/// A node's keys in [`Indexes::compiled`].
 fn compiled(node: &Node) -> impl Iterator<Item = (Digest, Id<Node>)> {
     node.description.compiled.iter().map(|image| (*image, node.id))
 }
 
-fn is_rebalanced(service: &Service) -> bool {
-    ServiceOptions::of_admitted(&service.spec.labels).rebalance
-}
-
-/// Where a task stands in [`Indexes::failed`].
+/// A task's key in [`Indexes::failed`].
 fn failed(task: &Task) -> Option<(Id<Service>, SpecVersion, Time, Id<Task>)> {
     let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
     let chosen = task.node.is_some() && task.slot.node().is_none();
@@ -325,16 +313,17 @@ fn failed(task: &Task) -> Option<(Id<Service>, SpecVersion, Time, Id<Task>)> {
 }
 
 /// Whether a task holds resources of a node.
-fn is_seated(task: &&Task) -> bool {
+fn holds_resources(task: &&Task) -> bool {
     task.node.is_some() && task.is_active()
 }
 
-/// All that a task's hold on its node's resources depends on, beside its spec, which never changes.
-fn seat(task: &Task) -> (Option<Id<Node>>, &[PortConfig]) {
+/// The inputs of [`Indexes::reserve`] other than the spec, which never changes.
+fn reservation(task: &Task) -> (Option<Id<Node>>, &[PortConfig]) {
     (task.node, &task.ports)
 }
 
-/// The addresses that a task holds: until it ended, or until it is not wanted and never had a node.
+/// The addresses that a task holds. It releases them when it ends, or when it becomes unwanted
+/// before it has a node.
 fn addresses(task: &Task) -> &[TaskAddress] {
     let holds = !task.status.state.is_terminal() && (task.node.is_some() || task.is_wanted());
     if holds { &task.addresses } else { &[] }

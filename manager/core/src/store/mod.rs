@@ -1,10 +1,10 @@
-//! The swarm's state: typed tables, what can be counted from them, and the one way to change them.
+//! The replicated state: typed tables, their indexes, and the only way to change them.
 //!
 //! [`Store::apply`] is total and deterministic: the same entries give the same store on every
-//! manager and in the simulator. [`Store::view`] is a snapshot that costs one counter. The store
-//! knows no rule of what users may write; that is admission's. It does keep what everything else
-//! relies on: ids and names are unique, an object is only written by who read it last, a task's
-//! state only moves forward, and a task's spec is there as long as the task.
+//! manager and in the simulator. [`Store::view`] is a snapshot that costs one reference count.
+//! Admission decides what users may write. The store enforces only what all other code relies on:
+//! IDs and names are unique, a write needs the object's current version, a task's state only
+//! advances, a spec is kept as long as its tasks, and records of known kinds decode.
 
 mod apply;
 mod automation;
@@ -15,6 +15,7 @@ mod index;
 mod map;
 mod records;
 mod routes;
+mod settings;
 mod snapshot;
 mod stack_view;
 mod table;
@@ -37,8 +38,9 @@ pub(crate) use eligibility::{Field, FieldBranch, FieldKey, Room};
 pub(crate) use heartbeat::check_heartbeat;
 pub(crate) use index::{Load, Progress, held_until, host_ports, networks};
 pub(crate) use map::{Counts, Map};
-pub use records::RECORDS_LEVEL;
-pub(crate) use records::is_record;
+pub use records::{PrunedService, RECORDS_LEVEL, ReadmissionApproval, RecordError};
+pub(crate) use records::{Recompute, is_record};
+pub(crate) use settings::ServiceSettings;
 pub use snapshot::{KeptSpec, RestoreError, Snapshot};
 pub(crate) use table::not_found;
 pub use view::View;
@@ -60,7 +62,7 @@ pub struct Store {
 pub(crate) struct Tables {
     version: u64,
     time: Time,
-    /// Never lowered. None was written yet where it is 0.
+    /// The feature level, which never falls. Zero until it is first written.
     level: u32,
     clusters: Table<Cluster>,
     authorities: Table<Authority>,
@@ -70,7 +72,9 @@ pub(crate) struct Tables {
     networks: Table<Network>,
     secrets: Table<Secret>,
     configs: Table<Config>,
+    /// The stored form of every record, whether or not its kind is known.
     records: Table<Config>,
+    decoded: records::RecordTables,
     tenants: tenants::Tenants,
     images: Table<Image>,
     accesses: Table<Access>,
@@ -84,7 +88,16 @@ pub(crate) struct Tables {
 #[derive(Clone, Debug, PartialEq)]
 struct SharedSpec {
     spec: Arc<ServiceSpec>,
+    settings: Arc<ServiceSettings>,
     users: u64,
+}
+
+impl SharedSpec {
+    /// Parses the settings of a spec that has no users yet.
+    fn new(spec: Arc<ServiceSpec>) -> Self {
+        let settings = Arc::new(ServiceSettings::parse(&spec));
+        Self { spec, settings, users: 0 }
+    }
 }
 
 impl Store {
@@ -93,8 +106,11 @@ impl Store {
         Self::default()
     }
 
-    /// Applies one raft entry, all of it or nothing. `index` is its raft index, and becomes the
-    /// version of every object that it writes.
+    /// Applies one Raft entry atomically. `index` is its Raft index, and becomes the version of
+    /// every object that it writes.
+    ///
+    /// A damaged record fails the entry with [`ApplyError::Missing`]. That is not a conflict to
+    /// retry: check entries from a disk or a peer with [`Change::check_record`], which says why.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Result<Vec<Event>, ApplyError> {
         let mut next = Tables::clone(&self.tables);
         next.advance(index, entry.time);
@@ -106,19 +122,19 @@ impl Store {
         Ok(events)
     }
 
-    /// What is stored now; later entries do not change it.
+    /// A snapshot of the current state. Later entries do not change it.
     pub fn view(&self) -> View {
         View::new(Arc::clone(&self.tables))
     }
 }
 
-/// A store that decisions and admission try their changes on, one after the other, so that each
-/// sees what the ones before it will have done.
+/// A scratch copy of the store. Decisions and admission apply their changes to it in order, so that
+/// each sees the effects of the earlier ones.
 #[derive(Debug)]
 pub(crate) struct Trial(Arc<Tables>);
 
 impl Trial {
-    /// Starts from what `view` shows; the changes will all be applied at `now`.
+    /// Starts from `view`. All changes are applied at `now`.
     pub(crate) fn new(view: &View, now: Time) -> Self {
         let mut tables = Tables::clone(view.tables());
         tables.advance(tables.version + 1, now);

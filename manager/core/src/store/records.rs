@@ -1,25 +1,99 @@
 //! Records: typed values stored beside Swarm's objects.
 //!
 //! In entries, snapshots and backups a record has the form of a config named `KIND/KEY`, which is
-//! not a valid name for a user's config. The store keeps records in a table of their own, so config
-//! lookups, lists and events never see them. The id is a hash of the name.
+//! not a valid name for a user's config. Its ID is a hash of that name, and its content is JSON.
+//! The store keeps this form in a table of its own, so config lookups, lists and events never see
+//! it, and snapshots repeat its bytes.
+//!
+//! | the record's kind | a write |
+//! |---|---|
+//! | is listed in [`kinds`] | is decoded into that kind's table, which is what decisions read |
+//! | ... and does not decode | fails with a [`RecordError`], and changes nothing |
+//! | is unknown | is kept as bytes, and affects nothing |
 
-use std::sync::Arc;
+mod kinds;
+mod shell;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Arc, LazyLock};
 
 use sha2::{Digest, Sha256};
-use skep_api::{Config, ConfigSpec, Id, Meta, Record, SwarmSettings};
+use skep_api::{Config, ConfigSpec, Id, Meta, Record, Service, SwarmSettings, excerpt};
 
-use super::table::Table;
+pub(crate) use self::kinds::Recompute;
+pub(super) use self::kinds::{Decoded, RecordTables};
+use self::kinds::{KnownRecord, Reconcile};
+pub use self::shell::{PrunedService, ReadmissionApproval};
 use super::{Tables, View};
 use crate::change::{Change, Key, Object};
 
 /// The feature level from which a swarm stores records and its nodes read extensions.
 pub const RECORDS_LEVEL: u32 = 4;
 
+/// A record of a known kind cannot be decoded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("record `{name}` is damaged: {reason}")]
+#[non_exhaustive]
+pub struct RecordError {
+    name: String,
+    /// It never quotes the content, which may include a private key.
+    reason: String,
+}
+
+impl Object {
+    /// Fails if this is a record of a known kind that does not decode. The store refuses those.
+    pub fn check_record(&self) -> Result<(), RecordError> {
+        match self {
+            Self::Config(config) => Decoded::new(config).map(drop),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Change {
+    /// Fails if this writes a record of a known kind that does not decode.
+    pub fn check_record(&self) -> Result<(), RecordError> {
+        match self {
+            Self::Create(object) | Self::Update(object) => object.check_record(),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl View {
-    /// The record of this kind under `key`.
+    /// The record of a known kind under `key`.
+    pub fn get<T: KnownRecord>(&self, key: &str) -> Option<&T> {
+        T::get(&self.tables().decoded, key).map(Arc::as_ref)
+    }
+
+    /// All records of a known kind, by key.
+    pub fn all<T: KnownRecord>(&self) -> impl Iterator<Item = (&str, &T)> {
+        T::all(&self.tables().decoded)
+    }
+
+    /// Skep's own settings of the swarm. They have their defaults until they are first written.
+    pub fn swarm_settings(&self) -> &SwarmSettings {
+        static DEFAULT: LazyLock<SwarmSettings> = LazyLock::new(SwarmSettings::default);
+        self.get(SwarmSettings::KEY).unwrap_or(&DEFAULT)
+    }
+
+    /// A copy of [`Self::swarm_settings`].
+    pub fn settings(&self) -> SwarmSettings {
+        self.swarm_settings().clone()
+    }
+
+    /// Like [`Self::get`], but for any kind: each call decodes the stored bytes. The store cannot
+    /// check a kind that it does not know, so such a record is `None` if it is not a `T`.
     pub fn record<T: Record>(&self, key: &str) -> Option<T> {
         serde_json::from_slice(&self.tables().records.get(id::<T>(key))?.spec.data).ok()
+    }
+
+    /// Like [`Self::all`], but for any kind and in no particular order; see [`Self::record`].
+    pub fn records<T: Record>(&self) -> impl Iterator<Item = (&str, T)> {
+        self.encoded_records::<T>().filter_map(|(key, stored)| {
+            Some((key, serde_json::from_slice(&stored.spec.data).ok()?))
+        })
     }
 
     /// The version and times of the record of this kind under `key`.
@@ -27,18 +101,14 @@ impl View {
         self.tables().records.get(id::<T>(key)).map(|stored| &stored.meta)
     }
 
-    /// All records of this kind with their keys, in no particular order.
-    pub fn records<T: Record>(&self) -> impl Iterator<Item = (&str, T)> {
-        self.encoded_records::<T>().filter_map(|(key, stored)| {
-            Some((key, serde_json::from_slice(&stored.spec.data).ok()?))
-        })
+    /// The stored forms of all records of this kind, in no particular order.
+    pub(crate) fn encoded_records<T: Record>(&self) -> impl Iterator<Item = (&str, &Config)> {
+        self.tables().records.iter().filter_map(|stored| Some((key_of::<T>(stored)?, &**stored)))
     }
 
-    /// Like [`Self::records`], without decoding them.
-    pub(crate) fn encoded_records<T: Record>(&self) -> impl Iterator<Item = (&str, &Config)> {
-        self.tables().records.iter().filter_map(|stored| {
-            Some((stored.spec.name.strip_prefix(T::KIND)?.strip_prefix('/')?, &**stored))
-        })
+    /// The key of the record `id`, if it exists and is a `T`.
+    pub(crate) fn record_key<T: Record>(&self, id: Id<Config>) -> Option<&str> {
+        key_of::<T>(self.tables().records.get(id)?)
     }
 
     /// The change that stores `value` under `key`, owned by `stack` (empty: by the swarm). It fails
@@ -61,27 +131,113 @@ impl View {
         self.tables().records.get(id::<T>(key)).map(|stored| Change::Remove(Key::Config(stored.id)))
     }
 
-    /// Skep's own settings of the swarm.
-    pub fn settings(&self) -> SwarmSettings {
-        self.record(SwarmSettings::KEY).unwrap_or_default()
+    /// The services to reconcile after the record `id` was written.
+    pub(crate) fn services_affected_by(&self, id: Id<Config>) -> Vec<Id<Service>> {
+        let Some(stored) = self.tables().records.get(id) else { return Vec::new() };
+        let Some((kind, key)) = kind_and_key(stored) else { return Vec::new() };
+        match kinds::affects(kind).0 {
+            Reconcile::Nothing => Vec::new(),
+            Reconcile::KeyedService => Vec::from_iter(key.parse().ok()),
+            Reconcile::TenantServices => {
+                let Some(tenant) = self.tenant_of_record(id) else { return Vec::new() };
+                let owned = self.services().filter(|o| tenant.stacks.contains(&o.meta.stack));
+                owned.map(|service| service.id).collect()
+            }
+            Reconcile::TenantRoutes => {
+                let routed = self.routed_services().map(|service| service.id);
+                routed.filter(|id| self.tenant_of_service(*id).is_some()).collect()
+            }
+        }
     }
 }
 
 impl Tables {
+    /// Stores a config or a record. `decoded` is what [`Decoded::new`] made of it.
+    pub(super) fn put_config(&mut self, config: Arc<Config>, decoded: Option<Decoded>) {
+        if !is_record(&config) {
+            self.configs.put(config);
+            return;
+        }
+        if let Some(before) = self.records.put(Arc::clone(&config)) {
+            self.remove_decoded(&before);
+        }
+        if let Some((decoded, (_, key))) = decoded.zip(kind_and_key(&config)) {
+            if let Decoded::Tenant(tenant) = &decoded {
+                self.tenants.add(tenant);
+            }
+            self.decoded.insert(key, decoded);
+        }
+    }
+
+    /// Removes a config or a record, and returns it.
+    pub(super) fn remove_config(&mut self, id: Id<Config>) -> Option<Arc<Config>> {
+        self.configs.remove(id).or_else(|| {
+            let removed = self.records.remove(id)?;
+            self.remove_decoded(&removed);
+            Some(removed)
+        })
+    }
+
+    /// Stores a record of `source` without decoding it again.
+    pub(super) fn share_record(&mut self, source: &Self, record: &Arc<Config>) {
+        let decoded = kind_and_key(record).and_then(|(kind, key)| source.decoded.find(kind, key));
+        self.put_config(Arc::clone(record), decoded);
+    }
+
     /// The table that `config` belongs in.
-    pub(super) fn config_table(&mut self, config: &Config) -> &mut Table<Config> {
-        if is_record(config) { &mut self.records } else { &mut self.configs }
+    pub(super) fn config_table(&self, config: &Config) -> &super::Table<Config> {
+        if is_record(config) { &self.records } else { &self.configs }
+    }
+
+    fn remove_decoded(&mut self, record: &Config) {
+        let removed = kind_and_key(record).and_then(|(kind, key)| self.decoded.remove(kind, key));
+        if let Some(Decoded::Tenant(tenant)) = removed {
+            self.tenants.remove(&tenant);
+        }
     }
 }
 
 /// Whether `config` is the stored form of a record.
 pub(crate) fn is_record(config: &Config) -> bool {
-    config.spec.name.contains('/')
+    kind_and_key(config).is_some()
 }
 
-/// The id of the swarm's settings, which every stack may read.
+/// The assignments that read `record`.
+pub(super) fn recompute(record: &Config) -> Recompute {
+    kind_and_key(record).map_or(Recompute::Nothing, |(kind, _)| kinds::affects(kind).1)
+}
+
+/// The ID of the swarm's settings, which every stack may read.
 pub(super) fn settings_id() -> Id<Config> {
     id::<SwarmSettings>(SwarmSettings::KEY)
+}
+
+fn decode<T: Record>(record: &Config, key: &str) -> Result<Arc<T>, RecordError> {
+    let damaged = |reason: &str| RecordError {
+        name: excerpt(&record.spec.name).escape_debug().to_string(),
+        reason: reason.to_owned(),
+    };
+    if record.id != id::<T>(key) {
+        return Err(damaged("its ID does not match its name"));
+    }
+    let json = record.spec.data.trim_ascii_start();
+    let value: T = serde_json::from_slice(json).map_err(|error| {
+        let fault = if error.is_data() { "a missing or invalid value" } else { "invalid JSON" };
+        damaged(&format!("{fault} at line {}, column {}", error.line(), error.column()))
+    })?;
+    // serde also reads a struct from an array, so `[]` would give every field its default.
+    if json.starts_with(b"[") && !serde_json::to_value(&value).is_ok_and(|v| v.is_array()) {
+        return Err(damaged("it is a JSON array instead of an object"));
+    }
+    Ok(Arc::new(value))
+}
+
+fn kind_and_key(record: &Config) -> Option<(&str, &str)> {
+    record.spec.name.split_once('/')
+}
+
+fn key_of<T: Record>(record: &Config) -> Option<&str> {
+    kind_and_key(record).filter(|(kind, _)| *kind == T::KIND).map(|(_, key)| key)
 }
 
 fn name<T: Record>(key: &str) -> String {
@@ -91,33 +247,4 @@ fn name<T: Record>(key: &str) -> String {
 fn id<T: Record>(key: &str) -> Id<Config> {
     let hash = Sha256::digest(name::<T>(key));
     Id::from_u128(hash.iter().take(16).fold(0, |id, byte| id << 8 | u128::from(*byte)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Store;
-    use crate::testing::cluster;
-
-    #[test]
-    fn records_are_stored_apart_from_configs_and_belong_to_their_stack() {
-        let mut swarm = cluster("node n1");
-        let mut strict = SwarmSettings::default();
-        strict.strict_imports = true;
-        for value in [SwarmSettings::default(), strict.clone()] {
-            let view = swarm.view();
-            let changes = [("a", "shop"), ("A", "blog"), (SwarmSettings::KEY, "")]
-                .map(|(key, stack)| view.put_record(key, stack, &value));
-            assert_eq!(changes[0].level(), RECORDS_LEVEL);
-            swarm.apply(changes.into());
-        }
-        let view = Store::restore(swarm.view().snapshot()).unwrap().view();
-        assert_eq!((view.records::<SwarmSettings>().count(), view.configs().count()), (3, 0));
-        let shop = view.of_stack("shop");
-        assert_eq!(shop.settings(), strict);
-        assert_eq!([shop.record("a"), shop.record("A")], [Some(strict), None]);
-
-        swarm.apply(Vec::from_iter(view.remove_record::<SwarmSettings>("a")));
-        assert_eq!(swarm.view().record::<SwarmSettings>("a"), None);
-    }
 }

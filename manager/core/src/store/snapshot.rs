@@ -1,29 +1,30 @@
-//! The whole store as data, and back.
+//! Converts the store to and from a snapshot.
 
 use std::sync::Arc;
 
 use skep_api::{Id, Service, ServiceSpec, SpecVersion, Time};
 
-use super::table::{Record, Table};
-use super::{ApplyError, SharedSpec, Store, Tables, View};
+use super::records::Decoded;
+use super::table::{Row, Table};
+use super::{ApplyError, RecordError, SharedSpec, Store, Tables, View};
 use crate::change::Object;
 
-/// The whole store as data: restoring it is the same as applying all entries up to its version.
+/// The whole store. Restoring it is equivalent to applying all entries up to its version.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
     /// The index of the last entry in it.
     pub version: u64,
     /// The time of that entry.
     pub time: Time,
-    /// The feature level of the swarm; 0 is as good as 1.
+    /// The swarm's feature level. Zero means 1.
     pub level: u32,
-    /// Specs that tasks still refer to though their services have moved on.
+    /// Earlier specs that tasks still refer to.
     pub specs: Vec<KeptSpec>,
-    /// All objects, kind by kind, each kind by id.
+    /// All objects, ordered by kind and then by ID.
     pub objects: Vec<Object>,
 }
 
-/// A spec that tasks still refer to though its service has moved on.
+/// An earlier spec of a service that tasks still refer to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptSpec {
     /// The service.
@@ -34,13 +35,21 @@ pub struct KeptSpec {
     pub spec: Arc<ServiceSpec>,
 }
 
-/// Why a snapshot is not a store.
+/// Why a snapshot cannot be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the snapshot is inconsistent")]
-pub struct RestoreError(#[source] ApplyError);
+#[error(transparent)]
+pub struct RestoreError(Fault);
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Fault {
+    #[error("the snapshot is inconsistent")]
+    Inconsistent(#[source] ApplyError),
+    #[error(transparent)]
+    Record(RecordError),
+}
 
 impl View {
-    /// The objects of the store one by one, kind by kind, each kind by id: services before tasks.
+    /// All objects, ordered by kind and then by ID. Services come before tasks.
     pub fn objects(&self) -> impl Iterator<Item = Object> {
         let tables = self.tables();
         let Tables { clusters, nodes, services, tasks, networks, secrets, configs, .. } = tables;
@@ -60,7 +69,7 @@ impl View {
             .chain(tasks.iter().map(|o| Object::Task(o.as_ref().clone())))
     }
 
-    /// The specs that only tasks refer to any more, by service and version.
+    /// The specs that only tasks still refer to, by service and version.
     pub fn kept_specs(&self) -> impl Iterator<Item = KeptSpec> {
         let specs = self.tables().specs.iter();
         specs.filter_map(|(&(service, version), shared)| {
@@ -69,7 +78,7 @@ impl View {
         })
     }
 
-    /// The whole store as data. [`View::objects`] and [`View::kept_specs`] give the same bit by bit.
+    /// The whole store. [`View::objects`] and [`View::kept_specs`] stream the same content.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
             version: self.version(),
@@ -82,19 +91,19 @@ impl View {
 }
 
 impl Store {
-    /// The store that a snapshot was taken of. Objects may come in any order.
+    /// Restores a snapshot, whose objects may be in any order.
     pub fn restore(snapshot: Snapshot) -> Result<Self, RestoreError> {
         let Snapshot { version, time, level, specs, objects } = snapshot;
         let mut tables = Tables { version, time, level, ..Tables::default() };
         for KeptSpec { service, version, spec } in specs {
-            tables.specs.insert((service, version), SharedSpec { spec, users: 0 });
+            tables.specs.insert((service, version), SharedSpec::new(spec));
         }
         let (tasks, others): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|object| matches!(object, Object::Task(_)));
         for object in others.into_iter().chain(tasks) {
             tables.restore(object).map_err(RestoreError)?;
         }
-        // A kept spec that nothing refers to would stay for ever.
+        // No later change would release a spec that nothing refers to.
         let unused = tables.specs.iter().filter(|(_, shared)| shared.users == 0);
         for key in unused.map(|(key, _)| *key).collect::<Vec<_>>() {
             tables.specs.remove(&key);
@@ -104,35 +113,29 @@ impl Store {
 }
 
 impl Tables {
-    fn restore(&mut self, object: Object) -> Result<(), ApplyError> {
-        match object {
+    fn restore(&mut self, object: Object) -> Result<(), Fault> {
+        let restored = match object {
             Object::Cluster(o) => restore(&mut self.clusters, o),
             Object::Authority(o) => restore(&mut self.authorities, o),
-            Object::Node(o) => {
-                self.nodes.check_create(&o)?;
-                self.put_node(o);
-                Ok(())
-            }
+            Object::Node(o) => self.nodes.check_create(&o).map(|()| self.put_node(o)),
             Object::Network(o) => restore(&mut self.networks, o),
             Object::Secret(o) => restore(&mut self.secrets, o),
             Object::Config(o) => {
-                let id = o.id;
-                restore(self.config_table(&o), o).map(|()| self.index_tenant(id))
+                let decoded = Decoded::new(&o).map_err(Fault::Record)?;
+                let checked = self.config_table(&o).check_create(&o);
+                checked.map(|()| self.put_config(Arc::new(o), decoded))
             }
             Object::Image(o) => restore(&mut self.images, o),
             Object::Access(o) => restore(&mut self.accesses, o),
             Object::Deed(o) => restore(&mut self.deeds, o),
-            Object::Service(o) => {
-                self.services.check_create(&o)?;
-                self.put_service(o);
-                Ok(())
-            }
+            Object::Service(o) => self.services.check_create(&o).map(|()| self.put_service(o)),
             Object::Task(o) => self.add_task(o),
-        }
+        };
+        restored.map_err(Fault::Inconsistent)
     }
 }
 
-fn restore<T: Record>(table: &mut Table<T>, object: T) -> Result<(), ApplyError> {
+fn restore<T: Row>(table: &mut Table<T>, object: T) -> Result<(), ApplyError> {
     table.check_create(&object)?;
     table.put(Arc::new(object));
     Ok(())

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use skep_api::Meta;
+use skep_api::{Id, Meta, Service, SpecVersion};
 
 use super::{SharedSpec, Tables, View};
 use crate::admit::INGRESS_NETWORK;
 use crate::change::Key;
 
 impl View {
-    /// What people see who are let at one stack alone: its own objects, and what all share. Whatever is
-    /// asked of this view, the answer holds nothing of other stacks, for it is not there.
+    /// The view for a credential that is limited to `stack`: that stack's objects and the shared
+    /// ones. It contains nothing of other stacks, so no query can reveal them.
     pub fn of_stack(&self, stack: &str) -> Self {
         let all = self.tables();
         let mut part = Tables {
@@ -41,16 +41,13 @@ impl View {
         }
         let settings = super::records::settings_id();
         for record in all.records.iter().filter(|r| is_own(&r.meta) || r.id == settings) {
-            part.records.put(Arc::clone(record));
-            part.index_tenant(record.id);
+            part.share_record(all, record);
         }
         for service in self.services().filter(|service| is_own(&service.meta)) {
+            part.copy_spec(all, (service.id, service.spec_version));
             part.put_service(service.clone());
             for task in self.tasks_of(service.id) {
-                let key = (task.service, task.spec_version);
-                if let Some(spec) = self.spec_of(task).filter(|_| part.specs.get(&key).is_none()) {
-                    part.specs.insert(key, SharedSpec { spec: Arc::clone(spec), users: 0 });
-                }
+                part.copy_spec(all, (task.service, task.spec_version));
                 let added = part.add_task(task.clone());
                 debug_assert!(added.is_ok(), "a task that is stored can be stored");
             }
@@ -58,29 +55,23 @@ impl View {
         Self::new(Arc::new(part))
     }
 
-    /// The id of the record that holds the swarm's settings.
-    pub(crate) fn settings_id() -> skep_api::Id<skep_api::Config> {
-        super::records::settings_id()
-    }
-
     /// Whether a credential for the stack `scope` covers `stack`. A tenant's covers all its stacks.
     pub fn is_in_scope(&self, scope: &str, stack: &str) -> bool {
         scope == stack || self.tenant_of_stack(scope).is_some_and(|of| of.stacks.contains(stack))
     }
 
-    /// The stack that an object belongs to, empty if it is none's; of a task, its service's. None if the
-    /// object is not there.
+    /// The stack that owns an object, or a task's service. It is empty if no stack does, and `None`
+    /// if the object does not exist.
     pub fn stack_of(&self, key: Key) -> Option<&str> {
-        self.facts(key).map(|(stack, _)| stack)
+        self.stack_and_name(key).map(|(stack, _)| stack)
     }
 
-    /// What users call an object; empty if it is not there, or its id is all.
+    /// An object's name; empty if it does not exist or has only an ID.
     pub(crate) fn name_of(&self, key: Key) -> &str {
-        self.facts(key).map_or("", |(_, name)| name)
+        self.stack_and_name(key).map_or("", |(_, name)| name)
     }
 
-    /// An object's stack and name.
-    fn facts(&self, key: Key) -> Option<(&str, &str)> {
+    fn stack_and_name(&self, key: Key) -> Option<(&str, &str)> {
         let all = self.tables();
         let (meta, name) = match key {
             Key::Cluster(_) | Key::Authority(_) | Key::Deed(_) => return None,
@@ -99,7 +90,7 @@ impl View {
         Some((&meta.stack, name))
     }
 
-    /// The stacks that own something, or that somebody is let at; some several times.
+    /// The stacks that own an object or have a credential, with repetitions.
     pub(crate) fn stacks(&self) -> impl Iterator<Item = &str> {
         let all = self.tables();
         let accesses = self.accesses().filter_map(|access| access.spec.stack.as_deref());
@@ -109,5 +100,14 @@ impl View {
         let configs = all.configs.iter().map(|o| o.meta.stack.as_str());
         let tenants = self.tenants().flat_map(|tenant| &tenant.stacks).map(String::as_str);
         accesses.chain(tenants).chain(services).chain(networks).chain(secrets).chain(configs)
+    }
+}
+
+impl Tables {
+    /// Shares a spec of `source` and its settings, so that they are not parsed again.
+    fn copy_spec(&mut self, source: &Self, key: (Id<Service>, SpecVersion)) {
+        if let Some(shared) = source.specs.get(&key).filter(|_| self.specs.get(&key).is_none()) {
+            self.specs.insert(key, SharedSpec { users: 0, ..shared.clone() });
+        }
     }
 }

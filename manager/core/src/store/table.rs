@@ -1,4 +1,4 @@
-//! One kind of object: by id, and by name where names are unique.
+//! A table of one kind of object, indexed by ID and by unique name.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::map::{Map, Versions};
 use crate::change::Key;
 
 /// An object that has a table.
-pub(crate) trait Record: Clone + PartialEq {
+pub(crate) trait Row: Clone + PartialEq {
     /// Its kind, as errors name it.
     const KIND: &'static str;
 
@@ -20,13 +20,13 @@ pub(crate) trait Record: Clone + PartialEq {
     fn key(id: Id<Self>) -> Key;
     fn meta_mut(&mut self) -> &mut Meta;
     fn meta(&self) -> &Meta;
-    /// Its name, if no other of its kind may have it.
+    /// Its name, if names of its kind are unique.
     fn unique_name(&self) -> Option<&str>;
 }
 
-macro_rules! record {
+macro_rules! row {
     ($type:ident, $kind:literal, $self:ident => $name:expr) => {
-        impl Record for $type {
+        impl Row for $type {
             const KIND: &'static str = $kind;
 
             fn id(&self) -> Id<Self> {
@@ -49,23 +49,23 @@ macro_rules! record {
 }
 
 // There is one swarm, with one authority; host names are not unique; tasks have no names of their own.
-record!(Cluster, "swarm", self => Some("default"));
-record!(Authority, "certificate authority", self => Some("default"));
-record!(Node, "node", self => None);
-record!(Task, "task", self => None);
-record!(Service, "service", self => Some(&self.spec.name));
-record!(Network, "network", self => Some(&self.spec.name));
-record!(Secret, "secret", self => Some(&self.spec.name));
-record!(Config, "config", self => (!super::is_record(self)).then_some(&self.spec.name));
-record!(Image, "image", self => Some(&self.name));
-record!(Deed, "deed", self => None);
-record!(Access, "access", self => Some(&self.spec.name));
+row!(Cluster, "swarm", self => Some("default"));
+row!(Authority, "certificate authority", self => Some("default"));
+row!(Node, "node", self => None);
+row!(Task, "task", self => None);
+row!(Service, "service", self => Some(&self.spec.name));
+row!(Network, "network", self => Some(&self.spec.name));
+row!(Secret, "secret", self => Some(&self.spec.name));
+row!(Config, "config", self => (!super::is_record(self)).then_some(&self.spec.name));
+row!(Image, "image", self => Some(&self.name));
+row!(Deed, "deed", self => None);
+row!(Access, "access", self => Some(&self.spec.name));
 
 /// The objects of one kind.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Table<T> {
     rows: Map<Id<T>, Arc<T>>,
-    // By lower-case name, as Swarm compares them (semantics part 1.1).
+    // By lower-case name, as Swarm compares them.
     names: Map<String, Id<T>>,
 }
 
@@ -75,7 +75,7 @@ impl<T> Default for Table<T> {
     }
 }
 
-impl<T: Record> Table<T> {
+impl<T: Row> Table<T> {
     pub(crate) fn get(&self, id: Id<T>) -> Option<&Arc<T>> {
         self.rows.get(&id)
     }
@@ -96,7 +96,7 @@ impl<T: Record> Table<T> {
         self.rows.changed_since(&old.rows)
     }
 
-    /// Whether the object may be written: its id is there or free, and its name is its own.
+    /// Checks that the object's ID and name are free.
     pub(crate) fn check_create(&self, object: &T) -> Result<(), ApplyError> {
         if self.get(object.id()).is_some() {
             return Err(ApplyError::IdTaken { key: T::key(object.id()) });
@@ -104,7 +104,7 @@ impl<T: Record> Table<T> {
         self.check_name(object)
     }
 
-    /// Whether the stored object is the one that the writer read. Returns it.
+    /// Checks that the writer read the stored version, and returns the stored object.
     pub(crate) fn check_update(&self, object: &T) -> Result<&Arc<T>, ApplyError> {
         let stored = check_version(self.get(object.id()), object)?;
         self.check_name(object)?;
@@ -121,7 +121,7 @@ impl<T: Record> Table<T> {
         }
     }
 
-    /// Stores the object, whatever was there before. Returns that.
+    /// Stores the object without checks, and returns the one that it replaces.
     pub(crate) fn put(&mut self, object: Arc<T>) -> Option<Arc<T>> {
         let id = object.id();
         let name = object.unique_name().map(str::to_lowercase);
@@ -146,25 +146,24 @@ impl<T: Record> Table<T> {
         Some(gone)
     }
 
-    /// The object that a user means: by its id, by its name, or by the first characters of its id,
-    /// in that order (semantics part 1.1).
+    /// Finds an object by ID, by name or by ID prefix, in that order.
     pub(crate) fn find(&self, input: &str) -> Result<&Arc<T>, Error> {
         let exact = input.parse().ok().and_then(|id| self.get(id));
         pick(input, exact.or_else(|| self.named(input)), self.with_prefix(input))
     }
 
-    /// The objects whose ids begin with these characters.
+    /// The objects whose IDs start with `prefix`.
     pub(crate) fn with_prefix<'a, 'p>(
         &'a self,
         prefix: &'p str,
     ) -> impl Iterator<Item = &'a Arc<T>> + use<'a, 'p, T> {
-        let is_meant = begins_with(prefix);
-        self.iter().filter(move |row| is_meant(row.id()))
+        let matches = begins_with(prefix);
+        self.iter().filter(move |row| matches(row.id()))
     }
 }
 
-/// Whether the stored object is the one that the writer read. Returns it.
-pub(super) fn check_version<'a, T: Record>(
+/// Checks that the writer read the stored version, and returns the stored object.
+pub(super) fn check_version<'a, T: Row>(
     stored: Option<&'a Arc<T>>,
     object: &T,
 ) -> Result<&'a Arc<T>, ApplyError> {
@@ -177,8 +176,8 @@ pub(super) fn check_version<'a, T: Record>(
     Ok(stored)
 }
 
-/// The object that a user means: the one that is named exactly, or the only one whose id begins so.
-pub(super) fn pick<'a, T: Record>(
+/// Chooses the exact match, or else the only match by ID prefix.
+pub(super) fn pick<'a, T: Row>(
     input: &str,
     exact: Option<&'a Arc<T>>,
     mut with_prefix: impl Iterator<Item = &'a Arc<T>>,
@@ -193,21 +192,21 @@ pub(super) fn pick<'a, T: Record>(
     }
 }
 
-/// Tells the ids that begin with these characters; none does with none.
+/// A predicate for IDs that start with `prefix`. An empty prefix matches nothing.
 pub(super) fn begins_with<T>(prefix: &str) -> impl Fn(Id<T>) -> bool + use<T> {
     let number = |text: String| text.parse().ok().map(Id::<T>::as_u128);
     let first = number(format!("{prefix:0<25}")).filter(|_| !prefix.is_empty());
-    // What 25 characters can say is a little more than what there is.
+    // 25 characters can express numbers beyond `u128`.
     let last = number(format!("{prefix:z<25}")).unwrap_or(u128::MAX);
     move |id| first.is_some_and(|first| (first..=last).contains(&id.as_u128()))
 }
 
-/// Swarm's words for an object that is not there.
+/// Swarm's message for a missing object.
 pub(crate) fn not_found(kind: &str, input: &str) -> Error {
     Error::not_found(format!("{kind} {input} not found"))
 }
 
-/// Swarm's words for the beginning of several ids.
+/// Swarm's message for a prefix that matches several IDs.
 pub(crate) fn ambiguous(kind: &str, input: &str, matches: usize) -> Error {
     Error::new(
         ErrorKind::InvalidArgument,
@@ -221,14 +220,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_told_by_their_first_characters_up_to_the_last_one_there_is() {
+    fn prefixes_match_ids_up_to_the_largest() {
         for number in [0, 1, 1 << 64, u128::MAX / 3, u128::MAX] {
             let id = Id::<()>::from_u128(number);
             let (text, next) = (id.to_string(), Id::<()>::from_u128(number ^ 1));
             for length in 1..=text.len() {
-                let is_meant = begins_with(&text[..length]);
-                assert!(is_meant(id), "{text}, {length}");
-                assert_eq!(is_meant(next), next.to_string().starts_with(&text[..length]));
+                let matches = begins_with(&text[..length]);
+                assert!(matches(id), "{text}, {length}");
+                assert_eq!(matches(next), next.to_string().starts_with(&text[..length]));
             }
             assert!(!begins_with("")(id) && !begins_with("not an id")(id));
         }

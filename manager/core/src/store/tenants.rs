@@ -1,17 +1,16 @@
-//! The decoded tenant records, indexed by stack.
+//! The index of tenants by the stacks that they own.
 
 use std::sync::Arc;
 
-use skep_api::{Config, Id, Record, Service, Tenant};
+use skep_api::{Config, Id, Service, Tenant};
 
+use super::View;
 use super::map::Map;
-use super::{Tables, View};
 use crate::change::Key;
 
 /// An index of the records table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Tenants {
-    by_record: Map<Id<Config>, Arc<Tenant>>,
     by_stack: Map<String, Arc<Tenant>>,
 }
 
@@ -34,7 +33,7 @@ impl View {
 
     /// The tenant that is stored in the record `id`.
     pub(crate) fn tenant_of_record(&self, id: Id<Config>) -> Option<&Tenant> {
-        self.tables().tenants.by_record.get(&id).map(|tenant| &**tenant)
+        self.get(self.record_key::<Tenant>(id)?)
     }
 
     /// The credentials, objects and records of the selected stacks, except for tenant records.
@@ -58,26 +57,18 @@ impl View {
     }
 }
 
-impl Tables {
-    /// Updates the index after the config or record `id` was written or removed.
-    pub(super) fn index_tenant(&mut self, id: Id<Config>) {
-        let Tenants { by_record, by_stack } = &mut self.tenants;
-        if let Some(old) = by_record.remove(&id) {
-            for stack in &old.stacks {
-                if by_stack.get(stack).is_some_and(|owner| owner.name == old.name) {
-                    by_stack.remove(stack);
-                }
-            }
+impl Tenants {
+    pub(super) fn add(&mut self, tenant: &Arc<Tenant>) {
+        for stack in &tenant.stacks {
+            self.by_stack.insert(stack.clone(), Arc::clone(tenant));
         }
-        if let Some(record) = self.records.get(id)
-            && record.spec.name.split('/').next() == Some(Tenant::KIND)
-            && let Ok(tenant) = serde_json::from_slice::<Tenant>(&record.spec.data)
-        {
-            let tenant = Arc::new(tenant);
-            for stack in &tenant.stacks {
-                by_stack.insert(stack.clone(), Arc::clone(&tenant));
+    }
+
+    pub(super) fn remove(&mut self, tenant: &Tenant) {
+        for stack in &tenant.stacks {
+            if self.by_stack.get(stack).is_some_and(|owner| owner.name == tenant.name) {
+                self.by_stack.remove(stack);
             }
-            by_record.insert(id, tenant);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Questions to the store.
+//! Queries of the store.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,8 +12,9 @@ use skep_api::{
 use super::map::Counts;
 use super::table::ambiguous;
 use super::{Field, FieldKey, Load, Progress, Room, Tables};
+use crate::change::Change;
 
-/// What was stored at one moment. Cheap to copy and to keep.
+/// An immutable snapshot of the store. It is cheap to clone and to keep.
 #[derive(Clone, Debug, PartialEq)]
 pub struct View(Arc<Tables>);
 
@@ -36,9 +37,14 @@ impl View {
         self.0.time
     }
 
-    /// The swarm's feature level: what all its managers can read, and any of them may write.
+    /// The swarm's feature level. All its managers can read changes up to this level.
     pub fn level(&self) -> u32 {
         self.0.level.max(1)
+    }
+
+    /// Whether all managers can apply `change`.
+    pub(crate) fn can_store(&self, change: &Change) -> bool {
+        change.level() <= self.level()
     }
 
     /// The swarm, once there is one.
@@ -61,17 +67,17 @@ impl View {
         self.0.images.named(name).map(Arc::as_ref)
     }
 
-    /// What people use the swarm with, by id.
+    /// All users' credentials, by ID.
     pub fn accesses(&self) -> impl Iterator<Item = &Access> + Clone {
         self.0.accesses.iter().map(Arc::as_ref)
     }
 
-    /// The access of who showed something with that digest.
+    /// The credential whose token or certificate has this digest.
     pub fn access_of(&self, proof: Digest) -> Option<&Access> {
         self.accesses().find(|access| access.spec.proof == proof)
     }
 
-    /// The access that a user means: by id, by name, or by the first characters of its id.
+    /// Finds the access by ID, name or ID prefix.
     pub fn find_access(&self, input: &str) -> Result<&Access, Error> {
         self.0.accesses.find(input).map(Arc::as_ref)
     }
@@ -81,7 +87,7 @@ impl View {
         self.0.deeds.iter().map(Arc::as_ref)
     }
 
-    /// The node of that id.
+    /// The node with this ID.
     pub fn node(&self, id: Id<Node>) -> Option<&Node> {
         self.0.nodes.get(id).map(Arc::as_ref)
     }
@@ -91,9 +97,9 @@ impl View {
         self.0.nodes.iter().map(Arc::as_ref)
     }
 
-    /// The nodes that have a Raft seat, without a pass over all nodes.
+    /// The Raft members, without a scan of all nodes.
     pub fn raft_members(&self) -> impl Iterator<Item = &Node> {
-        self.0.index.seated.keys().filter_map(|id| self.node(*id))
+        self.0.index.raft_members.keys().filter_map(|id| self.node(*id))
     }
 
     /// How many nodes there are.
@@ -101,8 +107,7 @@ impl View {
         self.0.nodes.len()
     }
 
-    /// The node that a user means: by id, by host name, or by the first characters of its id. Host
-    /// names are not unique.
+    /// Finds the node by ID, host name or ID prefix. Host names are not unique.
     pub fn find_node(&self, input: &str) -> Result<&Node, Error> {
         if let Some(node) = input.parse().ok().and_then(|id| self.node(id)) {
             return Ok(node);
@@ -120,7 +125,7 @@ impl View {
         self.node(node).is_none_or(|node| node.status.state == NodeState::Down)
     }
 
-    /// Whether tasks can count on a node: it is there, and neither down nor drained.
+    /// Whether a node exists and is neither down nor drained.
     pub(crate) fn is_sound(&self, node: Id<Node>) -> bool {
         self.0.index.sound.has(&node)
     }
@@ -131,12 +136,12 @@ impl View {
         keys.take_while(move |key| key.0 == image).map(|key| key.1)
     }
 
-    /// The service of that id.
+    /// The service with this ID.
     pub fn service(&self, id: Id<Service>) -> Option<&Service> {
         self.0.services.get(id).map(Arc::as_ref)
     }
 
-    /// The service of that name.
+    /// The service with this name.
     pub fn service_named(&self, name: &str) -> Option<&Service> {
         self.0.services.named(name).map(Arc::as_ref)
     }
@@ -146,7 +151,7 @@ impl View {
         self.0.services.iter().map(Arc::as_ref)
     }
 
-    /// The service that a user means: by id, by name, or by the first characters of its id.
+    /// Finds the service by ID, name or ID prefix.
     pub fn find_service(&self, input: &str) -> Result<&Service, Error> {
         self.0.services.find(input).map(Arc::as_ref)
     }
@@ -161,7 +166,7 @@ impl View {
         self.spec(task.service, task.spec_version)
     }
 
-    /// The task of that id.
+    /// The task with this ID.
     pub fn task(&self, id: Id<Task>) -> Option<&Task> {
         self.0.tasks.get(id).map(Arc::as_ref)
     }
@@ -176,8 +181,8 @@ impl View {
         self.0.tasks.len()
     }
 
-    /// The task that a user means: by id, by its name `service.slot.id`, the newest one of
-    /// `service.slot`, or by the first characters of its id.
+    /// Finds the task by ID, ID prefix or its name `service.slot.id`. `service.slot` means the
+    /// newest task of that slot.
     pub fn find_task(&self, input: &str) -> Result<&Task, Error> {
         match self.0.tasks.find(input) {
             Err(error) => self.task_named(input).ok_or(error),
@@ -210,7 +215,7 @@ impl View {
         self.0.tasks.of(service).tasks_in(slot).map(Arc::as_ref)
     }
 
-    /// Of slots that come in order, those with one task, and that.
+    /// The only task of each of `slots` that has exactly one. The slots must be sorted.
     pub(crate) fn lone_tasks(
         &self,
         slots: impl Iterator<Item = (Id<Service>, Slot)>,
@@ -222,7 +227,7 @@ impl View {
         })
     }
 
-    /// Every slot that has a task, of services that are there or gone; once a task.
+    /// The slot of each task, including those of removed services.
     pub(crate) fn slots(&self) -> impl Iterator<Item = (Id<Service>, Slot)> {
         let services = self.0.tasks.services();
         services.flat_map(|(service, slots)| slots.keys().map(move |(slot, _)| (service, *slot)))
@@ -253,8 +258,8 @@ impl View {
         self.0.index.at_work.get(&job).into()
     }
 
-    /// The tasks that updates to this version of the service's spec made and that are that far,
-    /// since `from` or later, by that moment.
+    /// The tasks of this spec version that updates created and that reached `progress` at `from` or
+    /// later, by that time.
     pub(crate) fn made(
         &self,
         service: Id<Service>,
@@ -269,7 +274,7 @@ impl View {
             .filter_map(move |key| finder.get((service, key.5, key.4)).map(|t| (key.3, t.as_ref())))
     }
 
-    /// The one of those that got that far last.
+    /// The last task that [`Self::made`] would return.
     pub(crate) fn last_made(
         &self,
         service: Id<Service>,
@@ -283,7 +288,7 @@ impl View {
         self.task(last.4).filter(|_| same).map(|task| (last.3, task))
     }
 
-    /// The tasks that updates to older versions of the service's spec made and that are that far.
+    /// The tasks of older spec versions that updates created and that are at `progress`.
     pub(crate) fn made_before(
         &self,
         service: Id<Service>,
@@ -315,12 +320,12 @@ impl View {
         self.0.index.global.keys().filter_map(|id| self.service(*id))
     }
 
-    /// The nodes that are down, with the moment since when, by that moment.
+    /// The nodes that are down, by the time at which they went down.
     pub(crate) fn nodes_down(&self) -> impl Iterator<Item = (Time, Id<Node>)> + Clone {
         self.0.index.down.keys().copied()
     }
 
-    /// Whose behaviour the swarm has where ours departs from Swarm's.
+    /// Whether the swarm follows Skep or Swarm where the two differ.
     pub fn compat(&self) -> Compat {
         self.cluster().map_or(Compat::Skep, |cluster| cluster.spec.compat)
     }
@@ -331,7 +336,7 @@ impl View {
         keys.take_while(move |key| key.0 == node).filter_map(|key| self.task(key.1))
     }
 
-    /// The nodes that tasks name, there or gone.
+    /// The nodes that tasks are assigned to, including removed ones.
     pub(crate) fn nodes_of_tasks(&self) -> impl Iterator<Item = Id<Node>> {
         self.0.index.on_node.keys().map(|key| key.0)
     }
@@ -342,7 +347,7 @@ impl View {
         self.0.tasks.at(self.0.index.fresh.keys()).map(Arc::as_ref)
     }
 
-    /// The services of those, by id.
+    /// The services of [`Self::fresh`], by ID.
     pub(crate) fn services_with_fresh(&self) -> Vec<Id<Service>> {
         let mut services: Vec<_> = self.0.index.fresh.keys().map(|place| place.0).collect();
         services.dedup();
@@ -357,19 +362,19 @@ impl View {
         self.0.tasks.at(places).map(Arc::as_ref)
     }
 
-    /// The tasks that must not be started yet, with the moment from which they may, by moment.
+    /// The held tasks, by their earliest start.
     pub(crate) fn held(&self) -> impl Iterator<Item = (Time, &Task)> {
         let mut finder = self.0.tasks.finder();
         let held = self.0.index.held.keys();
         held.filter_map(move |(time, place)| Some((*time, finder.get(*place)?.as_ref())))
     }
 
-    /// The network of that id.
+    /// The network with this ID.
     pub fn network(&self, id: Id<Network>) -> Option<&Network> {
         self.0.networks.get(id).map(Arc::as_ref)
     }
 
-    /// The network of that name.
+    /// The network with this name.
     pub fn network_named(&self, name: &str) -> Option<&Network> {
         self.0.networks.named(name).map(Arc::as_ref)
     }
@@ -379,7 +384,7 @@ impl View {
         self.0.networks.iter().map(Arc::as_ref)
     }
 
-    /// The network that a user means: by id, by name, or by the first characters of its id.
+    /// Finds the network by ID, name or ID prefix.
     pub fn find_network(&self, input: &str) -> Result<&Network, Error> {
         self.0.networks.find(input).map(Arc::as_ref)
     }
@@ -390,12 +395,12 @@ impl View {
         keys.take_while(move |key| key.0 == network).filter_map(|key| self.service(key.1))
     }
 
-    /// The secret of that id.
+    /// The secret with this ID.
     pub fn secret(&self, id: Id<Secret>) -> Option<&Secret> {
         self.0.secrets.get(id).map(Arc::as_ref)
     }
 
-    /// The secret of that name.
+    /// The secret with this name.
     pub fn secret_named(&self, name: &str) -> Option<&Secret> {
         self.0.secrets.named(name).map(Arc::as_ref)
     }
@@ -405,17 +410,17 @@ impl View {
         self.0.secrets.iter().map(Arc::as_ref)
     }
 
-    /// The secret that a user means: by id, by name, or by the first characters of its id.
+    /// Finds the secret by ID, name or ID prefix.
     pub fn find_secret(&self, input: &str) -> Result<&Secret, Error> {
         self.0.secrets.find(input).map(Arc::as_ref)
     }
 
-    /// The config of that id.
+    /// The config with this ID.
     pub fn config(&self, id: Id<Config>) -> Option<&Config> {
         self.0.configs.get(id).map(Arc::as_ref)
     }
 
-    /// The config of that name.
+    /// The config with this name.
     pub fn config_named(&self, name: &str) -> Option<&Config> {
         self.0.configs.named(name).map(Arc::as_ref)
     }
@@ -425,7 +430,7 @@ impl View {
         self.0.configs.iter().map(Arc::as_ref)
     }
 
-    /// The config that a user means: by id, by name, or by the first characters of its id.
+    /// Finds the config by ID, name or ID prefix.
     pub fn find_config(&self, input: &str) -> Result<&Config, Error> {
         self.0.configs.find(input).map(Arc::as_ref)
     }
@@ -461,12 +466,12 @@ impl View {
         (last.0 == protocol).then_some(last.1)
     }
 
-    /// Every address that a service or a living task holds, with its network.
+    /// Every address that a service or a live task holds, with its network.
     pub(crate) fn addresses(&self) -> &Counts<(IpAddr, Id<Network>)> {
         &self.0.index.addresses
     }
 
-    /// What the active tasks of a node keep for themselves.
+    /// The resources that a node's active tasks reserve.
     pub(crate) fn load(&self, node: Id<Node>) -> Load {
         self.0.index.loads.get(&node).copied().unwrap_or_default()
     }
@@ -476,17 +481,17 @@ impl View {
         self.0.index.spread.get(&(service, node)).into()
     }
 
-    /// What the active tasks of each node keep for themselves, by node; not of nodes without any.
+    /// The reserved resources of each node that has active tasks.
     pub(crate) fn loads(&self) -> impl Iterator<Item = (Id<Node>, Load)> {
         self.0.index.loads.iter().map(|(node, load)| (*node, *load))
     }
 
-    /// All nodes, by id, with what they have.
+    /// The capacity of each node, by ID.
     pub(crate) fn rooms(&self) -> &[Room] {
         self.0.fields.rooms(self.0.nodes.iter())
     }
 
-    /// The nodes that suit what the key says, as `make` finds out if nobody did since a node changed.
+    /// The nodes that match `key`. The result of `make` is cached until a node changes.
     pub(crate) fn field(&self, key: FieldKey, make: impl FnOnce(&FieldKey) -> Field) -> Arc<Field> {
         self.0.fields.get(key, make)
     }
@@ -502,8 +507,8 @@ impl View {
             .map(|(key, count)| (key.1, count.into()))
     }
 
-    /// The nodes where tasks of that version of a service's spec failed or were rejected since then,
-    /// once a failure. A task that was meant for its node is none of the node's failures.
+    /// The node of each task of this spec version that failed or was rejected at `since` or later.
+    /// Tasks that were bound to their node do not count.
     pub(crate) fn failures(
         &self,
         service: Id<Service>,
@@ -532,9 +537,9 @@ impl View {
         (last.0 == service).then_some(last.1)
     }
 
-    /// The services that sleep while nobody uses them, by id.
-    pub(crate) fn sleepers(&self) -> impl Iterator<Item = &Service> + Clone {
-        self.0.index.sleepers.keys().filter_map(|id| self.service(*id))
+    /// The services that scale to zero, by ID.
+    pub(crate) fn scaling_to_zero(&self) -> impl Iterator<Item = &Service> + Clone {
+        self.0.index.scale_to_zero.keys().filter_map(|id| self.service(*id))
     }
 
     /// The services that ask to be rebalanced, by id.
@@ -552,13 +557,13 @@ impl View {
 mod tests {
     use skep_api::{Meta, NetworkSpec};
 
+    use crate::Object;
     use crate::testing::cluster;
-    use crate::{Change, Object};
 
     use super::*;
 
     #[test]
-    fn a_user_means_an_id_then_a_name_then_the_start_of_an_id() {
+    fn objects_are_found_by_id_then_name_then_id_prefix() {
         let mut cluster = cluster("node n1");
         for (raw, name) in [(5, "front"), (6, "back")] {
             let spec = NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };

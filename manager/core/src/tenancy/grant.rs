@@ -41,9 +41,15 @@ pub(crate) fn stop_grace(view: &View, task: &Task, requested: Duration) -> Durat
 
 /// The tenant's egress ceiling, narrowed by a service's labels.
 pub(crate) fn egress(tenant: &Tenant, labels: &BTreeMap<String, String>) -> Vec<Destination> {
+    let stated = labels.get(ServiceOptions::EGRESS);
+    let stated = stated.map(|text| Destination::parse_list(text).unwrap_or_default());
+    egress_within(tenant, stated.as_deref())
+}
+
+/// The tenant's egress ceiling, narrowed to the destinations that a service states.
+pub(crate) fn egress_within(tenant: &Tenant, stated: Option<&[Destination]>) -> Vec<Destination> {
     let ceiling = tenant.policy.egress_ceiling();
-    let Some(stated) = labels.get(ServiceOptions::EGRESS) else { return ceiling };
-    let stated = Destination::parse_list(stated).unwrap_or_default();
+    let Some(stated) = stated else { return ceiling };
     let both = stated.iter().flat_map(|to| ceiling.iter().filter_map(|max| max.intersect(to)));
     both.take(Destination::LIST_MAX).collect()
 }

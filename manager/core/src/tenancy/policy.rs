@@ -90,7 +90,7 @@ impl Check<'_> {
         if routes.is_empty() {
             return Ok(());
         }
-        let domains = self.tenant.domains(&self.view.settings().tenant_domain);
+        let domains = self.tenant.domains(&self.view.swarm_settings().tenant_domain);
         match routes.iter().find(|route| longest_match(&domains, &route.host).is_none()) {
             Some(route) => Err(self.denied_route(&domains, &route.host)),
             None => Ok(()),

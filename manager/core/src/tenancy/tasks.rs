@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{Config, Id, IdGen, Node, Service, Task, TaskState, Tenant, Time};
+use skep_api::{Id, IdGen, Node, Service, Task, TaskState, Tenant, Time};
 
 use super::policy::check_task;
 use super::quota::{QuotaUse, add, check_growth, task_cost};
@@ -57,26 +57,18 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     active.filter_map(Tenant::expires_at).min().map(|at| (at, "a tenant expires"))
 }
 
-/// The services to reconcile after these records, nodes and services changed.
+/// The services to reconcile after these nodes and services changed.
 pub(crate) fn affected(
     view: &View,
-    records: &BTreeSet<Id<Config>>,
     nodes: &BTreeSet<Id<Node>>,
     services: &BTreeSet<Id<Service>>,
 ) -> BTreeSet<Id<Service>> {
     if view.tenants().next().is_none() {
         return BTreeSet::new();
     }
-    let changed = records.iter().filter_map(|id| view.tenant_of_record(*id));
-    let owned =
-        changed.flat_map(|of| view.services().filter(|o| of.stacks.contains(&o.meta.stack)));
     let barred = nodes.iter().flat_map(|id| view.tasks_on(*id)).filter(|t| is_barred(view, t));
-    // The settings have the domain under which each tenant gets a host name.
-    let routed = records.contains(&View::settings_id()).then(|| view.routed_services());
-    let routed = routed.into_iter().flatten().map(|service| service.id);
-    let written =
-        services.iter().copied().chain(routed).filter(|id| view.tenant_of_service(*id).is_some());
-    owned.map(|o| o.id).chain(barred.map(|task| task.service)).chain(written).collect()
+    let written = services.iter().copied().filter(|id| view.tenant_of_service(*id).is_some());
+    barred.map(|task| task.service).chain(written).collect()
 }
 
 /// Stops the tasks of `services` that may no longer run, and gives their slots new ones.

@@ -1,9 +1,10 @@
 //! Readmission needs both the approval and the old key.
 
 use rcgen::SigningKey;
+use skep_manager_core::ReadmissionApproval;
 
 use super::*;
-use crate::ca::readmission::{Approval, approve, readmission_challenge, redeem};
+use crate::ca::readmission::{approve, readmission_challenge, redeem};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -57,7 +58,7 @@ async fn an_approval_certifies_one_key_for_the_holder_of_the_old_one() {
 
 #[tokio::test]
 async fn the_stored_form_of_an_approval_is_stable() {
-    let approval = Approval { until_ns: 7, used_for: Some("ab".to_owned()) };
+    let approval = ReadmissionApproval::new(7, Some("ab".to_owned()));
     let change = World::new().await.manager.view().put_record("n", "", &approval);
     let Change::Create(Object::Config(stored)) = change else { panic!("{change:?}") };
     assert_eq!(stored.spec.name, "readmission/n");

@@ -5,20 +5,24 @@
 //! | a task | its own | its own | those of its slot |
 //! | a service | itself | its own and its tasks' | its tasks' |
 //! | a node | its tasks' | its tasks' | itself; all if it is a store's home |
-//! | any of these | | | the home nodes of stores |
+//! | any of these | | | the home nodes of the stores that those services may open |
+//! | a record | | | as its kind declares, in `store/records/kinds.rs` |
 //! | anything else | all | all | all |
 
 use std::collections::BTreeSet;
 
-use skep_api::{Id, Network, Node, Service, StoreRecord, Task};
+use skep_api::{Id, Network, Node, Service, Task};
 
-use crate::store::{Difference, View, networks};
+use crate::store::{Difference, Recompute, View, networks};
+use crate::stores::{self, StoreName};
 
 /// The parts whose inputs changed.
 #[derive(Default)]
 pub(super) struct Stale {
     /// An input of every part changed.
     pub(super) everything: bool,
+    /// An input of the swarm's part changed.
+    pub(super) swarm: bool,
     pub(super) services: BTreeSet<Id<Service>>,
     pub(super) networks: BTreeSet<Id<Network>>,
     pub(super) nodes: BTreeSet<Id<Node>>,
@@ -27,9 +31,14 @@ pub(super) struct Stale {
 
 impl Stale {
     pub(super) fn new(view: &View, difference: &Difference<'_>) -> Self {
-        let Difference { nodes, services, tasks, swarm, other } = difference;
-        let everything = *swarm || *other;
-        let mut stale = Self { everything, all_nodes: everything, ..Self::default() };
+        let Difference { before, nodes, services, tasks, records, swarm, other } = difference;
+        let everything = *swarm || *other || records.contains(&Recompute::Everything);
+        let mut stale = Self {
+            everything,
+            swarm: records.contains(&Recompute::SwarmPart),
+            all_nodes: everything || records.contains(&Recompute::NodeParts),
+            ..Self::default()
+        };
         for service in services.iter().flatten().flatten() {
             stale.networks.extend(networks(&service.spec));
             if stale.services.insert(service.id) {
@@ -50,13 +59,15 @@ impl Stale {
         if stale.services.is_empty() && nodes.is_empty() {
             return stale;
         }
-        let homes: BTreeSet<_> = view.records::<StoreRecord>().map(|(_, at)| at.home).collect();
+        let homes: BTreeSet<_> = StoreName::all(view).map(|(_, record)| record.home).collect();
         for node in nodes.iter().filter_map(|[old, new]| old.or(*new)) {
             stale.nodes.insert(node.id);
             stale.all_nodes |= homes.contains(&node.id);
             view.tasks_on(node.id).for_each(|task| stale.add(task));
         }
-        stale.nodes.extend(homes);
+        if !homes.is_empty() {
+            stale.nodes.extend(stores::homes_serving(before, view, &stale.services));
+        }
         stale
     }
 
@@ -64,5 +75,78 @@ impl Stale {
         self.services.insert(task.service);
         self.networks.extend(task.addresses.iter().map(|address| address.network));
         self.nodes.extend(task.node);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::{
+        RouteCertificate, Schedule, StoreRecord, SwarmSettings, Tenant, TenantDefaults, Tombstones,
+    };
+
+    use super::*;
+    use crate::testing::{cluster, service_spec};
+    use crate::{Change, FEATURE_LEVEL, admit_create_service};
+
+    #[test]
+    fn a_scheduled_run_recomputes_only_its_own_job() {
+        let mut swarm = cluster("node n1\nnode n2\nnode n3\nnet front");
+        swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
+        swarm.run("svc web replicas=3 net=front port=80:80");
+        for (name, cron) in [("job", "*/10 * * * *"), ("other", "@yearly")] {
+            let mut spec = service_spec(name, &["mode=job:1/1"]);
+            spec.labels.insert(Schedule::LABEL.to_owned(), cron.to_owned());
+            let admitted = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
+            swarm.apply(admitted.changes);
+        }
+        let view = swarm.view();
+        let job = view.service_named("job").unwrap().id;
+        // Every node is the home of a store, but the job can open none of them.
+        for node in view.nodes() {
+            let record = StoreRecord { id: swarm.ids.next(), home: node.id };
+            let name = format!("service:web/{}", node.description.hostname);
+            swarm.apply(vec![view.put_record(&name, "", &record)]);
+        }
+        swarm.run("run");
+
+        for script in ["wait 600\nrun", "state job.0 complete\nrun"] {
+            let before = swarm.view();
+            swarm.run(script);
+            let view = swarm.view();
+            let difference = view.difference(&before);
+            assert!(!difference.records.is_empty(), "the run is recorded");
+            let stale = Stale::new(&view, &difference);
+            assert!(!stale.everything && !stale.swarm && !stale.all_nodes, "{script}");
+            assert_eq!(stale.services, BTreeSet::from([job]));
+            assert_eq!(stale.nodes, BTreeSet::from([swarm.find("job.0").node.unwrap()]));
+            assert!(stale.networks.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_record_makes_stale_what_its_kind_declares() {
+        let mut swarm = cluster("node n1");
+        let empty = swarm.view();
+        let home = empty.find_node("n1").unwrap().id;
+        let store = StoreRecord { id: Id::from_u128(1), home };
+        // Everything, the swarm's part, and each node's own part.
+        for (put, expected) in [
+            (empty.put_record("swarm", "", &SwarmSettings::default()), [true, false, true]),
+            (empty.put_record("ann", "", &Tenant::new("1".to_owned(), "ann")), [true, false, true]),
+            (empty.put_record("a.test", "", &RouteCertificate::default()), [false, true, false]),
+            (empty.put_record("tenants", "", &Tombstones::default()), [false, true, false]),
+            (empty.put_record("shop/default", "", &store), [false, false, true]),
+            (empty.put_record("swarm", "", &TenantDefaults::default()), [false; 3]),
+        ] {
+            let Change::Create(record) = &put else { panic!("{put:?}") };
+            for change in [put.clone(), Change::Remove(record.key())] {
+                let before = swarm.view();
+                swarm.apply(vec![change]);
+                let view = swarm.view();
+                let stale = Stale::new(&view, &view.difference(&before));
+                let found = [stale.everything, stale.swarm, stale.all_nodes];
+                assert_eq!(found, expected, "{}", record.name());
+            }
+        }
     }
 }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use skep_api::{Compat, Mode, Service, Slot, Task, TaskState, TaskStatus, UpdateState};
 
 use crate::View;
-use crate::decide::global::{Door, door};
+use crate::decide::global::{Eligibility, eligibility};
 use crate::decide::job::ended_by_itself;
 use crate::testing::Cluster;
 
@@ -112,15 +112,15 @@ fn check_global(view: &View, service: &Service) {
         let slot = Slot::Node(node.id);
         let live = view.tasks_in(service.id, slot).filter(|task| task.is_wanted()).count();
         let newest = view.newest_in(service.id, slot);
-        match door(view, service, node) {
-            Door::Open if live == 0 => {
+        match eligibility(view, service, node) {
+            Eligibility::Open if live == 0 => {
                 // Swarm's policy decides about tasks that managers ended too.
                 let given_up = |task| ended_by_itself(task) || view.compat() == Compat::Swarm;
                 assert!(newest.is_some_and(given_up), "an open node without a task");
             }
-            Door::Open => assert_eq!(live, 1),
-            Door::Paused => assert!(live <= 1),
-            Door::Closed => assert_eq!(live, 0),
+            Eligibility::Open => assert_eq!(live, 1),
+            Eligibility::Paused => assert!(live <= 1),
+            Eligibility::Closed => assert_eq!(live, 0),
         }
     }
     let on_node = |slot: Slot| slot.node().is_some_and(|node| view.node(node).is_some());

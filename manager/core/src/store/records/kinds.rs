@@ -1,0 +1,130 @@
+//! The kinds of record that this release knows, and what a write of each affects.
+//!
+//! To add a kind, implement [`Record`] for its type and add a row at the end of this file.
+
+use std::sync::Arc;
+
+use skep_api::{
+    Config, Record, RouteCertificate, ScheduleStatus, StoreRecord, SwarmSettings, Tenant,
+    TenantDefaults, Tombstones,
+};
+
+use super::{PrunedService, ReadmissionApproval, RecordError, decode, kind_and_key};
+use crate::certificates::{AcmeAccount, LocalCa, Renewal, Retired};
+use crate::store::Map;
+
+/// The services whose reconcilers read a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reconcile {
+    Nothing,
+    /// The service whose ID is the record's key.
+    KeyedService,
+    /// The services of the tenant that the record describes.
+    TenantServices,
+    /// Tenants' services with routes, whose policy depends on the swarm's tenant domain.
+    TenantRoutes,
+}
+
+/// The parts of assignments that read a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Recompute {
+    Nothing,
+    /// The swarm's part, which is computed once for all nodes.
+    SwarmPart,
+    /// The part that each node has to itself.
+    NodeParts,
+    Everything,
+}
+
+/// A kind of record that the store decodes into a table. Only the list in this file implements it.
+pub trait KnownRecord: Record + 'static {
+    /// The record under `key`.
+    fn get<'a>(tables: &'a RecordTables, key: &str) -> Option<&'a Arc<Self>>;
+    /// All records, by key.
+    fn all(tables: &RecordTables) -> impl Iterator<Item = (&str, &Self)>;
+}
+
+macro_rules! record_kinds {
+    ($($table:ident: $type:ident => $reconcile:ident, $recompute:ident;)*) => {
+        /// The decoded records: one table for each known kind, by key.
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub struct RecordTables {
+            $($table: Map<Arc<str>, Arc<$type>>,)*
+        }
+
+        /// The value of a record of any known kind.
+        pub(in crate::store) enum Decoded {
+            $($type(Arc<$type>),)*
+        }
+
+        impl Decoded {
+            /// Decodes a record. The result is `None` for an unknown kind, and for a user's config.
+            pub(in crate::store) fn new(config: &Config) -> Result<Option<Self>, RecordError> {
+                match kind_and_key(config) {
+                    $(Some(($type::KIND, key)) => Ok(Some(Self::$type(decode(config, key)?))),)*
+                    _ => Ok(None),
+                }
+            }
+        }
+
+        impl RecordTables {
+            pub(super) fn find(&self, kind: &str, key: &str) -> Option<Decoded> {
+                match kind {
+                    $($type::KIND => self.$table.get(key).cloned().map(Decoded::$type),)*
+                    _ => None,
+                }
+            }
+
+            pub(super) fn insert(&mut self, key: &str, record: Decoded) {
+                match record {
+                    $(Decoded::$type(value) => drop(self.$table.insert(key.into(), value)),)*
+                }
+            }
+
+            pub(super) fn remove(&mut self, kind: &str, key: &str) -> Option<Decoded> {
+                match kind {
+                    $($type::KIND => self.$table.remove(key).map(Decoded::$type),)*
+                    _ => None,
+                }
+            }
+        }
+
+        $(impl KnownRecord for $type {
+            fn get<'a>(tables: &'a RecordTables, key: &str) -> Option<&'a Arc<Self>> {
+                tables.$table.get(key)
+            }
+
+            fn all(tables: &RecordTables) -> impl Iterator<Item = (&str, &Self)> {
+                tables.$table.iter().map(|(key, value)| (&**key, &**value))
+            }
+        })*
+
+        /// What a write of this kind affects.
+        pub(super) fn affects(kind: &str) -> (Reconcile, Recompute) {
+            match kind {
+                $($type::KIND => (Reconcile::$reconcile, Recompute::$recompute),)*
+                _ => (Reconcile::Nothing, Recompute::Nothing),
+            }
+        }
+
+        #[cfg(test)]
+        pub(super) const KINDS: &[&str] = &[$($type::KIND),*];
+    };
+}
+
+record_kinds! {
+    // table: type => Reconcile, Recompute;
+    acme_accounts: AcmeAccount => Nothing, Nothing;
+    approvals: ReadmissionApproval => Nothing, Nothing;
+    certificates: RouteCertificate => Nothing, SwarmPart;
+    local_cas: LocalCa => Nothing, Nothing;
+    pruned_services: PrunedService => Nothing, Nothing;
+    renewals: Renewal => Nothing, Nothing;
+    retired_certificates: Retired => Nothing, Nothing;
+    schedules: ScheduleStatus => KeyedService, Nothing;
+    settings: SwarmSettings => TenantRoutes, Everything;
+    stores: StoreRecord => Nothing, NodeParts;
+    tenant_defaults: TenantDefaults => Nothing, Nothing;
+    tenants: Tenant => TenantServices, Everything;
+    tombstones: Tombstones => Nothing, SwarmPart;
+}

@@ -1,0 +1,197 @@
+//! The typed settings of a service.
+//!
+//! Skep's options are stored as labels, because released managers and Docker's client preserve
+//! those. The store parses them once for each version of a spec, and decisions read only the result.
+//! Admission refuses invalid values. One that an earlier release admitted unchecked has no effect.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use skep_api::{
+    Autoscale, Bytes, Dependency, Destination, EXTRA_HOSTS_LABEL, FileExposure, FileSource, Id,
+    Mount, MountKind, OptionChange, STACK_LABEL, ScaleToZero, Schedule, Service, ServiceOption,
+    ServiceOptions, ServiceSpec, SpecVersion, StoreSpec, TEMPLATE_DRIVER_LABEL, Task,
+    VOLUME_SIZE_LABEL, parse_extra_hosts,
+};
+
+use super::{Tables, View};
+
+/// What the labels of one spec mean. Routes have their own index, in [`super::routes`].
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ServiceSettings {
+    /// The options that are plain values.
+    pub(crate) options: ServiceOptions,
+    /// The stack that the spec names; empty for none.
+    pub(crate) stack: String,
+    /// The allowed destinations, unless the service leaves them to the swarm or its tenant.
+    pub(crate) egress: Option<Vec<Destination>>,
+    pub(crate) extra_hosts: Vec<(String, IpAddr)>,
+    /// The secrets and configs that the components of a Spin app see.
+    pub(crate) exposed_files: Vec<FileExposure>,
+    /// The declared stores, by label.
+    pub(crate) stores: BTreeMap<String, StoreSpec>,
+    /// The size limit of each mount, in the spec's order.
+    pub(crate) volume_sizes: Vec<Option<Bytes>>,
+    pub(crate) autoscale: Option<Autoscale>,
+    /// As stated, or as implied by an autoscaling minimum of zero.
+    pub(crate) scale_to_zero: Option<ScaleToZero>,
+    /// Whether the restart delay grows in a crash loop. A delay that the user stated is fixed, even
+    /// if it equals the default.
+    pub(crate) backs_off: bool,
+    pub(crate) stays_on_disconnect: bool,
+    /// Whether it is a job that runs on a schedule instead of at each deploy.
+    pub(crate) is_scheduled: bool,
+    pub(crate) schedule: Option<Schedule>,
+    pub(crate) depends_on: Vec<Dependency>,
+    /// The values of the options that a running task cannot change.
+    task_options: Vec<Option<String>>,
+}
+
+impl ServiceSettings {
+    pub(super) fn parse(spec: &ServiceSpec) -> Self {
+        let labels = &spec.labels;
+        let task_options =
+            ServiceOption::ALL.iter().filter(|option| option.change == OptionChange::ReplacesTasks);
+        Self {
+            options: ServiceOptions::of_admitted(labels),
+            stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            // An invalid list allows nothing.
+            egress: labels
+                .get(ServiceOptions::EGRESS)
+                .map(|text| Destination::parse_list(text).unwrap_or_default()),
+            extra_hosts: labels
+                .get(EXTRA_HOSTS_LABEL)
+                .and_then(|text| parse_extra_hosts(text).ok())
+                .unwrap_or_default(),
+            exposed_files: labels
+                .get(FileExposure::LABEL)
+                .and_then(|text| FileExposure::parse_list(text).ok())
+                .unwrap_or_default(),
+            stores: StoreSpec::declared(labels),
+            volume_sizes: spec.task.component.mounts.iter().map(volume_size).collect(),
+            autoscale: spec.autoscale(),
+            scale_to_zero: spec.scale_to_zero(),
+            backs_off: spec.backs_off(),
+            stays_on_disconnect: spec.stays_on_disconnect(),
+            is_scheduled: spec.is_scheduled(),
+            schedule: labels.get(Schedule::LABEL).and_then(|text| Schedule::parse(text).ok()),
+            depends_on: Dependency::of(labels),
+            task_options: task_options.map(|o| o.value(labels).map(str::to_owned)).collect(),
+        }
+    }
+
+    /// Whether changing from `old` to these settings must replace the service's tasks.
+    pub(crate) fn replaces_tasks_of(&self, old: &Self) -> bool {
+        self.task_options != old.task_options
+    }
+
+    /// The task count that `service`, which has these settings, should have now.
+    pub(super) fn replicas(&self, service: &Service) -> Option<u64> {
+        service.replicas_under(self.autoscale, self.scale_to_zero)
+    }
+
+    /// Whether `service`, which has these settings, is scaled to zero.
+    pub(super) fn is_asleep(&self, service: &Service) -> bool {
+        self.scale_to_zero.is_some() && self.replicas(service) == Some(0)
+    }
+}
+
+impl Tables {
+    pub(super) fn service_settings(&self, service: &Service) -> Cow<'_, ServiceSettings> {
+        match self.specs.get(&(service.id, service.spec_version)) {
+            // A stored service shares its spec, so this compares two pointers.
+            Some(shared) if shared.spec == service.spec => Cow::Borrowed(&*shared.settings),
+            _ => Cow::Owned(ServiceSettings::parse(&service.spec)),
+        }
+    }
+}
+
+impl View {
+    /// The settings of a service. They are parsed here only if its spec is not stored yet.
+    pub(crate) fn service_settings(&self, service: &Service) -> Cow<'_, ServiceSettings> {
+        self.tables().service_settings(service)
+    }
+
+    /// The settings of the spec that a task was created from.
+    pub(crate) fn task_settings(&self, task: &Task) -> Option<&ServiceSettings> {
+        self.spec_settings(task.service, task.spec_version)
+    }
+
+    /// The settings of the spec that [`Self::spec`] returns.
+    pub(crate) fn spec_settings(
+        &self,
+        service: Id<Service>,
+        version: SpecVersion,
+    ) -> Option<&ServiceSettings> {
+        self.tables().specs.get(&(service, version)).map(|shared| &*shared.settings)
+    }
+
+    /// [`Service::replicas`], without parsing.
+    pub(crate) fn replicas(&self, service: &Service) -> Option<u64> {
+        self.service_settings(service).replicas(service)
+    }
+
+    /// [`Service::is_asleep`], without parsing.
+    pub(crate) fn is_asleep(&self, service: &Service) -> bool {
+        self.service_settings(service).is_asleep(service)
+    }
+
+    /// Whether the content of a secret or config is a template.
+    pub(crate) fn is_template(&self, file: FileSource) -> bool {
+        let labels = match file {
+            FileSource::Secret(id) => self.secret(id).map(|secret| &secret.spec.labels),
+            FileSource::Config(id) => self.config(id).map(|config| &config.spec.labels),
+        };
+        labels.is_some_and(|labels| labels.contains_key(TEMPLATE_DRIVER_LABEL))
+    }
+}
+
+fn volume_size(mount: &Mount) -> Option<Bytes> {
+    let MountKind::Volume { labels, .. } = &mount.kind else { return None };
+    labels.get(VOLUME_SIZE_LABEL)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::testing::cluster;
+    use crate::{Change, Store};
+
+    #[test]
+    fn settings_are_parsed_once_per_spec_and_tasks_keep_those_of_their_own() {
+        let mut swarm = cluster("node n1\nsvc web label=skep.max_concurrency:4\nrun");
+        let before = swarm.view();
+        let web = before.service_named("web").unwrap();
+        swarm.apply(vec![Change::ServiceDemand { service: web.id, tasks: 1 }]);
+        for view in [swarm.view(), swarm.view().of_stack("")] {
+            let settings = view.service_settings(view.service(web.id).unwrap());
+            assert!(std::ptr::eq(&*settings, &*before.service_settings(web)));
+        }
+
+        swarm.run("update web label=skep.max_concurrency:8");
+        let task = swarm.find("web.1");
+        for view in [swarm.view(), Store::restore(swarm.view().snapshot()).unwrap().view()] {
+            let old = view.task_settings(&task).unwrap();
+            let new = view.service_settings(view.service(web.id).unwrap());
+            assert_eq!([old.options.max_concurrency, new.options.max_concurrency], [4, 8]);
+            assert!(new.replaces_tasks_of(old));
+        }
+    }
+
+    #[test]
+    fn a_spec_that_is_not_stored_has_its_own_settings() {
+        let view = cluster("node n1\nsvc web").view();
+        let mut proposed = view.service_named("web").unwrap().clone();
+        assert!(view.service_settings(&proposed).backs_off);
+
+        let spec = Arc::make_mut(&mut proposed.spec);
+        spec.fix_restart_delay();
+        spec.labels.insert(ServiceOptions::EGRESS.to_owned(), "what?".to_owned());
+        let settings = view.service_settings(&proposed);
+        assert!(!settings.backs_off);
+        assert_eq!(settings.egress, Some(Vec::new()), "an invalid list allows nothing");
+    }
+}
