@@ -4,3 +4,4 @@ mod behaviours;
 mod layers;
 mod structure;
 mod tidy;
+mod typed_state;
