@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_manager_core::Told;
 use tokio::sync::watch;
 
@@ -45,7 +45,7 @@ impl Journal {
         if events.is_empty() {
             return;
         }
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         let more = events.len() as u64;
         kept.extend(events.into_iter().map(Arc::new));
         let surplus = kept.len().saturating_sub(EVENTS_KEPT_MAX);
@@ -61,23 +61,19 @@ impl Journal {
 
     /// The place of the oldest event that is kept.
     pub(crate) fn oldest(&self) -> u64 {
-        let kept = self.kept();
+        let kept = self.kept.lock();
         *self.end.borrow() - kept.len() as u64
     }
 
     /// Some of the events from a place on.
     pub(crate) fn read(&self, from: u64) -> Page {
-        let kept = self.kept();
+        let kept = self.kept.lock();
         let oldest = *self.end.borrow() - kept.len() as u64;
         let missed = oldest.saturating_sub(from);
         let from = from.max(oldest);
         let skip = usize::try_from(from - oldest).unwrap_or(usize::MAX);
         let events: Vec<_> = kept.iter().skip(skip).take(READ_MAX).cloned().collect();
         Page { next: from + events.len() as u64, events, missed }
-    }
-
-    fn kept(&self) -> MutexGuard<'_, VecDeque<Arc<Told>>> {
-        self.kept.lock()
     }
 }
 

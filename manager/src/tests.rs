@@ -218,7 +218,7 @@ async fn create(world: &World, spec: &ServiceSpec) -> pb::CreateServiceResponse 
 async fn work(
     mut client: DispatcherClient<Channel>,
     session: String,
-    seen: Arc<std::sync::Mutex<BTreeMap<String, Vec<u8>>>>,
+    seen: Arc<parking_lot::Mutex<BTreeMap<String, Vec<u8>>>>,
 ) {
     let request = pb::AssignRequest { session_id: session.clone(), ..Default::default() };
     let Ok(stream) = client.assign(request).await else { return };
@@ -243,7 +243,7 @@ async fn work(
                     }
                 }
                 Some(Item::Secret(c) | Item::Config(c)) => {
-                    seen.lock().expect("not poisoned").insert(c.id, c.data);
+                    seen.lock().insert(c.id, c.data);
                 }
                 _ => {}
             }
@@ -331,7 +331,7 @@ async fn a_node_gets_only_what_its_tasks_use_and_answers_carry_no_secret() {
         control.create_secret(spec).await.expect("created");
     }
     let (session, _messages) = world.session().await.expect("a session");
-    let seen: Arc<std::sync::Mutex<BTreeMap<String, Vec<u8>>>> = Arc::default();
+    let seen: Arc<parking_lot::Mutex<BTreeMap<String, Vec<u8>>>> = Arc::default();
     let worker = tokio::spawn(work(world.dispatcher(), session, seen.clone()));
     let mut with_secret = spec("web", 1);
     with_secret.task.component.registry_auth = Some(SecretBytes::new(b"credentials".to_vec()));
@@ -347,7 +347,7 @@ async fn a_node_gets_only_what_its_tasks_use_and_answers_carry_no_secret() {
     });
     create(&world, &with_secret).await;
     world.wait_for("running task", |view| running(view) == 1).await;
-    let given: Vec<_> = seen.lock().expect("not poisoned").values().cloned().collect();
+    let given: Vec<_> = seen.lock().values().cloned().collect();
     assert_eq!(given, [b"content of used".to_vec()]);
 
     let secrets = control.list_secrets(pb::ListRequest::default()).await.expect("listed");

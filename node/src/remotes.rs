@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::Router;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::Caller;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -78,7 +78,7 @@ impl Remotes {
     /// These are the managers now. The one that was spoken to last stays the first to be asked.
     pub(crate) fn set(&self, mut managers: Vec<String>) {
         managers.truncate(MANAGERS_MAX);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(first) = state.managers.first()
             && let Some(at) = managers.iter().position(|manager| manager == first)
         {
@@ -90,7 +90,7 @@ impl Remotes {
         state.managers = managers;
         drop(state);
         let file = self.file.lock();
-        let newest = self.state().managers.clone();
+        let newest = self.state.lock().managers.clone();
         if let Err(error) = write(&file, &newest) {
             tracing::warn!(%error, file = %file.display(), "cannot save the list of managers");
         }
@@ -99,7 +99,7 @@ impl Remotes {
     /// A manager is there, as another node says: it is the last to be asked. All others may be gone, after a
     /// backup was restored elsewhere; whoever answers has to prove to be a manager.
     pub(crate) fn hear_of(&self, manager: String) {
-        let managers = &mut self.state().managers;
+        let managers = &mut self.state.lock().managers;
         if managers.len() < MANAGERS_MAX && !managers.contains(&manager) {
             tracing::info!(manager, "another node announced a manager's address");
             managers.push(manager);
@@ -108,29 +108,29 @@ impl Remotes {
 
     /// The managers.
     pub(crate) fn list(&self) -> Vec<String> {
-        self.state().managers.clone()
+        self.state.lock().managers.clone()
     }
 
     pub(crate) fn set_fallbacks(&self, fallbacks: Vec<String>) {
-        self.state().fallbacks = fallbacks;
+        self.state.lock().fallbacks = fallbacks;
     }
 
     /// Every address at which a manager may be, in the order to try.
     pub(crate) fn candidates(&self) -> Vec<String> {
-        let state = self.state();
+        let state = self.state.lock();
         let fallbacks = state.fallbacks.iter().filter(|addr| !state.managers.contains(addr));
         state.managers.iter().chain(fallbacks).cloned().collect()
     }
 
     /// From now on the manager in this process is asked, or no longer.
     pub(crate) fn set_own(&self, own: Option<Router>) {
-        self.state().own = own.map(|router| Own { router, open: CancellationToken::new() });
+        self.state.lock().own = own.map(|router| Own { router, open: CancellationToken::new() });
     }
 
     /// The manager that the node is connected to answers, and can't serve it: it may be cut off from the
     /// others. The connection ends, and the next one leads to another manager if there is one.
     pub(crate) fn look_elsewhere(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(line) = state.line.take() else { return };
         state.managers.rotate_left(1);
         tracing::info!(next = state.managers.first(), "trying another manager");
@@ -141,13 +141,13 @@ impl Remotes {
     /// The connection that is used from now on, to the first of the managers.
     fn hold(&self, stream: &TcpStream) -> io::Result<()> {
         let line = stream.as_fd().try_clone_to_owned()?;
-        self.state().line = Some(line.into());
+        self.state.lock().line = Some(line.into());
         Ok(())
     }
 
     /// That manager answered: it is the first to be asked again.
     fn answered(&self, manager: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(at) = state.managers.iter().position(|known| known == manager) {
             state.managers.swap(0, at);
         }
@@ -155,7 +155,7 @@ impl Remotes {
 
     /// That manager can't be reached: it is the last to be asked again.
     fn failed(&self, manager: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(at) = state.managers.iter().position(|known| known == manager) {
             state.managers[at..].rotate_left(1);
         }
@@ -197,10 +197,6 @@ impl Remotes {
             }
         }
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
 }
 
 fn write(file: &Path, managers: &[String]) -> io::Result<()> {
@@ -232,7 +228,7 @@ fn open(remotes: Arc<Remotes>, identity: Arc<Identity>, purpose: Purpose) -> Cha
         let (remotes, identity) = (remotes.clone(), identity.clone());
         async move {
             let own =
-                remotes.state().own.as_ref().map(|own| (own.router.clone(), own.open.clone()));
+                remotes.state.lock().own.as_ref().map(|own| (own.router.clone(), own.open.clone()));
             if let Some((router, open)) = own {
                 let (client, server) = tokio::io::duplex(PIPE_BYTES);
                 let caller = Caller::Node(identity.current().peer);
@@ -247,7 +243,7 @@ fn open(remotes: Arc<Remotes>, identity: Arc<Identity>, purpose: Purpose) -> Cha
             if purpose == Purpose::Data {
                 return Ok(Box::new(remotes.reach(HEAD_START, connect).await?) as Connection);
             }
-            remotes.state().line = None;
+            remotes.state.lock().line = None;
             let stream = remotes.reach(HEAD_START, connect).await?;
             remotes.hold(stream.get_ref().0)?;
             Ok(Box::new(stream) as Connection)

@@ -1,9 +1,10 @@
 //! A small node over an in-memory connection: it knows one of everything.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use skep_wire::pb;
 use skep_wire::pb::control_server::{Control, ControlServer};
 use skep_wire::pb::node_control_server::{NodeControl, NodeControlServer};
@@ -41,11 +42,11 @@ pub(crate) struct Asked(Arc<Mutex<Vec<String>>>);
 
 impl Asked {
     fn note(&self, words: String) {
-        self.0.lock().expect("nobody panicked").push(words);
+        self.0.lock().push(words);
     }
 
     pub(crate) fn words(&self) -> Vec<String> {
-        self.0.lock().expect("nobody panicked").clone()
+        self.0.lock().clone()
     }
 }
 
@@ -56,7 +57,7 @@ pub(crate) struct Written(Arc<Mutex<Vec<String>>>);
 impl Written {
     /// What was asked so far.
     pub(crate) fn all(&self) -> Vec<String> {
-        self.0.lock().expect("not poisoned").clone()
+        self.0.lock().clone()
     }
 }
 
@@ -79,7 +80,7 @@ impl Fake {
     }
 
     fn heard(&self, method: &str, request: &impl std::fmt::Debug) {
-        self.written.0.lock().expect("not poisoned").push(format!("{method} {request:?}"));
+        self.written.0.lock().push(format!("{method} {request:?}"));
     }
 
     fn leader(&self) -> String {

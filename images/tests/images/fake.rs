@@ -1,9 +1,10 @@
 //! A registry that says what a test wants: raw answers on a real socket.
 
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
+use parking_lot::Mutex;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
@@ -61,7 +62,7 @@ impl Fake {
                         return;
                     }
                     let bytes = answer(&request);
-                    log.lock().expect("no panic").push(request);
+                    log.lock().push(request);
                     // The client may have heard enough before all is said.
                     let _ = socket.write_all(&bytes).await;
                     let _ = socket.shutdown().await;
@@ -105,7 +106,7 @@ impl Fake {
             stream.read_exact(&mut request.body)?;
             request.has_client_certificate = stream.conn.peer_certificates().is_some();
             let bytes = answer(&request);
-            log.lock().expect("no panic").push(request);
+            log.lock().push(request);
             stream.write_all(&bytes)?;
             stream.flush()
         };
@@ -118,7 +119,7 @@ impl Fake {
 
     /// Everything that was asked so far.
     pub(crate) fn seen(&self) -> Vec<Request> {
-        self.seen.lock().expect("no panic").clone()
+        self.seen.lock().clone()
     }
 }
 

@@ -1,11 +1,11 @@
 //! Images that go from one store of a swarm to another.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use skep_api::Digest;
 use skep_images::{BlobSource, Pieces};
 
@@ -20,7 +20,7 @@ struct Peer {
 #[async_trait]
 impl BlobSource for Peer {
     async fn read(&self, digest: Digest) -> std::io::Result<Pieces> {
-        *self.asked.lock().expect("not poisoned") += 1;
+        *self.asked.lock() += 1;
         let blob = self.blobs.get(&digest).cloned();
         let blob = blob.ok_or_else(|| std::io::Error::other("it has no such blob"))?;
         let pieces: Vec<_> =
@@ -51,9 +51,9 @@ async fn an_image_is_taken_over_under_its_name_and_only_once() {
     assert_eq!((info.digest, info.tags.as_slice()), (image, &["web:1.0".to_owned()][..]));
     assert!(two.store.component(&format!("web:1.0@{image}")).is_some());
     assert_eq!(two.store.loaded("web:1.0").map(|(name, _)| name).as_deref(), Some("web:1.0"));
-    let asked = *peer.asked.lock().expect("not poisoned");
+    let asked = *peer.asked.lock();
     two.store.adopt(image, None, &peer).await.expect("it is here");
-    let again = *peer.asked.lock().expect("not poisoned") - asked;
+    let again = *peer.asked.lock() - asked;
     assert!(again <= 2, "the component is not fetched again: {again}");
 }
 

@@ -1,8 +1,8 @@
 //! Tiny components, and stores to put them in.
 
 use std::path::Path;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use skep_images::{
     ImageError, ImageStore, ImagesConfig, Progress, ProgressStep, RegistryOptions, Transfer,
 };
@@ -80,14 +80,14 @@ pub(crate) struct Recorder {
 
 impl Progress for Recorder {
     fn report(&self, step: &ProgressStep) {
-        self.steps.lock().expect("no panic").push(step.clone());
+        self.steps.lock().push(step.clone());
     }
 }
 
 impl Recorder {
     /// What was reported last for each blob, in the order of the blobs.
     pub(crate) fn outcomes(&self) -> Vec<Transfer> {
-        let steps = self.steps.lock().expect("no panic");
+        let steps = self.steps.lock();
         let mut seen: Vec<(skep_api::Digest, Transfer)> = Vec::new();
         for step in steps.iter() {
             assert!(step.done <= step.total, "{step:?}");

@@ -365,8 +365,8 @@ pub(super) fn kept(lookup: Lookup, spec: &ServiceSpec, before: &ServiceSpec) -> 
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
 
+    use parking_lot::Mutex;
     use skep_api::{Id, Need, TaskSpec, Time, WorkloadKind};
     use skep_manager_core::{Entry, Store};
 
@@ -383,7 +383,7 @@ mod tests {
     #[tonic::async_trait]
     impl ResolveImage for Registry {
         async fn resolve(&self, image: &str, _: Option<&SecretBytes>) -> Result<ResolvedImage> {
-            self.0.lock().expect("not poisoned").push(image.to_owned());
+            self.0.lock().push(image.to_owned());
             match image {
                 "web:1" => Ok(ResolvedImage {
                     pinned: "web:1@sha256:new".to_owned(),
@@ -444,11 +444,7 @@ mod tests {
             pin(&registry, lookup, &mut spec, before, &mut found).await.expect("pinned");
             assert_eq!(found.warnings, [""; 0]);
             assert_eq!(spec.task.component.image, expected, "{lookup:?} {image}");
-            assert_eq!(
-                registry.0.lock().expect("not poisoned").len(),
-                looked,
-                "{lookup:?} {image}"
-            );
+            assert_eq!(registry.0.lock().len(), looked, "{lookup:?} {image}");
         }
     }
 
@@ -505,7 +501,7 @@ mod tests {
             assert_eq!(warnings.matches("429").count(), 1, "{warnings}");
             let names_the_image = warnings.contains(&format!("outdated: 429. Using {expected};"));
             assert_eq!(names_the_image, expected != image, "{warnings}");
-            assert_eq!(registry.0.lock().expect("not poisoned").len(), 1);
+            assert_eq!(registry.0.lock().len(), 1);
         }
     }
 

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{
     Author, ClusterSpec, ConfigSpec, Error, Id, IdGen, NetworkSpec, Node, NodeSpec, Result,
     SecretBytes, SecretSpec,
@@ -193,10 +193,6 @@ impl Inner {
             node.id == self.node || node.seat.as_ref().is_some_and(|s| heard.contains(&s.raft_id))
         });
         seated.map(|node| node.id.to_string()).collect()
-    }
-
-    fn ids(&self) -> MutexGuard<'_, IdGen> {
-        self.ids.lock()
     }
 }
 

@@ -53,7 +53,7 @@ impl StoreService {
         let tenant = tenant.map_or(Ok(Vec::new()), |grant| serde_json::to_vec(&grant));
         let tenant = tenant.map_err(|error| Error::internal(error.to_string()))?;
         let (name, is_ready) = home(&self.control.view(), record);
-        let id = self.control.0.ids().next::<pb::StoreJob>().as_u128() as u64;
+        let id = self.control.0.ids.lock().next::<pb::StoreJob>().as_u128() as u64;
         let store = record.id.to_string();
         let job = pb::StoreJob { id, kind: kind.into(), store, tenant };
         let running = if is_ready { self.jobs.start(record.home, job).await } else { None };
@@ -93,7 +93,7 @@ impl StoreService {
         let (view, home, request) = (self.control.view(), node(&request)?, request.into_inner());
         let task = request.task.parse().map_err(|_| Error::invalid("invalid task id"))?;
         let name = StoreName::granted(&view, home, task, &request.label)?;
-        let record = StoreRecord { id: self.control.0.ids().next(), home };
+        let record = StoreRecord { id: self.control.0.ids.lock().next(), home };
         name.admit_put(&view, record, None)?;
         self.run(Kind::Create, record).await?;
         self.put(&name, record, None).await
@@ -130,7 +130,7 @@ impl StoreService {
             }
             node => view.find_node(node)?.id,
         };
-        let record = StoreRecord { id: self.control.0.ids().next(), home };
+        let record = StoreRecord { id: self.control.0.ids.lock().next(), home };
         name.admit_put(&view, record, replaced)?;
         let tenant = view.tenant_of_stack(name.stack()).map(Tenant::storage);
         let _turn = tenant.as_ref().map(|tenant| self.jobs.begin_import(tenant)).transpose()?;

@@ -64,12 +64,13 @@ impl Inner {
         // The credential may have been revoked, or its tenant suspended, since the request began.
         crate::access::stack_of(&view, self.group.board().clock.now(), self.caller.as_ref())?;
         let (mut changes, outcome) = match &self.stack {
-            None => admit(&view, &mut self.ids())?,
+            None => admit(&view, &mut self.ids.lock())?,
             Some(stack) => {
                 // These refusals come first, because they do not depend on what others own.
-                let (mut own, _) = admit(&view.of_stack(stack), &mut self.ids())?;
+                let (mut own, _) = admit(&view.of_stack(stack), &mut self.ids.lock())?;
                 admit_owner(&view, Some(stack), &mut own)?;
-                admit(&view, &mut self.ids()).map_err(|error| conceal_names(&view, stack, error))?
+                admit(&view, &mut self.ids.lock())
+                    .map_err(|error| conceal_names(&view, stack, error))?
             }
         };
         if changes.is_empty() {
@@ -92,7 +93,7 @@ impl Inner {
             &view,
             on_behalf_of.as_deref(),
             self.by.clone(),
-            &mut self.ids(),
+            &mut self.ids.lock(),
             &mut changes,
         );
         Ok((changes, outcome))
@@ -179,7 +180,7 @@ impl Inner {
             spec.name = prefix + &names::random();
         }
         // Refused before its image is looked up: that may take a while.
-        admit_create_service(&self.view(), spec.clone(), &mut self.ids())?;
+        admit_create_service(&self.view(), spec.clone(), &mut self.ids.lock())?;
         let mut found = Found::default();
         self.pin(lookup, &mut spec, None, &mut found).await?;
         found.hold(&self.group, &self.store).await?;
@@ -263,7 +264,7 @@ impl Inner {
             content: if request.fixed_content { Content::Fixed } else { Content::Rotates },
         };
         let view = self.view();
-        admit_stack(&view, stack.clone(), &mut self.ids())?;
+        admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
         let mut found = Found::default();
         for spec in &mut stack.services {
             self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
@@ -303,7 +304,7 @@ impl Inner {
                 None => RollbackStep::Revert(view.find_service(&target.service)?.id, version),
             });
         }
-        let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids())?;
+        let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids.lock())?;
         self.check_restored_images(restored).await?;
         let actions = self.write(|view, ids| {
             let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;

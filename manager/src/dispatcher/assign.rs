@@ -38,7 +38,7 @@ pub(super) fn messages(
     // Until the registration is stored, the capabilities may be those of another binary.
     let reads_packed =
         view.node(talk.node).is_some_and(|node| node.description.has(capability::PACKED_ITEMS))
-            && !inner.sessions().is_registration_deferred(talk.node);
+            && !inner.sessions.lock().is_registration_deferred(talk.node);
     let (latest, inner) = (inner.feed.assignments(talk.node), inner.clone());
     let sender = Sender { inner, talk, secrets, reads_packed, latest, sent: None, sequence: 0 };
     let messages = stream::try_unfold(sender, |mut sender| async move {

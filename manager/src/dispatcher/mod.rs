@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_api::{
     Caller, Error, ErrorKind, Id, IdGen, Node, NodeDescription, NodeState, NodeStatus, Peer,
@@ -97,7 +97,7 @@ impl Dispatcher {
 
     /// How many nodes have a session.
     pub(crate) fn sessions_open(&self) -> usize {
-        self.0.sessions().count()
+        self.0.sessions.lock().count()
     }
 
     /// A manager begins to lead: nodes that were up have to come back, and get nothing new until
@@ -117,7 +117,7 @@ impl Dispatcher {
 
     /// This manager does not lead any more: its sessions end, and nodes open others elsewhere.
     pub(crate) fn end(&self) {
-        self.0.sessions().clear();
+        self.0.sessions.lock().clear();
     }
 
     /// Writes a node's loss, as if it had been decided before the node's present session.
@@ -131,7 +131,7 @@ impl Dispatcher {
         let from = self.0.now().after(timing::jitter(&view));
         let mut changes = Vec::new();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
-            self.0.sessions().await_return(node.id, from, view.heartbeat_period(node.id));
+            self.0.sessions.lock().await_return(node.id, from, view.heartbeat_period(node.id));
             // Of a swarm that was made in this moment all is written.
             if node.status.state == NodeState::Unknown && node.meta.updated_at == view.time() {
                 continue;
@@ -163,7 +163,7 @@ impl Dispatcher {
     pub(crate) async fn watch_beats(self, end: CancellationToken) {
         let inner = &self.0;
         loop {
-            let (deadline, before) = (inner.sessions().next_deadline(), inner.now());
+            let (deadline, before) = (inner.sessions.lock().next_deadline(), inner.now());
             tokio::select! {
                 () = end.cancelled() => return,
                 () = inner.moved.notified() => {}
@@ -172,9 +172,9 @@ impl Dispatcher {
             let now = inner.now();
             if deadline.is_some_and(|deadline| now.since(deadline.max(before)) > LATE_MAX) {
                 tracing::warn!("this manager was paused; extending the heartbeat deadlines");
-                inner.sessions().excuse(now, |node| inner.period(node));
+                inner.sessions.lock().excuse(now, |node| inner.period(node));
             }
-            let lost = inner.sessions().expire(now);
+            let lost = inner.sessions.lock().expire(now);
             let lose = |(node, why)| inner.lose(node, why).instrument(inner.span_of(node));
             join_all(lost.into_iter().map(lose)).await;
         }
@@ -182,21 +182,13 @@ impl Dispatcher {
 }
 
 impl Inner {
-    fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.sessions.lock()
-    }
-
-    fn uses(&self) -> MutexGuard<'_, Uses> {
-        self.uses.lock()
-    }
-
     fn now(&self) -> skep_api::Time {
         self.group.board().clock.now()
     }
 
     /// The span of the node's latest session, if it has had one with this leader.
     fn span_of(&self, node: Id<Node>) -> Span {
-        let id = self.sessions().latest(node);
+        let id = self.sessions.lock().latest(node);
         id.map_or_else(Span::none, |id| session::span(id, node))
     }
 
@@ -221,15 +213,15 @@ impl Inner {
         match self.nodes.update(node, move |node| down(&mut node.status)).await {
             // A session that was opened while this was under way found the node ready, and wrote nothing:
             // the node is to open another.
-            Ok(()) if self.sessions().is_open(node) => self.require_registration(node),
+            Ok(()) if self.sessions.lock().is_open(node) => self.require_registration(node),
             Ok(()) => {}
             Err(error) if error.kind == ErrorKind::NotFound => {
-                self.sessions().forget(node);
+                self.sessions.lock().forget(node);
             }
             Err(error) => {
                 tracing::error!(%node, %error, "cannot mark the node as down; retrying");
                 let (now, period) = (self.now(), self.period(node));
-                self.sessions().await_return(node, now, period);
+                self.sessions.lock().await_return(node, now, period);
             }
         }
     }
@@ -238,7 +230,7 @@ impl Inner {
     fn require_registration(&self, node: Id<Node>) {
         let from = self.now().after(timing::jitter(&self.group.board().view()));
         let period = self.period(node);
-        self.sessions().invalidate(node, from, period);
+        self.sessions.lock().invalidate(node, from, period);
         self.moved.notify_one();
     }
 
@@ -280,12 +272,12 @@ impl Inner {
         let (now, period) = (self.now(), self.period(node));
         // The first heartbeat follows the registration, which is slow while all nodes reconnect.
         let from = now.after(timing::jitter(&self.group.board().view()));
-        let ended = self.sessions().open(node, id, from, period)?;
+        let ended = self.sessions.lock().open(node, id, from, period)?;
         self.moved.notify_one();
         // No port above these exists.
         let mesh_port = u16::try_from(request.mesh_port).unwrap_or_default();
         match self.register(node, description, (request.addr, mesh_port)).await {
-            Err(_) if self.group.is_disk_full() => self.sessions().defer_registration(node),
+            Err(_) if self.group.is_disk_full() => self.sessions.lock().defer_registration(node),
             registered => registered?,
         }
         Ok(Talk { id, node, ended })
@@ -301,9 +293,9 @@ impl Inner {
     /// Whose session it is. A node that was removed has none any more.
     fn find(&self, session: &str) -> Result<Talk> {
         let id = session.parse().map_err(|_| SessionError::Invalid)?;
-        let (node, ended) = self.sessions().find(id)?;
+        let (node, ended) = self.sessions.lock().find(id)?;
         if self.group.board().view().node(node).is_none() {
-            self.sessions().forget(node);
+            self.sessions.lock().forget(node);
             return Err(removed());
         }
         Ok(Talk { id, node, ended })
@@ -312,7 +304,7 @@ impl Inner {
     fn heartbeat(self: &Arc<Self>, request: &Request<pb::HeartbeatRequest>) -> Result<Duration> {
         let talk = self.talk(request, &request.get_ref().session_id)?;
         let view = self.group.board().view();
-        let is_stale = self.sessions().is_registration_deferred(talk.node)
+        let is_stale = self.sessions.lock().is_registration_deferred(talk.node)
             || view.node(talk.node).is_some_and(|node| node.status.state != NodeState::Ready);
         if is_stale && !self.group.is_disk_full() {
             // Its loss was written after it had come back, perhaps by a write that nobody knew the end
@@ -323,8 +315,8 @@ impl Inner {
         self.compare_clock(talk.node, request.get_ref().clock);
         self.note_ways(talk.node, &request.get_ref().around);
         let (now, period) = (self.now(), self.period(talk.node));
-        self.sessions().beat(talk.id, now, period)?;
-        if self.sessions().is_period_shortened(talk.node, period) {
+        self.sessions.lock().beat(talk.id, now, period)?;
+        if self.sessions.lock().is_period_shortened(talk.node, period) {
             self.moved.notify_one();
         }
         let random = self.ids.lock().below(256);
@@ -337,7 +329,7 @@ impl Inner {
             return;
         }
         let seen = Skew::between(Time::from_nanos(shown), clock::wall());
-        let judged = self.sessions().judge_clock(node, seen);
+        let judged = self.sessions.lock().judge_clock(node, seen);
         let view = self.group.board().view();
         let stored = view.node(node).map(|node| node.status.clock);
         if !stored.is_some_and(|stored| clocks::is_news(stored, judged)) {
@@ -382,7 +374,7 @@ impl Inner {
         let how = if *returns { Goodbye::Returns } else { Goodbye::Stops };
         let talk = self.talk(request, session_id)?;
         let now = self.now();
-        self.sessions().goodbye(talk.id, how, now)?;
+        self.sessions.lock().goodbye(talk.id, how, now)?;
         self.moved.notify_one();
         Ok(())
     }
@@ -391,7 +383,7 @@ impl Inner {
     async fn note_use(&self, request: &Request<pb::TellUseRequest>) -> Result<()> {
         let node = self.talk(request, &request.get_ref().session_id)?.node;
         let (view, now) = (self.group.board().view(), self.now());
-        let changes = self.uses().report(&view, node, request.get_ref(), now);
+        let changes = self.uses.lock().report(&view, node, request.get_ref(), now);
         if service_load::is_slow(view.heartbeat_period(node)) {
             self.slow_load.notify_one();
         }
@@ -401,7 +393,7 @@ impl Inner {
     /// Runs for as long as it is polled.
     async fn repeat_loads(&self) {
         loop {
-            let changes = self.uses().repeat(&self.group.board().view(), self.now());
+            let changes = self.uses.lock().repeat(&self.group.board().view(), self.now());
             let Some(changes) = changes else {
                 self.slow_load.notified().await;
                 continue;

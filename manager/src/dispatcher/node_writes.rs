@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{Error, ErrorKind, Id, Node, Result};
 use skep_manager_core::{Change, ENTRY_CHANGES_MAX, Object};
 use tokio::sync::oneshot;
@@ -36,7 +36,7 @@ impl NodeWrites {
         edit: impl Fn(&mut Node) + Send + Sync + 'static,
     ) -> Result<()> {
         let (done, written) = oneshot::channel();
-        self.waiting().push_back(Waiting { node, edit: Box::new(edit), done });
+        self.waiting.lock().push_back(Waiting { node, edit: Box::new(edit), done });
         // A cancelled caller must not abandon the edits of others.
         tokio::spawn(self.clone().flush());
         let stopped = |_| Error::new(ErrorKind::Unavailable, "the manager is stopping");
@@ -46,7 +46,7 @@ impl NodeWrites {
 
     async fn flush(self: Arc<Self>) {
         let _turn = self.turn.lock().await;
-        let waiting = std::iter::from_fn(|| self.waiting().pop_front());
+        let waiting = std::iter::from_fn(|| self.waiting.lock().pop_front());
         let batch: Vec<_> =
             waiting.filter(|one| !one.done.is_closed()).take(ENTRY_CHANGES_MAX).collect();
         let written = self.write(&batch).await;
@@ -79,9 +79,5 @@ impl NodeWrites {
             }
         }
         Err(Error::internal("cannot update nodes: too many concurrent writes"))
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, VecDeque<Waiting>> {
-        self.waiting.lock()
     }
 }

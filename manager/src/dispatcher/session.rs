@@ -42,7 +42,7 @@ impl Drop for SessionStream {
         let view = self.inner.group.board().view();
         // A node with its own period may be on a link where connections break and are slow to open.
         let extra = jitter(&view) + view.own_heartbeat_period(self.talk.node).unwrap_or_default();
-        self.inner.sessions().closed(self.talk.id, now, extra);
+        self.inner.sessions.lock().closed(self.talk.id, now, extra);
         self.inner.moved.notify_one();
     }
 }

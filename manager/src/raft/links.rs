@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -43,7 +43,7 @@ impl Links {
 
     /// The channel to that address.
     pub(crate) fn to(&self, addr: &str) -> Channel {
-        let mut channels = self.channels();
+        let mut channels = self.channels.lock();
         if let Some(link) = channels.get(addr) {
             return link.channel.clone();
         }
@@ -58,7 +58,7 @@ impl Links {
 
     /// Records a response to a request that was sent at `sent_at`.
     pub(crate) fn record_response(&self, addr: &str, sent_at: Instant) {
-        if let Some(link) = self.channels().get_mut(addr) {
+        if let Some(link) = self.channels.lock().get_mut(addr) {
             link.has_responded |= sent_at >= link.since;
         }
     }
@@ -67,7 +67,7 @@ impl Links {
     /// than the request or may still be connecting. After a partition heals, TCP's retransmission
     /// backoff would keep the old connection silent for a long time.
     pub(crate) fn record_timeout(&self, addr: &str, sent_at: Instant, now: Instant) {
-        let mut channels = self.channels();
+        let mut channels = self.channels.lock();
         let is_silent = |link: &Link| {
             sent_at >= link.since
                 && (link.has_responded || now.duration_since(link.since) >= CONNECT_TIME_MAX)
@@ -79,11 +79,7 @@ impl Links {
 
     /// Drops the channel to an address at which no member was found.
     pub(crate) fn forget(&self, addr: &str) {
-        self.channels().remove(addr);
-    }
-
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<String, Link>> {
-        self.channels.lock()
+        self.channels.lock().remove(addr);
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, future, stream};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{Caller, Id, Node, NodeState, PeerNode};
 use skep_manager_core::mesh_places;
 use skep_wire::pb;
@@ -74,7 +74,7 @@ impl Relay {
 
     /// The status message of a node that accepts no mesh connections.
     pub(crate) fn status_message(&self, node: Id<Node>) -> Option<String> {
-        let nodes = self.nodes();
+        let nodes = self.nodes.lock();
         let peer = nodes.get(&node).filter(|peer| peer.probes.is_unreachable())?;
         let consequence = match peer.listener.as_ref().is_some_and(|sender| !sender.is_closed()) {
             true => RELAYED,
@@ -85,7 +85,7 @@ impl Relay {
 
     /// The nodes to probe now. Also forgets removed nodes.
     pub(crate) fn probes_due(&self) -> Vec<PeerNode> {
-        let (view, now, mut nodes) = (self.group.board().view(), Instant::now(), self.nodes());
+        let (view, now, mut nodes) = (self.group.board().view(), Instant::now(), self.nodes.lock());
         nodes.retain(|id, _| view.node(*id).is_some());
         let is_due = |peer: &PeerNode| {
             peer.node != self.group.member.node
@@ -96,18 +96,18 @@ impl Relay {
     }
 
     pub(crate) fn record_probes(&self, results: &[(PeerNode, bool)]) {
-        let (now, mut nodes) = (Instant::now(), self.nodes());
+        let (now, mut nodes) = (Instant::now(), self.nodes.lock());
         for (peer, accepted) in results {
             nodes.entry(peer.node).or_default().probes.record(peer.place, *accepted, now);
         }
     }
 
     async fn open(&self, from: Id<Node>, to: Id<Node>, frames: Frames) -> Result<Frames, Status> {
-        let opened = self.nodes().entry(from).or_default().opened.clone();
+        let opened = self.nodes.lock().entry(from).or_default().opened.clone();
         let permit = self.tunnels.clone().try_acquire_owned().ok();
         let permit = permit.filter(|_| Arc::strong_count(&opened) - 1 <= TUNNELS_PER_NODE_MAX);
         let permit = permit.ok_or_else(|| Status::resource_exhausted("too many relayed links"))?;
-        let accepted = self.nodes().entry(to).or_default().invite_to_tunnel(from)?;
+        let accepted = self.nodes.lock().entry(to).or_default().invite_to_tunnel(from)?;
         let Ok(Ok((theirs, response))) = tokio::time::timeout(ACCEPT_TIMEOUT, accepted).await
         else {
             return Err(Status::unavailable(format!("node {to} did not connect to the relay")));
@@ -127,7 +127,7 @@ impl Relay {
     }
 
     async fn accept(&self, node: Id<Node>, tunnel: u64, frames: Frames) -> Option<Frames> {
-        let inviter = self.nodes().get_mut(&node)?.pending.remove(&tunnel)?;
+        let inviter = self.nodes.lock().get_mut(&node)?.pending.remove(&tunnel)?;
         let (response, theirs) = oneshot::channel();
         inviter.send((frames, response)).ok()?;
         theirs.await.ok()
@@ -142,10 +142,6 @@ impl Relay {
         let view = self.group.board().view();
         let status = &view.node(node)?.status;
         Some(SocketAddr::new(status.addr.parse().ok()?, status.mesh_port))
-    }
-
-    fn nodes(&self) -> MutexGuard<'_, BTreeMap<Id<Node>, Peer>> {
-        self.nodes.lock()
     }
 }
 
@@ -177,7 +173,7 @@ impl pb::relay_server::Relay for Relay {
 
     async fn listen(&self, request: Request<pb::RelayListenRequest>) -> Answer<Self::ListenStream> {
         let (sender, mut invitations) = mpsc::channel(INVITATIONS_MAX);
-        self.nodes().entry(caller(&request)?).or_default().listener = Some(sender);
+        self.nodes.lock().entry(caller(&request)?).or_default().listener = Some(sender);
         let mut standing = self.group.watch_standing();
         let deposed = async move { standing.wait_for(|now| now.leads.is_none()).await.is_ok() };
         let invitations = stream::poll_fn(move |cx| invitations.poll_recv(cx));
@@ -192,7 +188,7 @@ impl pb::relay_server::Relay for Relay {
         let addr = self.mesh_addr(from);
         let addr =
             addr.ok_or_else(|| Status::failed_precondition("the caller has no mesh address"))?;
-        self.nodes().entry(to).or_default().invite(from, Via::Addr(addr.to_string()))?;
+        self.nodes.lock().entry(to).or_default().invite(from, Via::Addr(addr.to_string()))?;
         Ok(Response::new(pb::RelayCallBackResponse {}))
     }
 

@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
 use super::space::Space;
@@ -48,14 +48,14 @@ impl DeferredWrites {
     /// Performs the deferred writes in order and lets later ones through. After an error, the
     /// remaining writes stay deferred.
     pub(crate) fn release(&self) -> io::Result<()> {
-        if self.waiting().is_none() {
+        if self.0.waiting.lock().is_none() {
             return Ok(());
         }
         self.0.space.retry(|| self.flush())
     }
 
     fn flush(&self) -> io::Result<()> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.0.waiting.lock();
         let Some(ops) = &mut *waiting else { return Ok(()) };
         while let Some(op) = ops.first() {
             match op {
@@ -70,13 +70,9 @@ impl DeferredWrites {
         Ok(())
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Option<Vec<Op>>> {
-        self.0.waiting.lock()
-    }
-
     /// Queues `op` if writes are deferred, and returns whether they are.
     fn defer(&self, op: impl FnOnce() -> Op) -> bool {
-        match &mut *self.waiting() {
+        match &mut *self.0.waiting.lock() {
             Some(ops) => {
                 ops.push(op());
                 true
@@ -119,11 +115,11 @@ fn overlay(offset: u64, out: &mut [u8], op: &Op) {
 impl StorageBackend for DeferredWrites {
     fn len(&self) -> io::Result<u64> {
         let len = self.0.file.len()?;
-        Ok(self.waiting().as_ref().map_or(len, |ops| len_after(len, ops)))
+        Ok(self.0.waiting.lock().as_ref().map_or(len, |ops| len_after(len, ops)))
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let waiting = self.waiting();
+        let waiting = self.0.waiting.lock();
         let Some(ops) = &*waiting else {
             drop(waiting);
             return self.0.file.read(offset, out);

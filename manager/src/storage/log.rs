@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_wire::pb;
 
 use super::db::{Db, DbError, record};
@@ -93,17 +93,13 @@ impl LogStore {
 
     /// Queues the peers' progress for the next append.
     pub(crate) fn queue_progress(&self, all: pb::RememberedAll) {
-        self.cache().peer_progress = Some(all);
+        self.cache.lock().peer_progress = Some(all);
     }
 
     /// Writes the queued progress, unless an append already has.
     pub(crate) async fn flush_progress(&self) -> Result<(), AnyError> {
-        let Some(all) = self.cache().peer_progress.take() else { return Ok(()) };
+        let Some(all) = self.cache.lock().peer_progress.take() else { return Ok(()) };
         self.with_db(move |db| db.write(|batch| batch.put(record::REMEMBERED, &all))).await
-    }
-
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock()
     }
 
     fn purged(&self) -> Result<Option<LogId>, DbError> {
@@ -168,7 +164,7 @@ impl LogStore {
         range: RB,
         bytes_max: usize,
     ) -> Result<Vec<RaftEntry>, StorageError> {
-        if let Some(recent) = self.cache().recent(&range) {
+        if let Some(recent) = self.cache.lock().recent(&range) {
             return Ok(recent);
         }
         let bounds = (range.start_bound().cloned(), range.end_bound().cloned());
@@ -198,7 +194,7 @@ impl RaftLogStorage<Types> for LogStore {
         let row = vote_to_pb(vote);
         let saved = self.with_db(move |db| db.write(|batch| batch.put(record::VOTE, &row))).await;
         saved.map_err(StorageIOError::write_vote)?;
-        self.cache().vote = *vote;
+        self.cache.lock().vote = *vote;
         Ok(())
     }
 
@@ -208,12 +204,12 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.cache().committed = committed;
+        self.cache.lock().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        Ok(self.cache().committed)
+        Ok(self.cache.lock().committed)
     }
 
     async fn append<I>(
@@ -227,7 +223,7 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let entries: Vec<RaftEntry> = entries.into_iter().collect();
         let extra = {
-            let mut cache = self.cache();
+            let mut cache = self.cache.lock();
             let committed = cache.committed.as_ref().map(log_id_to_pb);
             ExtraRecords { committed, peer_progress: cache.peer_progress.take() }
         };
@@ -241,7 +237,7 @@ impl RaftLogStorage<Types> for LogStore {
         };
         written.map_err(|e| StorageIOError::write_logs(AnyError::new(&e)))?;
         {
-            let mut cache = self.cache();
+            let mut cache = self.cache.lock();
             cache.last = entries.last().map(|entry| entry.log_id).or(cache.last);
             cache.appended = entries;
         }
@@ -250,7 +246,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        self.cache().appended.clear();
+        self.cache.lock().appended.clear();
         let cut = self.with_db(move |db| {
             db.write(|batch| batch.remove(since.index..))?;
             db.last_entry()
@@ -258,7 +254,7 @@ impl RaftLogStorage<Types> for LogStore {
         let last = cut.await.map_err(StorageIOError::write_logs)?;
         let last = last.and_then(|entry| entry.log_id).as_ref().map(log_id_from_pb);
         let purged = self.purged().map_err(|e| StorageIOError::read_logs(AnyError::new(&e)))?;
-        self.cache().last = last.or(purged);
+        self.cache.lock().last = last.or(purged);
         Ok(())
     }
 
@@ -274,7 +270,7 @@ impl RaftLogStorage<Types> for LogStore {
             })
         });
         purged.await.map_err(StorageIOError::write_logs)?;
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         cache.last = cache.last.max(Some(upto));
         Ok(())
     }

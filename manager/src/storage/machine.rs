@@ -10,7 +10,7 @@ use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_api::Time;
 use skep_manager_core::{Dirty, Event, Store, Told, View, tell};
@@ -71,16 +71,12 @@ impl Board {
 
     /// Starts tracking changes for the reconcilers, with everything dirty.
     pub(crate) fn wake(&self) {
-        *self.marks() = Marks { dirty: Dirty::everything(), is_follower: false };
+        *self.dirty.lock() = Marks { dirty: Dirty::everything(), is_follower: false };
     }
 
     /// Stops tracking changes, because this manager is no longer the leader.
     pub(crate) fn rest(&self) {
-        *self.marks() = Marks { dirty: Dirty::new(), is_follower: true };
-    }
-
-    fn marks(&self) -> MutexGuard<'_, Marks> {
-        self.dirty.lock()
+        *self.dirty.lock() = Marks { dirty: Dirty::new(), is_follower: true };
     }
 
     /// The current state.
@@ -100,7 +96,7 @@ impl Board {
 
     /// Takes the dirty marks, and returns them with the current state.
     pub(crate) fn look(&self) -> (Dirty, View) {
-        let mut marks = self.marks();
+        let mut marks = self.dirty.lock();
         (std::mem::take(&mut marks.dirty), self.view())
     }
 
@@ -111,7 +107,7 @@ impl Board {
 
     fn publish(&self, index: u64, view: View, mark: impl FnOnce(&mut Dirty)) {
         self.clock.saw(view.time());
-        let mut marks = self.marks();
+        let mut marks = self.dirty.lock();
         if !marks.is_follower {
             mark(&mut marks.dirty);
         }

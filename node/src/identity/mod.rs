@@ -25,7 +25,7 @@ mod tls;
 use std::path::Path;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use skep_api::{Digest, Error, ErrorKind, NodeRole, Peer, Result, SecretBytes, Time};
@@ -141,7 +141,7 @@ impl Identity {
     /// Replaces the key and certificates, on disk first. Those of a promoted worker are saved
     /// later, by [`Self::seal`].
     pub(crate) fn replace(&self, key: NodeKey, issued: pb::IssueResponse) -> Result<()> {
-        let mut stored = self.stored();
+        let mut stored = self.stored.lock();
         let next = credentials(key, issued.chain, issued.roots, &self.clock)?;
         if next.peer.node != self.current().peer.node {
             let message = format!("a certificate for another node was issued, {}", next.peer.node);
@@ -159,7 +159,7 @@ impl Identity {
     /// Replaces the trusted roots. Fails if the node's own certificate chains to none of them; it
     /// must be renewed first.
     pub(crate) fn trust(&self, roots: &[Vec<u8>]) -> Result<()> {
-        let stored = self.stored();
+        let stored = self.stored.lock();
         let current = self.current();
         if roots.is_empty() || roots == current.roots {
             return Ok(());
@@ -171,7 +171,7 @@ impl Identity {
 
     /// Saves the key encrypted with `seal`, or in plaintext for `None`, and keeps it so.
     pub(crate) fn seal(&self, seal: Option<NodeSeal>) -> Result<()> {
-        let mut stored = self.stored();
+        let mut stored = self.stored.lock();
         if stored.current && stored.seal == seal {
             return Ok(());
         }
@@ -194,10 +194,6 @@ impl Identity {
         let key = if key.is_empty() { None } else { Some(parse_unlock_key(&key)?) };
         self.seal(key.as_ref().and_then(NodeSeal::by_unlock_key))?;
         Ok(key)
-    }
-
-    fn stored(&self) -> MutexGuard<'_, OnDisk> {
-        self.stored.lock()
     }
 
     fn write(&self, next: &Credentials, stored: &OnDisk) -> Result<()> {

@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use sha2::Digest as _;
 use skep_api::{Digest, Grant, Limits};
 use skep_runtime::{
@@ -118,7 +119,7 @@ impl Network for Nowhere {
 
     fn listen(&self, at: SocketAddr) -> Result<Listener, NetworkError> {
         let (handle, listener) = listener(at, 16);
-        self.0.lock().unwrap().push(handle);
+        self.0.lock().push(handle);
         Ok(listener)
     }
 

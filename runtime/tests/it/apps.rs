@@ -68,7 +68,7 @@ async fn a_route_selects_the_component_with_its_files_environment_and_headers() 
 async fn allowed_hosts_narrow_the_tasks_network_and_never_widen_it() {
     let (bench, own) = (Bench::new(), stage());
     let server = bench.start("rt-http", stage().plan("server", &[])).await;
-    own.network.handlers.lock().unwrap().insert(80, server.into());
+    own.network.handlers.lock().insert(80, server.into());
     for (name, ip) in [("listed", HERE), ("unlisted", HERE), ("blocked", FORBIDDEN)] {
         own.network.name(name, ip);
     }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use http::{Request, Response};
+use parking_lot::Mutex;
 use sha2::Digest as _;
 use skep_api::{Digest, Grant, Limits};
 use skep_runtime::{
@@ -119,7 +120,7 @@ pub(crate) struct Lines {
 impl Output for Lines {
     fn line(&self, stream: OutputStream, text: &[u8]) {
         let text = String::from_utf8_lossy(text).into_owned();
-        self.lines.lock().unwrap().push((stream, text));
+        self.lines.lock().push((stream, text));
         self.more.notify_waiters();
     }
 }
@@ -127,12 +128,12 @@ impl Output for Lines {
 impl Lines {
     /// All lines of both outputs.
     pub(crate) fn text(&self) -> String {
-        let lines = self.lines.lock().unwrap();
+        let lines = self.lines.lock();
         lines.iter().map(|(_, line)| format!("{line}\n")).collect()
     }
 
     pub(crate) fn of(&self, stream: OutputStream) -> Vec<String> {
-        let lines = self.lines.lock().unwrap();
+        let lines = self.lines.lock();
         lines.iter().filter(|(of, _)| *of == stream).map(|(_, line)| line.clone()).collect()
     }
 
@@ -185,7 +186,7 @@ impl TestNetwork {
     }
 
     pub(crate) fn name(&self, name: &str, ip: IpAddr) {
-        self.names.lock().unwrap().insert(name.to_owned(), ip);
+        self.names.lock().insert(name.to_owned(), ip);
     }
 
     /// A connection to a port of the task.
@@ -196,7 +197,7 @@ impl TestNetwork {
     fn dial_from(&self, from: SocketAddr, at: SocketAddr) -> Result<Pipe, NetworkError> {
         let (near, far) = Pipe::pair();
         let port = at.port();
-        let listeners = self.listeners.lock().unwrap();
+        let listeners = self.listeners.lock();
         let listener = listeners.get(&port).ok_or(NetworkError::ConnectionRefused)?;
         let offered = Connection { pipe: far, local: at, peer: from };
         listener.offer(offered).map_err(|_| NetworkError::ConnectionRefused)?;
@@ -208,7 +209,7 @@ impl TestNetwork {
 impl Network for TestNetwork {
     async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
         tokio::task::yield_now().await;
-        let names = self.names.lock().unwrap();
+        let names = self.names.lock();
         names.get(name).map(|ip| vec![*ip]).ok_or(NetworkError::NameUnknown)
     }
 
@@ -223,7 +224,7 @@ impl Network for TestNetwork {
     }
 
     async fn request_to(&self, to: SocketAddr) -> Result<Server, NetworkError> {
-        let handler = self.handlers.lock().unwrap().get(&to.port()).cloned();
+        let handler = self.handlers.lock().get(&to.port()).cloned();
         match handler.map(|handler| handler.enter()) {
             Some(Ok(visit)) => Ok(Server::Handler(Box::new(Handed(visit)))),
             Some(Err(_)) => Err(NetworkError::ConnectionRefused),
@@ -234,7 +235,7 @@ impl Network for TestNetwork {
     fn listen(&self, at: SocketAddr) -> Result<Listener, NetworkError> {
         let ip = own_address(at)?;
         let port = if at.port() == 0 { self.free_port() } else { at.port() };
-        let mut listeners = self.listeners.lock().unwrap();
+        let mut listeners = self.listeners.lock();
         if listeners.get(&port).is_some_and(|taken| !taken.is_closed()) {
             return Err(NetworkError::AddressInUse);
         }
@@ -246,7 +247,7 @@ impl Network for TestNetwork {
     fn receive_at(&self, at: SocketAddr) -> Result<Inbox, NetworkError> {
         let ip = own_address(at)?;
         let port = if at.port() == 0 { self.free_port() } else { at.port() };
-        let mut inboxes = self.inboxes.lock().unwrap();
+        let mut inboxes = self.inboxes.lock();
         if inboxes.get(&port).is_some_and(|taken| !taken.is_closed()) {
             return Err(NetworkError::AddressInUse);
         }
@@ -264,7 +265,7 @@ impl Network for TestNetwork {
         if to.ip() != HERE && !to.ip().is_loopback() {
             return Err(NetworkError::AccessDenied);
         }
-        let inboxes = self.inboxes.lock().unwrap();
+        let inboxes = self.inboxes.lock();
         let inbox = inboxes.get(&to.port()).ok_or(NetworkError::ConnectionRefused)?;
         let taken = inbox.offer(Datagram { data, peer: from });
         if taken { Ok(()) } else { Err(NetworkError::ConnectionRefused) }

@@ -36,7 +36,7 @@ async fn start(
 
 fn listen(network: &TestNetwork, port: u16) -> Listener {
     let (handle, listener) = skep_runtime::listener(SocketAddr::new(HERE, port), 16);
-    network.listeners.lock().unwrap().insert(port, handle);
+    network.listeners.lock().insert(port, handle);
     listener
 }
 
@@ -70,7 +70,7 @@ async fn an_unfinished_upload_is_an_error_in_memory_and_over_a_connection() {
         for port in PORTS {
             let network = Arc::<TestNetwork>::default();
             let (receiver, log) = start(&bench, receiver, &network).await;
-            network.handlers.lock().unwrap().insert(PORTS[0], receiver.clone());
+            network.handlers.lock().insert(PORTS[0], receiver.clone());
             let mut listener = listen(&network, PORTS[1]);
             tokio::spawn(async move {
                 while let Some(connection) = poll_fn(|cx| listener.poll_accept(cx)).await {
@@ -110,7 +110,7 @@ async fn a_redirect_is_returned_to_the_guest_and_not_followed() {
         let network = Arc::<TestNetwork>::default();
         let (client, _) = start(&bench, guest, &network).await;
         let (other_origin, _) = start(&bench, guest, &network).await;
-        network.handlers.lock().unwrap().insert(80, other_origin.clone());
+        network.handlers.lock().insert(80, other_origin.clone());
         let mut listener = listen(&network, 81);
         let redirect = async {
             let mut pipe = poll_fn(|cx| listener.poll_accept(cx)).await.unwrap().pipe;

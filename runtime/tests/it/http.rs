@@ -160,7 +160,7 @@ async fn a_handler_calls_others_by_name_over_the_tasks_network() {
     let backend = std::sync::Arc::new(bench.start("rt-http", other.plan("rt-http", &[])).await);
     network.name("backend", HERE);
     let (handle, mut listener) = skep_runtime::listener(std::net::SocketAddr::new(HERE, 8080), 16);
-    network.listeners.lock().unwrap().insert(8080, handle);
+    network.listeners.lock().insert(8080, handle);
     let handed = backend.clone();
     tokio::spawn(async move {
         while let Some(connection) = std::future::poll_fn(|cx| listener.poll_accept(cx)).await {
@@ -168,7 +168,7 @@ async fn a_handler_calls_others_by_name_over_the_tasks_network() {
             tokio::spawn(async move { backend.serve(connection.pipe, connection.peer).await });
         }
     });
-    network.handlers.lock().unwrap().insert(8088, handed);
+    network.handlers.lock().insert(8088, handed);
     let front = Stage { network, ..stage() };
     let front = std::sync::Arc::new(bench.start("rt-http", front.plan("rt-http", &[])).await);
     for (path, start) in [

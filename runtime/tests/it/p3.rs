@@ -114,7 +114,7 @@ async fn requests_go_out_through_the_tasks_network() {
     let network = server.network.clone();
     network.name("web", HERE);
     let (_bench, server) = start(server).await;
-    network.handlers.lock().unwrap().insert(80, server);
+    network.handlers.lock().insert(80, server);
     let (_bench, client) = start(Stage { network, ..stage() }).await;
     assert_eq!(get(&client, "/get/web/served").await.1, "200: 1");
     assert!(get(&client, "/get/nobody/").await.1.starts_with("error: "));

@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::io::copy;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use skep_api::{Digest, Error};
 use skep_runtime::{CompileElsewhere, Compiled, Outcome, PrepareError, Runtime};
 
@@ -27,7 +28,7 @@ impl Friend {
     }
 
     fn proof(&self, made: &Compiled) -> Vec<u8> {
-        [self.word.lock().unwrap().as_bytes(), &made.signed()].concat()
+        [self.word.lock().as_bytes(), &made.signed()].concat()
     }
 }
 
@@ -58,7 +59,7 @@ async fn what_others_compiled_runs_as_long_as_they_vouch_for_it() {
     let friend = Friend::new(&there, wasm);
     // A new runtime each time, as after a restart; what was asked for is in the cache then.
     for (code, word, asked) in [(3, "honest", 1), (4, "honest", 1), (5, "renewed", 2)] {
-        *friend.word.lock().unwrap() = word;
+        *friend.word.lock() = word;
         let own = runtime(here.path());
         let component = own.prepare_elsewhere(digest, friend.clone()).await.unwrap();
         let plan = Stage::default().plan("x", &[&code.to_string()]);

@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::delay::Relay;
@@ -97,7 +97,7 @@ impl Network {
 
     /// Puts a host with that name on the switch and answers its address.
     pub fn add(&self, name: &str) -> Result<Ipv4Addr> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let [a, b, c] = SUBNET;
         let last = u8::try_from(state.hosts.len() + 1).context("too many hosts")?;
         ensure!(last < BRIDGE, "too many hosts");
@@ -123,7 +123,7 @@ impl Network {
 
     /// Gives a host an address of IPv6 too.
     pub fn add_v6(&self, name: &str) -> Result<Ipv6Addr> {
-        let host = self.state().host(name)?.address;
+        let host = self.state.lock().host(name)?.address;
         let address = Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, 0, u16::from(host.octets()[3]));
         self.inside(name, || Ok(fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "0")?))?;
         batch(&self.namespace(name), &format!("address add {address}/64 dev eth0 nodad\n"))?;
@@ -155,7 +155,7 @@ impl Network {
 
     /// Loses all that the first hosts send to the others; the way back stays open.
     pub fn lose(&self, from: &[&str], to: &[&str]) -> Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for name in to {
             let host = state.host(name)?;
             host.deaf_to.extend(from.iter().filter(|from| *from != name).map(|s| (*s).to_owned()));
@@ -165,14 +165,14 @@ impl Network {
 
     /// Loses so many of a hundred packets, whoever they are for; 0 ends it.
     pub fn lose_some(&self, percent: u32) -> Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.loss = percent;
         self.apply(&state)
     }
 
     /// Makes all that hosts send to each other late; zero ends it.
     pub fn delay(&self, by: Duration) -> Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for (name, host) in &mut state.hosts {
             // The old one first: there is one device of that name.
             host.relay = None;
@@ -185,7 +185,7 @@ impl Network {
 
     /// Ends loss and delay, and joins what was parted. Pulled links stay pulled.
     pub fn heal(&self) -> Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.loss = 0;
         for host in state.hosts.values_mut() {
             host.deaf_to.clear();
@@ -255,10 +255,6 @@ impl Network {
         self.namespace("switch")
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Gives every host the rules for what it is to lose. All of them are made anew each time, so
     /// that nothing is left of what was there before.
     fn apply(&self, state: &State) -> Result<()> {
@@ -295,7 +291,7 @@ impl State {
 impl Drop for Network {
     fn drop(&mut self) {
         // Relays first: what runs in a namespace keeps it alive.
-        let names: Vec<String> = std::mem::take(&mut self.state().hosts).into_keys().collect();
+        let names: Vec<String> = std::mem::take(&mut self.state.lock().hosts).into_keys().collect();
         for name in names {
             remove(&self.namespace(&name));
         }

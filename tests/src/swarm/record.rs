@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::check::{
@@ -128,7 +128,7 @@ pub fn record(
     })
     .and_then(|()| recording.last_reads(&managers))
     .and_then(|()| recording.judge())
-    .map(|()| Duration::from_nanos(recording.known().silence))
+    .map(|()| Duration::from_nanos(recording.known.lock().silence))
     .with_context(|| format!("round {round}; the last calls:\n{}", recording.last_calls()))
 }
 
@@ -145,7 +145,7 @@ impl Recording {
     /// Waits until so many writes were acknowledged in all.
     pub fn wait_total(&self, count: usize) -> Result<()> {
         let what = format!("{count} acknowledged writes");
-        let seen = || Ok(self.known().acknowledged.values().sum::<usize>());
+        let seen = || Ok(self.known.lock().acknowledged.values().sum::<usize>());
         wait_for_within(RECOVERY, &what, seen, |seen| *seen >= count)?;
         Ok(())
     }
@@ -154,12 +154,12 @@ impl Recording {
     pub fn wait_more(&self, managers: &[&str], count: usize) -> Result<()> {
         let through = |known: &Known, name: &str| known.acknowledged.get(name).map_or(0, |n| *n);
         let before: Vec<usize> = {
-            let known = self.known();
+            let known = self.known.lock();
             managers.iter().map(|name| through(&known, name)).collect()
         };
         for (name, before) in managers.iter().zip(before) {
             let what = format!("{count} more acknowledged writes through {name}");
-            let seen = || Ok(through(&self.known(), name));
+            let seen = || Ok(through(&self.known.lock(), name));
             wait_for_within(RECOVERY, &what, seen, |seen| *seen >= before + count)?;
         }
         Ok(())
@@ -167,16 +167,12 @@ impl Recording {
 
     /// How many writes were acknowledged so far.
     pub fn acknowledged(&self) -> usize {
-        self.known().acknowledged.values().sum()
+        self.known.lock().acknowledged.values().sum()
     }
 
     /// Who was seen to lead so far, one after the other.
     pub fn leaders(&self) -> Vec<String> {
-        self.known().leaders.clone()
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock()
+        self.known.lock().leaders.clone()
     }
 
     fn now(&self) -> u64 {
@@ -206,7 +202,7 @@ impl Recording {
         let name = format!("{}-{number}", self.round);
         let args = ["config", "create", &name, "-"];
         let (outcome, call) = self.write(manager, remote, &args, SetOp::Add(number));
-        self.known().configs.extend(call);
+        self.known.lock().configs.extend(call);
         outcome
     }
 
@@ -217,7 +213,7 @@ impl Recording {
             _ => vec!["service", "update", "-d", "-q", "--label-add", &label, SERVICE],
         };
         let (outcome, call) = self.write(manager, remote, &args, RegisterOp::Write(number));
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if kind == "node" {
             known.node.extend(call);
         } else {
@@ -242,7 +238,7 @@ impl Recording {
             Ok(finished) => (refusal(&finished.stderr), finished.stderr),
             Err(error) => (Outcome::Unknown, format!("{error:#}")),
         };
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if outcome == Outcome::Done {
             *known.acknowledged.entry(manager.to_owned()).or_default() += 1;
             known.silence = known.silence.max(answered.saturating_sub(known.acknowledged_at));
@@ -276,7 +272,7 @@ impl Recording {
         let listed = self.numbers(&listed)?;
         let client = manager.to_owned();
         let call = Call { client, op: SetOp::List(listed), called, answered: Some(answered) };
-        self.known().configs.push(call);
+        self.known.lock().configs.push(call);
         for (path, kind) in
             [(format!("/services/{SERVICE}"), "service"), (format!("/nodes/{}", self.node), "node")]
         {
@@ -286,14 +282,14 @@ impl Recording {
             let client = manager.to_owned();
             let call =
                 Call { client, op: RegisterOp::Read(value), called, answered: Some(answered) };
-            let mut known = self.known();
+            let mut known = self.known.lock();
             if kind == "node" { known.node.push(call) } else { known.service.push(call) }
         }
         let (nodes, ..) = self.get(manager, remote, "/nodes")?;
         let nodes = nodes.as_array().context("the nodes are a list")?;
         let leader = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true);
         let leader = leader.and_then(|node| node["Description"]["Hostname"].as_str());
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if let Some(leader) = leader.filter(|name| known.leaders.last().is_none_or(|l| l != name)) {
             known.leaders.push(leader.to_owned());
         }
@@ -309,7 +305,7 @@ impl Recording {
             Ok(answer) => format!("{} {}", answer.status, answer.body.trim()),
             Err(error) => format!("{error:#}"),
         };
-        self.known().note(called, answered, &format!("{manager}: {path} -> {told}"));
+        self.known.lock().note(called, answered, &format!("{manager}: {path} -> {told}"));
         let answer = answer?;
         ensure!(answer.status == 200, "{answer:?}");
         Ok((answer.json()?, called, answered))
@@ -334,7 +330,7 @@ impl Recording {
 
     /// Nothing acknowledged is lost, and all that was seen has an order.
     fn judge(&self) -> Result<()> {
-        let known = self.known();
+        let known = self.known.lock();
         let last = known.configs.iter().rev().find_map(|call| match &call.op {
             SetOp::List(listed) => Some(listed),
             SetOp::Add(_) => None,
@@ -352,7 +348,7 @@ impl Recording {
     }
 
     fn last_calls(&self) -> String {
-        let known = self.known();
+        let known = self.known.lock();
         let log = &known.log;
         let count = known.acknowledged.values().sum::<usize>();
         let end = log[log.len().saturating_sub(CALLS_SHOWN)..].join("\n");
@@ -416,7 +412,7 @@ mod tests {
     fn a_lost_write_and_too_few_writes_are_told() {
         let recording = recording();
         for number in 0..WRITES_MIN as u64 {
-            let mut known = recording.known();
+            let mut known = recording.known.lock();
             known.configs.push(call(SetOp::Add(number), number * 2, Some(number * 2 + 1)));
             *known.acknowledged.entry("m1".to_owned()).or_default() += 1;
         }
@@ -424,13 +420,13 @@ mod tests {
             let all = (0..WRITES_MIN as u64).filter(|number| *number != but).collect();
             call(SetOp::List(all), 1_000_000, Some(1_000_001))
         };
-        recording.known().configs.push(end(7));
+        recording.known.lock().configs.push(end(7));
         let lost = format!("{:#}", recording.judge().expect_err("one is lost"));
         assert!(lost.contains("acknowledged and lost: [7]"), "{lost}");
-        recording.known().configs.pop();
-        recording.known().configs.push(end(u64::MAX));
+        recording.known.lock().configs.pop();
+        recording.known.lock().configs.push(end(u64::MAX));
         recording.judge().expect("all are there");
-        recording.known().acknowledged.insert("m1".to_owned(), WRITES_MIN - 1);
+        recording.known.lock().acknowledged.insert("m1".to_owned(), WRITES_MIN - 1);
         let few = format!("{:#}", recording.judge().expect_err("too few"));
         assert!(few.contains("only 99"), "{few}");
     }

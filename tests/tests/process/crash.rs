@@ -2,10 +2,10 @@
 //! acknowledged is there after every restart, and services converge.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use serde_json::Value;
 use skep_tests::{Daemon, wait_for};
 
@@ -98,7 +98,7 @@ fn round(
         scope.spawn(|| {
             // The random moment is what is tested here, not something that is waited for.
             std::thread::sleep(when);
-            let mut killed = killed.lock().expect("nobody panics with it");
+            let mut killed = killed.lock();
             *killed = true;
             rustix::process::kill_process(pid, rustix::process::Signal::KILL)
                 .expect("the daemon is there to be killed");
@@ -110,7 +110,7 @@ fn round(
             let finished = daemon.skep_input(&words, input)?;
             let before = world.known.get(&key).cloned().unwrap_or(Known::Gone);
             world.history.push(format!("{finished:?}"));
-            let killed = *killed.lock().expect("nobody panics with it");
+            let killed = *killed.lock();
             if finished.code == 0 {
                 world.known.insert(key, next);
             } else {

@@ -2,9 +2,10 @@
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skep_tests::{Daemon, Setup, binary, free_port, http, repository, wait_for};
 
@@ -109,12 +110,12 @@ fn top_shows_what_tasks_use_once_and_on_a_terminal_until_q() -> Result<()> {
         while let Some(count @ 1..) = screen.as_mut().and_then(|screen| screen.read(&mut part).ok())
         {
             let text = String::from_utf8_lossy(&part[..count]);
-            writer.lock().expect("lock").push_str(&text);
+            writer.lock().push_str(&text);
         }
     });
     let look = || {
         http::get(port, "/")?;
-        let all = shown.lock().expect("lock").clone();
+        let all = shown.lock().clone();
         let last = all.rsplit("\x1b[H").nth(1).unwrap_or_default().replace("\x1b[K", "");
         Ok(words(&last, "web"))
     };
@@ -124,7 +125,7 @@ fn top_shows_what_tasks_use_once_and_on_a_terminal_until_q() -> Result<()> {
     keys.as_mut().context("a pipe")?.write_all(b"q")?;
     let ended = terminal.wait()?;
     reading.join().expect("no panic");
-    let all = shown.lock().expect("lock");
+    let all = shown.lock();
     ensure!(seen.is_ok() && ended.success(), "{seen:?} {ended} {all}");
     ensure!(all.trim_end().ends_with("\x1b[?1049l"), "what was there before is back: {all:?}");
     Ok(())

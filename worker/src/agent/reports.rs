@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{Id, Task, TaskReport};
 use tokio::sync::Notify;
 
@@ -25,7 +25,7 @@ struct State {
 impl Reports {
     /// Puts reports in; each replaces an older one of its task that still waits.
     pub(crate) fn put(&self, reports: impl IntoIterator<Item = TaskReport>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.waiting.extend(reports.into_iter().map(|report| (report.task, report)));
         let is_empty = state.waiting.is_empty();
         drop(state);
@@ -36,7 +36,7 @@ impl Reports {
 
     /// Drops what waits of a task that managers know no more.
     pub(crate) fn forget(&self, task: Id<Task>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.waiting.remove(&task);
         state.sent.remove(&task);
     }
@@ -45,7 +45,7 @@ impl Reports {
     /// before [`Self::arrived`] or [`Self::lost`]: what comes meanwhile becomes one batch.
     pub(crate) async fn next(&self) -> Vec<TaskReport> {
         loop {
-            if let Some(batch) = self.lock().take() {
+            if let Some(batch) = self.state.lock().take() {
                 return batch;
             }
             self.notify.notified().await;
@@ -54,20 +54,16 @@ impl Reports {
 
     /// What was taken last has arrived.
     pub(crate) fn arrived(&self) {
-        self.lock().sent.clear();
+        self.state.lock().sent.clear();
     }
 
     /// What was taken last may not have arrived: it waits again, unless something newer does.
     pub(crate) fn lost(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let sent = std::mem::take(&mut state.sent);
         for (task, report) in sent {
             state.waiting.entry(task).or_insert(report);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{SendFlags, sendto};
 use skep_runtime::{DATAGRAM_MAX, Datagram, NetworkError};
@@ -74,7 +74,7 @@ impl Socket {
     /// Stops passing on the datagrams of the peers that `is_allowed` refuses.
     pub(super) fn retain_peers(&self, is_allowed: impl Fn(SocketAddr) -> bool) {
         if let Some(shared) = self.shared.upgrade() {
-            shared.lock().peers.retain(|peer| is_allowed(*peer));
+            shared.state.lock().peers.retain(|peer| is_allowed(*peer));
         }
     }
 
@@ -82,7 +82,7 @@ impl Socket {
     pub(super) fn send(&self, to: SocketAddr, data: &Bytes) -> Result<bool, NetworkError> {
         let Some(shared) = self.shared.upgrade() else { return Ok(false) };
         {
-            let mut state = shared.lock();
+            let mut state = shared.state.lock();
             state.used = Instant::now();
             state.peers.set(to, ());
         }
@@ -95,19 +95,13 @@ impl Socket {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-}
-
 /// Hands over what comes back, until the task's socket is closed or both were idle.
 async fn receive(shared: Arc<Shared>, member: Weak<Member>, at: SocketAddr) {
     loop {
         match timeout(CLIENT_IDLE, shared.io.readable()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return,
-            Err(_) if shared.lock().used.elapsed() >= CLIENT_IDLE => return,
+            Err(_) if shared.state.lock().used.elapsed() >= CLIENT_IDLE => return,
             Err(_) => continue,
         }
         // Held while there is something to read only.
@@ -116,7 +110,7 @@ async fn receive(shared: Arc<Shared>, member: Weak<Member>, at: SocketAddr) {
             let data = Bytes::copy_from_slice(&buffer);
             buffer.clear();
             {
-                let mut state = shared.lock();
+                let mut state = shared.state.lock();
                 if state.peers.recent(&peer, CLIENT_IDLE).is_none() {
                     continue;
                 }

@@ -3,11 +3,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use sha2::Digest as _;
 use skep_api::{Destination, Digest, Grant};
 use skep_runtime::{Network as _, Outcome, Output, OutputStream, Plan, Runtime, RuntimeConfig};
@@ -29,7 +30,7 @@ struct Lines(Mutex<Vec<String>>);
 impl Output for Lines {
     fn line(&self, _: OutputStream, text: &[u8]) {
         let text = String::from_utf8_lossy(text).into_owned();
-        self.0.lock().expect("not poisoned").push(text);
+        self.0.lock().push(text);
     }
 }
 
@@ -83,7 +84,7 @@ async fn run(args: &[&str], network: TaskNetwork) -> Vec<String> {
     let plan = Plan { grant, files, dirs, network, output: output.clone(), tracer: None };
     let sandbox = runtime.start(&component, plan).expect("starts");
     let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.expect("it ends");
-    let lines = output.0.lock().expect("not poisoned").clone();
+    let lines = output.0.lock().clone();
     assert_eq!(outcome, Outcome::Exited(0), "{lines:#?}");
     lines
 }

@@ -69,7 +69,7 @@ impl Member {
 
     /// Connections to its http ports are served by `task` from now on.
     pub(crate) fn serve_http(&self, task: Arc<dyn Running>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.has_left {
             state.http = Some(task);
         }
@@ -78,7 +78,7 @@ impl Member {
     /// It has ended: nothing reaches it any more, and it can't listen again.
     pub(crate) fn leave(&self) {
         let left = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.has_left = true;
             let sockets =
                 (std::mem::take(&mut state.listeners), std::mem::take(&mut state.inboxes));
@@ -121,7 +121,7 @@ impl Member {
     /// A datagram that the task `from`, whose address is `peer`, sent to `to`, an address of this one;
     /// says whether a socket took it.
     pub(super) fn take(&self, to: SocketAddr, from: (&Arc<Self>, SocketAddr), data: Bytes) -> bool {
-        self.lock().inbox(to).is_some_and(|port| port.take(to, from, data))
+        self.state.lock().inbox(to).is_some_and(|port| port.take(to, from, data))
     }
 
     /// A datagram from a client outside, to a port that is published at `entrance`.
@@ -133,13 +133,13 @@ impl Member {
         entrance: &Arc<UdpSocket>,
     ) -> bool {
         let to = SocketAddr::new(self.any_addr(), port);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.inbox(to).is_some_and(|port| port.take_from_client(data, client, entrance))
     }
 
     /// A datagram from outside the swarm, for the socket at `at`; says whether that is still there.
     pub(crate) fn hear(&self, at: SocketAddr, datagram: Datagram) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let socket = state.own_inbox(at).filter(|port| !port.inbox.is_closed());
         // What has no room is lost.
         socket.is_some_and(|port| port.inbox.offer(datagram) || !port.inbox.is_closed())
@@ -154,22 +154,22 @@ impl Member {
         (node, back): (Id<Node>, To),
         data: Bytes,
     ) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.inbox(to).is_some_and(|port| port.take_from_afar(peer, (node, back), data))
     }
 
     /// The way back to `to`, who sent something to the socket at `from` lately.
     pub(super) fn answer(&self, from: SocketAddr, to: SocketAddr) -> Option<Answer> {
-        self.lock().own_inbox(from)?.answer(to)
+        self.state.lock().own_inbox(from)?.answer(to)
     }
 
     /// Who takes what its socket at `from` sends to a virtual address.
     pub(super) fn flow(&self, from: SocketAddr, to: SocketAddr) -> Option<Flow> {
-        self.lock().own_inbox(from)?.flow(to)
+        self.state.lock().own_inbox(from)?.flow(to)
     }
 
     pub(super) fn set_flow(&self, from: SocketAddr, to: SocketAddr, flow: Flow) {
-        if let Some(port) = self.lock().own_inbox(from) {
+        if let Some(port) = self.state.lock().own_inbox(from) {
             port.set_flow(to, flow);
         }
     }
@@ -177,7 +177,7 @@ impl Member {
     /// A connection from `peer` to `to`, an address of this task; none if nobody answers there.
     pub(crate) fn accept(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
         let (near, far) = Pipe::pair();
-        if let Some(handle) = self.lock().listener(to) {
+        if let Some(handle) = self.state.lock().listener(to) {
             return handle.offer(Connection { pipe: far, local: to, peer }).ok().map(|()| near);
         }
         let http = self.http(to.port())?;
@@ -187,14 +187,14 @@ impl Member {
 
     /// The way into an http task behind a port, for what needs no pipe; none if it is stopping.
     pub(crate) fn http(&self, port: u16) -> Option<Box<dyn Visit>> {
-        let http = self.lock().http.clone().filter(|_| self.http_ports.contains(&port))?;
+        let http = self.state.lock().http.clone().filter(|_| self.http_ports.contains(&port))?;
         http.enter()
     }
 
     /// The port that it is there for: the first one that its service publishes, else where it is
     /// found to listen.
     pub(crate) fn main_port(&self, kind: WorkloadKind) -> Option<u16> {
-        let listening = || self.lock().listening();
+        let listening = || self.state.lock().listening();
         match kind {
             WorkloadKind::Http => self.http_ports.first().copied(),
             WorkloadKind::Command => self.ports.first().map(|port| port.target).or_else(listening),
@@ -204,7 +204,7 @@ impl Member {
     /// The port for a route that names `port`, or 0. A handler ignores it. The default of a server is
     /// its first published TCP port, or else the lowest that it listens on beyond loopback.
     pub(super) fn routed_port(&self, port: u16) -> Option<u16> {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.http.is_some() {
             return self.http_ports.first().copied();
         }
@@ -217,7 +217,7 @@ impl Member {
 
     /// An address for this end of a connection that it opens.
     pub(crate) fn ephemeral(&self, ip: IpAddr) -> SocketAddr {
-        SocketAddr::new(ip, self.lock().next_port())
+        SocketAddr::new(ip, self.state.lock().next_port())
     }
 
     /// Its address for connections from outside the networks.
@@ -235,12 +235,8 @@ impl Member {
         if !ip.is_unspecified() && !ip.is_loopback() && !self.has_addr(ip) {
             return Err(NetworkError::AddressNotBindable);
         }
-        let state = self.lock();
+        let state = self.state.lock();
         if state.has_left { Err(NetworkError::Unreachable) } else { Ok(state) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{Request, Response, StatusCode};
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLock;
 use skep_api::{Assignment, Id, NameTable, Network, NetworkGrant, Node, Service, Task};
 use skep_runtime::{Answerer, Connection, HttpBody, Inbox, Listener, NetworkError, Pipe, Server};
 use tokio::sync::watch;
@@ -117,7 +117,7 @@ impl Fabric {
     /// What the names of a network mean from now on.
     pub(crate) fn set_names(&self, table: &NameTable) {
         let names = Arc::new(Names::new(table, &self.loads, &self.calls));
-        let before = self.write().names.insert(table.network, names);
+        let before = self.state.write().names.insert(table.network, names);
         drop(before);
         self.calls.retain_used();
         self.tables.send_replace(());
@@ -125,7 +125,7 @@ impl Fabric {
 
     /// No task here is on that network any more.
     pub(crate) fn remove_names(&self, network: Id<Network>) {
-        let before = self.write().names.remove(&network);
+        let before = self.state.write().names.remove(&network);
         drop(before);
         self.calls.retain_used();
     }
@@ -135,7 +135,7 @@ impl Fabric {
         let (networks, ports) = (task.grant.networks.clone(), task.ports.clone());
         let identity = (task.task, task.service, self.loads.load(task.task));
         let member = Arc::new(Member::new(identity, networks, ports));
-        self.write().members.insert(task.task, member.clone());
+        self.state.write().members.insert(task.task, member.clone());
         let exit = self.outside.exit(task.task, &task.grant);
         let (service, stack) = (task.service, task.grant.stack.clone());
         TaskNetwork { fabric: self.clone(), member, exit, service, stack }
@@ -143,7 +143,7 @@ impl Fabric {
 
     /// A task has ended: nothing reaches it any more.
     pub(crate) fn leave(&self, task: Id<Task>) {
-        let member = self.write().members.remove(&task);
+        let member = self.state.write().members.remove(&task);
         if let Some(member) = member {
             member.leave();
         }
@@ -151,7 +151,7 @@ impl Fabric {
 
     /// The members among these tasks, the one chosen least recently first.
     pub(crate) fn members(&self, tasks: impl Iterator<Item = Id<Task>>) -> Vec<Arc<Member>> {
-        let state = self.read();
+        let state = self.state.read();
         let mut members: Vec<_> = tasks.filter_map(|t| state.members.get(&t).cloned()).collect();
         drop(state);
         members.sort_by_key(|member| member.load.used());
@@ -215,21 +215,13 @@ impl Fabric {
     }
 
     fn enter(&self, target: &Target, port: u16, origin: Origin) -> Option<Way> {
-        let member = self.read().members.get(&target.task).cloned()?;
+        let member = self.state.read().members.get(&target.task).cloned()?;
         let port = if origin.is_routed() { member.routed_port(port)? } else { port };
         if let Some(visit) = member.http(port) {
             return Some(Way::Http(visit));
         }
         let addr = target.addr.unwrap_or_else(|| member.any_addr());
         member.accept(SocketAddr::new(addr, port), origin.addr()).map(Way::Pipe)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read()
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write()
     }
 }
 
@@ -246,7 +238,7 @@ impl TaskNetwork {
 
     /// The tables of its networks, the first network's first; none for one that has not come yet.
     fn names(&self) -> Vec<(&NetworkGrant, Option<Arc<Names>>)> {
-        let state = self.fabric.read();
+        let state = self.fabric.state.read();
         let networks = self.member.networks.iter();
         networks.map(|network| (network, state.names.get(&network.id).cloned())).collect()
     }

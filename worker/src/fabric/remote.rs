@@ -143,7 +143,7 @@ impl Fabric {
     }
 
     fn judge(&self, from: Id<Node>, call: &Call) -> Verdict {
-        let state = self.read();
+        let state = self.state.read();
         let Some(member) = state.members.get(&call.task) else {
             return Verdict::Refused(Refusal::NobodyThere);
         };

@@ -11,8 +11,8 @@ impl Fabric {
     /// Sets the target ports of a service's routes. Port 0 is the task's default port.
     pub(crate) fn set_routed_ports(&self, service: Id<Service>, ports: BTreeSet<u16>) {
         match ports.is_empty() {
-            true => self.write().routed.remove(&service),
-            false => self.write().routed.insert(service, ports),
+            true => self.state.write().routed.remove(&service),
+            false => self.state.write().routed.insert(service, ports),
         };
         self.tables.send_replace(());
     }

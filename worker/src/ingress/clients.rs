@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The clients of a port whose requests are led one by one.
@@ -42,13 +42,13 @@ impl Clients {
     pub(super) fn add(self: &Arc<Self>) -> Client {
         let id = self.next();
         let state = Arc::new(State { silent: id.into(), ..State::default() });
-        self.lock().insert(id, state.clone());
+        self.all.lock().insert(id, state.clone());
         Client { id, state, among: self.clone() }
     }
 
     /// Has the one go that was silent for the longest time.
     pub(super) fn dismiss_one(&self) {
-        let all = self.lock();
+        let all = self.all.lock();
         let silent =
             all.values().filter(|client| !client.asks() && !client.dismissed.is_cancelled());
         if let Some(client) = silent.min_by_key(|client| client.silent.load(Ordering::Relaxed)) {
@@ -58,10 +58,6 @@ impl Clients {
 
     fn next(&self) -> u64 {
         self.moments.fetch_add(1, Ordering::Relaxed)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<State>>> {
-        self.all.lock()
     }
 }
 
@@ -91,7 +87,7 @@ impl State {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        self.among.lock().remove(&self.id);
+        self.among.all.lock().remove(&self.id);
     }
 }
 

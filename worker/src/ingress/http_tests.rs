@@ -27,7 +27,7 @@ impl World {
     }
 
     fn start_far(&self, task: u128, far: Far) {
-        self.mesh.tasks.lock().expect("lock").insert(Id::from_u128(task), far);
+        self.mesh.tasks.lock().insert(Id::from_u128(task), far);
     }
 }
 
@@ -73,7 +73,7 @@ async fn a_kept_connection_is_served_by_all_tasks_and_outlives_each() {
     let mut seen = [client.get().await, client.get().await, client.get().await];
     seen.sort();
     assert_eq!(seen, ["far GET /a ", "one GET /a ", "two GET /a "]);
-    let call = world.mesh.calls.lock().expect("lock")[0];
+    let call = world.mesh.calls.lock()[0];
     let origin = Origin::Client { addr: client.addr, protocol: Protocol::Tcp, published: port };
     assert_eq!((call.port, call.origin), (8080, origin));
 
@@ -83,7 +83,7 @@ async fn a_kept_connection_is_served_by_all_tasks_and_outlives_each() {
     for _ in 0..4 {
         assert_eq!(client.get().await, "far GET /a ");
     }
-    world.mesh.tasks.lock().expect("lock").clear();
+    world.mesh.tasks.lock().clear();
     let (status, text) = client.ask("GET", "").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(text, "no task of this service is available\n");
@@ -120,7 +120,7 @@ async fn a_request_whose_task_is_lost_is_sent_again_only_if_that_changes_nothing
     world.publisher.set([http_route(port, &[FAR, FAR + 1])].into_iter()).await;
     let mut client = Client::connect(port).await;
     assert_eq!(client.get().await, "far GET /a ");
-    let calls = || world.mesh.calls.lock().expect("lock").len();
+    let calls = || world.mesh.calls.lock().len();
     assert_eq!(calls(), 2, "the first was lost");
     world.publisher.set([http_route(port, &[FAR])].into_iter()).await;
     let (status, text) = client.ask("POST", "body").await;

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quinn::StreamId;
 use skep_api::{Id, Node};
 use tokio::io::AsyncWriteExt;
@@ -57,7 +57,7 @@ impl Bulk {
     /// Hands a connection from `node` to the stream that it continues, or closes it.
     pub(super) async fn accept(&self, node: Id<Node>, key: Key, tcp: Detour) {
         let Ok(permit) = self.permits.clone().try_acquire_owned() else { return };
-        let Some((line, reader)) = self.waiting().remove(&(node, key)) else { return };
+        let Some((line, reader)) = self.waiting.lock().remove(&(node, key)) else { return };
         let Ok(mut tcp) = tcp.watched_by(&line) else { return };
         // The reader must see a failure: the sender may already have switched.
         let _ = tcp.write_u8(message::TAKEN).await;
@@ -68,10 +68,6 @@ impl Bulk {
     #[cfg(test)]
     pub(super) fn connections(&self) -> usize {
         CONNECTIONS_MAX - self.permits.available_permits()
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock()
     }
 }
 
@@ -98,20 +94,20 @@ pub(super) struct Expected {
 impl Expected {
     pub(super) fn new(link: &Link, stream: StreamId) -> Option<Box<Self>> {
         let (key, (sender, connection)) = ((link.node, key(link, stream)?), oneshot::channel());
-        link.bulk.waiting().insert(key, (link.line.clone(), sender));
+        link.bulk.waiting.lock().insert(key, (link.line.clone(), sender));
         Some(Box::new(Self { bulk: link.bulk.clone(), key, connection }))
     }
 
     /// At the end of the QUIC stream: the connection that continues it, if one was accepted.
     pub(super) fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Option<Box<Moved>>> {
-        self.bulk.waiting().remove(&self.key);
+        self.bulk.waiting.lock().remove(&self.key);
         self.connection.poll_unpin(cx).map(Result::ok)
     }
 }
 
 impl Drop for Expected {
     fn drop(&mut self) {
-        self.bulk.waiting().remove(&self.key);
+        self.bulk.waiting.lock().remove(&self.key);
     }
 }
 

@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::{Request, Response};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quinn::{Connection, Endpoint, Incoming};
 use rustls::pki_types::CertificateDer;
 use skep_api::{Id, Node, PeerNode, PeerPlace};
@@ -165,13 +165,13 @@ impl Links {
     /// Closes all links once the tasks' last bytes are delivered.
     pub(crate) async fn close(&self) {
         let parting = async {
-            while self.0.nodes().values().any(Other::is_held) {
+            while self.0.nodes.lock().values().any(Other::is_held) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
         let _ = tokio::time::timeout(PARTING_MAX, parting).await;
         self.0.stop.cancel();
-        self.0.nodes().values().for_each(|other| other.line.cut());
+        self.0.nodes.lock().values().for_each(|other| other.line.cut());
         self.0.endpoint.close((Closed::Stops as u32).into(), b"");
         // Gives the close frames time to reach the peers.
         let _ = tokio::time::timeout(PARTING_MAX, self.0.endpoint.wait_idle()).await;
@@ -232,7 +232,8 @@ impl Links {
         if let Some(link) = self.0.best(node)? {
             return Ok(link);
         }
-        let dialing = self.0.nodes().get(&node).ok_or(NetworkError::Unreachable)?.dialing.clone();
+        let dialing =
+            self.0.nodes.lock().get(&node).ok_or(NetworkError::Unreachable)?.dialing.clone();
         let _turn = dialing.lock().await;
         // The previous holder may have created a link, or found the node unreachable.
         if let Some(link) = self.0.best(node)? {
@@ -276,7 +277,7 @@ impl Links {
     /// Registers a link and serves it.
     fn add(&self, node: Id<Node>, connection: Connection, path: Path) -> io::Result<Arc<Link>> {
         let link = Link::new(node, connection, path, self.0.bulk.clone());
-        let mut nodes = self.0.nodes();
+        let mut nodes = self.0.nodes.lock();
         let other = nodes.entry(node).or_default();
         if other.place == Some(PeerPlace::Removed) {
             link.close(Closed::Removed);
@@ -443,7 +444,7 @@ impl Mesh for Links {
     }
 
     fn set_peers(&self, peers: Vec<PeerNode>) {
-        let mut nodes = self.0.nodes();
+        let mut nodes = self.0.nodes.lock();
         nodes.values_mut().for_each(|other| other.place = None);
         for peer in peers {
             let other = nodes.entry(peer.node).or_default();
@@ -471,10 +472,6 @@ impl Other {
 }
 
 impl Inner {
-    fn nodes(&self) -> MutexGuard<'_, BTreeMap<Id<Node>, Other>> {
-        self.nodes.lock()
-    }
-
     fn fabric(&self) -> Option<Arc<Fabric>> {
         self.fabric.get()?.upgrade()
     }
@@ -492,7 +489,7 @@ impl Inner {
 
     /// The preferred link to a node, if there is one. Fails if the node was recently unresponsive.
     fn best(&self, node: Id<Node>) -> Result<Option<Arc<Link>>, NetworkError> {
-        let nodes = self.nodes();
+        let nodes = self.nodes.lock();
         let Some(other) = nodes.get(&node) else { return Ok(None) };
         if other.rests_until.is_some_and(|until| Instant::now() < until) {
             return Err(NetworkError::Unreachable);
@@ -503,25 +500,25 @@ impl Inner {
     }
 
     fn was_relayed(&self, node: Id<Node>) -> bool {
-        self.nodes().get(&node).is_some_and(|other| other.last_path == Some(Path::Relayed))
+        self.nodes.lock().get(&node).is_some_and(|other| other.last_path == Some(Path::Relayed))
     }
 
     /// A node's address.
     fn address(&self, node: Id<Node>) -> Result<SocketAddr, NetworkError> {
-        match self.nodes().get(&node).and_then(|other| other.place) {
+        match self.nodes.lock().get(&node).and_then(|other| other.place) {
             Some(PeerPlace::At(addr)) => Ok(addr),
             Some(PeerPlace::Removed) | None => Err(NetworkError::Unreachable),
         }
     }
 
     fn rest(&self, node: Id<Node>) {
-        if let Some(other) = self.nodes().get_mut(&node) {
+        if let Some(other) = self.nodes.lock().get_mut(&node) {
             other.rests_until = Some(Instant::now() + REST);
         }
     }
 
     fn forget(&self, link: &Arc<Link>) {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         if let Some(other) = nodes.get_mut(&link.node) {
             other.links.retain(|known| !Arc::ptr_eq(known, link));
             other.counted.add(link);
@@ -533,7 +530,7 @@ impl Inner {
 
     /// Counts a call that the node's tasks are not allowed to make.
     fn deny(&self, node: Id<Node>, call: &Call) {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         let other = nodes.entry(node).or_default();
         other.denied += 1;
         // Such calls tend to repeat, so only the first is logged.

@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skep_api::{Bytes, DirGrant, DirSource, Error, ErrorKind, Id, STACK_LABEL, Task};
@@ -170,13 +170,13 @@ impl Volumes {
 
     /// All volumes by name.
     pub fn list(&self) -> Vec<VolumeInfo> {
-        let state = self.lock();
+        let state = self.0.state.lock();
         state.volumes.iter().map(|(name, metadata)| self.info(name, metadata)).collect()
     }
 
     /// One volume.
     pub fn inspect(&self, name: &str) -> Result<VolumeInfo, VolumeError> {
-        let state = self.lock();
+        let state = self.0.state.lock();
         let metadata = state.volumes.get(name);
         let metadata = metadata.ok_or_else(|| VolumeError::NotFound(name.to_owned()))?;
         Ok(self.info(name, metadata))
@@ -185,7 +185,7 @@ impl Volumes {
     /// Removes a volume and all its data, unless a task uses it.
     pub async fn remove(&self, name: &str) -> Result<(), VolumeError> {
         let doomed = {
-            let mut state = self.lock();
+            let mut state = self.0.state.lock();
             if !state.volumes.contains_key(name) {
                 return Err(VolumeError::NotFound(name.to_owned()));
             }
@@ -210,7 +210,7 @@ impl Volumes {
         if !is_name(name) {
             return Err(VolumeError::Name(name.chars().take(100).collect()));
         }
-        self.make_unless_there(&mut self.lock(), name, labels, None)?;
+        self.make_unless_there(&mut self.0.state.lock(), name, labels, None)?;
         self.inspect(name)
     }
 
@@ -221,7 +221,7 @@ impl Volumes {
         name: &str,
         labels: BTreeMap<String, String>,
     ) -> Result<(), VolumeError> {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         let Some(stored) = state.volumes.get_mut(name) else { return Ok(()) };
         let mut next = stored.clone();
         if labels.get(STACK_LABEL).is_some_and(|stack| next.labels.get(STACK_LABEL) == Some(stack))
@@ -261,7 +261,7 @@ impl Volumes {
 
     /// The task uses these folders from now on, also before they are opened.
     pub(crate) fn hold(&self, task: Id<Task>, dirs: &[DirGrant]) {
-        let mut users = self.users();
+        let mut users = self.0.users.lock();
         for dir in dirs {
             let name = match &dir.source {
                 DirSource::Volume(name) => name.clone(),
@@ -274,7 +274,7 @@ impl Volumes {
 
     /// The task has ended: it uses no volume any more.
     pub(crate) fn release(&self, task: Id<Task>) {
-        self.users().retain(|_, users| {
+        self.0.users.lock().retain(|_, users| {
             users.remove(&task);
             !users.is_empty()
         });
@@ -283,7 +283,7 @@ impl Volumes {
     /// Removes the anonymous volumes of all tasks but these, the only ones that managers list here.
     pub(crate) fn retain(&self, tasks: &BTreeSet<Id<Task>>) {
         let listed: BTreeSet<String> = tasks.iter().map(Id::to_string).collect();
-        self.lock().tasks_known = true;
+        self.0.state.lock().tasks_known = true;
         self.remove_anonymous(|owner| !listed.contains(owner));
     }
 
@@ -299,7 +299,7 @@ impl Volumes {
 
     /// The volumes are gone when this returns; their files are deleted in the background.
     fn remove_where(&self, is_doomed: impl Fn(&Metadata) -> bool) {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         let matching = state.volumes.iter().filter(|(_, metadata)| is_doomed(metadata));
         for name in matching.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let doomed = self.take_away(&mut state, &name);
@@ -324,7 +324,7 @@ impl Volumes {
         anonymous_of: Option<Id<Task>>,
     ) -> Result<Open, VolumeError> {
         // Held over the making: a volume that is being removed must not come back half.
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         self.make_unless_there(&mut state, name, BTreeMap::new(), anonymous_of)?;
         let data = self.0.root.join(name).join(DATA);
         let dir = Dir::open_ambient_dir(data, ambient_authority());
@@ -385,7 +385,7 @@ impl Volumes {
         {
             quota.cover(state.directories_of(&self.0.root, &tenant));
         }
-        self.users().remove(name);
+        self.0.users.lock().remove(name);
         Ok(doomed)
     }
 
@@ -401,16 +401,7 @@ impl Volumes {
     }
 
     fn users_of(&self, name: &str) -> Vec<Id<Task>> {
-        self.users().get(name).into_iter().flatten().copied().collect()
-    }
-
-    fn users(&self) -> MutexGuard<'_, BTreeMap<String, BTreeSet<Id<Task>>>> {
-        self.0.users.lock()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // The maps are changed last, after what can fail.
-        self.0.state.lock()
+        self.0.users.lock().get(name).into_iter().flatten().copied().collect()
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{Assignment, Digest, Error, Reference, StorageGrant};
 use skep_images::{Auth, Downloader, ImageError, ImageStore, Progress, ProgressStep, Transfer};
 use skep_wire::pb;
@@ -81,7 +81,10 @@ impl Fetcher {
 
     /// A status message for the tasks that wait for this image.
     pub(super) fn progress(&self, image: &str) -> Option<String> {
-        self.steps().get(image).map(|step| format!("downloading {} of {}", step.done, step.total))
+        self.progress
+            .lock()
+            .get(image)
+            .map(|step| format!("downloading {} of {}", step.done, step.total))
     }
 
     async fn ask_managers(
@@ -111,24 +114,20 @@ impl Fetcher {
         tenant.disk_bytes = u64::MAX;
         self.images.for_tenant(&tenant)
     }
-
-    fn steps(&self) -> MutexGuard<'_, BTreeMap<String, ProgressStep>> {
-        self.progress.lock()
-    }
 }
 
 impl Progress for Reporter<'_> {
     fn report(&self, step: &ProgressStep) {
         match step.transfer {
-            Transfer::Downloading => self.0.steps().insert(self.1.to_owned(), step.clone()),
-            _ => self.0.steps().remove(self.1),
+            Transfer::Downloading => self.0.progress.lock().insert(self.1.to_owned(), step.clone()),
+            _ => self.0.progress.lock().remove(self.1),
         };
     }
 }
 
 impl Drop for Reporter<'_> {
     fn drop(&mut self) {
-        self.0.steps().remove(self.1);
+        self.0.progress.lock().remove(self.1);
     }
 }
 

@@ -195,7 +195,6 @@ impl Present {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Each change is one call on a map.
         self.0.lock()
     }
 }

@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::Stream;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{
     Assignment, Bytes, Error, ErrorKind, Id, LogFiles, LogGrant, Node, Service, Task, Time,
 };
@@ -229,12 +229,12 @@ impl Logs {
 
     /// A task that managers list here, whose lines may be there from before.
     pub(crate) fn know(&self, task: Id<Task>, service: Id<Service>) {
-        self.services().insert(task, service);
+        self.0.services.lock().insert(task, service);
     }
 
     /// Removes a task's lines.
     pub(crate) fn remove(&self, task: Id<Task>) {
-        self.services().remove(&task);
+        self.0.services.lock().remove(&task);
         if let Err(error) = remove_dir(&self.dir(task)) {
             tracing::warn!(%task, %error, "cannot remove the task's log");
         }
@@ -256,17 +256,13 @@ impl Logs {
     }
 
     fn selected(&self, selection: &LogSelection) -> Vec<(Id<Task>, Id<Service>)> {
-        let services = self.services();
+        let services = self.0.services.lock();
         let all = services.iter().map(|(task, service)| (*task, *service));
         all.filter(|(task, service)| selection.has(*task, *service)).collect()
     }
 
     fn dir(&self, task: Id<Task>) -> PathBuf {
         self.0.root.join(task.to_string())
-    }
-
-    fn services(&self) -> MutexGuard<'_, BTreeMap<Id<Task>, Id<Service>>> {
-        self.0.services.lock()
     }
 }
 

@@ -78,7 +78,7 @@ impl Meters {
     pub(crate) fn callers(&self) -> BTreeMap<(Id<Service>, Id<Service>), u64> {
         let mut all = BTreeMap::new();
         for (to, meter) in &*self.lock() {
-            all.extend(meter.callers().iter().map(|(from, count)| ((*from, *to), *count)));
+            all.extend(meter.callers.lock().iter().map(|(from, count)| ((*from, *to), *count)));
         }
         all
     }
@@ -111,7 +111,7 @@ impl Meter {
     /// A connection from a task of that service.
     pub(crate) fn connection_from(&self, caller: Id<Service>) {
         self.connection();
-        let mut callers = self.callers();
+        let mut callers = self.callers.lock();
         if callers.len() >= CALLERS_MAX
             && !callers.contains_key(&caller)
             && let Some(least) = callers.iter().min_by_key(|(_, count)| **count).map(|(id, _)| *id)
@@ -119,10 +119,6 @@ impl Meter {
             callers.remove(&least);
         }
         *callers.entry(caller).or_default() += 1;
-    }
-
-    fn callers(&self) -> MutexGuard<'_, BTreeMap<Id<Service>, u64>> {
-        self.callers.lock()
     }
 
     pub(crate) fn request(&self) {
@@ -227,8 +223,8 @@ mod tests {
         let id = |n: usize| Id::from_u128(n as u128);
         meter.connection_from(id(0));
         (0..10 * CALLERS_MAX).for_each(|n| meter.connection_from(id(n)));
-        assert_eq!(meter.callers().len(), CALLERS_MAX);
-        assert_eq!(meter.callers().get(&id(0)), Some(&2));
+        assert_eq!(meter.callers.lock().len(), CALLERS_MAX);
+        assert_eq!(meter.callers.lock().get(&id(0)), Some(&2));
         assert_eq!(meter.read().connections, 1 + 10 * CALLERS_MAX as u64);
     }
 }

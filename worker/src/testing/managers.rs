@@ -1,12 +1,13 @@
 //! A manager's dispatcher in this process, over an in-memory transport.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::Stream;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use skep_api::{Assignments, NodeDescription, TaskReport};
 use skep_wire::pb;
 use skep_wire::pb::dispatcher_server::{Dispatcher, DispatcherServer};
@@ -71,29 +72,29 @@ impl Managers {
 
     /// Sets all that a node is to run, for this session or the next.
     pub(crate) fn assign(&self, assignments: Assignments) {
-        if let Some(sender) = &*self.assign.lock().expect("lock") {
+        if let Some(sender) = &*self.assign.lock() {
             // A session that ended gets it when it is back.
             let _ = sender.send(Ok((&assignments).into()));
         }
-        *self.complete.lock().expect("lock") = Some(assignments);
+        *self.complete.lock() = Some(assignments);
     }
 
     /// Says just this to the node.
     pub(crate) fn say(&self, message: pb::AssignmentsMessage) {
-        let sender = self.assign.lock().expect("lock");
+        let sender = self.assign.lock();
         sender.as_ref().expect("a session").send(Ok(message)).expect("open");
     }
 
     /// Says this of the node itself.
     pub(crate) fn tell(&self, message: pb::SessionMessage) {
-        let sender = self.session.lock().expect("lock");
+        let sender = self.session.lock();
         sender.as_ref().expect("a session").send(Ok(message)).expect("open");
     }
 
     /// Ends the session.
     pub(crate) fn hang_up(&self) {
-        *self.assign.lock().expect("lock") = None;
-        *self.session.lock().expect("lock") = None;
+        *self.assign.lock() = None;
+        *self.session.lock() = None;
     }
 
     /// All batches so far.
@@ -150,11 +151,11 @@ impl Dispatcher for Served {
         self.0.asked.send_modify(|asked| *asked += 1);
         self.here()?;
         let description = request.into_inner().description.map(NodeDescription::try_from);
-        *self.0.description.lock().expect("lock") = description.transpose()?;
+        *self.0.description.lock() = description.transpose()?;
         let (sender, messages) = mpsc::unbounded_channel();
         let first = pb::SessionMessage { session_id: "a session".to_owned(), ..Default::default() };
         sender.send(Ok(first)).expect("open");
-        *self.0.session.lock().expect("lock") = Some(sender);
+        *self.0.session.lock() = Some(sender);
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(messages))))
     }
 
@@ -174,10 +175,10 @@ impl Dispatcher for Served {
         _: Request<pb::AssignRequest>,
     ) -> Result<Response<Self::AssignStream>, Status> {
         let (sender, messages) = mpsc::unbounded_channel();
-        if let Some(complete) = &*self.0.complete.lock().expect("lock") {
+        if let Some(complete) = &*self.0.complete.lock() {
             sender.send(Ok(complete.into())).expect("open");
         }
-        *self.0.assign.lock().expect("lock") = Some(sender);
+        *self.0.assign.lock() = Some(sender);
         self.0.sessions.send_modify(|sessions| *sessions += 1);
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(messages))))
     }
@@ -186,7 +187,7 @@ impl Dispatcher for Served {
         &self,
         request: Request<pb::GoodbyeRequest>,
     ) -> Result<Response<pb::GoodbyeResponse>, Status> {
-        self.0.goodbyes.lock().expect("lock").push(request.into_inner().returns);
+        self.0.goodbyes.lock().push(request.into_inner().returns);
         Ok(Response::new(pb::GoodbyeResponse {}))
     }
 

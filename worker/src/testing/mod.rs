@@ -5,13 +5,14 @@ mod managers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response};
+use parking_lot::Mutex;
 use skep_api::{Assignment, Digest, Error, Id, Node, PeerNode, Task, WorkloadKind};
 use skep_runtime::{HttpBody, NetworkError, Outcome, Plan};
 use skep_worker_core::Usage;
@@ -62,7 +63,7 @@ impl FakeRun {
 
     /// Its health checks fail from now on, or go well.
     pub(crate) fn ail(&self, says: Option<&'static str>) {
-        *self.ails.lock().expect("lock") = says;
+        *self.ails.lock() = says;
     }
 
     /// Ends by itself.
@@ -89,7 +90,7 @@ impl Running for FakeRun {
 
     async fn check(&self, _args: Vec<String>) -> Result<(), String> {
         self.asked.send_modify(|asked| *asked += 1);
-        self.ails.lock().expect("lock").map_or(Ok(()), |says| Err(says.to_owned()))
+        self.ails.lock().map_or(Ok(()), |says| Err(says.to_owned()))
     }
 
     fn usage(&self) -> Usage {
@@ -175,8 +176,8 @@ impl Mesh for FakeMesh {
         call: Call,
         request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, Silence> {
-        self.calls.lock().expect("lock").push(call);
-        let far = self.tasks.lock().expect("lock").get(&call.task).copied();
+        self.calls.lock().push(call);
+        let far = self.tasks.lock().get(&call.task).copied();
         match far {
             None => Err(Silence::Refused(Box::new(request))),
             Some(Far::Says(name)) => Ok(answer(name, request).await),
@@ -234,22 +235,22 @@ struct FakeReady {
 #[async_trait]
 impl Engine for Shared {
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
-        let hold = self.0.hold.lock().expect("lock").clone();
+        let hold = self.0.hold.lock().clone();
         if let Some(hold) = hold {
             hold.notified().await;
         }
-        match self.0.missing.lock().expect("lock").get(&task.grant.image) {
+        match self.0.missing.lock().get(&task.grant.image) {
             Some(error) => Err(error.clone()),
             None => Ok(Box::new(FakeReady {
                 runs: self.0.runs.clone(),
-                kind: *self.0.kind.lock().expect("lock"),
-                ails: *self.0.ails.lock().expect("lock"),
+                kind: *self.0.kind.lock(),
+                ails: *self.0.ails.lock(),
             })),
         }
     }
 
     fn compiled(&self) -> BTreeSet<Digest> {
-        self.0.compiled.lock().expect("lock").clone()
+        self.0.compiled.lock().clone()
     }
 }
 
@@ -261,7 +262,7 @@ impl Ready for FakeReady {
     fn start(&self, plan: Plan, _: skep_runtime::PlanExtension) -> Result<Arc<dyn Running>, Error> {
         let run = FakeRun::new(None, Some(plan));
         run.ail(self.ails);
-        self.runs.lock().expect("lock").push(run.clone());
+        self.runs.lock().push(run.clone());
         Ok(run)
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
+use parking_lot::{Mutex, MutexGuard};
 use skep_api::{Caller, Cluster, Id, Node, NodeRole, Peer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, split};
 use tokio::sync::watch;
@@ -61,7 +62,7 @@ impl Dial for From {
 
 impl Switchboard {
     fn switches(&self) -> MutexGuard<'_, Switches> {
-        self.0.lock().expect("not poisoned")
+        self.0.lock()
     }
 
     pub(super) fn set_cluster(&self, cluster: Id<Cluster>) {

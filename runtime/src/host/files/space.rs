@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use skep_api::Bytes;
@@ -147,7 +147,7 @@ impl Space {
         lease: Box<dyn SpaceLease>,
     ) -> std::io::Result<Arc<Self>> {
         let space = Self::new(directory, None, DiskReserve::Bytes(Bytes(0)))?;
-        space.lock().lease = Some(lease);
+        space.state.lock().lease = Some(lease);
         Ok(space)
     }
 
@@ -188,7 +188,7 @@ impl Space {
     }
 
     fn unknown_for(&self, bytes: u64) -> Option<Duration> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match self.room(&mut state, bytes) {
             Room::Unknown(after) => Some(after),
             Room::Taken => state.quota.as_ref()?.unknown_for(bytes),
@@ -198,16 +198,16 @@ impl Space {
 
     /// Records a removal, which may have freed space.
     pub(crate) fn removed(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.changed = true;
         state.quota.iter().for_each(|quota| quota.removed());
     }
 
     fn try_take(&self, bytes: u64) -> Room {
-        if let Some(lease) = &self.lock().lease {
+        if let Some(lease) = &self.state.lock().lease {
             return if lease.take(bytes) { Room::Taken } else { Room::None };
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let room = match (self.room(&mut state, bytes), &state.quota) {
             (Room::Taken, Some(quota)) => quota.try_take(bytes),
             (room, _) => room,
@@ -273,19 +273,19 @@ impl Space {
 
     /// Walks the directory. Blocks.
     fn measure(&self) {
-        let quota = self.lock().quota.clone();
+        let quota = self.state.lock().quota.clone();
         quota.iter().for_each(|quota| quota.measure());
         let started = Instant::now();
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             // Later writes are added to the result, whether or not the walk sees them.
             state.changed = false;
         }
-        let before = self.lock().used.unwrap_or(0);
-        let directories = self.lock().directories.clone();
+        let before = self.state.lock().used.unwrap_or(0);
+        let directories = self.state.lock().directories.clone();
         let found =
             directories.map_or_else(|| measure(&self.directory), |all| shared::measure_all(&all));
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let written = state.used.unwrap_or(0).saturating_sub(before);
         match found {
             Ok(found) => state.used = Some(found.saturating_add(written)),
@@ -298,10 +298,6 @@ impl Space {
         }
         state.measured_at = Some(Instant::now());
         state.measure_took = started.elapsed();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -393,7 +389,7 @@ mod tests {
             assert!(!writer.is_finished());
             tokio::task::yield_now().await;
         }
-        assert_eq!(space.lock().used, None);
+        assert_eq!(space.state.lock().used, None);
         drop(measurement);
         assert_eq!(writer.await.unwrap(), Ok(()));
     }

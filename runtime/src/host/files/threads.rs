@@ -64,9 +64,10 @@ impl ThreadLease {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{RwLock, mpsc};
+    use std::sync::mpsc;
     use std::time::Duration;
 
+    use parking_lot::RwLock;
     use tokio::task::spawn_blocking;
 
     use super::*;
@@ -78,7 +79,7 @@ mod tests {
         let _entered = runtime.enter();
         let (greedy, neighbour) = (ThreadShare::default(), ThreadShare::default());
         let disk = Arc::new(RwLock::new(()));
-        let _stalled = disk.write().unwrap();
+        let _stalled = disk.write();
         let leases: Vec<_> = (0..100).map(|_| greedy.lease()).collect();
         for lease in &leases {
             let disk = disk.clone();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The longest datagram that UDP over IPv4 carries.
 pub const DATAGRAM_MAX: usize = 65_507;
@@ -48,7 +48,7 @@ impl InboxHandle {
 
     /// Delivers a datagram, and returns whether it was accepted.
     pub fn offer(&self, datagram: Datagram) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         let cost = datagram.data.len() + DATAGRAM_COST;
         if state.end != End::Open
             || datagram.data.len() > DATAGRAM_MAX
@@ -64,13 +64,13 @@ impl InboxHandle {
 
     /// Whether the guest has closed its socket: the address is free again.
     pub fn is_closed(&self) -> bool {
-        self.0.lock().end == End::Guest
+        self.0.state.lock().end == End::Guest
     }
 }
 
 impl Drop for InboxHandle {
     fn drop(&mut self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if state.end == End::Open {
             state.end = End::Network;
         }
@@ -90,12 +90,12 @@ impl Inbox {
 
     /// Keeps `value` until the guest's side ends.
     pub(crate) fn keep(&self, value: impl Send + 'static) {
-        self.0.lock().kept = Some(Box::new(value));
+        self.0.state.lock().kept = Some(Box::new(value));
     }
 
     /// The next datagram. `None` once the network has closed the inbox and it is empty.
     pub fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Option<Datagram>> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if let Some(datagram) = state.waiting.pop_front() {
             state.bytes -= datagram.data.len() + DATAGRAM_COST;
             return Poll::Ready(Some(datagram));
@@ -109,7 +109,7 @@ impl Inbox {
 
     /// Waits until `poll_receive` would be ready.
     pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if state.end == End::Network || !state.waiting.is_empty() {
             return Poll::Ready(());
         }
@@ -120,7 +120,7 @@ impl Inbox {
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.end = End::Guest;
         state.kept = None;
         state.bytes = 0;
@@ -149,12 +149,6 @@ enum End {
     Open,
     Network,
     Guest,
-}
-
-impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
 }
 
 impl State {

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::Connection;
 
@@ -36,7 +36,7 @@ impl ListenerHandle {
 
     /// Queues a connection, or returns it if the listener is closed or its backlog is full.
     pub fn offer(&self, connection: Connection) -> Result<(), Connection> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if state.closed || state.waiting.len() >= state.backlog {
             return Err(connection);
         }
@@ -49,7 +49,7 @@ impl ListenerHandle {
 
     /// Whether the guest has stopped listening: the address is free again.
     pub fn is_closed(&self) -> bool {
-        self.0.lock().closed
+        self.0.state.lock().closed
     }
 }
 
@@ -71,7 +71,7 @@ impl Listener {
 
     /// The next connection. `None` once the listener is closed.
     pub fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<Option<Connection>> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if let Some(connection) = state.waiting.pop_front() {
             return Poll::Ready(Some(connection));
         }
@@ -84,7 +84,7 @@ impl Listener {
 
     /// Waits until `poll_accept` would be ready.
     pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if state.closed || !state.waiting.is_empty() {
             return Poll::Ready(());
         }
@@ -94,12 +94,12 @@ impl Listener {
 
     /// Changes the backlog.
     pub fn set_backlog(&mut self, backlog: usize) {
-        self.0.lock().backlog = backlog.clamp(1, BACKLOG_MAX);
+        self.0.state.lock().backlog = backlog.clamp(1, BACKLOG_MAX);
     }
 
     /// Keeps `value` until the guest's side ends.
     pub(crate) fn keep(&self, value: impl Send + 'static) {
-        self.0.lock().kept = Some(Box::new(value));
+        self.0.state.lock().kept = Some(Box::new(value));
     }
 
     /// A handle that can close this listener.
@@ -128,7 +128,7 @@ impl ListenerCloser {
 
     /// Whether it is closed.
     pub(crate) fn is_closed(&self) -> bool {
-        self.0.upgrade().is_none_or(|queue| queue.lock().closed)
+        self.0.upgrade().is_none_or(|queue| queue.state.lock().closed)
     }
 }
 
@@ -148,13 +148,9 @@ struct State {
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Refuses further connections.
     fn end(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closed = true;
         state.kept = None;
         if let Some(waker) = state.waker.take() {
@@ -165,7 +161,7 @@ impl Queue {
     /// Refuses further connections, and resets the queued ones.
     fn close(&self) {
         self.end();
-        let waiting = std::mem::take(&mut self.lock().waiting);
+        let waiting = std::mem::take(&mut self.state.lock().waiting);
         for connection in waiting {
             connection.pipe.reset();
         }

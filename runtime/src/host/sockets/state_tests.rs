@@ -2,10 +2,11 @@
 //! specifies and never reaches an invalid state.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use skep_api::{Grant, Limits, NanoCpus};
 use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
@@ -38,7 +39,7 @@ impl Network for FakeNetwork {
             return Err(NetworkError::ConnectionRefused);
         }
         let (near, far) = Pipe::pair();
-        self.0.lock().unwrap().2.push(far);
+        self.0.lock().2.push(far);
         Ok(Connection { pipe: near, local: addr(9), peer: to })
     }
 
@@ -47,7 +48,7 @@ impl Network for FakeNetwork {
             return Err(NetworkError::AddressInUse);
         }
         let (handle, listener) = listener(at, 1);
-        self.0.lock().unwrap().0.push(handle);
+        self.0.lock().0.push(handle);
         Ok(listener)
     }
 
@@ -56,7 +57,7 @@ impl Network for FakeNetwork {
             return Err(NetworkError::AddressInUse);
         }
         let (handle, inbox) = inbox(at);
-        self.0.lock().unwrap().1.push(handle);
+        self.0.lock().1.push(handle);
         Ok(inbox)
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use wasmtime_wasi::p2::Pollable;
 use wasmtime_wasi::p2::bindings::sockets::network::ErrorCode;
 
@@ -145,12 +145,6 @@ impl UdpSocket {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Inbox> {
-        self.inbox.lock()
-    }
-}
-
 impl Incoming {
     /// Up to `max` queued datagrams. Fails once the inbox is closed and empty.
     pub(super) fn receive(&mut self, max: usize) -> Result<Vec<Datagram>, ErrorCode> {
@@ -181,7 +175,7 @@ impl Incoming {
 
     /// Waits for a datagram for this stream (`true`), or until the inbox is closed.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        let mut inbox = self.shared.lock();
+        let mut inbox = self.shared.inbox.lock();
         while self.next.is_none() {
             match inbox.poll_receive(cx) {
                 Poll::Pending => return Poll::Pending,

@@ -101,7 +101,7 @@ impl Executor {
 
     /// An account for one task.
     pub(crate) fn account(&self, share: Share) -> Arc<Account> {
-        let group = self.pool.lock().shares.add(share);
+        let group = self.pool.state.lock().shares.add(share);
         let (is_killed, cpu) = (AtomicBool::new(false), AtomicU64::new(0));
         Arc::new(Account { group, pool: self.pool.clone(), is_killed, cpu })
     }
@@ -142,14 +142,14 @@ impl Account {
 
     /// How long its quota kept it from running.
     pub(crate) fn throttled_time(&self) -> Duration {
-        Duration::from_nanos(self.pool.lock().shares.parked_for(self.group))
+        Duration::from_nanos(self.pool.state.lock().shares.parked_for(self.group))
     }
 
     /// Aborts all jobs of the task. Running ones are interrupted, and queued ones are not polled
     /// again. The caller must wake those that are pending.
     pub(crate) fn kill(&self) {
         self.is_killed.store(true, Ordering::SeqCst);
-        let mut state = self.pool.lock();
+        let mut state = self.pool.state.lock();
         let waiting = state.shares.drain(self.group);
         state.dropping.extend(waiting);
         drop(state);
@@ -165,14 +165,14 @@ impl Account {
 impl Drop for Account {
     fn drop(&mut self) {
         // Each job holds the account, so no job is left.
-        self.pool.lock().shares.remove(self.group);
+        self.pool.state.lock().shares.remove(self.group);
     }
 }
 
 impl Pool {
     /// Queues a runnable job.
     pub(super) fn push(&self, job: Arc<Job>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.has_ended {
             return;
         }
@@ -203,7 +203,7 @@ impl Pool {
 
     /// Schedules a queued job to be dropped.
     pub(super) fn drop_soon(&self, job: Arc<Job>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.has_ended {
             state.dropping.push(job);
         }
@@ -254,7 +254,7 @@ impl Pool {
         let begin = std::mem::replace(clock, thread_cpu_time());
         let used = clock.saturating_sub(begin);
         account.cpu.fetch_add(used, Ordering::Relaxed);
-        self.lock().shares.charge(account.group, used, polled);
+        self.state.lock().shares.charge(account.group, used, polled);
         if polled == Polled::Again {
             self.push(job);
         }
@@ -262,7 +262,7 @@ impl Pool {
 
     /// Finds the thread's next work.
     fn next(&self, may_wait: bool) -> Next {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             if state.has_ended {
                 return Next::End;
@@ -308,7 +308,7 @@ impl Pool {
 
     /// Stops the threads. Returns the queued jobs, which must be dropped outside the lock.
     fn end(&self) -> Vec<Arc<Job>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.has_ended = true;
         let mut waiting = state.shares.drain_all();
         waiting.append(&mut state.dropping);
@@ -319,10 +319,6 @@ impl Pool {
 
     fn now(&self) -> Nanos {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

@@ -13,7 +13,7 @@ mod meter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::Bytes;
 
 pub(crate) use self::handles::handle_bytes;
@@ -105,7 +105,7 @@ impl NodeMemory {
         reserved: Bytes,
         evict: impl FnOnce() + Send + 'static,
     ) -> Arc<MemoryBudget> {
-        let account = self.lock().open(limit.0, reserved.0, Box::new(evict));
+        let account = self.ledger.lock().open(limit.0, reserved.0, Box::new(evict));
         Arc::new(MemoryBudget {
             node: self.clone(),
             account,
@@ -116,11 +116,7 @@ impl NodeMemory {
 
     /// The memory that tasks hold, and may hold.
     pub(crate) fn usage(&self) -> (Bytes, Bytes) {
-        (Bytes(self.lock().used()), self.limit)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Ledger<Evict>> {
-        self.ledger.lock()
+        (Bytes(self.ledger.lock().used()), self.limit)
     }
 }
 
@@ -149,19 +145,19 @@ impl MemoryBudget {
 
     /// How much of its limit the task uses.
     pub(crate) fn used(&self) -> Bytes {
-        Bytes(self.node.lock().used_by(self.account))
+        Bytes(self.node.ledger.lock().used_by(self.account))
     }
 
     /// The outcome of the task, if it was evicted.
     pub(crate) fn eviction(&self) -> Option<Outcome> {
-        let is_evicted = self.node.lock().is_evicted(self.account);
+        let is_evicted = self.node.ledger.lock().is_evicted(self.account);
         is_evicted.then(|| Refusal::All(self.node.limit).into())
     }
 }
 
 impl Drop for MemoryBudget {
     fn drop(&mut self) {
-        let evict = self.node.lock().close(self.account);
+        let evict = self.node.ledger.lock().close(self.account);
         // Outside the lock: the callback owns parts of the task.
         drop(evict);
     }
@@ -176,10 +172,10 @@ impl Charge {
     pub(crate) fn resize(&mut self, size: u64) -> Result<(), Refusal> {
         let MemoryBudget { node, account, .. } = &*self.budget;
         if size > self.size {
-            let victims = node.lock().take(*account, self.scope, size - self.size)?;
+            let victims = node.ledger.lock().take(*account, self.scope, size - self.size)?;
             victims.into_iter().for_each(|evict| evict());
         } else if size < self.size {
-            node.lock().release(*account, self.scope, self.size - size);
+            node.ledger.lock().release(*account, self.scope, self.size - size);
         }
         self.size = size;
         Ok(())

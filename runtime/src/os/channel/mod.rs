@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -116,7 +116,7 @@ impl Channel {
 
     /// Closes all streams, including future ones. What they have received stays readable.
     pub(crate) fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_closed = true;
         state.output.clear();
         let kept: Vec<_> = state.streams.values_mut().map(StreamState::close).collect();
@@ -126,7 +126,7 @@ impl Channel {
 
     pub(crate) fn open(self: &Arc<Self>, call: &impl Serialize) -> Stream {
         let payload = encode(call);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.last_id += 2;
         let (id, is_closed) = (state.last_id, state.is_closed);
         state.buffered += STREAM_COST;
@@ -136,12 +136,12 @@ impl Channel {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.lock().buffered
+        self.state.lock().buffered
     }
 
     /// The data that metered streams have sent and received since the last call.
     pub(crate) fn take_traffic(&self) -> (u64, u64) {
-        std::mem::take(&mut self.lock().traffic)
+        std::mem::take(&mut self.state.lock().traffic)
     }
 
     fn queue(&self, state: &mut State, id: u64, kind: u8, payload: Bytes) {
@@ -160,7 +160,7 @@ impl Channel {
             self.has_output.notified().await;
             // Lets other ready tasks add their frames to this system call.
             tokio::task::yield_now().await;
-            let frames = std::mem::take(&mut self.lock().output);
+            let frames = std::mem::take(&mut self.state.lock().output);
             // Payloads are not copied, so a secret leaves no trace in a buffer.
             let parts = frames.iter().flat_map(|(header, payload)| [&header[..], payload]);
             let mut slices: Vec<_> = parts.map(IoSlice::new).collect();
@@ -169,7 +169,8 @@ impl Channel {
                 let written = socket.write_vectored(rest).await?;
                 IoSlice::advance_slices(&mut rest, written);
             }
-            self.lock().buffered -= frames.iter().map(|(_, payload)| cost(payload)).sum::<usize>();
+            self.state.lock().buffered -=
+                frames.iter().map(|(_, payload)| cost(payload)).sum::<usize>();
         }
     }
 
@@ -199,7 +200,7 @@ impl Channel {
     }
 
     fn accept(self: &Arc<Self>, id: u64, held: usize) -> io::Result<Stream> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if id % 2 == state.last_id % 2 || state.streams.contains_key(&id) {
             return Err(violation("an invalid stream ID"));
         }
@@ -209,7 +210,7 @@ impl Channel {
     }
 
     fn deliver(&self, id: u64, kind: u8, payload: Bytes) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(stream) = state.streams.get_mut(&id) else { return Ok(()) };
         match kind {
             MESSAGE | DATA => {
@@ -230,10 +231,6 @@ impl Channel {
             _ => return Err(violation("an unknown frame")),
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -268,7 +265,7 @@ impl Stream {
 
     /// Waits until the peer has room. `None` if the stream is closed.
     pub(crate) async fn writable(&self) -> Option<()> {
-        poll_fn(|cx| match self.channel.lock().stream(self.id) {
+        poll_fn(|cx| match self.channel.state.lock().stream(self.id) {
             stream if stream.is_closed => Poll::Ready(None),
             stream if stream.unacknowledged < WINDOW_BYTES => Poll::Ready(Some(())),
             stream => pending(&mut stream.sender, cx),
@@ -281,7 +278,7 @@ impl Stream {
         &self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Frame<T>>> {
-        let mut state = self.channel.lock();
+        let mut state = self.channel.state.lock();
         state.buffered -= std::mem::take(&mut state.stream(self.id).held);
         let stream = state.stream(self.id);
         let (kind, payload) = match stream.input.pop_front() {
@@ -320,19 +317,19 @@ impl Stream {
 
     /// Counts memory that decoding the last message took beyond its encoded size.
     pub(crate) fn charge(&self, bytes: usize) {
-        let mut state = self.channel.lock();
+        let mut state = self.channel.state.lock();
         state.buffered += bytes;
         state.stream(self.id).held += bytes;
     }
 
     /// Counts its data as the tenant's network traffic.
     pub(crate) fn meter(&self) {
-        self.channel.lock().stream(self.id).is_metered = true;
+        self.channel.state.lock().stream(self.id).is_metered = true;
     }
 
     /// Keeps `value` until the stream closes, and drops it before any later frame is read.
     pub(crate) fn keep(&self, value: impl Send + 'static) {
-        let mut state = self.channel.lock();
+        let mut state = self.channel.state.lock();
         let stream = state.stream(self.id);
         if !stream.is_closed {
             stream.kept = Some(Box::new(value));
@@ -341,7 +338,7 @@ impl Stream {
 
     /// Runs `work`, and cancels it if the stream closes.
     pub(crate) async fn while_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let closed = poll_fn(|cx| match self.channel.lock().stream(self.id) {
+        let closed = poll_fn(|cx| match self.channel.state.lock().stream(self.id) {
             stream if stream.is_closed => Poll::Ready(()),
             stream => pending(&mut stream.watcher, cx),
         });
@@ -354,12 +351,12 @@ impl Stream {
 
     pub(crate) fn close(&self) {
         self.queue(CLOSE, Bytes::new());
-        let kept = self.channel.lock().stream(self.id).close();
+        let kept = self.channel.state.lock().stream(self.id).close();
         drop(kept);
     }
 
     fn queue(&self, kind: u8, payload: Bytes) {
-        let mut state = self.channel.lock();
+        let mut state = self.channel.state.lock();
         let stream = state.stream(self.id);
         if !stream.is_closed {
             stream.unacknowledged = stream.unacknowledged.saturating_add(cost(&payload));
@@ -374,7 +371,7 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         self.close();
-        let mut state = self.channel.lock();
+        let mut state = self.channel.state.lock();
         if let Some(stream) = state.streams.remove(&self.id) {
             let unread: usize = stream.input.iter().map(|(_, payload)| cost(payload)).sum();
             state.buffered -= STREAM_COST + stream.held + unread;

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -38,19 +38,19 @@ impl<T> Warm<T> {
 
     /// Takes the most recently used instance that matches.
     pub(super) fn take(&self, matches: impl Fn(&T) -> bool) -> Option<T> {
-        let mut idle = self.lock();
+        let mut idle = self.idle.lock();
         let index = idle.iter().rposition(|one| matches(&one.instance))?;
         Some(idle.remove(index).instance)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.idle.lock().is_empty()
     }
 
     /// Keeps an instance, if a slot is free.
     pub(super) fn keep(&self, instance: T) {
         let Ok(slot) = self.slots.clone().try_acquire_owned() else { return };
-        let mut idle = self.lock();
+        let mut idle = self.idle.lock();
         idle.push(Idle { instance, since: Instant::now(), _slot: slot });
         drop(idle);
         self.added.notify_one();
@@ -59,7 +59,7 @@ impl<T> Warm<T> {
     /// Drops expired instances, for as long as this is polled.
     pub(super) async fn expire(&self) -> Infallible {
         loop {
-            let oldest = self.lock().first().map(|idle| idle.since);
+            let oldest = self.idle.lock().first().map(|idle| idle.since);
             match oldest {
                 Some(since) => {
                     tokio::time::sleep_until(since + IDLE_MAX).await;
@@ -72,19 +72,15 @@ impl<T> Warm<T> {
 
     /// Drops all instances.
     pub(super) fn clear(&self) {
-        let all = std::mem::take(&mut *self.lock());
+        let all = std::mem::take(&mut *self.idle.lock());
         // Outside the lock, because dropping an instance is slow.
         drop(all);
     }
 
     fn expired(&self, now: Instant) -> Vec<Idle<T>> {
-        let mut idle = self.lock();
+        let mut idle = self.idle.lock();
         let count = idle.partition_point(|one| now.duration_since(one.since) >= IDLE_MAX);
         idle.drain(..count).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Idle<T>>> {
-        self.idle.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Components in real sandboxes.
 
 use std::path::Path;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use sha2::Digest as _;
 use skep_api::{Digest, Grant};
 use skep_runtime::{Network, Output, OutputStream, Plan, Runtime, RuntimeConfig, Sandbox};
@@ -21,13 +21,13 @@ pub(super) struct Said(Mutex<String>);
 
 impl Said {
     pub(super) fn text(&self) -> String {
-        self.0.lock().expect("lock").clone()
+        self.0.lock().clone()
     }
 }
 
 impl Output for Said {
     fn line(&self, _: OutputStream, text: &[u8]) {
-        let mut said = self.0.lock().expect("lock");
+        let mut said = self.0.lock();
         said.push_str(&String::from_utf8_lossy(text));
         said.push('\n');
     }

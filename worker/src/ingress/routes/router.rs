@@ -19,7 +19,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Body;
 use hyper::header::{HOST, HeaderValue, LOCATION, RETRY_AFTER};
 use hyper::{Request, Response, StatusCode, Uri};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use skep_api::{Bytes, RoutePorts, RouteSpec, RouteTls, normalize_url_path};
 use skep_runtime::{HttpBody, HttpError};
 
@@ -44,7 +44,7 @@ pub(crate) struct Router {
 impl Router {
     /// The traffic of the routes that had any, by route and service name.
     pub(crate) fn traffic(&self) -> BTreeMap<(String, String), RouteTraffic> {
-        let table = self.table();
+        let table = self.table.read();
         let all = table.entries().map(|entry| (entry, entry.meter.read()));
         let key = |entry: &Entry| (entry.spec.to_string(), entry.backend.route().port.name.clone());
         let used = all.filter(|(_, traffic)| traffic.took.total() > 0);
@@ -65,7 +65,7 @@ impl Router {
             *request.uri_mut() = uri;
         }
         let path = request.uri().path();
-        let entry = self.table().find(&host, path).and_then(|group| group.choose().cloned());
+        let entry = self.table.read().find(&host, path).and_then(|group| group.choose().cloned());
         let line =
             self.access_log.as_ref().map(|log| log.begin(&request, source, entry.as_deref()));
         if !source.is_https && entry.as_ref().is_some_and(|entry| entry.spec.tls != RouteTls::Off) {
@@ -108,10 +108,6 @@ impl Router {
         let mut response = own_response(StatusCode::PERMANENT_REDIRECT, "");
         response.headers_mut().extend(HeaderValue::try_from(location).map(|url| (LOCATION, url)));
         response
-    }
-
-    fn table(&self) -> RwLockReadGuard<'_, Table> {
-        self.table.read()
     }
 }
 

@@ -36,7 +36,7 @@ impl Links {
         let connecting = tcp_fallback::connect((node, addr), &*self.0.passport, &line);
         let connected = tokio::time::timeout(KNOCK_TIMEOUT, connecting).await;
         let is_there = connected.is_ok_and(|connected| connected.is_ok());
-        if is_there && let Some(other) = self.0.nodes().get_mut(&node) {
+        if is_there && let Some(other) = self.0.nodes.lock().get_mut(&node) {
             other.around_until = Some(Instant::now() + AROUND_FOR);
         }
         is_there
@@ -44,7 +44,7 @@ impl Links {
 
     /// Where a node is, if its tasks are reached over TCP for now.
     pub(super) fn way_around(&self, node: Id<Node>) -> Option<SocketAddr> {
-        let mut nodes = self.0.nodes();
+        let mut nodes = self.0.nodes.lock();
         let other = nodes.get_mut(&node)?;
         let until = other.around_until?;
         if other.links.iter().any(|link| link.is_open()) {
@@ -80,7 +80,7 @@ impl Links {
             Ok((_, false)) => Err(NetworkError::ConnectionRefused),
             Err(error) => {
                 tracing::debug!(%node, %addr, %error, "the TCP link to a node closed");
-                if let Some(other) = self.0.nodes().get_mut(&node) {
+                if let Some(other) = self.0.nodes.lock().get_mut(&node) {
                     other.around_until = None;
                 }
                 Err(NetworkError::Unreachable)
@@ -90,7 +90,7 @@ impl Links {
 
     /// Sends a datagram over TCP. Lost if too many wait.
     pub(super) fn send_around(&self, (node, addr): (Id<Node>, SocketAddr), packet: Bytes) {
-        let mut nodes = self.0.nodes();
+        let mut nodes = self.0.nodes.lock();
         let Some(other) = nodes.get_mut(&node) else { return };
         let open = other.carrier.take().filter(|carrier| !carrier.is_closed());
         let new =
@@ -137,7 +137,7 @@ impl Links {
 impl Inner {
     /// What connections with a node hang on; none if it was removed.
     pub(super) fn line(&self, node: Id<Node>) -> Option<Lifeline> {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         let other = nodes.entry(node).or_default();
         (other.place != Some(PeerPlace::Removed)).then(|| other.line.clone())
     }

@@ -50,14 +50,14 @@ impl AddAssign for PeerLoad {
 impl Links {
     /// What this node had to do with the others that it knows.
     pub(crate) fn peers(&self) -> BTreeMap<Id<Node>, PeerLoad> {
-        self.0.nodes().iter().map(|(node, other)| (*node, other.load())).collect()
+        self.0.nodes.lock().iter().map(|(node, other)| (*node, other.load())).collect()
     }
 }
 
 impl Inner {
     /// A connection to a task of a node was opened within that time, or was not.
     pub(super) fn count_call(&self, node: Id<Node>, took: Option<Duration>) {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         let Some(other) = nodes.get_mut(&node) else { return };
         match took {
             Some(took) => other.counted.calls.add(took),

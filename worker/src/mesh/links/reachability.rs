@@ -23,7 +23,7 @@ impl Links {
         let is_around = |other: &Other| {
             other.around_until.is_some() && !other.links.iter().any(|link| link.is_open())
         };
-        let nodes = self.0.nodes();
+        let nodes = self.0.nodes.lock();
         nodes.iter().filter(|(_, other)| is_around(other)).map(|(node, _)| *node).collect()
     }
 
@@ -70,7 +70,7 @@ impl Links {
 
     async fn try_way(&self, node: Id<Node>, addr: SocketAddr) -> pb::WayKind {
         // A link that the other node opened says nothing of this direction.
-        let is_open = self.0.nodes().get(&node).is_some_and(|other| {
+        let is_open = self.0.nodes.lock().get(&node).is_some_and(|other| {
             let mut links = other.links.iter().filter(|link| link.path == Path::Direct);
             links.any(|link| link.is_open() && link.connection.side() == Side::Client)
         });

@@ -38,14 +38,14 @@ pub(super) struct Tenants {
 impl Volumes {
     /// The volumes of a tenant.
     pub fn list_of(&self, tenant: &Tenant) -> Vec<VolumeInfo> {
-        let state = self.lock();
+        let state = self.0.state.lock();
         let own = state.volumes.iter().filter(|(_, volume)| volume.is_of(&tenant.id));
         own.map(|(name, volume)| self.info(name, volume)).collect()
     }
 
     /// The disk space that each tenant's volumes and stores take, by tenant id. Blocks.
     pub fn tenant_bytes(&self) -> BTreeMap<String, u64> {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         let owners = state.volumes.values().filter_map(|volume| volume.tenant.clone());
         let ids: BTreeSet<_> = owners.chain(state.tenants.quotas.keys().cloned()).collect();
         let quota = |id: String| Some((self.refresh_quota(&mut state, &id).ok()?, id));
@@ -75,7 +75,7 @@ impl Volumes {
 
     /// Follows a change of a tenant's quota.
     pub(crate) fn set_quota(&self, tenant: &TenantStorage) {
-        if let Some((quota, _)) = self.lock().tenants.quotas.get(&tenant.id) {
+        if let Some((quota, _)) = self.0.state.lock().tenants.quotas.get(&tenant.id) {
             quota.set_limit(Bytes(tenant.disk_bytes));
         }
     }
@@ -86,7 +86,7 @@ impl Volumes {
         tenant: &TenantStorage,
         stores: Vec<PathBuf>,
     ) -> Result<Arc<Space>, Error> {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         self.refresh_quota(&mut state, &tenant.id)?.set_limit(Bytes(tenant.disk_bytes));
         state.tenants.quotas.entry(tenant.id.clone()).and_modify(|(_, known)| *known = stores);
         Ok(self.refresh_quota(&mut state, &tenant.id)?)
@@ -94,7 +94,7 @@ impl Volumes {
 
     /// Deletes the volumes of a removed tenant, even if its last tasks are still stopping.
     pub(crate) fn purge(&self, tombstone: &Tombstone) {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         state.tenants.removed.insert(tombstone.tenant.clone());
         state.tenants.quotas.remove(&tombstone.tenant);
         drop(state);
@@ -107,7 +107,7 @@ impl Volumes {
         task: Option<Id<Task>>,
         grant: &StorageGrant,
     ) -> Result<(), Error> {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         let tenant = grant.tenant.as_ref().map(|tenant| tenant.id.clone());
         let stored = state.volumes.get(name).cloned();
         if tenant.as_ref().is_some_and(|id| state.tenants.removed.contains(id))

@@ -82,11 +82,11 @@ impl Swarm {
     }
 
     fn run(&self, index: usize) -> Arc<FakeRun> {
-        self.engine.runs.lock().expect("lock")[index].clone()
+        self.engine.runs.lock()[index].clone()
     }
 
     fn runs(&self) -> usize {
-        self.engine.runs.lock().expect("lock").len()
+        self.engine.runs.lock().len()
     }
 }
 
@@ -190,8 +190,8 @@ fn checked(id: u128) -> Assignment {
 #[tokio::test]
 async fn a_task_is_starting_until_it_is_healthy_and_fails_when_it_is_not_any_more() {
     let swarm = Swarm::start();
-    *swarm.engine.kind.lock().expect("lock") = WorkloadKind::Command;
-    *swarm.engine.ails.lock().expect("lock") = Some("not yet");
+    *swarm.engine.kind.lock() = WorkloadKind::Command;
+    *swarm.engine.ails.lock() = Some("not yet");
     swarm.assign(vec![item(checked(1))]);
     swarm.reaches(1, TaskState::Starting).await;
     let run = swarm.run(0);
@@ -219,7 +219,7 @@ async fn a_check_that_a_handler_can_not_have_fails_its_task() {
 async fn an_image_that_is_nowhere_rejects_the_task() {
     let swarm = Swarm::start();
     let error = Error::not_found("No such image: web:1.0");
-    swarm.engine.missing.lock().expect("lock").insert("web:1.0".to_owned(), error);
+    swarm.engine.missing.lock().insert("web:1.0".to_owned(), error);
     swarm.assign(vec![wanted(1)]);
     assert_eq!(swarm.reaches(1, TaskState::Rejected).await.err, "No such image: web:1.0");
     assert_eq!(swarm.runs(), 0);
@@ -299,13 +299,13 @@ async fn a_task_that_is_shut_down_keeps_its_log_until_it_is_forgotten() {
 async fn a_preparation_is_given_up_when_the_task_is_not_wanted_any_more() {
     let swarm = Swarm::start();
     let hold = Arc::new(Notify::new());
-    *swarm.engine.hold.lock().expect("lock") = Some(hold.clone());
+    *swarm.engine.hold.lock() = Some(hold.clone());
     swarm.assign(vec![wanted(1)]);
     swarm.reaches(1, TaskState::Preparing).await;
     swarm.assign(vec![item(assignment(1, TaskState::Shutdown))]);
     swarm.reaches(1, TaskState::Shutdown).await;
     hold.notify_one();
-    *swarm.engine.hold.lock().expect("lock") = None;
+    *swarm.engine.hold.lock() = None;
     swarm.assign(vec![wanted(2)]);
     swarm.reaches(2, TaskState::Running).await;
     assert_eq!(swarm.runs(), 1);
@@ -318,7 +318,7 @@ async fn behaviour_128_and_140_what_the_node_says_of_itself_is_told_anew_and_wha
     swarm.managers.opened(1).await;
     swarm.description.send_modify(|description| description.hostname = "renamed".to_owned());
     swarm.managers.opened(2).await;
-    let told = swarm.managers.description.lock().expect("lock").clone();
+    let told = swarm.managers.description.lock().clone();
     assert_eq!(told.map(|description| description.hostname), Some("renamed".to_owned()));
 
     let managers = vec!["192.0.2.1:2377".to_owned()];
@@ -339,7 +339,7 @@ async fn stopping_the_node_ends_all_and_tells_of_no_end_and_the_next_start_count
     swarm.reaches(1, TaskState::Running).await;
     TcpStream::connect(("127.0.0.1", port)).await.expect("open");
     swarm.worker.stop(Parting::Returns).await;
-    assert_eq!(*swarm.managers.goodbyes.lock().expect("lock"), [true]);
+    assert_eq!(*swarm.managers.goodbyes.lock(), [true]);
     assert!(TcpStream::connect(("127.0.0.1", port)).await.is_err());
     assert_eq!(swarm.worker.running(), 0);
     let told = swarm.managers.batches().concat();
@@ -420,13 +420,13 @@ async fn a_node_that_is_cut_off_starts_failed_tasks_again_and_tells_of_it_later(
 async fn every_session_says_what_is_compiled_by_then() {
     let swarm = Swarm::start();
     let said = || {
-        let description = swarm.managers.description.lock().expect("lock").clone();
+        let description = swarm.managers.description.lock().clone();
         description.expect("a description").compiled
     };
     swarm.managers.opened(1).await;
     assert_eq!(said(), BTreeSet::new());
     let compiled = BTreeSet::from([Digest([7; 32])]);
-    swarm.engine.compiled.lock().expect("lock").clone_from(&compiled);
+    swarm.engine.compiled.lock().clone_from(&compiled);
     swarm.managers.hang_up();
     swarm.managers.opened(2).await;
     assert_eq!(said(), compiled);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_api::{Assignment, Error, ErrorKind};
 use skep_runtime::{LINE_MAX, LOG_BURST_MAX, Output, OutputStream};
 use tokio::runtime::Handle;
@@ -78,7 +78,7 @@ impl Journal {
 
 impl Output for Journal {
     fn line(&self, stream: OutputStream, text: &[u8]) {
-        let mut backlog = self.0.backlog();
+        let mut backlog = self.0.backlog.lock();
         if backlog.bytes + text.len() + LINE_COST > BACKLOG_BYTES_MAX {
             return backlog.warn("it is too slow");
         }
@@ -88,7 +88,7 @@ impl Output for Journal {
             let shared = self.0.clone();
             self.0.runtime.spawn(async move {
                 if let Err(error) = shared.deliver().await {
-                    let mut backlog = shared.backlog();
+                    let mut backlog = shared.backlog.lock();
                     backlog.warn(&error.to_string());
                     *backlog = Backlog { warned: true, ..Backlog::default() };
                 }
@@ -108,7 +108,7 @@ impl Shared {
 
     /// The next entry to send. After `None`, the next line starts a new sender.
     fn next_entry(&self) -> Option<Vec<u8>> {
-        let mut backlog = self.backlog();
+        let mut backlog = self.backlog.lock();
         let Some((stream, text)) = backlog.lines.pop_front() else {
             *backlog = Backlog::default();
             return None;
@@ -122,10 +122,6 @@ impl Shared {
         put(&mut entry, "PRIORITY", priority);
         put(&mut entry, "MESSAGE", &text);
         Some(entry)
-    }
-
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock()
     }
 }
 

@@ -105,7 +105,7 @@ impl Reader {
             self.advance(*task)?;
         }
         // What is gone can't write any more; its files must not stay open.
-        self.cursors.retain(|task, _| self.logs.services().contains_key(task));
+        self.cursors.retain(|task, _| self.logs.0.services.lock().contains_key(task));
         Ok(())
     }
 

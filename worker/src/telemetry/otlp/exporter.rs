@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::redirect::Policy;
@@ -130,7 +130,7 @@ impl Exporter {
     }
 
     fn put(&self, len: usize, counts: &Counts, push: impl FnOnce(&mut Queue)) {
-        let mut queue = self.0.queue();
+        let mut queue = self.0.queue.lock();
         if queue.bytes + len + RECORD_COST > QUEUED_BYTES_MAX {
             counts.dropped.fetch_add(1, Ordering::Relaxed);
             return;
@@ -160,7 +160,7 @@ impl Inner {
                 () = self.stop.cancelled() => is_last = true,
                 () = gathered => {}
             }
-            let Queue { spans, lines, .. } = std::mem::take(&mut *self.queue());
+            let Queue { spans, lines, .. } = std::mem::take(&mut *self.queue.lock());
             let count = (spans.len(), lines.len());
             self.send(&collector, "traces", (&self.spans, count.0), traces(spans)).await;
             self.send(&collector, "logs", (&self.lines, count.1), logs(lines)).await;
@@ -201,10 +201,6 @@ impl Inner {
                 () = tokio::time::sleep(pause) => {}
             }
         }
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock()
     }
 }
 

@@ -1,13 +1,13 @@
 //! A collector that is not always there.
 
 use std::convert::Infallible;
-use std::sync::Mutex;
 
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use prost::Message;
 use skep_runtime::http_server;
 use skep_wire::pb::otlp::{ExportLogsServiceRequest, ExportTraceServiceRequest, LogRecord};
@@ -33,7 +33,7 @@ async fn collector(answers: Vec<StatusCode>) -> (String, mpsc::UnboundedReceiver
                     let body = request.into_body().collect().await.expect("a body").to_bytes();
                     let _ = sender.send((path, body));
                     let mut answer = Response::new(Empty::<Bytes>::new());
-                    let status = answers.lock().expect("lock").pop();
+                    let status = answers.lock().pop();
                     *answer.status_mut() = status.unwrap_or(StatusCode::OK);
                     Ok::<_, Infallible>(answer)
                 }

@@ -21,12 +21,12 @@ impl Space {
 
     /// Charges the writes to this space to `quota` as well.
     pub fn share(&self, quota: Arc<Self>) {
-        self.lock().quota = Some(quota);
+        self.state.lock().quota = Some(quota);
     }
 
     /// Sets the directories that a quota measures.
     pub fn cover(&self, directories: Vec<PathBuf>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.directories.as_ref() != Some(&directories) {
             (state.directories, state.used) = (Some(directories), None);
         }
@@ -34,39 +34,39 @@ impl Space {
 
     /// Changes the limit, for running tasks too.
     pub fn set_limit(&self, limit: Bytes) {
-        self.lock().limit = Some(limit);
+        self.state.lock().limit = Some(limit);
     }
 
     /// The bytes left below the limit, measured again if the estimate is near it.
     pub async fn available(self: &Arc<Self>) -> u64 {
-        let Some(Bytes(limit)) = self.lock().limit else { return u64::MAX };
+        let Some(Bytes(limit)) = self.state.lock().limit else { return u64::MAX };
         let delay = {
-            let state = self.lock();
+            let state = self.state.lock();
             state.used.is_none_or(|used| used > limit / 4 * 3).then(|| state.measure_delay())
         };
         if let Some(delay) = delay.flatten() {
             self.measure_after(delay).await;
         }
-        limit.saturating_sub(self.lock().used.unwrap_or(0))
+        limit.saturating_sub(self.state.lock().used.unwrap_or(0))
     }
 
     /// Records that files which are not written through a space changed their size.
     pub fn resized(&self, before: u64, after: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.changed |= before != after;
         state.used = state.used.map(|used| used.saturating_add(after.saturating_sub(before)));
     }
 
     /// The space in use, at most a few seconds ago. Blocks.
     pub fn used(&self) -> Bytes {
-        let state = self.lock();
+        let state = self.state.lock();
         let is_old = state.measured_at.is_none_or(|at| at.elapsed() > FULL_PERIOD);
         let is_stale = state.used.is_none() || is_old;
         drop(state);
         if is_stale {
             self.measure();
         }
-        Bytes(self.lock().used.unwrap_or(0))
+        Bytes(self.state.lock().used.unwrap_or(0))
     }
 }
 
