@@ -26,7 +26,7 @@ use self::bodies::{Ending, Unread};
 pub(crate) use self::throttle::Throttle;
 use crate::access::{authorize, expect_manager, is_managers, tenant_of};
 use crate::dispatcher::Heartbeats;
-use crate::raft::{Group, Leader, Standing, no_leader};
+use crate::raft::{Group, Leader, Leadership, no_leader};
 
 /// Who a manager passes a call on for.
 const CALLER: HeaderName = HeaderName::from_static("skep-caller");
@@ -64,22 +64,22 @@ pub(crate) async fn admit(
     }
     let caller = request.extensions().get::<Caller>().copied().unwrap_or(Caller::Stranger);
     let path = request.uri().path().to_owned();
-    let board = state.group.board().clone();
-    if let Err(error) = authorize(&board.view(), board.clock.now(), caller, &path) {
+    let reader = state.group.reader().clone();
+    if let Err(error) = authorize(&reader.view(), reader.clock.now(), caller, &path) {
         return refuse(&error);
     }
     let is_direct = passed_on_by(request.extensions()).is_none();
     let admit = |tenant: &_| state.throttle.admit(tenant, tokio::time::Instant::now());
-    let permit = match tenant_of(&board.view(), caller).filter(|_| is_direct).map(admit).transpose()
-    {
-        Ok(permit) => permit,
-        Err(error) => return refuse(&error),
-    };
+    let permit =
+        match tenant_of(&reader.view(), caller).filter(|_| is_direct).map(admit).transpose() {
+            Ok(permit) => permit,
+            Err(error) => return refuse(&error),
+        };
     if let Some(permit) = permit.as_ref().filter(|permit| !permit.delay.is_zero()) {
         tokio::time::sleep(permit.delay).await;
     }
     if matches!(caller, Caller::User(_)) {
-        let check = move || authorize(&board.view(), board.clock.now(), caller, &path);
+        let check = move || authorize(&reader.view(), reader.clock.now(), caller, &path);
         return revocation::serve(request, permit, check, |request| next.run(request)).await;
     }
     let mut response = next.run(request).await;
@@ -87,7 +87,7 @@ pub(crate) async fn admit(
         && is_direct
         && path.starts_with("/skep.v1.Dispatcher/")
     {
-        response.extensions_mut().insert(Heartbeats { board, node: peer.node });
+        response.extensions_mut().insert(Heartbeats { reader, node: peer.node });
     }
     response
 }
@@ -104,8 +104,8 @@ pub(crate) async fn forward(
     loop {
         let path = request.uri().path();
         let leader = tokio::time::timeout_at(deadline, state.leader(path, passed_on)).await;
-        if let Some(trouble) = &*state.group.trouble().borrow() {
-            return refuse(trouble);
+        if let Some(fatal_error) = &*state.group.fatal_error().borrow() {
+            return refuse(fatal_error);
         }
         match leader {
             Ok(None) => return state.serve(request, next).await,
@@ -129,7 +129,7 @@ enum Passed {
 impl Forward {
     async fn serve(&self, request: Request, next: Next) -> Response {
         if let Some(peer) = speaks_as_manager(&request)
-            && let Err(error) = expect_manager(&self.group.board().view(), peer)
+            && let Err(error) = expect_manager(&self.group.reader().view(), peer)
         {
             return refuse(&error);
         }
@@ -148,12 +148,12 @@ impl Forward {
     async fn leader(&mut self, path: &str, passed_on: bool) -> Option<Leader> {
         // A node's session must not come between a new leader and what it writes of all nodes.
         let wants_duties = path.starts_with("/skep.v1.Dispatcher/");
-        let mut standing = self.group.watch_standing();
+        let mut leadership = self.group.watch_leadership();
         loop {
-            let now = standing.borrow_and_update().clone();
+            let now = leadership.borrow_and_update().clone();
             let begun = *self.begun.borrow_and_update();
-            let leads = now.leads.is_some() && !self.group.is_transferring_leadership();
-            if leads && (!wants_duties || begun == now.leads) {
+            let leads = now.own_term.is_some() && !self.group.is_transferring_leadership();
+            if leads && (!wants_duties || begun == now.own_term) {
                 return None;
             }
             if let Some(leader) = now.leader.filter(|leader| leader.id != self.group.member.id)
@@ -162,7 +162,7 @@ impl Forward {
                 return Some(leader);
             }
             tokio::select! {
-                _ = standing.changed() => {}
+                _ = leadership.changed() => {}
                 changed = self.begun.changed() => if changed.is_err() {
                     return std::future::pending().await;
                 },
@@ -192,14 +192,14 @@ impl Forward {
         let channel = self.group.member.links.to(&leader.addr);
         let answer = tokio::select! {
             answer = channel.oneshot(passed) => answer.map_err(|error| error.to_string()),
-            () = leads_no_more(self.group.watch_standing(), leader.clone()) => {
+            () = leads_no_more(self.group.watch_leadership(), leader.clone()) => {
                 Err("it is no longer the leader".to_owned())
             }
         };
         let error = match answer {
             Ok(answer) => {
                 // What follows the leader's store would stand still once another one leads.
-                let end = leads_no_more(self.group.watch_standing(), leader.clone());
+                let end = leads_no_more(self.group.watch_leadership(), leader.clone());
                 let end = end.map(|()| lost());
                 let answer = answer.map(|body| Body::new(Ending::new(body, end)));
                 return Passed::Answered(answer);
@@ -231,15 +231,15 @@ fn speaks_as_manager(request: &Request) -> Option<Peer> {
 }
 
 /// Comes back when somebody else leads, or nobody for longer than an election takes.
-async fn leads_no_more(mut standing: watch::Receiver<Standing>, leader: Leader) {
+async fn leads_no_more(mut leadership: watch::Receiver<Leadership>, leader: Leader) {
     loop {
-        let other = |standing: &Standing| standing.leader.as_ref() != Some(&leader);
-        if standing.wait_for(other).await.is_err() {
+        let other = |leadership: &Leadership| leadership.leader.as_ref() != Some(&leader);
+        if leadership.wait_for(other).await.is_err() {
             return;
         }
-        let same = |standing: &Standing| standing.leader.as_ref() == Some(&leader);
+        let same = |leadership: &Leadership| leadership.leader.as_ref() == Some(&leader);
         let back =
-            tokio::time::timeout(LEADER_LIMIT, standing.wait_for(|now| now.leader.is_some()));
+            tokio::time::timeout(LEADER_LIMIT, leadership.wait_for(|now| now.leader.is_some()));
         match back.await {
             Ok(Ok(now)) if same(&now) => {}
             _ => return,

@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_key_file_is_private_and_a_foreign_one_is_rejected() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         assert!(matches!(KeyRing::load(dir.path(), None), Err(KeyError::Missing(_))));
         KeyRing::create(dir.path()).expect("a key");
         let path = dir.path().join(KEY_FILE);
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn behaviour_153_and_154_a_locked_key_file_opens_with_its_unlock_key_alone() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut ring = KeyRing::create(dir.path()).expect("a key");
         let before = keys(&ring).0;
         ring.rotate(5, unlock_key(1)).expect("written");
@@ -304,7 +304,7 @@ mod tests {
 
     #[test]
     fn rotation_revokes_the_old_unlock_key_and_removal_decrypts_the_file() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut ring = KeyRing::create(dir.path()).expect("a key");
         ring.rotate(5, unlock_key(1)).expect("written");
         let first = ring.current.clone();
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_nodes_key_opens_through_every_change_of_the_managers_key() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut ring = KeyRing::create(dir.path()).expect("a key");
         ring.rotate(5, unlock_key(1)).expect("written");
         let joining = NodeSeal::by_unlock_key(&unlock_key(1)).expect("a key");

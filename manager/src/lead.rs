@@ -19,7 +19,7 @@ use crate::crypt::random;
 use crate::dispatcher::Dispatcher;
 use crate::raft::{Group, ProposeError};
 use crate::roles;
-use crate::storage::Board;
+use crate::storage::StoreReader;
 
 /// The shortest wait for a deadline: one that a decision left in the past must not make a busy
 /// loop of this.
@@ -38,13 +38,13 @@ pub(crate) struct Duties {
 impl Duties {
     /// Does them whenever this manager leads, until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut standing = self.group.watch_standing();
-        self.group.board().rest();
+        let mut leadership = self.group.watch_leadership();
+        self.group.reader().stop_tracking();
         loop {
             let term = tokio::select! {
                 () = stop.cancelled() => return,
-                leads = standing.wait_for(|standing| standing.leads.is_some()) => match leads {
-                    Ok(standing) => standing.leads,
+                leads = leadership.wait_for(|leadership| leadership.own_term.is_some()) => match leads {
+                    Ok(leadership) => leadership.own_term,
                     Err(_) => return,
                 },
             };
@@ -52,12 +52,12 @@ impl Duties {
             let mut tasks = JoinSet::new();
             tokio::select! {
                 () = self.begin(term, &mut tasks, &end) => {}
-                _ = standing.wait_for(|standing| standing.leads != term) => {}
+                _ = leadership.wait_for(|leadership| leadership.own_term != term) => {}
             }
             end.cancel();
             while tasks.join_next().await.is_some() {}
             self.dispatcher.end();
-            self.group.board().rest();
+            self.group.reader().stop_tracking();
             self.begun.send_replace(None);
         }
     }
@@ -65,7 +65,7 @@ impl Duties {
     /// Begins all of them. Comes back only when they have ended, with `end`.
     async fn begin(&self, term: Option<u64>, tasks: &mut JoinSet<()>, end: &CancellationToken) {
         tracing::info!(?term, "this manager is now the leader");
-        self.group.board().wake();
+        self.group.reader().start_tracking();
         let begun = self.dispatcher.begin().await;
         let ids = random().map(IdGen::new).map_err(|e| skep_api::Error::internal(e.to_string()));
         let ids = match begun.and(ids) {
@@ -91,18 +91,18 @@ impl Duties {
 
 /// Decides until `stop`. Starts with everything: there is no other start-up path.
 async fn lead(group: Arc<Group>, mut ids: IdGen, stop: CancellationToken) {
-    let board = group.board();
-    let mut moved = board.watch();
+    let reader = group.reader();
+    let mut moved = reader.watch();
     let mut dirty = Dirty::everything();
     loop {
         moved.borrow_and_update();
-        let (marked, view) = board.look();
+        let (marked, view) = reader.take_dirty();
         dirty.merge(&marked);
         let began = Instant::now();
-        let decision = decide(&view, &dirty, board.clock.now(), &mut ids);
+        let decision = decide(&view, &dirty, reader.clock.now(), &mut ids);
         group.counted.decisions.add(began.elapsed());
         let changes = decision.changes;
-        let mut wait = until_deadline(board, &view);
+        let mut wait = until_deadline(reader, &view);
         // What is proposed marks itself again when it is applied; what was refused stays marked.
         match if changes.is_empty() { Ok(0) } else { group.propose(changes).await } {
             Ok(_) => dirty = decision.left,
@@ -127,9 +127,9 @@ async fn lead(group: Arc<Group>, mut ids: IdGen, stop: CancellationToken) {
 }
 
 /// How long it is until the store itself asks for the next look.
-fn until_deadline(board: &Board, view: &View) -> Option<Duration> {
+fn until_deadline(reader: &StoreReader, view: &View) -> Option<Duration> {
     let (at, why) = wake_at(view)?;
-    let wait = board.clock.until(at).max(WAIT_MIN);
+    let wait = reader.clock.until(at).max(WAIT_MIN);
     tracing::trace!(why, ?wait, "next deadline");
     Some(wait)
 }

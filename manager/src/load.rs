@@ -76,14 +76,14 @@ impl Manager {
 
     /// What it did so far, and what it has to do now.
     pub fn load(&self) -> ManagerLoad {
-        let (group, standing) = (&self.group, self.group.standing());
+        let (group, leadership) = (&self.group, self.group.leadership());
         // A file that can't be looked at has no size.
         let disk = group.dir().join(DB_FILE).metadata().map_or(0, |file| file.len());
         let mut load = ManagerLoad {
-            leads: standing.leads.is_some(),
-            has_leader: standing.leader.is_some(),
+            leads: leadership.own_term.is_some(),
+            has_leader: leadership.leader.is_some(),
             leader_changes: group.counted.leader_changes.load(Ordering::Relaxed),
-            applied: group.board().index(),
+            applied: group.reader().index(),
             disk: Bytes(disk),
             commits: group.counted.commits.read(),
             decisions: group.counted.decisions.read(),

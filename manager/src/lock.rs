@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::crypt::NodeSeal;
 use crate::keys::{Encryption, KeyRing};
 use crate::raft::Group;
-use crate::storage::{Board, Db, DbError, blocking};
+use crate::storage::{Db, DbError, StoreReader, blocking};
 
 /// The delay before a retry after a disk error.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ impl Autolock {
 
     /// Applies the swarm's autolock setting until `stop`.
     pub(crate) async fn run(self, group: Arc<Group>, stop: CancellationToken) {
-        let mut moved = group.board().watch();
+        let mut moved = group.reader().watch();
         if let Err(error) = self.finish().await {
             tracing::error!(%error, "cannot re-encrypt data under the new key yet");
         }
@@ -161,9 +161,9 @@ fn apply(db: &Db, ring: &mut KeyRing, setting: Setting) -> std::result::Result<C
 /// Waits until a new manager's keys reflect the authority in its store.
 pub(crate) async fn wait_until_encrypted(
     mut applied: watch::Receiver<Applied>,
-    board: &Board,
+    reader: &StoreReader,
 ) -> Result<()> {
-    let version = setting(&board.view()).map_or(0, |setting| setting.version);
+    let version = setting(&reader.view()).map_or(0, |setting| setting.version);
     let sealed = applied.wait_for(|applied| applied.version >= version);
     match tokio::time::timeout(ENCRYPT_TIMEOUT, sealed).await {
         Ok(Ok(_)) => Ok(()),

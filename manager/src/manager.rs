@@ -44,7 +44,7 @@ use crate::level::too_old;
 use crate::lock::{Applied, Autolock};
 use crate::logs::Logs;
 use crate::raft::{Dial, Group, Links, Membership, RaftService, StartError, StartMode};
-use crate::storage::{Board, DB_FILE, Db, DbError};
+use crate::storage::{DB_FILE, Db, DbError, StoreReader};
 
 /// How long a manager that is alone in its group may take to begin with a leader's duties.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
@@ -111,7 +111,7 @@ impl Manager {
         let unlock_key = authority.unlock_key.as_ref().filter(|_| genesis.cluster.autolock);
         let ring = prepare(&dir, &file, &fresh, unlock_key)?;
         let db = Db::create(&fresh, ring.cipher(), &member).map_err(start_error)?;
-        let view = Board::new(clock::wall()).view();
+        let view = StoreReader::new(clock::wall()).view();
         let node = first_node(config.node, member.id, genesis.clone());
         let mut first = admit_init(&view, genesis.cluster, authority, node, &mut ids)?.changes;
         // All managers know it: this one is all of them.
@@ -247,17 +247,17 @@ impl Manager {
 
     /// What somebody may do, and the stack that they are let at if it is one alone.
     pub fn rights_of(&self, caller: Caller) -> Result<(Role, Option<String>)> {
-        let board = self.group.board();
-        let view = board.view();
-        let (role, stack) = rights_of(&view, board.clock.now(), caller)?;
+        let reader = self.group.reader();
+        let view = reader.view();
+        let (role, stack) = rights_of(&view, reader.clock.now(), caller)?;
         Ok((role, stack.map(str::to_owned)))
     }
 
     /// The tenant that a caller belongs to.
     pub fn tenant_of(&self, caller: Caller) -> Result<Option<skep_api::Tenant>> {
-        let board = self.group.board();
-        let view = board.view();
-        let (_, stack) = rights_of(&view, board.clock.now(), caller)?;
+        let reader = self.group.reader();
+        let view = reader.view();
+        let (_, stack) = rights_of(&view, reader.clock.now(), caller)?;
         Ok(stack.and_then(|stack| view.tenant_of_stack(stack)).cloned())
     }
 
@@ -292,7 +292,7 @@ impl Manager {
     /// A certificate for this manager's own node, for a request that is signed with the node's key:
     /// how the first node of a swarm gets its own, and one whose certificates ran out another.
     pub fn issue_own(&self, csr: &[u8]) -> Result<pb::IssueResponse> {
-        ca::issue_to(&self.view(), self.node, csr, self.group.board().clock.now())
+        ca::issue_to(&self.view(), self.node, csr, self.group.reader().clock.now())
     }
 
     /// What unseals this manager's keys, if the swarm is autolocked.
@@ -326,23 +326,23 @@ impl Manager {
 
     /// What is stored now.
     pub fn view(&self) -> View {
-        self.group.board().view()
+        self.group.reader().view()
     }
 
     /// The index of the last raft entry that was applied: how many were committed so far.
     pub fn commits(&self) -> u64 {
-        self.group.board().index()
+        self.group.reader().index()
     }
 
     /// The node that leads the swarm, and its manager's address, if one is known.
     pub fn leader(&self) -> Option<(Id<Node>, String)> {
-        let leader = self.group.standing().leader?;
+        let leader = self.group.leadership().leader?;
         Some((self.group.node_of(leader.id)?, leader.addr))
     }
 
     /// Whether this manager leads.
     pub fn leads(&self) -> bool {
-        self.group.standing().leads.is_some()
+        self.group.leadership().own_term.is_some()
     }
 
     /// Where the nodes are that don't speak with this manager, if it leads.
@@ -374,8 +374,8 @@ impl Manager {
     /// Comes back when this manager takes no part in its swarm any more, with the reason: it was
     /// taken out while it was away, its disk was set back, or its disk failed.
     pub async fn failed(&self) -> Error {
-        let mut trouble = self.group.trouble();
-        match trouble.wait_for(Option::is_some).await.map(|trouble| trouble.clone()) {
+        let mut fatal_error = self.group.fatal_error();
+        match fatal_error.wait_for(Option::is_some).await.map(|fatal_error| fatal_error.clone()) {
             Ok(Some(error)) => error,
             // The group lives as long as the manager.
             _ => std::future::pending().await,
@@ -439,11 +439,11 @@ async fn found(
     seat: StartMode,
 ) -> Result<Founded> {
     let closed = db.on_close();
-    let (db, board) = (Arc::new(db), Arc::new(Board::new(clock::wall())));
+    let (db, reader) = (Arc::new(db), Arc::new(StoreReader::new(clock::wall())));
     let lock = Autolock::new(db.clone(), ring);
     let (dir, links) = (config.dir.clone(), Links::new(config.dial.clone()));
     let node = (config.node, config.level);
-    let group = Group::start(db, board, dir, node, links, seat).await;
+    let group = Group::start(db, reader, dir, node, links, seat).await;
     Ok(Founded { group: group.map_err(not_started)?, closed, lock })
 }
 

@@ -14,7 +14,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Takes seats away until `stop`.
 pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
-    let mut moved = group.board().watch();
+    let mut moved = group.reader().watch();
     loop {
         let view = moved.borrow_and_update().view.clone();
         let mut failed = false;
@@ -40,7 +40,7 @@ pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
 /// Notes that a node has no seat any more. Another writer of the node may be first, once or twice.
 async fn unseat(group: &Group, node: Id<Node>) -> skep_api::Result<()> {
     loop {
-        let view = group.board().view();
+        let view = group.reader().view();
         let Some(stored) = view.node(node).filter(|node| node.seat.is_some()) else {
             return Ok(());
         };

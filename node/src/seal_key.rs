@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_key_is_made_once_and_one_that_is_named_must_be_there() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let own = dir.path().join("seal.key");
         load(None, &own).expect("made");
         let made = fs::read(&own).expect("there");

@@ -69,25 +69,25 @@ impl Ca {
     ) -> Result<pb::IssueResponse> {
         let (node, view) = match caller {
             Some(Caller::Node(peer)) => {
-                let view = self.0.group.board().view();
+                let view = self.0.group.reader().view();
                 (may_renew(&view, peer)?, view)
             }
             Some(Caller::Stranger) => {
                 let node = self.join(request).await?;
                 // Take the view after the join, so that it includes the node.
-                (node, self.0.group.board().view())
+                (node, self.0.group.reader().view())
             }
             Some(Caller::Local | Caller::User(_)) | None => {
                 let message = "Permission denied: unauthorized peer: the caller is not a node";
                 return Err(Error::new(ErrorKind::PermissionDenied, message));
             }
         };
-        issue_to(&view, node, &request.csr, self.0.group.board().clock.now())
+        issue_to(&view, node, &request.csr, self.0.group.reader().clock.now())
     }
 
     /// Creates a node with the role of the request's join token.
     async fn join(&self, request: &pb::IssueRequest) -> Result<Id<Node>> {
-        let view = self.0.group.board().view();
+        let view = self.0.group.reader().view();
         let token: Option<JoinToken> = request.token.parse().ok();
         let role = token.and_then(|token| token.role(authority(&view).ok()?));
         let role = role.ok_or_else(|| {
@@ -115,7 +115,7 @@ impl Ca {
 #[tonic::async_trait]
 impl pb::ca_server::Ca for Ca {
     async fn get_root(&self, _: Request<pb::GetRootRequest>) -> Answer<pb::GetRootResponse> {
-        let view = self.0.group.board().view();
+        let view = self.0.group.reader().view();
         answer(
             authority(&view)
                 .map(|authority| pb::GetRootResponse { root: authority.root.cert.clone() }),

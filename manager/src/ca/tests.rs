@@ -269,7 +269,7 @@ async fn behaviour_155_while_the_root_is_rotated_certificates_lead_to_both() {
         let done = vec![Change::Update(Object::Node(done))];
         world.manager.group.propose(done).await.expect("written");
     }
-    let mut moved = world.manager.group.board().watch();
+    let mut moved = world.manager.group.reader().watch();
     let over = moved.wait_for(|shown| {
         shown.view.authority().is_some_and(|authority| authority.rotation.is_none())
     });

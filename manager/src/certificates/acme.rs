@@ -108,7 +108,7 @@ impl Attempt<'_> {
         let directory = settings.directory.clone();
         let transport = tokio::task::spawn_blocking(move || Transport::new(&settings)).await??;
         let builder = Account::builder_with_http(Box::new(transport));
-        let stored: AcmeAccount = self.group.board().view().record(&directory).unwrap_or_default();
+        let stored: AcmeAccount = self.group.reader().view().record(&directory).unwrap_or_default();
         let mailto = format!("mailto:{email}");
         let contact = &Vec::from_iter((!email.is_empty()).then_some(mailto.as_str()));
         if stored.url.is_empty() {
@@ -143,7 +143,7 @@ impl Attempt<'_> {
 
     /// Resumes the stored order, or places and stores a new one.
     async fn open(&self, account: &Account) -> Result<(Order, PendingOrder), BoxError> {
-        let stored = pending_order(&self.group.board().view(), self.settings, self.host);
+        let stored = pending_order(&self.group.reader().view(), self.settings, self.host);
         if let Some(pending) = stored {
             return Ok((account.order(pending.url.clone()).await?, pending));
         }

@@ -20,7 +20,7 @@ const BACKDATE: Duration = Duration::HOUR;
 /// The swarm's local CA, which is created on first use.
 pub(crate) async fn local_ca(group: &Group) -> Result<LocalCa> {
     let stored = |view: &View| view.get::<LocalCa>(LocalCa::KEY).cloned();
-    let view = group.board().view();
+    let view = group.reader().view();
     if let Some(ca) = stored(&view) {
         return Ok(ca);
     }
@@ -32,7 +32,7 @@ pub(crate) async fn local_ca(group: &Group) -> Result<LocalCa> {
         Some(_) => Vec::new(),
     })
     .await?;
-    Ok(stored(&group.board().view()).unwrap_or(new))
+    Ok(stored(&group.reader().view()).unwrap_or(new))
 }
 
 pub(super) fn generate(name: &str, now: u64) -> Result<LocalCa> {

@@ -43,7 +43,7 @@ pub(crate) fn admit(view: &View, stack: Option<&str>, changes: &[Change]) -> Res
 
 /// Seconds since 1970. Cluster time alone lags after a suspend or a late clock synchronisation.
 pub(crate) fn now(group: &Group) -> u64 {
-    seconds(group.board().clock.now().max(crate::clock::wall()))
+    seconds(group.reader().clock.now().max(crate::clock::wall()))
 }
 
 struct Issuer {
@@ -54,7 +54,7 @@ struct Issuer {
 
 impl Issuer {
     async fn run(mut self) {
-        let mut moved = self.group.board().watch();
+        let mut moved = self.group.reader().watch();
         loop {
             let view = moved.borrow_and_update().view.clone();
             let seen = (view.level(), inputs(&view));
@@ -115,7 +115,7 @@ impl Issuer {
 async fn write(group: &Group, decide: impl Fn(&View) -> Vec<Change>) -> Result<()> {
     let mut attempts = 1;
     loop {
-        let changes = decide(&group.board().view());
+        let changes = decide(&group.reader().view());
         match group.propose(changes).await {
             Err(ProposeError::Refused(_)) if attempts < WRITES_MAX => attempts += 1,
             result => return Ok(result.map(drop)?),

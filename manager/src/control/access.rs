@@ -19,11 +19,11 @@ impl Inner {
         if spec.name.is_empty() {
             spec.name = names::random();
         }
-        let now = self.group.board().clock.now();
+        let now = self.group.reader().clock.now();
         spec.expires_at = lifetime.map(|lifetime| now.after(lifetime));
         let proof = spec.proof;
         self.create(|view, ids| admit_create_access(view, spec.clone(), now, ids)).await?;
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         view.access_of(proof).map(shown).ok_or_else(|| Error::not_found("access not found"))
     }
 }

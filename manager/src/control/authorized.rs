@@ -33,9 +33,9 @@ impl Control {
 
     /// The service with the rights of the caller in `extensions`. The audit log records `call`.
     pub(super) fn for_caller(&self, extensions: &http::Extensions, call: &str) -> Result<Self> {
-        let board = self.0.group.board();
-        let (view, caller) = (board.view(), extensions.get());
-        let stack = access::stack_of(&view, board.clock.now(), caller)?;
+        let reader = self.0.group.reader();
+        let (view, caller) = (reader.view(), extensions.get());
+        let stack = access::stack_of(&view, reader.clock.now(), caller)?;
         let node = passed_on_by(extensions).unwrap_or(self.0.node);
         let node = view.node(node).map_or("", |node| &node.description.hostname);
         let by = Author {

@@ -87,7 +87,7 @@ impl Reader {
     /// Whether the event is asked for, and the caller's affair.
     fn accepts(&self, event: &Told) -> bool {
         let is_theirs = self.inner.stack.as_ref().is_none_or(|stack| {
-            let view = self.inner.group.board().view();
+            let view = self.inner.group.reader().view();
             // Earlier events may be those of a removed tenant with the same name.
             let tenant = view.tenant_of_stack(stack);
             let record = || view.record_meta::<skep_api::Tenant>(&tenant?.name);
@@ -105,7 +105,7 @@ pub(super) fn stream(
     request: pb::EventsRequest,
 ) -> Result<impl Stream<Item = std::result::Result<pb::EventsMessage, Status>>> {
     let wanted = Wanted::read(request)?;
-    let journal = &inner.group.board().journal;
+    let journal = &inner.group.reader().journal;
     let mut moved = journal.watch();
     let end = *moved.borrow_and_update();
     // Nothing of the past is asked for without a moment to begin with, unless there is only past.
@@ -121,10 +121,10 @@ impl Reader {
     /// The next message; none at the end of the time that was asked for.
     async fn next(&mut self) -> std::result::Result<Option<pb::EventsMessage>, Status> {
         loop {
-            let board = self.inner.group.board();
-            let is_over = self.wanted.until.is_some_and(|until| board.clock.now() >= until);
+            let reader = self.inner.group.reader();
+            let is_over = self.wanted.until.is_some_and(|until| reader.clock.now() >= until);
             self.moved.borrow_and_update();
-            let page = board.journal.read(self.next);
+            let page = reader.journal.read(self.next);
             self.next = page.next;
             if page.missed > 0 {
                 return Err(Status::unavailable(format!(
@@ -143,7 +143,7 @@ impl Reader {
             if is_over {
                 return Ok(None);
             }
-            let wait = self.wanted.until.map(|until| board.clock.until(until));
+            let wait = self.wanted.until.map(|until| reader.clock.until(until));
             tokio::select! {
                 () = self.inner.stop.cancelled() => {
                     return Err(Status::unavailable("the manager is stopping"));

@@ -159,7 +159,7 @@ impl Found {
 
     /// Has most managers hold what was loaded on one of them alone: before the swarm had others.
     pub(crate) async fn hold(&self, group: &Arc<Group>, store: &ImageStore) -> Result<()> {
-        let view = group.board().view();
+        let view = group.reader().view();
         for (name, info) in &self.loaded {
             let listed = view.image_named(name).map(|image| image.info.digest);
             if listed != Some(info.digest) {

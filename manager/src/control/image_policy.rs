@@ -26,7 +26,7 @@ impl Inner {
         before: Option<&Service>,
         found: &mut Found,
     ) -> Result<()> {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let stack = self.stack.as_ref().or(before.map(|service| &service.meta.stack));
         let stack = stack.or(spec.labels.get(STACK_LABEL)).cloned().unwrap_or_default();
         let (had, requested) = (before.map(|of| &*of.spec), spec.task.component.image.clone());
@@ -55,7 +55,7 @@ impl Inner {
 
     /// Refuses a rollback to an image that lacks a signature which is required now.
     pub(super) async fn check_restored_images(&self, changes: Vec<Change>) -> Result<()> {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         for change in changes {
             let (Change::Create(Object::Service(service))
             | Change::Update(Object::Service(service))) = change
@@ -82,7 +82,7 @@ impl Inner {
         name: &str,
         from: &str,
     ) -> Result<()> {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         view.image_stack(tenant, name)?;
         let info = if from == self.group.member.addr() {
             loaded(&self.store, name, &tenant.id)?
@@ -110,7 +110,7 @@ impl Inner {
         login: Option<&SecretBytes>,
         deployed: Option<&str>,
     ) -> Result<String> {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         if let Some(own) = view.image_of(tenant, image) {
             return Ok(format!("{}@{}", own.name, own.info.digest));
         }
@@ -127,7 +127,7 @@ impl Inner {
         (requested, pinned): (&str, &str),
         login: Option<&SecretBytes>,
     ) -> Result<()> {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let mut policies = vec![("the swarm".to_owned(), view.settings().signing_keys)];
         let mut store = self.store.clone();
         if let Some(tenant) = view.tenant_of_stack(stack) {

@@ -21,14 +21,14 @@ impl Inner {
         let secret = ca::fresh::<SECRET_LEN>()?;
         self.write(|view, _| Ok((admit_rotate_join_token(view, role, secret.clone())?, ())))
             .await?;
-        join_tokens(&self.group.board().view())
+        join_tokens(&self.group.reader().view())
     }
 
     /// Makes the unlock key another, if there is one, and answers it.
     pub(super) async fn rotate_unlock_key(&self) -> Result<pb::UnlockKey> {
         let key = ca::fresh::<UNLOCK_KEY_LEN>()?;
         self.write(|view, _| Ok((admit_rotate_unlock_key(view, key.clone())?, ()))).await?;
-        unlock_key(&self.group.board().view())
+        unlock_key(&self.group.reader().view())
     }
 
     /// Begins to replace the root: by the one given, or by a new one.
@@ -36,7 +36,7 @@ impl Inner {
         &self,
         request: pb::RotateRootCaRequest,
     ) -> Result<pb::RootCaState> {
-        let now = || self.group.board().clock.now();
+        let now = || self.group.reader().clock.now();
         let key = request.key.map(SecretBytes::new);
         let root = match (request.cert, key) {
             (Some(cert), Some(key)) => ca::read_root(&cert, key.expose())?,
@@ -57,7 +57,7 @@ impl Inner {
             Ok((admit_rotate_root(view, next, now())?, ()))
         })
         .await?;
-        root_ca(&self.group.board().view())
+        root_ca(&self.group.reader().view())
     }
 }
 

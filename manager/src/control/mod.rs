@@ -178,7 +178,7 @@ impl Control {
 impl Inner {
     /// What is stored, as far as the caller may see it.
     fn view(&self) -> View {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         match &self.stack {
             None => view,
             Some(stack) => view.of_stack(stack),
@@ -188,7 +188,7 @@ impl Inner {
     /// The managers that answer, by their nodes.
     fn reachable(&self) -> Vec<String> {
         let heard = self.group.reachable();
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let seated = view.nodes().filter(|node| {
             node.id == self.node || node.seat.as_ref().is_some_and(|s| heard.contains(&s.raft_id))
         });
@@ -198,7 +198,7 @@ impl Inner {
 
 /// Says that the store moved: at once, and whenever it did since the last message.
 fn moves(inner: Arc<Inner>) -> impl Stream<Item = std::result::Result<pb::WatchMessage, Status>> {
-    let mut moved = inner.group.board().watch();
+    let mut moved = inner.group.reader().watch();
     moved.mark_changed();
     stream::try_unfold((inner, moved), |(inner, mut moved)| async move {
         tokio::select! {
@@ -310,13 +310,13 @@ impl pb::control_server::Control for Control {
     }
 
     async fn explain(&self, request: Request<pb::ByName>) -> Answer<pb::ExplainResponse> {
-        let (view, board) = (self.view(), self.0.group.board());
+        let (view, reader) = (self.view(), self.0.group.reader());
         let service = view.find_service(&request.get_ref().name);
         // What keeps a task from a node may be another stack's.
-        let explain = |service| explain_service(&board.view(), service, board.clock.now());
+        let explain = |service| explain_service(&reader.view(), service, reader.clock.now());
         answer(service.map(|service| pb::ExplainResponse {
-            unmet_dependencies: unmet_dependencies(&board.view(), service),
-            schedule: schedule::status(&board.view(), service, board.clock.now()),
+            unmet_dependencies: unmet_dependencies(&reader.view(), service),
+            schedule: schedule::status(&reader.view(), service, reader.clock.now()),
             disconnected_nodes: skep_manager_core::disconnected_nodes(&view, service),
             ..list::explanation(explain(service))
         }))

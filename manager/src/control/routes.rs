@@ -24,7 +24,7 @@ impl pb::routes_server::Routes for Control {
         let caller = self
             .for_caller(request.extensions(), "ListRoutes")
             .map_err(|error| to_status(&error))?;
-        let (visible, view) = (caller.view(), self.0.group.board().view());
+        let (visible, view) = (caller.view(), self.0.group.reader().view());
         let rows: Vec<_> =
             route_statuses(&view, &visible).into_iter().map(|status| row(&view, status)).collect();
         let batches =

@@ -58,7 +58,7 @@ impl TenantService {
         if tokio::time::timeout(USAGE_WAIT_MAX, collect).await.is_err() {
             list.warnings.push("some nodes did not report their usage in time".to_owned());
         }
-        let view = self.control.0.group.board().view();
+        let view = self.control.0.group.reader().view();
         for tenant in &mut list.tenants {
             let image_bytes = match view.tenant(&tenant.name) {
                 Some(stored) => self.control.0.store.charged_bytes(stored.storage()).await?,
@@ -75,13 +75,13 @@ impl Inner {
         let view = self.view();
         let named = names.iter().map(|name| Ok(&find_tenant(&view, name)?.name));
         let named = named.collect::<Result<Vec<_>>>()?;
-        let now = self.group.board().clock.now();
+        let now = self.group.reader().clock.now();
         let tenants = describe(&view, now, |of| named.is_empty() || named.contains(&&of.name));
         Ok(pb::ListTenantsResponse { tenants, warnings: Vec::new() })
     }
 
     async fn put_tenants(&self, put: pb::PutTenantsRequest) -> Result<pb::PutTenantsResponse> {
-        let now = self.group.board().clock.now();
+        let now = self.group.reader().clock.now();
         let admit = |view: &View, ids: &mut IdGen| {
             let requests = put.tenants.iter().map(|change| request(view, &put, change));
             let requests = requests.collect::<Result<Vec<_>>>()?;
@@ -227,7 +227,7 @@ impl pb::tenants_server::Tenants for TenantService {
         request: Request<pb::TenantSettings>,
     ) -> Answer<pb::TenantSettings> {
         let control = self.called(request.extensions(), "UpdateTenantDefaults").await?;
-        let (now, settings) = (control.0.group.board().clock.now(), request.into_inner().values);
+        let (now, settings) = (control.0.group.reader().clock.now(), request.into_inner().values);
         let written = control.0.write(|view, _| admit_tenant_defaults(view, &settings, now)).await;
         let built_in = |quota: &Quota| {
             (quota.name().to_owned(), quota.format(Tenant::default().quotas.limit(*quota)))

@@ -30,7 +30,7 @@ impl Inner {
     ) -> Result<T> {
         let mut refused = None;
         for _ in 0..ADMISSIONS_MAX {
-            let has_tenants = self.group.board().view().tenants().next().is_some();
+            let has_tenants = self.group.reader().view().tenants().next().is_some();
             let lock =
                 if has_tenants { Some(self.write_lock.clone().lock_owned().await) } else { None };
             let (changes, outcome) = self.admitted(&admit)?;
@@ -60,9 +60,9 @@ impl Inner {
         &self,
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
     ) -> Result<(Vec<Change>, T)> {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         // The credential may have been revoked, or its tenant suspended, since the request began.
-        crate::access::stack_of(&view, self.group.board().clock.now(), self.caller.as_ref())?;
+        crate::access::stack_of(&view, self.group.reader().clock.now(), self.caller.as_ref())?;
         let (mut changes, outcome) = match &self.stack {
             None => admit(&view, &mut self.ids.lock())?,
             Some(stack) => {
@@ -102,7 +102,7 @@ impl Inner {
     /// Refuses a stack outside the caller's scope, in the same words whether or not it exists.
     fn expect_own_stack(&self, stack: &str) -> Result<()> {
         match &self.stack {
-            Some(own) if !self.group.board().view().is_in_scope(own, stack) => Err(Error::new(
+            Some(own) if !self.group.reader().view().is_in_scope(own, stack) => Err(Error::new(
                 skep_api::ErrorKind::PermissionDenied,
                 format!("Permission denied: `{stack}` is not part of the stack {own}"),
             )
@@ -147,8 +147,8 @@ impl Inner {
         before: Option<&Service>,
         found: &mut Found,
     ) -> Result<()> {
-        found.warnings.extend(route_warnings(&self.group.board().view(), spec));
-        found.warnings.extend(closed_ports(&self.group.board().view(), spec));
+        found.warnings.extend(route_warnings(&self.group.reader().view(), spec));
+        found.warnings.extend(closed_ports(&self.group.reader().view(), spec));
         let had = before.map(|service| service.spec.as_ref());
         Box::pin(self.pin_allowed(lookup, spec, before, found)).await?;
         let image = &spec.task.component.image;
@@ -336,7 +336,7 @@ impl Inner {
         let info = request.image.ok_or_else(|| Error::invalid("the request has no image"))?;
         let info = ImageInfo::try_from(info)?;
         let (name, from) = (&request.name, &request.from);
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         if let Some(tenant) = self.stack.as_ref().and_then(|stack| view.tenant_of_stack(stack)) {
             return self.put_tenant_image(tenant, name, from).await;
         }

@@ -34,7 +34,7 @@ pub(super) fn messages(
 ) -> skep_api::Result<Messages<Vec<Bytes>>> {
     let talk = inner.talk(request, &request.get_ref().session_id)?;
     let secrets = SecretSealer::new(&request.get_ref().secrets_key)?;
-    let view = inner.group.board().view();
+    let view = inner.group.reader().view();
     // Until the registration is stored, the capabilities may be those of another binary.
     let reads_packed =
         view.node(talk.node).is_some_and(|node| node.description.has(capability::PACKED_ITEMS))
@@ -57,7 +57,7 @@ impl Sender {
                 changed = self.latest.changed() => changed,
             };
             if changed.is_err() {
-                return Err(match self.inner.group.board().view().node(self.talk.node) {
+                return Err(match self.inner.group.reader().view().node(self.talk.node) {
                     Some(_) => to_status(&super::SessionError::Invalid.into()),
                     None => to_status(&removed()),
                 });

@@ -15,7 +15,7 @@ use skep_wire::SharedItem;
 use tokio::sync::{Notify, watch};
 
 use super::timing::jitter;
-use crate::storage::Board;
+use crate::storage::StoreReader;
 
 /// After a pass, the loop pauses this many times as long as the pass cost. Changes that arrive
 /// meanwhile are coalesced.
@@ -66,8 +66,8 @@ impl Feed {
     }
 
     /// Runs for as long as it is polled.
-    pub(super) async fn run(&self, board: &Board) {
-        let (mut moved, mut streams) = (board.watch(), Box::<Streams>::default());
+    pub(super) async fn run(&self, reader: &StoreReader) {
+        let (mut moved, mut streams) = (reader.watch(), Box::<Streams>::default());
         let mut announced = Duration::ZERO;
         loop {
             // In this order, so that no stream starts from a view older than its request.

@@ -127,7 +127,7 @@ impl Dispatcher {
     }
 
     async fn await_nodes(&self) -> std::result::Result<(), ProposeError> {
-        let view = self.0.group.board().view();
+        let view = self.0.group.reader().view();
         let from = self.0.now().after(timing::jitter(&view));
         let mut changes = Vec::new();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
@@ -151,7 +151,7 @@ impl Dispatcher {
 
     /// Keeps the sessions' streams up to date, until `end`.
     pub(crate) async fn follow_store(self, end: CancellationToken) {
-        end.run_until_cancelled(self.0.feed.run(self.0.group.board())).await;
+        end.run_until_cancelled(self.0.feed.run(self.0.group.reader())).await;
     }
 
     /// Repeats the load reports of nodes with a long heartbeat period, until `end`.
@@ -183,7 +183,7 @@ impl Dispatcher {
 
 impl Inner {
     fn now(&self) -> skep_api::Time {
-        self.group.board().clock.now()
+        self.group.reader().clock.now()
     }
 
     /// The span of the node's latest session, if it has had one with this leader.
@@ -193,12 +193,12 @@ impl Inner {
     }
 
     fn period(&self, node: Id<Node>) -> Duration {
-        self.group.board().view().heartbeat_period(node)
+        self.group.reader().view().heartbeat_period(node)
     }
 
     async fn sleep_until(&self, deadline: Option<skep_api::Time>) {
         match deadline {
-            Some(at) => tokio::time::sleep(self.group.board().clock.until(at)).await,
+            Some(at) => tokio::time::sleep(self.group.reader().clock.until(at)).await,
             None => std::future::pending().await,
         }
     }
@@ -228,7 +228,7 @@ impl Inner {
 
     /// Ends the node's session. It is marked down unless it opens another.
     fn require_registration(&self, node: Id<Node>) {
-        let from = self.now().after(timing::jitter(&self.group.board().view()));
+        let from = self.now().after(timing::jitter(&self.group.reader().view()));
         let period = self.period(node);
         self.sessions.lock().invalidate(node, from, period);
         self.moved.notify_one();
@@ -265,13 +265,13 @@ impl Inner {
             .description
             .ok_or_else(|| Error::invalid("SessionRequest.description is missing"))?;
         let description = NodeDescription::try_from(description)?;
-        if self.group.board().view().node(node).is_none() {
+        if self.group.reader().view().node(node).is_none() {
             return Err(removed());
         }
         let id = self.ids.lock().next::<Session>();
         let (now, period) = (self.now(), self.period(node));
         // The first heartbeat follows the registration, which is slow while all nodes reconnect.
-        let from = now.after(timing::jitter(&self.group.board().view()));
+        let from = now.after(timing::jitter(&self.group.reader().view()));
         let ended = self.sessions.lock().open(node, id, from, period)?;
         self.moved.notify_one();
         // No port above these exists.
@@ -294,7 +294,7 @@ impl Inner {
     fn find(&self, session: &str) -> Result<Talk> {
         let id = session.parse().map_err(|_| SessionError::Invalid)?;
         let (node, ended) = self.sessions.lock().find(id)?;
-        if self.group.board().view().node(node).is_none() {
+        if self.group.reader().view().node(node).is_none() {
             self.sessions.lock().forget(node);
             return Err(removed());
         }
@@ -303,7 +303,7 @@ impl Inner {
 
     fn heartbeat(self: &Arc<Self>, request: &Request<pb::HeartbeatRequest>) -> Result<Duration> {
         let talk = self.talk(request, &request.get_ref().session_id)?;
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let is_stale = self.sessions.lock().is_registration_deferred(talk.node)
             || view.node(talk.node).is_some_and(|node| node.status.state != NodeState::Ready);
         if is_stale && !self.group.is_disk_full() {
@@ -330,7 +330,7 @@ impl Inner {
         }
         let seen = Skew::between(Time::from_nanos(shown), clock::wall());
         let judged = self.sessions.lock().judge_clock(node, seen);
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let stored = view.node(node).map(|node| node.status.clock);
         if !stored.is_some_and(|stored| clocks::is_news(stored, judged)) {
             return;
@@ -340,7 +340,7 @@ impl Inner {
 
     /// Notes in a node's status that the mesh cannot reach it, or that it has fallen back to TCP.
     fn note_ways(self: &Arc<Self>, node: Id<Node>, around: &[String]) {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let message =
             self.relay.status_message(node).unwrap_or_else(|| reachability::message(&view, around));
         if view.node(node).is_some_and(|node| node.status.message != message) {
@@ -382,7 +382,7 @@ impl Inner {
     /// Takes a node's load report for the services that sleep or autoscale.
     async fn note_use(&self, request: &Request<pb::TellUseRequest>) -> Result<()> {
         let node = self.talk(request, &request.get_ref().session_id)?.node;
-        let (view, now) = (self.group.board().view(), self.now());
+        let (view, now) = (self.group.reader().view(), self.now());
         let changes = self.uses.lock().report(&view, node, request.get_ref(), now);
         if service_load::is_slow(view.heartbeat_period(node)) {
             self.slow_load.notify_one();
@@ -393,7 +393,7 @@ impl Inner {
     /// Runs for as long as it is polled.
     async fn repeat_loads(&self) {
         loop {
-            let changes = self.uses.lock().repeat(&self.group.board().view(), self.now());
+            let changes = self.uses.lock().repeat(&self.group.reader().view(), self.now());
             let Some(changes) = changes else {
                 self.slow_load.notified().await;
                 continue;
@@ -417,7 +417,7 @@ impl Inner {
         let read = |report| TaskReport::try_from(report).map_err(Error::from);
         let reports: Vec<TaskReport> =
             request.reports.into_iter().map(read).collect::<Result<_>>()?;
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         self.reports.write(reports::changes(&view, talk.node, &reports)?).await
     }
 }

@@ -41,7 +41,7 @@ impl NodeWrites {
         tokio::spawn(self.clone().flush());
         let stopped = |_| Error::new(ErrorKind::Unavailable, "the manager is stopping");
         written.await.map_err(stopped)??;
-        self.group.board().view().node(node).map(drop).ok_or_else(removed)
+        self.group.reader().view().node(node).map(drop).ok_or_else(removed)
     }
 
     async fn flush(self: Arc<Self>) {
@@ -65,7 +65,7 @@ impl NodeWrites {
 
     async fn write(&self, batch: &[Waiting]) -> Result<()> {
         for _ in 0..NODE_WRITES_MAX {
-            let (view, mut nodes) = (self.group.board().view(), BTreeMap::new());
+            let (view, mut nodes) = (self.group.reader().view(), BTreeMap::new());
             for Waiting { node, edit, .. } in batch {
                 if let Some(stored) = view.node(*node) {
                     edit(nodes.entry(*node).or_insert_with(|| stored.clone()));

@@ -39,7 +39,7 @@ impl Drop for SessionStream {
     fn drop(&mut self) {
         tracing::debug!(parent: &span(self.talk.id, self.talk.node), "a session closed");
         let now = self.inner.now();
-        let view = self.inner.group.board().view();
+        let view = self.inner.group.reader().view();
         // A node with its own period may be on a link where connections break and are slow to open.
         let extra = jitter(&view) + view.own_heartbeat_period(self.talk.node).unwrap_or_default();
         self.inner.sessions.lock().closed(self.talk.id, now, extra);
@@ -70,7 +70,7 @@ impl SessionStream {
     async fn next(&mut self) -> Result<pb::SessionMessage, Status> {
         loop {
             self.moved.mark_unchanged();
-            let view = self.inner.group.board().view();
+            let view = self.inner.group.reader().view();
             let now = self.inner.now();
             let Some(settings) = settings(&view, &self.talk, now) else {
                 return Err(to_status(&removed()));

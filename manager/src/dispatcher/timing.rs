@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_api::{Id, Node};
 use skep_manager_core::View;
 
-use crate::storage::Board;
+use crate::storage::StoreReader;
 
 /// Reconnections are spread so that managers get at most 500 per second.
 const JITTER_PER_NODE: Duration = Duration::from_millis(2);
@@ -26,14 +26,14 @@ pub(super) fn jitter(view: &View) -> Duration {
 /// detect a dead connection without pings.
 #[derive(Clone)]
 pub struct Heartbeats {
-    pub(crate) board: Arc<Board>,
+    pub(crate) reader: Arc<StoreReader>,
     pub(crate) node: Id<Node>,
 }
 
 impl Heartbeats {
     /// How long the connection may go without such a response, at the node's current period.
     pub fn silence_max(&self) -> Duration {
-        let view = self.board.view();
+        let view = self.reader.view();
         let period = view.heartbeat_period(self.node);
         period.saturating_mul(SILENT_PERIODS_MAX).max(SILENCE_MIN).saturating_add(jitter(&view))
     }

@@ -38,7 +38,7 @@ impl Blobs {
         request: &pb::GetBlobRequest,
     ) -> Result<Code> {
         let image = digest(&request.image)?;
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let node = asker(caller, &request.node_id)?;
         let component = run_by(&view, node, image);
         // Nobody learns which images there are by asking for them.

@@ -71,7 +71,7 @@ impl Blobs {
     ) -> Result<PathBuf> {
         let (image, blob) = (digest(&request.image)?, digest(&request.blob)?);
         let missing = || Error::not_found(format!("No such image: {image}"));
-        if !may_have(&self.group.board().view(), caller, image) {
+        if !may_have(&self.group.reader().view(), caller, image) {
             // Nobody learns which images there are by asking for them.
             return Err(missing());
         }
@@ -87,7 +87,7 @@ impl Blobs {
 
     /// Fetches the image of a node's task, with the login and the registry policy of its service.
     async fn pull_for(&self, node: Id<Node>, image: Digest) -> Result<()> {
-        let (view, pinned) = (self.group.board().view(), format!("@{image}"));
+        let (view, pinned) = (self.group.reader().view(), format!("@{image}"));
         let found = view.tasks_on(node).filter(|task| task.is_active()).find_map(|task| {
             let component = &view.spec_of(task)?.task.component;
             component.image.ends_with(&pinned).then_some((view.service(task.service)?, component))
@@ -115,7 +115,7 @@ impl Blobs {
             return true;
         }
         tracing::warn!(%image, %blob, "a blob is damaged; fetching it from another manager");
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let seats = view.nodes().filter_map(|node| node.seat.as_ref());
         for seat in seats.filter(|seat| seat.addr != self.group.member.addr()) {
             let source = Manager::at(self.group.member.links.to(&seat.addr), image);

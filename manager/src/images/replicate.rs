@@ -21,7 +21,7 @@ pub(crate) async fn hold_by_most(
     name: &str,
     from: &str,
 ) -> Result<()> {
-    let view = group.board().view();
+    let view = group.reader().view();
     let seats: Vec<String> =
         view.nodes().filter_map(|node| Some(node.seat.as_ref()?.addr.clone())).collect();
     let most = seats.len() / 2 + 1;

@@ -23,7 +23,7 @@ type Names = BTreeMap<Id<Image>, (String, Digest)>;
 
 /// Holds what the store lists, until `stop`.
 pub(crate) async fn follow(group: Arc<Group>, store: ImageStore, stop: CancellationToken) {
-    let mut moved = group.board().watch();
+    let mut moved = group.reader().watch();
     let (mut known, mut lacking) = (Names::new(), false);
     loop {
         let view = moved.borrow_and_update().view.clone();
@@ -79,7 +79,7 @@ async fn claim(store: &ImageStore, view: &View, name: &str) -> skep_api::Result<
 /// Fetches the image that a service names if the store lists it and this manager lacks it: most of the
 /// others hold it, and its name has to be pinned here.
 pub(crate) async fn fetch_listed(group: &Group, store: &ImageStore, name: &str) {
-    let view = group.board().view();
+    let view = group.reader().view();
     let listed = view.image_named(name).or_else(|| view.image_named(&format!("{name}:latest")));
     if let Some(listed) = listed {
         let fetched = fetch(group, store, &view, &listed.name, listed.info.digest);

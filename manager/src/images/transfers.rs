@@ -97,8 +97,8 @@ impl Transfers {
         let request = pb::GetBlobRequest { image, blob, engine, local_only, ..Default::default() };
         let (image, blob) = (digest(&request.image)?, digest(&request.blob)?);
         let (Blobs { store, group, .. }, caller) = (&self.blobs, Some(Caller::Node(peer)));
-        let mut board = group.board().watch();
-        let known = board.wait_for(|shown| may_have(&shown.view, caller, image));
+        let mut reader = group.reader().watch();
+        let known = reader.wait_for(|shown| may_have(&shown.view, caller, image));
         // If the task stays unknown, the calls below refuse the node.
         drop(tokio::time::timeout(LAG_MAX, known).await);
         if pull && !store.holds(&image) {

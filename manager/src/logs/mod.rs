@@ -129,7 +129,7 @@ fn is_kept(view: &View, request: &pb::LogsRequest) -> Result<()> {
 
 /// What a reader gets: lines as they come, and a word about nodes that are lost meanwhile.
 fn reading(inner: Arc<Inner>, reading: Reading) -> impl Stream<Item = Item> + Send {
-    let moved = inner.group.board().watch();
+    let moved = inner.group.reader().watch();
     stream::unfold((inner, reading, moved), |(inner, mut reading, mut moved)| async move {
         loop {
             let view = moved.borrow_and_update().view.clone();
@@ -155,7 +155,7 @@ fn wanted(
     inner: Arc<Inner>,
     node: Id<Node>,
 ) -> impl Stream<Item = std::result::Result<pb::SubscriptionsMessage, Status>> + Send {
-    let moved = (inner.group.board().watch(), inner.broker.watch());
+    let moved = (inner.group.reader().watch(), inner.broker.watch());
     let start = (inner, moved, Vec::new());
     stream::try_unfold(start, move |(inner, mut moved, mut told)| async move {
         loop {
@@ -182,9 +182,9 @@ impl pb::logs_server::Logs for Logs {
     type ReadStream = Messages<pb::LogsMessage>;
 
     async fn read(&self, request: Request<pb::LogsRequest>) -> Answer<Self::ReadStream> {
-        let board = self.0.group.board();
-        let (view, caller) = (board.view(), request.extensions().get());
-        let stack = access::stack_of(&view, board.clock.now(), caller);
+        let reader = self.0.group.reader();
+        let (view, caller) = (reader.view(), request.extensions().get());
+        let stack = access::stack_of(&view, reader.clock.now(), caller);
         let opened = stack.and_then(|stack| {
             stack.as_ref().map_or(Ok(()), |stack| is_of(&view, stack, request.get_ref()))?;
             is_kept(&view, request.get_ref())?;
@@ -195,7 +195,7 @@ impl pb::logs_server::Logs for Logs {
             let (inner, messages) = (self.0.clone(), reading(self.0.clone(), opened));
             let part = move |mut message: pb::LogsMessage| {
                 if let Some(stack) = &stack {
-                    leave_part(&inner.group.board().view(), stack, &mut message.usage);
+                    leave_part(&inner.group.reader().view(), stack, &mut message.usage);
                 }
                 message
             };
@@ -223,7 +223,7 @@ impl pb::log_broker_server::LogBroker for Logs {
         request: Request<Streaming<pb::PublishRequest>>,
     ) -> Answer<pb::PublishResponse> {
         let node = node(&request).map_err(|error| to_status(&error))?;
-        let mut refusal = refusal(&self.0.group.board().view(), node, &request);
+        let mut refusal = refusal(&self.0.group.reader().view(), node, &request);
         let mut messages = request.into_inner();
         let mut publishing = None;
         while let Some(message) = messages.message().await? {

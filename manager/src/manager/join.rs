@@ -64,7 +64,7 @@ impl Manager {
         serve(manager.router());
         let joined = manager.ask_to_join(member, remote, retries).await;
         if let Err(error) = joined.and_then(|()| keep(&dir, &fresh, &file)) {
-            let may_be_voter = manager.group.trouble().borrow().is_none()
+            let may_be_voter = manager.group.fatal_error().borrow().is_none()
                 && manager.group.members().iter().any(|member| member.id == manager.raft_id());
             manager.shutdown().await;
             if !may_be_voter {
@@ -96,14 +96,14 @@ impl Manager {
                 retries -= 1;
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            let mut moved = self.group.board().watch();
+            let mut moved = self.group.reader().watch();
             let seated = |view: &View| {
                 let seat = view.node(self.group.member.node).and_then(|node| node.seat.as_ref());
                 seat.is_some_and(|seat| seat.raft_id == member.id)
             };
             let here = moved.wait_for(|shown| seated(&shown.view)).await;
             here.map(drop).map_err(|_| Error::internal("the manager is stopping"))?;
-            wait_until_encrypted(self.applied.clone(), self.group.board()).await
+            wait_until_encrypted(self.applied.clone(), self.group.reader()).await
         };
         tokio::time::timeout(JOIN_LIMIT, work).await.map_err(|_| slow())?
     }

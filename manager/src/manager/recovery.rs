@@ -71,7 +71,7 @@ impl Manager {
 impl Founded {
     /// Completes a `--force-new-cluster` that was interrupted before it updated the nodes.
     pub(super) async fn finish_recovery(&self) {
-        let (group, view) = (&self.group, self.group.board().view());
+        let (group, view) = (&self.group, self.group.reader().view());
         let seat = view.node(group.member.node).and_then(|node| node.seat.as_ref());
         if group.is_alone()
             && seat.is_some_and(|seat| seat.raft_id != group.member.id)
@@ -93,7 +93,7 @@ impl Founded {
     /// Gives this manager's node the only seat; who had one is to be a worker. `new` is the node if the store does not know it.
     fn seats_of_one(&self, new: Option<Node>) -> Vec<Change> {
         let group = &self.group;
-        seats_of_one(&group.board().view(), group.member.node, group.own_seat(), new)
+        seats_of_one(&group.reader().view(), group.member.node, group.own_seat(), new)
     }
 }
 

@@ -90,7 +90,7 @@ impl Group {
             self.put_member(self.raft().ok_or_else(no_leader)?, raft_id, &addr).await?;
             tracing::info!(%node, old = stored.addr, new = addr, "a manager has a new address");
         }
-        let seat = self.board.view().node(node).and_then(|node| node.seat.clone());
+        let seat = self.reader.view().node(node).and_then(|node| node.seat.clone());
         if seat.is_some_and(|seat| seat.raft_id == raft_id) {
             self.write_seat(node, Some(RaftSeat { raft_id, addr })).await?;
         }

@@ -81,7 +81,7 @@ impl Compactor {
 
     /// Runs until it is dropped.
     pub(super) async fn run(mut self) {
-        let (mut moved, mut requested) = (self.group.board.watch(), false);
+        let (mut moved, mut requested) = (self.group.reader.watch(), false);
         loop {
             let index = moved.borrow_and_update().index;
             let is_full = self.check_disk();
@@ -129,7 +129,7 @@ impl Compactor {
 
     /// A large state gets a log as large as itself, which keeps the total work linear.
     fn is_due(&self, index: u64) -> bool {
-        index.saturating_sub(self.db.snapshot_index()) >= self.group.board.snapshot_interval()
+        index.saturating_sub(self.db.snapshot_index()) >= self.group.reader.snapshot_interval()
             || self.db.log_bytes() > self.budget().max(self.db.snapshot_bytes())
     }
 
@@ -166,7 +166,7 @@ impl Compactor {
         let bytes = match self.measured {
             Some((at, bytes)) if at == index => bytes,
             _ => {
-                let view = self.group.board.view();
+                let view = self.group.reader.view();
                 blocking(move || snapshot_to_pb(&view.snapshot()).encoded_len() as u64).await
             }
         };

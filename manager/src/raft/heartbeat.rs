@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use super::peer_rpc::{PingKind, PingOutcome, removed};
 use super::peer_state::request_timeout;
 use super::timing::{HEARTBEAT, election_timeout, lease, majority};
-use super::{Group, Leader, Standing};
+use super::{Group, Leader, Leadership};
 use crate::crypt::random;
 use crate::storage::{LogStore, Raft, Vote};
 
@@ -42,10 +42,10 @@ type Server = RaftServerMetrics<u64, BasicNode>;
 
 /// Runs until the group stops.
 pub(super) async fn run(group: Arc<Group>, raft: Raft, log: LogStore) {
-    let (trouble, now) = (group.member.trouble(), Instant::now());
+    let (fatal_error, now) = (group.member.fatal_error(), Instant::now());
     let mut state = HeartbeatLoop {
         server: raft.server_metrics(),
-        trouble,
+        fatal_error,
         background: JoinSet::new(),
         term: None,
         announced_interval: HEARTBEAT,
@@ -66,7 +66,7 @@ pub(super) async fn run(group: Arc<Group>, raft: Raft, log: LogStore) {
                 return state.end();
             },
             // The sender lives as long as the group.
-            _ = state.trouble.changed() => {}
+            _ = state.fatal_error.changed() => {}
             () = state.group.wake_heartbeat.notified() => {}
             () = until(wake) => {}
         }
@@ -78,7 +78,7 @@ struct HeartbeatLoop {
     raft: Raft,
     log: LogStore,
     server: watch::Receiver<Server>,
-    trouble: watch::Receiver<Option<skep_api::Error>>,
+    fatal_error: watch::Receiver<Option<skep_api::Error>>,
     /// The pings in flight, and other background work of this loop.
     background: JoinSet<()>,
     /// The vote that made this member the leader, and when it did.
@@ -128,7 +128,7 @@ impl HeartbeatLoop {
         }
         self.track_term(&server);
         self.publish(&server);
-        if others.is_empty() || self.trouble.borrow().is_some() {
+        if others.is_empty() || self.fatal_error.borrow().is_some() {
             return None;
         }
         self.save_progress();
@@ -171,23 +171,23 @@ impl HeartbeatLoop {
     /// Publishes the current leadership to the rest of the manager.
     fn publish(&self, server: &Server) {
         let (group, me) = (&self.group, &self.group.member);
-        if self.trouble.borrow().is_some() {
-            return group.publish(Standing::default());
+        if self.fatal_error.borrow().is_some() {
+            return group.publish(Leadership::default());
         }
         let ready = *group.ready.borrow();
-        let leads = self
+        let own_term = self
             .term
             .filter(|(vote, _)| self.has_lease(server) && ready == Some(vote.leader_id))
             .map(|(vote, _)| vote.leader_id.term);
         let leader = match (self.term, server.current_leader) {
-            (Some(_), _) => leads.is_some().then(|| Leader { id: me.id, addr: me.addr() }),
+            (Some(_), _) => own_term.is_some().then(|| Leader { id: me.id, addr: me.addr() }),
             (None, Some(id)) if id != me.id && !me.peers.has_lost_leader() => {
                 let node = server.membership_config.membership().get_node(&id);
                 node.map(|node| Leader { id, addr: me.addresses.of(id, &node.addr) })
             }
             _ => None,
         };
-        group.publish(Standing { leader, leads });
+        group.publish(Leadership { leader, own_term });
     }
 
     fn lead(&mut self, server: &Server, others: &[Peer], since: Instant) -> Instant {
@@ -330,7 +330,7 @@ impl HeartbeatLoop {
 
     /// Handles the end of Raft.
     fn end(&self) {
-        self.group.publish(Standing::default());
+        self.group.publish(Leadership::default());
         if let Err(fatal) = &self.raft.metrics().borrow().running_state
             && !self.group.stop.is_cancelled()
         {

@@ -8,7 +8,7 @@ use openraft::{BasicNode, LogIdOptionExt, RaftMetrics, ServerState};
 use skep_wire::pb;
 use skep_wire::pb::raft_client::RaftClient;
 
-use super::{Group, Standing};
+use super::{Group, Leadership};
 use crate::storage::{Raft, vote_to_pb};
 
 /// How long a leader waits for its successor to catch up, and then to be elected. With more, a
@@ -32,10 +32,10 @@ impl Group {
         self.is_transferring.store(false, Ordering::SeqCst);
         if done.is_some() {
             // The heartbeat loop would publish this a moment later.
-            self.publish(Standing::default());
+            self.publish(Leadership::default());
         } else {
             // Wakes the calls that waited for the next leader.
-            self.standing.send_modify(|_| {});
+            self.leadership.send_modify(|_| {});
         }
         done.is_some()
     }

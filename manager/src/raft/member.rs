@@ -30,7 +30,7 @@ pub(crate) struct Member {
     pub(crate) peers: PeerState,
     log: LogPosition,
     /// Why it no longer participates.
-    trouble: watch::Sender<Option<Error>>,
+    fatal_error: watch::Sender<Option<Error>>,
     transferred_at: Mutex<Option<Instant>>,
     /// How many pre-votes it has started.
     #[cfg(test)]
@@ -46,7 +46,7 @@ impl Member {
         peers: PeerState,
         log: LogPosition,
     ) -> Self {
-        let trouble = watch::Sender::new(None);
+        let fatal_error = watch::Sender::new(None);
         let (transferred_at, addresses) = (Mutex::default(), Addresses::default());
         addresses.set(id, &addr);
         Self {
@@ -57,7 +57,7 @@ impl Member {
             addresses,
             peers,
             log,
-            trouble,
+            fatal_error,
             transferred_at,
             #[cfg(test)]
             pre_votes: 0.into(),
@@ -77,11 +77,11 @@ impl Member {
 
     /// Stops participating permanently. Only the first reason is kept.
     pub(crate) fn stop_participating(&self, why: Error) {
-        self.trouble.send_if_modified(|trouble| {
-            let first = trouble.is_none();
+        self.fatal_error.send_if_modified(|fatal_error| {
+            let first = fatal_error.is_none();
             if first {
                 tracing::error!(%why, "this manager no longer participates in the swarm");
-                *trouble = Some(why);
+                *fatal_error = Some(why);
             }
             first
         });
@@ -98,8 +98,8 @@ impl Member {
     }
 
     /// Why it no longer participates, if so.
-    pub(crate) fn trouble(&self) -> watch::Receiver<Option<Error>> {
-        self.trouble.subscribe()
+    pub(crate) fn fatal_error(&self) -> watch::Receiver<Option<Error>> {
+        self.fatal_error.subscribe()
     }
 
     /// Records that the leader is transferring leadership to this member.

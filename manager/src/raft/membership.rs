@@ -50,7 +50,7 @@ impl Group {
         if addr.is_empty() || raft_id == 0 {
             return Err(Error::invalid("a member needs an address and a raft id"));
         }
-        let view = self.board().view();
+        let view = self.reader().view();
         if level.max(1) < view.level() {
             return Err(too_old(view.level(), level));
         }
@@ -232,7 +232,7 @@ impl Group {
         if self.is_transferring_leadership() {
             return Err(ProposeError::Transferring.into());
         }
-        if self.standing().leads.is_none() {
+        if self.leadership().own_term.is_none() {
             return Err(no_leader());
         }
         let done = tokio::time::timeout(CHANGE_LIMIT, raft.change_membership(change, false)).await;
@@ -254,7 +254,7 @@ impl Group {
     /// Sets or clears a node's seat in the store.
     pub(crate) async fn write_seat(&self, id: Id<Node>, seat: Option<RaftSeat>) -> Result<()> {
         for _ in 0..NODE_WRITES_MAX {
-            let view = self.board().view();
+            let view = self.reader().view();
             let stored = view.node(id).ok_or_else(|| Error::not_found("node not found"))?;
             if stored.seat == seat {
                 return Ok(());
@@ -270,7 +270,7 @@ impl Group {
     }
 
     async fn leave(&self, node: Id<Node>) -> Result<()> {
-        let view = self.board().view();
+        let view = self.reader().view();
         let seat = view.node(node).and_then(|node| node.seat.clone());
         let Some(seat) = seat else { return Ok(()) };
         self.remove_member(seat.raft_id).await?;

@@ -48,14 +48,14 @@ pub(crate) use self::service::RaftService;
 pub(crate) use self::start::{StartError, StartMode};
 use self::timing::lease;
 use crate::load::{Counted, Queue};
-use crate::storage::{Board, Db, Raft, Space};
+use crate::storage::{Db, Raft, Space, StoreReader};
 
 /// This manager's part in the Raft group.
 pub(crate) struct Group {
     pub(crate) member: Arc<Member>,
     /// Set once the peers have confirmed that this disk was not rolled back.
     raft: OnceLock<Raft>,
-    board: Arc<Board>,
+    reader: Arc<StoreReader>,
     /// The directory of the log.
     dir: PathBuf,
     /// Weak, so that the file is closed as soon as Raft stops.
@@ -71,7 +71,7 @@ pub(crate) struct Group {
     rounds: read::Rounds,
     /// A snapshot that is being received.
     incoming: Mutex<Option<service::Incoming>>,
-    standing: watch::Sender<Standing>,
+    leadership: watch::Sender<Leadership>,
     /// This member's leader ID, once it has applied all entries from before its term.
     ready: watch::Sender<Option<CommittedLeaderId<u64>>>,
     /// Wakes the heartbeat loop.
@@ -85,12 +85,12 @@ pub(crate) struct Group {
 
 /// The current leadership, as this member sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Leadership {
     /// The leader, while its heartbeats arrive.
     pub(crate) leader: Option<Leader>,
     /// The term in which this member is the leader, while it has a quorum and has applied its whole
     /// log.
-    pub(crate) leads: Option<u64>,
+    pub(crate) own_term: Option<u64>,
 }
 
 /// The leader's Raft ID and address.
@@ -102,18 +102,18 @@ pub(crate) struct Leader {
 
 impl Group {
     /// Read access to the replicated state.
-    pub(crate) fn board(&self) -> &Arc<Board> {
-        &self.board
+    pub(crate) fn reader(&self) -> &Arc<StoreReader> {
+        &self.reader
     }
 
     /// The leader, and whether it is this manager.
-    pub(crate) fn standing(&self) -> Standing {
-        self.standing.borrow().clone()
+    pub(crate) fn leadership(&self) -> Leadership {
+        self.leadership.borrow().clone()
     }
 
     /// Notifies of leadership changes.
-    pub(crate) fn watch_standing(&self) -> watch::Receiver<Standing> {
-        self.standing.subscribe()
+    pub(crate) fn watch_leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
     }
 
     /// The Raft instance, once this member participates.
@@ -126,7 +126,7 @@ impl Group {
         if id == self.member.id {
             return Some(self.member.node);
         }
-        let view = self.board.view();
+        let view = self.reader.view();
         let is = |node: &&Node| node.seat.as_ref().is_some_and(|seat| seat.raft_id == id);
         view.nodes().find(is).map(|node| node.id)
     }
@@ -139,7 +139,7 @@ impl Group {
     /// The members that have recently responded to this leader, and the leader itself. Empty on a
     /// follower.
     pub(crate) fn reachable(&self) -> BTreeSet<u64> {
-        if self.standing().leads.is_none() {
+        if self.leadership().own_term.is_none() {
             return BTreeSet::new();
         }
         let peers = &self.member.peers;
@@ -193,13 +193,13 @@ impl Group {
         self.tasks.lock().spawn(abort_on_panic(task));
     }
 
-    fn publish(&self, standing: Standing) {
-        if let Some(leader) = &standing.leader {
+    fn publish(&self, leadership: Leadership) {
+        if let Some(leader) = &leadership.leader {
             self.counted.leads(leader.id);
         }
-        self.standing.send_if_modified(|now| {
-            let differs = *now != standing;
-            *now = standing;
+        self.leadership.send_if_modified(|now| {
+            let differs = *now != leadership;
+            *now = leadership;
             differs
         });
     }
@@ -207,7 +207,7 @@ impl Group {
     /// A peer acknowledged a heartbeat, which may give this leader the quorum that it is waiting
     /// for.
     fn heartbeat_acknowledged(&self) {
-        if self.standing.borrow().leads.is_none() {
+        if self.leadership.borrow().own_term.is_none() {
             self.wake_heartbeat.notify_one();
         }
     }
@@ -223,7 +223,7 @@ impl Group {
 
     /// Whether this member may vote or be a candidate.
     fn can_vote(&self) -> bool {
-        self.raft.get().is_some() && self.member.trouble().borrow().is_none()
+        self.raft.get().is_some() && self.member.fatal_error().borrow().is_none()
     }
 
     /// Whether the sender was removed from the group. A sender with a longer log gets the benefit
@@ -238,8 +238,8 @@ impl Group {
     }
 
     /// Why this manager no longer participates, if so. The condition is permanent.
-    pub(crate) fn trouble(&self) -> watch::Receiver<Option<Error>> {
-        self.member.trouble()
+    pub(crate) fn fatal_error(&self) -> watch::Receiver<Option<Error>> {
+        self.member.fatal_error()
     }
 
     /// Whether a leadership transfer is in progress.

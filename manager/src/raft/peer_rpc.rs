@@ -123,7 +123,7 @@ impl Group {
         {
             self.member.stop_participating(rolled_back());
         }
-        if theirs.vote > now.vote && self.standing().leads.is_some() {
+        if theirs.vote > now.vote && self.leadership().own_term.is_some() {
             // Another member may be the leader by now. An append will tell.
             self.verify_leadership();
         }
@@ -181,7 +181,7 @@ impl Group {
     /// to date.
     fn would_vote(&self, candidate: &Progress) -> bool {
         let has_lost_leader =
-            self.standing().leads.is_none() && self.member.peers.has_lost_leader();
+            self.leadership().own_term.is_none() && self.member.peers.has_lost_leader();
         has_lost_leader && self.can_vote() && candidate.last >= self.member.progress().last
     }
 }

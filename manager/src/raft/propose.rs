@@ -124,8 +124,8 @@ impl Group {
     /// Commits the changes and returns the last entry's index. Changes that exceed one entry are
     /// split in order, and an earlier entry stays committed if a later one is rejected.
     pub(crate) async fn propose(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
-        check_level(&changes, self.board.view().level())?;
-        let mut index = self.board.index();
+        check_level(&changes, self.reader.view().level())?;
+        let mut index = self.reader.index();
         let batches = split(changes)?;
         // Checked for all entries at once, so that a full disk does not leave half a stack.
         if !batches.is_empty() && self.check_batches(&batches).is_err() {
@@ -215,7 +215,7 @@ impl Group {
     /// The warning for users while a manager's disk is full.
     pub(crate) fn disk_warning(&self) -> Option<String> {
         self.own_disk_warning().or_else(|| {
-            let (view, full) = (self.board.view(), self.member.peers.full_disks());
+            let (view, full) = (self.reader.view(), self.member.peers.full_disks());
             let nodes = full.into_keys().filter_map(|id| view.node(self.node_of(id)?));
             let names =
                 skep_manager_core::name_some(nodes.map(|node| node.description.hostname.clone()))?;
@@ -237,7 +237,7 @@ impl Group {
 
     /// Refuses what [`Self::propose`] would refuse for its size or feature level.
     pub(crate) fn check_proposal(&self, changes: Vec<Change>) -> Result<(), ProposeError> {
-        check_level(&changes, self.board.view().level())?;
+        check_level(&changes, self.reader.view().level())?;
         split(changes).map(drop)
     }
 
@@ -251,10 +251,10 @@ impl Group {
             if self.is_transferring_leadership() {
                 return Err(ProposeError::Transferring);
             }
-            if self.standing().leads.is_none() {
+            if self.leadership().own_term.is_none() {
                 return Err(ProposeError::NoLeader);
             }
-            let entry = Entry { time: self.board.clock.now(), changes };
+            let entry = Entry { time: self.reader.clock.now(), changes };
             raft.client_write_ff(Arc::new(entry)).await.map_err(stopped)?
         };
         let began = Instant::now();

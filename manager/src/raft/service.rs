@@ -54,7 +54,7 @@ impl Group {
                 "raft: this is member {me:x}, not {to:x}"
             )));
         }
-        let view = self.board.view();
+        let view = self.reader.view();
         let seat = view.node(peer.node).and_then(|node| node.seat.as_ref());
         if seat.is_some_and(|seat| seat.raft_id == from) {
             return Ok(());
@@ -71,8 +71,8 @@ impl Group {
 
     /// The Raft instance, unless this member is not participating.
     fn active_raft(&self) -> Result<&Raft, Status> {
-        if let Some(trouble) = &*self.member.trouble().borrow() {
-            return Err(to_status(trouble));
+        if let Some(fatal_error) = &*self.member.fatal_error().borrow() {
+            return Err(to_status(fatal_error));
         }
         self.raft().ok_or_else(|| Status::unavailable("raft: the manager is starting"))
     }
@@ -142,7 +142,7 @@ impl Group {
             ));
         }
         let own = self.member.progress();
-        let leads = self.standing().leads.is_some();
+        let leads = self.leadership().own_term.is_some();
         if !request.handed_over && (leads || !self.member.peers.has_lost_leader()) {
             return Ok(pb::VoteResponse {
                 vote: Some(vote_to_pb(&own.vote)),

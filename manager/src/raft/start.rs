@@ -24,9 +24,9 @@ use super::propose::PROPOSALS_MAX;
 use super::read::Rounds;
 use super::rollback_detection::ObservedProgress;
 use super::timing::majority;
-use super::{Group, Standing, heartbeat};
+use super::{Group, Leadership, heartbeat};
 use crate::load::Counted;
-use crate::storage::{Board, Db, DbError, LogStore, Machine, Membership, Raft, record};
+use crate::storage::{Db, DbError, LogStore, Machine, Membership, Raft, StoreReader, record};
 
 /// How long a start may take to apply the log, which has at most about 10,000 entries.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -77,7 +77,7 @@ impl Group {
     /// rolled back.
     pub(crate) async fn start(
         db: Arc<Db>,
-        board: Arc<Board>,
+        reader: Arc<StoreReader>,
         dir: PathBuf,
         node: (Id<Node>, u32),
         links: Links,
@@ -88,7 +88,7 @@ impl Group {
         let pb::Member { id, addr } =
             member.ok_or_else(|| failed(&"the database has no member ID"))?;
         let mut log = LogStore::open(db.clone()).map_err(StartError::Db)?.purging_after_snapshot();
-        let mut machine = Machine::open(db.clone(), board.clone()).map_err(StartError::Db)?;
+        let mut machine = Machine::open(db.clone(), reader.clone()).map_err(StartError::Db)?;
         let known = StorageHelper::new(&mut log, &mut machine).get_membership().await;
         let known = known.map_err(|e| failed(&e))?.effective().membership().clone();
         let observed = ObservedProgress::restore(log.stored_progress().map_err(StartError::Db)?);
@@ -97,7 +97,7 @@ impl Group {
         let group = Arc::new(Self {
             member: Arc::new(member),
             raft: OnceLock::new(),
-            board,
+            reader,
             dir,
             db: Arc::downgrade(&db),
             space: db.space().clone(),
@@ -107,7 +107,7 @@ impl Group {
             changes: Mutex::default(),
             rounds: Rounds::default(),
             incoming: Mutex::default(),
-            standing: watch::Sender::new(Standing::default()),
+            leadership: watch::Sender::new(Leadership::default()),
             ready: watch::Sender::new(None),
             wake_heartbeat: Notify::new(),
             is_transferring: AtomicBool::new(false),
@@ -187,8 +187,8 @@ impl Group {
         };
         let wait = raft.wait(Some(START_TIMEOUT));
         wait.metrics(led, "become leader and apply the whole log").await.map_err(|e| failed(&e))?;
-        let mut standing = self.watch_standing();
-        let leads = standing.wait_for(|standing| standing.leads.is_some());
+        let mut leadership = self.watch_leadership();
+        let leads = leadership.wait_for(|leadership| leadership.own_term.is_some());
         match tokio::time::timeout(START_TIMEOUT, leads).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(failed(&"this manager did not become the leader")),
@@ -229,7 +229,7 @@ async fn verify_and_participate(group: Arc<Group>, storage: Storage, known: Memb
             }
         }
         drop(responses);
-        if group.trouble().borrow().is_some() {
+        if group.fatal_error().borrow().is_some() {
             return;
         }
         if group.member.peers.is_removed(configs, me) {

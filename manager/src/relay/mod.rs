@@ -85,7 +85,8 @@ impl Relay {
 
     /// The nodes to probe now. Also forgets removed nodes.
     pub(crate) fn probes_due(&self) -> Vec<PeerNode> {
-        let (view, now, mut nodes) = (self.group.board().view(), Instant::now(), self.nodes.lock());
+        let (view, now, mut nodes) =
+            (self.group.reader().view(), Instant::now(), self.nodes.lock());
         nodes.retain(|id, _| view.node(*id).is_some());
         let is_due = |peer: &PeerNode| {
             peer.node != self.group.member.node
@@ -114,10 +115,10 @@ impl Relay {
         };
         let held = Arc::new((permit, opened));
         let [ours, theirs] = [(from, frames), (to, theirs)].map(|(sender, frames)| {
-            let (board, held) = (self.group.board().clone(), held.clone());
+            let (reader, held) = (self.group.reader().clone(), held.clone());
             let is_member = move |_: &Result<pb::RelayFrame, Status>| {
                 let _counted_until_dropped = &held;
-                future::ready(board.view().node(sender).is_some())
+                future::ready(reader.view().node(sender).is_some())
             };
             frames.take_while(is_member).boxed()
         });
@@ -134,12 +135,12 @@ impl Relay {
     }
 
     fn find(&self, node: &str) -> Result<Id<Node>, Status> {
-        let id = node.parse().ok().filter(|id| self.group.board().view().node(*id).is_some());
+        let id = node.parse().ok().filter(|id| self.group.reader().view().node(*id).is_some());
         id.ok_or_else(|| Status::not_found("the invited node is not in the swarm"))
     }
 
     fn mesh_addr(&self, node: Id<Node>) -> Option<SocketAddr> {
-        let view = self.group.board().view();
+        let view = self.group.reader().view();
         let status = &view.node(node)?.status;
         Some(SocketAddr::new(status.addr.parse().ok()?, status.mesh_port))
     }
@@ -174,8 +175,9 @@ impl pb::relay_server::Relay for Relay {
     async fn listen(&self, request: Request<pb::RelayListenRequest>) -> Answer<Self::ListenStream> {
         let (sender, mut invitations) = mpsc::channel(INVITATIONS_MAX);
         self.nodes.lock().entry(caller(&request)?).or_default().listener = Some(sender);
-        let mut standing = self.group.watch_standing();
-        let deposed = async move { standing.wait_for(|now| now.leads.is_none()).await.is_ok() };
+        let mut leadership = self.group.watch_leadership();
+        let deposed =
+            async move { leadership.wait_for(|now| now.own_term.is_none()).await.is_ok() };
         let invitations = stream::poll_fn(move |cx| invitations.poll_recv(cx));
         Ok(Response::new(invitations.map(Ok).take_until(deposed).boxed()))
     }

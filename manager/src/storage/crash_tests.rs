@@ -278,7 +278,7 @@ async fn life(seed: u64, key: &Path) -> usize {
 
 #[test]
 fn what_was_acknowledged_survives_a_power_cut() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     KeyRing::create(dir.path()).expect("a key");
     let part = |first: u64| {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
@@ -314,7 +314,7 @@ fn a_disk_without_syncs_loses_what_was_acknowledged() {
             self.0.write(offset, data)
         }
     }
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let cipher = KeyRing::create(dir.path()).expect("a key").cipher();
     let disk = Disk::default();
     let member = pb::Member { id: 1, addr: String::new() };

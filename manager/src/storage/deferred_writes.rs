@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn deferred_writes_are_readable_and_reach_the_file_on_release() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("file");
         std::fs::write(&path, b"0123456789").expect("written");
         let file = std::fs::OpenOptions::new().read(true).write(true).open(&path).expect("open");

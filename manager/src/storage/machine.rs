@@ -1,4 +1,4 @@
-//! Raft's state machine: the core's store in memory, and the [`Board`] that publishes its views.
+//! Raft's state machine: the core's store in memory, and the [`StoreReader`] that publishes its views.
 //!
 //! Only snapshots and the log are on disk. A start loads the snapshot, and Raft applies the entries
 //! after it.
@@ -28,7 +28,7 @@ use crate::journal::Journal;
 
 /// This manager's read access to the replicated state.
 #[derive(Debug)]
-pub(crate) struct Board {
+pub(crate) struct StoreReader {
     /// Cluster time.
     pub(crate) clock: Clock,
     /// The recent events.
@@ -57,7 +57,7 @@ pub(crate) struct Published {
     pub(crate) view: View,
 }
 
-impl Board {
+impl StoreReader {
     /// Starts with an empty store, and with cluster time at `wall`.
     pub(crate) fn new(wall: Time) -> Self {
         let published = Published { index: 0, view: Store::new().view() };
@@ -70,12 +70,12 @@ impl Board {
     }
 
     /// Starts tracking changes for the reconcilers, with everything dirty.
-    pub(crate) fn wake(&self) {
+    pub(crate) fn start_tracking(&self) {
         *self.dirty.lock() = Marks { dirty: Dirty::everything(), is_follower: false };
     }
 
     /// Stops tracking changes, because this manager is no longer the leader.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn stop_tracking(&self) {
         *self.dirty.lock() = Marks { dirty: Dirty::new(), is_follower: true };
     }
 
@@ -95,7 +95,7 @@ impl Board {
     }
 
     /// Takes the dirty marks, and returns them with the current state.
-    pub(crate) fn look(&self) -> (Dirty, View) {
+    pub(crate) fn take_dirty(&self) -> (Dirty, View) {
         let mut marks = self.dirty.lock();
         (std::mem::take(&mut marks.dirty), self.view())
     }
@@ -126,7 +126,7 @@ struct BatchEvents {
 #[derive(Debug)]
 pub(crate) struct Machine {
     db: Arc<Db>,
-    board: Arc<Board>,
+    reader: Arc<StoreReader>,
     store: Store,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -134,10 +134,10 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Loads the snapshot in `db`, or starts empty.
-    pub(crate) fn open(db: Arc<Db>, board: Arc<Board>) -> Result<Self, DbError> {
+    pub(crate) fn open(db: Arc<Db>, reader: Arc<StoreReader>) -> Result<Self, DbError> {
         let mut machine = Self {
             db: db.clone(),
-            board,
+            reader,
             store: Store::new(),
             applied: None,
             membership: StoredMembership::default(),
@@ -162,7 +162,7 @@ impl Machine {
 
     fn publish(&self, mark: impl FnOnce(&mut Dirty)) {
         let index = self.applied.map_or(0, |id| id.index);
-        self.board.publish(index, self.store.view(), mark);
+        self.reader.publish(index, self.store.view(), mark);
     }
 
     fn apply_one(&mut self, entry: RaftEntry, batch: &mut BatchEvents) -> Applied {
@@ -207,7 +207,7 @@ impl RaftStateMachine<Types> for Machine {
         // Publish before responding, so that a writer reads its own write. Add the events after
         // that, so that a subscriber can read the change too.
         self.publish(|dirty| batch.events.iter().for_each(|event| dirty.mark(event)));
-        self.board.journal.add(batch.told);
+        self.reader.journal.add(batch.told);
         Ok(results)
     }
 

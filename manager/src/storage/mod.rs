@@ -24,7 +24,7 @@ use skep_manager_core::{ApplyError, Entry};
 
 pub(crate) use db::{DB_FILE, Db, DbError, record};
 pub(crate) use log::{APPEND_BYTES_MAX, LogPosition, LogStore};
-pub(crate) use machine::{Board, Machine};
+pub(crate) use machine::{Machine, StoreReader};
 pub(crate) use raft_pb::{
     log_entry_from_pb, log_entry_to_pb, log_id_from_pb, log_id_to_pb, snapshot_meta_from_pb,
     snapshot_meta_to_pb, vote_from_pb, vote_to_pb,

@@ -25,7 +25,7 @@ use tempfile::TempDir;
 pub(crate) use self::records::damaged_settings;
 use super::db::{Batch, DB_FILE, Db, DbError, record};
 use super::log::LogStore;
-use super::machine::{Board, Machine};
+use super::machine::{Machine, StoreReader};
 use super::{LogId, RaftEntry, StorageError, Types};
 use crate::keys::{KEY_FILE, KeyRing};
 
@@ -40,16 +40,16 @@ fn open(dir: &Path) -> Result<Arc<Db>, DbError> {
     Db::open(&dir.join(DB_FILE), cipher).map(Arc::new)
 }
 
-fn machine(db: &Arc<Db>) -> (Machine, Arc<Board>) {
-    let board = Arc::new(Board::new(Time::ZERO));
-    (Machine::open(db.clone(), board.clone()).expect("a machine"), board)
+fn machine(db: &Arc<Db>) -> (Machine, Arc<StoreReader>) {
+    let reader = Arc::new(StoreReader::new(Time::ZERO));
+    (Machine::open(db.clone(), reader.clone()).expect("a machine"), reader)
 }
 
 struct Fresh;
 
 impl StoreBuilder<Types, LogStore, Machine, TempDir> for Fresh {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError> {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let db = create(dir.path());
         Ok((dir, LogStore::open(db.clone()).expect("a log"), machine(&db).0))
     }
@@ -179,7 +179,7 @@ fn history() -> Vec<RaftEntry> {
 
 /// The view after each way of getting there: applied as it came, and read back from the log.
 async fn replayed(entries: Vec<RaftEntry>) -> View {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let db = create(dir.path());
     let mut log = LogStore::open(db.clone()).expect("a log");
     log.blocking_append(entries.clone()).await.expect("appended");
@@ -188,10 +188,10 @@ async fn replayed(entries: Vec<RaftEntry>) -> View {
     let mut log = LogStore::open(db.clone()).expect("a log");
     let stored = log.try_get_log_entries(0..100).await.expect("readable");
     assert_eq!(stored, entries, "what is read is what was written");
-    let (mut machine, board) = machine(&db);
+    let (mut machine, reader) = machine(&db);
     let answers = machine.apply(stored).await.expect("applied");
     assert_eq!(answers.iter().filter(|answer| answer.is_err()).count(), 1);
-    board.view()
+    reader.view()
 }
 
 #[tokio::test]
@@ -201,7 +201,7 @@ async fn a_restored_snapshot_equals_the_replayed_log() {
     assert_eq!(expected.kept_specs().count(), 1, "a spec that only tasks keep");
 
     for cut in 1..=history().len() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let db = create(dir.path());
         let (mut live, _) = machine(&db);
         let mut before = history();
@@ -211,18 +211,18 @@ async fn a_restored_snapshot_equals_the_replayed_log() {
         drop((live, db));
 
         let db = open(dir.path()).expect("opens");
-        let (mut restored, board) = machine(&db);
+        let (mut restored, reader) = machine(&db);
         let (applied, _) = restored.applied_state().await.expect("a state");
         assert_eq!(applied, Some(history()[cut - 1].log_id));
         restored.apply(behind).await.expect("applied");
-        assert_eq!(board.view(), expected, "snapshot after {cut} entries");
-        assert!(board.clock.now() >= expected.time());
+        assert_eq!(reader.view(), expected, "snapshot after {cut} entries");
+        assert!(reader.clock.now() >= expected.time());
     }
 }
 
 #[tokio::test]
 async fn purged_and_truncated_entries_are_gone() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let db = create(dir.path());
     let mut log = LogStore::open(db.clone()).expect("a log");
     log.blocking_append(history()).await.expect("appended");
@@ -240,7 +240,7 @@ async fn purged_and_truncated_entries_are_gone() {
 
 #[tokio::test]
 async fn no_byte_of_a_secret_is_in_the_folder() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let db = create(dir.path());
     let mut log = LogStore::open(db.clone()).expect("a log");
     log.blocking_append(history()).await.expect("appended");
@@ -248,7 +248,7 @@ async fn no_byte_of_a_secret_is_in_the_folder() {
     live.apply(history()).await.expect("applied");
     live.get_snapshot_builder().await.build_snapshot().await.expect("a snapshot");
     drop((live, log, db));
-    for file in fs::read_dir(dir.path()).expect("a folder") {
+    for file in fs::read_dir(dir.path()).expect("a directory") {
         let bytes = fs::read(file.expect("a file").path()).expect("readable");
         for text in [&b"hunter2"[..], b"non-zero exit", b"10.0.1.4"] {
             assert!(!bytes.windows(text.len()).any(|at| at == text));
@@ -258,7 +258,7 @@ async fn no_byte_of_a_secret_is_in_the_folder() {
 
 /// A directory with some history.
 async fn folder() -> TempDir {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let db = create(dir.path());
     let mut log = LogStore::open(db.clone()).expect("a log");
     log.blocking_append(history()).await.expect("appended");
@@ -379,7 +379,7 @@ fn changing(dir: &Path) -> (Arc<Db>, KeyRing) {
 
 #[test]
 fn a_reencrypted_database_needs_only_the_new_key() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let old = KeyRing::create(dir.path()).expect("a key").cipher();
     let (db, mut ring) = changing(dir.path());
     db.reencrypt(ring.cipher()).expect("sealed");
@@ -399,7 +399,7 @@ fn a_reencrypted_database_needs_only_the_new_key() {
 
 #[test]
 fn a_crash_between_the_key_file_and_the_database_loses_nothing() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (db, _) = changing(dir.path());
     drop(db);
     let unlock_key = skep_api::SecretBytes::new(vec![1; 32]);

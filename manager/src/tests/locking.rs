@@ -32,7 +32,7 @@ impl World {
     /// Waits until the key file follows what is stored.
     async fn applied(&self) {
         let wait =
-            crate::lock::wait_until_encrypted(self.manager.applied(), self.manager.group.board());
+            crate::lock::wait_until_encrypted(self.manager.applied(), self.manager.group.reader());
         wait.await.expect("followed");
     }
 
@@ -106,7 +106,7 @@ async fn a_manager_that_starts_does_not_fall_back_to_what_it_goes_through_again(
     let before = std::fs::read(&file).expect("read");
     // Its log is applied from its beginning, where there was no key yet.
     let manager = world.open(Some(&key)).await.expect("opens");
-    let wait = crate::lock::wait_until_encrypted(manager.applied(), manager.group.board());
+    let wait = crate::lock::wait_until_encrypted(manager.applied(), manager.group.reader());
     wait.await.expect("followed");
     assert_eq!(std::fs::read(&file).expect("read"), before);
     manager.shutdown().await;

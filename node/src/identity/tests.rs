@@ -69,7 +69,7 @@ impl Swarm {
     }
 
     async fn with(genesis: Genesis) -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let config = ManagerConfig {
             unlock_key: None,
             dir: dir.path().join("manager"),

@@ -84,7 +84,7 @@ async fn a_node_that_lost_its_disk_joins_again_in_its_own_place() {
 async fn a_manager_that_is_unreachable_at_its_address_cannot_join() {
     let swarm = Swarm::of(1).await;
     swarm.introduce(2).await;
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let config = config(&swarm.links, dir.path(), 2);
     let refused = Manager::join(config, "192.0.2.99:2377", &addr(1), drop).await;
     let error = refused.err().expect("refused");
@@ -125,7 +125,7 @@ async fn followers_and_leaders_can_be_removed() {
 async fn a_manager_that_joins_an_autolocked_swarm_never_stores_plaintext_keys() {
     let swarm = Swarm::with(1, ClusterSpec { autolock: true, ..ClusterSpec::default() }).await;
     swarm.introduce(2).await;
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let unlock_key = swarm.one(1).unlock_key();
     let config = ManagerConfig { unlock_key, ..config(&swarm.links, dir.path(), 2) };
     // A failed join leaves the same files as a power loss during the join.

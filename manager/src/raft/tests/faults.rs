@@ -53,7 +53,7 @@ async fn all_managers_can_crash_at_once_without_losing_state() {
 async fn a_partitioned_follower_does_not_depose_the_leader_on_its_return() {
     let swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
-    let term = swarm.one(leader).group.standing().leads;
+    let term = swarm.one(leader).group.leadership().own_term;
     let away = leader % 3 + 1;
     swarm.links.cut_off(away, &[1, 2, 3], true);
     wait_for("lone follower", || swarm.one(away).leader().is_none()).await;
@@ -69,7 +69,7 @@ async fn a_partitioned_follower_does_not_depose_the_leader_on_its_return() {
     swarm.links.cut_off(away, &[1, 2, 3], false);
     swarm.wait_to_have(away, &["while0".to_owned(), format!("while{}", n - 1)]).await;
     assert_eq!(swarm.leader_number().await, leader);
-    assert_eq!(swarm.one(leader).group.standing().leads, term);
+    assert_eq!(swarm.one(leader).group.leadership().own_term, term);
     assert!(rest.contains(&leader));
     swarm.stop().await;
 }
@@ -157,7 +157,7 @@ async fn a_rolled_back_disk_is_rejected() {
     let mut swarm = Swarm::of(3).await;
     let victim = swarm.leader_number().await % 3 + 1;
     swarm.kill(victim).await;
-    let backup = tempfile::tempdir().expect("a folder");
+    let backup = tempfile::tempdir().expect("a directory");
     copy(swarm.ones[&victim].dir.path(), backup.path());
     swarm.start(victim).await;
     let other = victim % 3 + 1;
@@ -188,7 +188,7 @@ async fn a_rolled_back_disk_is_rejected() {
 }
 
 fn copy(from: &Path, to: &Path) {
-    for file in std::fs::read_dir(from).expect("a folder") {
+    for file in std::fs::read_dir(from).expect("a directory") {
         let file = file.expect("a file");
         if file.path().is_dir() {
             continue;

@@ -70,7 +70,7 @@ impl Swarm {
 
     async fn with(managers: u8, cluster: ClusterSpec) -> Self {
         let links = Switchboard::default();
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let addr = addr(1);
         let genesis = Genesis { cluster, advertise_addr: addr, ..Genesis::default() };
         let config = config(&links, dir.path(), 1);
@@ -103,7 +103,7 @@ impl Swarm {
 
     /// Joins a manager with a new directory through another manager.
     async fn join(&mut self, n: u8, by: u8) -> Result<()> {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let config = config(&self.links, dir.path(), n);
         let links = self.links.clone();
         let serve = |router| links.plug(n, node(n), router);
@@ -148,8 +148,8 @@ impl Swarm {
             let leader = numbers.iter().find(leads)?;
             let id = self.one(*leader).raft_id();
             let follow = numbers.iter().all(|n| {
-                let standing = self.one(*n).group.standing();
-                standing.leader.is_some_and(|leader| leader.id == id)
+                let leadership = self.one(*n).group.leadership();
+                leadership.leader.is_some_and(|leader| leader.id == id)
             });
             follow.then_some(*leader)
         };

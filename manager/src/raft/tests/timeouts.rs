@@ -8,9 +8,13 @@ use super::*;
 async fn a_partitioned_leader_is_replaced_after_the_election_timeout_and_stops_with_its_lease() {
     let swarm = Swarm::of(3).await;
     let leader = swarm.leader_number().await;
-    let term = swarm.one(leader).group.standing().leads;
+    let term = swarm.one(leader).group.leadership().own_term;
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(swarm.one(leader).group.standing().leads, term, "an idle group holds no election");
+    assert_eq!(
+        swarm.one(leader).group.leadership().own_term,
+        term,
+        "an idle group holds no election"
+    );
 
     swarm.links.cut_off(leader, &[1, 2, 3], true);
     let start = Instant::now();

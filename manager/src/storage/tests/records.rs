@@ -61,11 +61,11 @@ fn a_stored_snapshot_with_a_damaged_record_is_refused_and_not_touched() {
 async fn a_leaders_snapshot_with_a_damaged_record_is_not_installed() {
     let dir = folder().await;
     let db = open(dir.path()).expect("opens");
-    let (mut machine, board) = machine(&db);
-    let before = (board.view(), db.snapshot().expect("readable"));
+    let (mut machine, reader) = machine(&db);
+    let before = (reader.view(), db.snapshot().expect("readable"));
     let (meta, bytes) = damaged_snapshot();
     let installed = machine.install_snapshot(&meta, Box::new(Cursor::new(bytes))).await;
     let error = installed.expect_err("refused");
     assert!(error.to_string().contains(REASON), "{error}");
-    assert!(before == (board.view(), db.snapshot().expect("readable")));
+    assert!(before == (reader.view(), db.snapshot().expect("readable")));
 }
