@@ -40,14 +40,10 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
         memory: memory().min(limits.memory),
         tasks_max: Some(limits.tasks_max()),
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
-        engine_labels: BTreeMap::from([
-            (
-                seal_key::LABEL.to_owned(),
-                seal_key::place(config.seal_key_file.as_deref()).to_owned(),
-            ),
-            ("skep.engine".to_owned(), skep_runtime::engine_name()),
-            ("skep.compiles_for".to_owned(), skep_runtime::compiler_architectures().join(",")),
-        ]),
+        engine_labels: BTreeMap::from([(
+            seal_key::LABEL.to_owned(),
+            seal_key::place(config.seal_key_file.as_deref()).to_owned(),
+        )]),
         lowest_port: lowest_port(),
         generic: config.generic_resources.clone(),
         platforms: Default::default(),
@@ -55,6 +51,7 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
         issuer: None,
         level: config.feature_level,
     };
+    description.set_engine(skep_runtime::engine_name(), &skep_runtime::compiler_architectures());
     description.advertise(
         PLATFORMS,
         &skep_runtime::trigger_names(),

@@ -4,9 +4,9 @@ use std::num::NonZeroUsize;
 
 #[cfg(any(feature = "compiler", test))]
 use wasmtime::Engine;
-use wasmtime::{Config, WasmBacktraceDetails, WasmFeatures};
+use wasmtime::{Config, WasmBacktraceDetails};
 
-use super::target::{Generation, Target};
+use super::target::Target;
 use crate::limits::instance::{GUEST_STACK_MAX, STACK_SIZE};
 
 /// How many frames a trap records: enough to get past a language's panic handling.
@@ -35,12 +35,7 @@ pub(crate) fn config(target: &Target) -> Config {
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
         .generate_address_map(false)
         .native_unwind_info(false);
-    if target.generation == Generation::First {
-        // An engine rejects code that was compiled with a feature it lacks, used or not.
-        let later = WasmFeatures::GC_TYPES | WasmFeatures::EXCEPTIONS | WasmFeatures::THREADS;
-        config.wasm_features(later, false);
-    }
-    if target.generation != Generation::First && target.memories_can_move() {
+    if target.memories_can_move() {
         config.memory_reservation_for_growth(target.memory_reservation());
     }
     #[cfg(feature = "compiler")]
@@ -78,7 +73,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_first_generation_keeps_its_released_settings() {
+    fn a_generation_keeps_its_settings() {
         let mut released = Config::new();
         released
             .target("pulley64")
@@ -89,15 +84,12 @@ pub(crate) mod tests {
             .wasm_backtrace_details(WasmBacktraceDetails::Disable)
             .generate_address_map(false)
             .native_unwind_info(false)
-            // The defaults without the cargo features `gc`, `threads` and `component-model-async`.
-            .gc_support(false)
-            .wasm_exceptions(false)
-            .wasm_threads(false)
+            .memory_reservation_for_growth(128 << 20)
             .concurrency_support(false);
         let released = Engine::new(&released).expect("an engine");
         let compiling = |name| compiling_engine(&target(name)).expect("an engine");
-        assert_eq!(needs(&compiling("1-pulley64")), needs(&released));
-        assert_ne!(needs(&compiling("2-pulley64")), needs(&released));
+        assert_eq!(needs(&compiling("2-pulley64")), needs(&released));
+        assert_ne!(needs(&compiling("2c-pulley64")), needs(&released));
     }
 
     /// The interpreter is the only other architecture that can run on the test machine.
@@ -117,7 +109,7 @@ pub(crate) mod tests {
             let engine = compiling_engine(&target(name)).expect("an engine");
             engine.precompile_component(&wasm).expect("compiled")
         };
-        for name in ["1-aarch64", "2-aarch64+dotprod", "2c-x86_64+v4", "2-pulley32"] {
+        for name in ["2-aarch64", "2-aarch64+dotprod", "2c-x86_64+v4", "2-pulley32"] {
             assert!(!compiled(name).is_empty());
         }
         let engine = Engine::new(&config(&target("2-pulley64"))).expect("an interpreter");

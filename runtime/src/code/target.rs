@@ -2,14 +2,18 @@
 //!
 //! Managers compile for workers that have no compiler. Everything that compiled code depends on is
 //! therefore part of an *engine name*, under which the code is requested, cached and signed. In
-//! `wasmtime-48.0.8-2a-x86_64+v3`:
+//! `wasmtime-48.0.12-2a-x86_64+v3`:
 //!
 //! | part | meaning |
 //! |---|---|
-//! | `1` or `2` | the [`Generation`] |
+//! | `2` | the [`GENERATION`] of the engine settings |
 //! | `a` | the component model's async support, which WASI 0.3 needs |
 //! | `c` | compact memories, for a process with an address-space limit |
 //! | `+v3` | the CPU level; absent for the baseline |
+//!
+//! The name has wasmtime's patch version on purpose. wasmtime checks only the major version when it
+//! loads code, but its patch releases do change the format: between 48.0.8 and 48.0.12, serialised
+//! modules gained a field. Code of another patch release could thus pass the check and be misread.
 
 use std::sync::LazyLock;
 
@@ -18,19 +22,21 @@ use sha2::{Digest as _, Sha256};
 use crate::code::cpu::{self, CpuLevel};
 use crate::limits::process::has_address_limit;
 
+/// The version of the settings in [`super::settings`]. Raise it when a change affects compiled code.
+const GENERATION: u8 = 2;
+
 /// The address space of a compact memory. It moves when it outgrows this, and reserves as much again.
 const COMPACT_RESERVATION: u64 = 16 << 20;
 
 /// The target of this process.
 pub(crate) static OWN: LazyLock<Target> = LazyLock::new(|| Target {
     machine: OWN_MACHINE,
-    generation: Generation::Second,
     is_async: cfg!(feature = "wasi-0-3"),
     is_compact: has_address_limit(),
     cpu_level: cpu::detect(OWN_MACHINE.cpu_levels),
 });
 
-/// The name of this node's engine, such as `wasmtime-48.0.8-2a-x86_64+v3`.
+/// The name of this node's engine, such as `wasmtime-48.0.12-2a-x86_64+v3`.
 pub fn engine_name() -> String {
     OWN.engine()
 }
@@ -44,20 +50,10 @@ pub fn compiler_architectures() -> Vec<&'static str> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Target {
     machine: Machine,
-    pub(crate) generation: Generation,
     pub(crate) is_async: bool,
     pub(crate) is_compact: bool,
     /// How many of the machine's CPU levels the code may use.
     cpu_level: usize,
-}
-
-/// A version of the settings in [`super::settings`]. A released generation never changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Generation {
-    /// Skep 0.1.0: no garbage collection, exceptions or atomics.
-    First = 1,
-    /// Every proposal that wasmtime enables by default.
-    Second = 2,
 }
 
 /// An architecture, real or interpreted.
@@ -84,14 +80,20 @@ const X86_64: Machine = Machine {
 const AARCH64: Machine = Machine {
     name: "aarch64",
     triple: Some("aarch64-unknown-linux-gnu"),
-    memory_reservation: 128 << 20,
+    // A pooled memory cannot outgrow its reservation, so this lets most tasks use the pool.
+    memory_reservation: 256 << 20,
     memory_guard: 64 << 10,
     cpu_levels: cpu::AARCH64,
 };
 
 /// wasmtime's interpreter, for architectures without a native backend.
-const PULLEY64: Machine =
-    Machine { name: "pulley64", triple: Some("pulley64"), cpu_levels: &[], ..AARCH64 };
+const PULLEY64: Machine = Machine {
+    name: "pulley64",
+    triple: Some("pulley64"),
+    memory_reservation: 128 << 20,
+    cpu_levels: &[],
+    ..AARCH64
+};
 const PULLEY32: Machine = Machine {
     name: "pulley32",
     triple: Some("pulley32"),
@@ -120,9 +122,8 @@ impl Target {
     /// The name of the engine that runs its code.
     pub(crate) fn engine(&self) -> String {
         format!(
-            "wasmtime-{}-{}{}{}-{}{}",
+            "wasmtime-{}-{GENERATION}{}{}-{}{}",
             wasmtime_environ::VERSION,
-            self.generation as u8,
             if self.is_async { "a" } else { "" },
             if self.is_compact { "c" } else { "" },
             self.machine.name,
@@ -134,13 +135,6 @@ impl Target {
     #[cfg(feature = "compiler")]
     pub(crate) fn of_engine(engine: &str) -> Option<Self> {
         targets().find(|target| target.engine() == engine)
-    }
-
-    /// The first-generation target whose code also runs in this target's engine.
-    pub(crate) fn predecessor(&self) -> Option<Self> {
-        let first =
-            Self { generation: Generation::First, cpu_level: 0, is_compact: false, ..*self };
-        (first.memory_reservation() == self.memory_reservation()).then_some(first)
     }
 
     /// A number for [`Self::engine`].
@@ -155,12 +149,7 @@ impl Target {
 
     /// The address space that is reserved for each linear memory.
     pub(crate) fn memory_reservation(&self) -> u64 {
-        match self.generation {
-            _ if self.is_compact => COMPACT_RESERVATION,
-            // A pooled memory cannot outgrow its reservation, so this lets most tasks use the pool.
-            Generation::Second if self.machine.name == AARCH64.name => 256 << 20,
-            _ => self.machine.memory_reservation,
-        }
+        if self.is_compact { COMPACT_RESERVATION } else { self.machine.memory_reservation }
     }
 
     /// Whether a 32-bit memory can outgrow its reservation.
@@ -197,14 +186,10 @@ fn machines() -> impl Iterator<Item = Machine> {
 
 fn targets() -> impl Iterator<Item = Target> {
     let synchronous = machines().flat_map(|machine| {
-        let generation = Generation::First;
-        let first =
-            Target { machine, generation, is_async: false, is_compact: false, cpu_level: 0 };
-        let second = (0..=machine.cpu_levels.len()).flat_map(move |cpu_level| {
-            let target = Target { generation: Generation::Second, cpu_level, ..first };
+        (0..=machine.cpu_levels.len()).flat_map(move |cpu_level| {
+            let target = Target { machine, is_async: false, is_compact: false, cpu_level };
             [target, Target { is_compact: true, ..target }]
-        });
-        std::iter::once(first).chain(second)
+        })
     });
     synchronous
         .flat_map(|target| [target, Target { is_async: true, ..target }])
@@ -234,12 +219,11 @@ mod tests {
 
     /// Fails when wasmtime is upgraded: the release notes must then ask for a worker upgrade.
     #[test]
-    fn the_engines_of_released_workers_are_known() {
+    fn only_workers_of_the_same_patch_release_are_served() {
         for machine in compiler_architectures() {
-            let find =
-                |settings| Target::of_engine(&format!("wasmtime-48.0.8-{settings}-{machine}"));
-            assert_eq!(find("1").map(|target| target.generation), Some(Generation::First));
-            assert_eq!(find("1a").is_some(), cfg!(feature = "wasi-0-3"));
+            let find = |version| Target::of_engine(&format!("wasmtime-{version}-2-{machine}"));
+            assert!(find("48.0.12").is_some());
+            assert_eq!([find("48.0.8"), find("48.0.13")], [None, None]);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use skep_api::{Bytes, Digest, DurationCounts, ErrorKind};
+use skep_api::{Bytes, Digest, DurationCounts};
 use tokio::sync::OnceCell;
 
 use crate::code::cache::{CodeCache, Draft};
@@ -305,29 +305,16 @@ impl Runtime {
         digest: Digest,
         by: CodeSource,
     ) -> Result<Component, PrepareError> {
-        // A worker without a compiler can be newer than its managers, or restart after an upgrade while
-        // they are unreachable. It then runs code of the previous generation.
-        let fallback = OWN.predecessor().filter(|_| by.others().is_some());
-        for target in std::iter::once(*OWN).chain(fallback) {
-            let (inner, by) = (self.0.clone(), by.clone());
-            let find = move || {
-                load_cached(&inner.engines, &inner.cache_of(&target), &target, digest, by.others())
-            };
-            if let Some(component) = blocking(find).await? {
-                return Ok(component);
-            }
+        let (inner, source) = (self.0.clone(), by.clone());
+        let find = move || {
+            load_cached(&inner.engines, &inner.cache_of(&OWN), &OWN, digest, source.others())
+        };
+        if let Some(component) = blocking(find).await? {
+            return Ok(component);
         }
         // Only compiling has to wait its turn.
         let _turn = self.0.turn(digest, &by).await;
-        match (self.compile_and_load(&OWN, digest, &by).await, fallback) {
-            (Err(PrepareError::Elsewhere(error)), Some(target))
-                if error.kind == ErrorKind::Unavailable =>
-            {
-                let loaded = self.compile_and_load(&target, digest, &by).await;
-                loaded.map_err(|_| PrepareError::Elsewhere(error))
-            }
-            (result, _) => result,
-        }
+        self.compile_and_load(&OWN, digest, &by).await
     }
 
     async fn compile_and_load(

@@ -105,34 +105,3 @@ async fn code_for_an_engine_that_nobody_here_knows_is_not_made() {
     assert_eq!(error.kind, skep_api::ErrorKind::Unavailable);
     assert!(error.message.contains("not for `wasmtime-1.0.0-1-x86_64`"), "{error}");
 }
-
-/// A manager of Skep 0.1.0, which knows only first-generation engines.
-struct Released(Arc<Friend>);
-
-#[async_trait]
-impl CompileElsewhere for Released {
-    async fn compile(&self, component: Digest, engine: &str, code: File) -> Result<Vec<u8>, Error> {
-        if !matches!(engine.split('-').nth(2), Some("1" | "1a")) {
-            return Err(Error::new(skep_api::ErrorKind::Unavailable, "unknown engine"));
-        }
-        self.0.compile(component, engine, code).await
-    }
-
-    fn check(&self, made: &Compiled, proof: &[u8]) -> Result<(), Error> {
-        self.0.check(made, proof)
-    }
-}
-
-#[tokio::test]
-async fn an_upgraded_worker_runs_and_keeps_the_code_of_released_managers() {
-    let (there, here) = (Bench::new(), tempfile::tempdir().unwrap());
-    let (digest, wasm) = guest_file("exit-code");
-    let manager = Arc::new(Released(Friend::new(&there, wasm)));
-    for _restart in 0..2 {
-        let own = runtime(here.path());
-        let component = own.prepare_elsewhere(digest, manager.clone()).await.unwrap();
-        let sandbox = own.start(&component, Stage::default().plan("x", &["3"])).unwrap();
-        assert_eq!(sandbox.wait().await, Outcome::Exited(3));
-        assert_eq!(manager.0.asked.load(Ordering::Relaxed), 1);
-    }
-}

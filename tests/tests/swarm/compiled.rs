@@ -50,7 +50,7 @@ fn managers_compile_for_a_worker_that_can_not() -> Result<()> {
     swarm["m9"].load("hello-http", "web:1")?;
     swarm["m9"].skep(&["service", "create", "-d", "--name", "web", "web:1"])?.ok()?;
     let says_why = |tasks: &Vec<Task>| {
-        tasks.iter().any(|task| task.message.contains("no manager compiles for this node"))
+        tasks.iter().any(|task| task.message.contains("no manager compiles for 1 node"))
     };
     let tasks = wait_for("a task that says why it waits", || swarm.tasks("m9", "web"), says_why)?;
     ensure!(tasks.iter().all(|task| !task.runs()), "nothing runs: {tasks:?}");

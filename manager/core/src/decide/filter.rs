@@ -2,7 +2,7 @@
 //!
 //! Swarm's filters for plugins and cluster volumes have no equivalent: drivers are built in, and
 //! admission refuses cluster volumes. Its platform filter becomes a comparison of capabilities. The
-//! filters for tenants and low ports are Skep's own; Swarm's daemon runs as root.
+//! filters for tenants, compilers and low ports are Skep's own; Swarm's daemon runs as root.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,15 @@ use skep_api::{
 
 use super::candidate::Seats;
 use super::constraint::Constraint;
-use crate::store::{View, host_ports};
+use super::prefetch;
+use crate::store::{Room, View, host_ports};
 
 /// A reason to reject a node, in the order of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Filter {
     Ready,
     Tenant,
+    Compiler,
     Resources,
     Constraints,
     Capabilities,
@@ -56,6 +58,7 @@ impl Filter {
         match self {
             Self::Ready => format!("{on} not available for new tasks"),
             Self::Tenant => format!("tenant policy not satisfied on {on}"),
+            Self::Compiler => format!("no manager compiles for {on}"),
             Self::Resources => format!("insufficient resources on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
             Self::Capabilities => format!("unsupported platform on {on}"),
@@ -75,6 +78,7 @@ pub(super) struct Want<'a> {
     pub(super) ports: Vec<(Protocol, u16)>,
     pub(super) tenant: Option<&'a skep_api::Tenant>,
     compat: Compat,
+    view: &'a View,
 }
 
 impl<'a> Want<'a> {
@@ -94,6 +98,7 @@ impl<'a> Want<'a> {
             ports: host_ports(ports).collect(),
             tenant: view.tenant_of_service(task.service),
             compat: view.compat(),
+            view,
         }
     }
 
@@ -110,6 +115,8 @@ impl<'a> Want<'a> {
             Some(Filter::Ready)
         } else if !self.is_allowed(node) {
             Some(Filter::Tenant)
+        } else if !self.can_get_code(seats.room(seat)) {
+            Some(Filter::Compiler)
         } else if !self.has_room(seats, seat) {
             Some(Filter::Resources)
         } else if !self.constraints.iter().all(|one| one.holds(node)) {
@@ -123,6 +130,9 @@ impl<'a> Want<'a> {
 
     /// The same for a node that [suits](Self::suits) the tasks.
     pub(super) fn next_failure(&self, seats: &mut Seats<'_>, seat: usize) -> Option<Filter> {
+        if !self.can_get_code(seats.room(seat)) {
+            return Some(Filter::Compiler);
+        }
         if !self.has_room(seats, seat) {
             return Some(Filter::Resources);
         }
@@ -159,6 +169,24 @@ impl<'a> Want<'a> {
             return message;
         }
         format!("{message}: missing {}", Vec::from_iter(missing).join(", "))
+    }
+
+    /// A node that nothing compiles for can still run the images whose code it has cached. It lists
+    /// those only when it connects, so the images of its tasks count too.
+    fn can_get_code(&self, room: &Room) -> bool {
+        if !room.lacks_compiler {
+            return true;
+        }
+        let has_run = |task: &Task| {
+            task.status.started_at.is_some()
+                && self
+                    .view
+                    .spec_of(task)
+                    .is_some_and(|ran| prefetch::is_same_image(ran, self.spec))
+        };
+        let image = prefetch::digest(self.spec).and_then(|digest| digest.parse().ok());
+        image.is_some_and(|image| room.node.description.compiled.contains(&image))
+            || self.view.tasks_on(room.id).any(has_run)
     }
 
     fn has_room(&self, seats: &mut Seats<'_>, seat: usize) -> bool {

@@ -3,6 +3,7 @@
 //! | a new task of an update has no node | result |
 //! |---|---|
 //! | the spec states the order | it waits |
+//! | no node can get its code | it waits |
 //! | its tenant has no quota for it beside its predecessor | the slot is replaced stop-first |
 //! | it fits on some node by now | the scheduler places it |
 //! | it would fit on its predecessor's node without the predecessor | the slot is replaced stop-first |
@@ -14,14 +15,16 @@ use skep_api::{Id, Node, Task, TaskState};
 
 use super::filter::Filter;
 use super::place::verdicts;
-use super::restart;
+use super::{prefetch, restart};
 use crate::draft::Draft;
 use crate::store::View;
 
 /// Those of the `new` tasks, all of one spec, that only their predecessors keep from a node.
 pub(super) fn blocked<'a>(view: &'a View, new: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
     let (over_quota, new): (Vec<_>, Vec<_>) = new.partition(|task| {
-        crate::tenancy::tasks::waits_for_quota(task) && predecessor(view, task).is_some()
+        crate::tenancy::tasks::waits_for_quota(task)
+            && predecessor(view, task)
+                .is_some_and(|(_, old)| !prefetch::awaits_compiler(view, task, old))
     });
     if !over_quota.is_empty() {
         return over_quota;

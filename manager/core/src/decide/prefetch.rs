@@ -6,8 +6,9 @@
 //! | the new task is prepared | the old task is told to stop; the new one starts after that |
 //! | the new task is rejected | the old task keeps running |
 //! | the old task stays on a node that is down | the new one is held until the node returns |
+//! | nothing can compile for the old task's node | the old task runs until that changes, or another node prepares the new one |
 //! | no node has room for the new task beside the old one | the old task is told to stop |
-//! | `--compat=swarm` | the old task is told to stop at once |
+//! | `--compat=swarm` | the old task is told to stop at once, unless nothing can compile for its node |
 
 use skep_api::{
     Compat, Id, Node, NodeState, Origin, Service, ServiceSpec, Slot, Task, TaskState, UpdateOrder,
@@ -52,6 +53,9 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
     if task.node.is_some() || task.status.err.is_empty() {
         return task.status.state >= TaskState::Ready;
     }
+    if awaits_compiler(view, task, old) {
+        return false;
+    }
     if task.status.state == TaskState::New {
         // The old task may hold the network's last address.
         return true;
@@ -67,6 +71,37 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
         && (is_bound || nodes.iter().all(|(_, filter)| filter.is_some()))
 }
 
+/// Whether stopping `old` would leave its slot empty, because its node cannot get the code of `task`
+/// and no other node can take it.
+pub(super) fn awaits_compiler(view: &View, task: &Task, old: &Task) -> bool {
+    if !view.spec_of(task).is_some_and(|spec| needs_missing_compiler(view, old, spec)) {
+        return false;
+    }
+    let nodes = verdicts(view, task);
+    nodes
+        .iter()
+        .any(|(node, filter)| Some(node.id) == old.node && *filter == Some(Filter::Compiler))
+        && (task.slot.node().is_some() || nodes.iter().all(|(_, filter)| filter.is_some()))
+}
+
+/// Whether `spec` has another image than `old`, on a node that nothing compiles for.
+fn needs_missing_compiler(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
+    let lacks_compiler = |node: Id<Node>| {
+        let rooms = view.rooms();
+        rooms.binary_search_by_key(&node, |room| room.id).is_ok_and(|at| rooms[at].lacks_compiler)
+    };
+    view.spec_of(old).is_some_and(|old| !is_same_image(old, spec))
+        && old.node.is_some_and(lacks_compiler)
+}
+
+/// Compares the digests of two images, or their names if either is not pinned.
+pub(super) fn is_same_image(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+    match digest(a).zip(digest(b)) {
+        Some((a, b)) => a == b,
+        None => a.task.component.image == b.task.component.image,
+    }
+}
+
 /// The node of the task's predecessor, which has its volumes and the previous image. `None` if the
 /// update is a chance to place the task better.
 pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
@@ -77,11 +112,12 @@ pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
     old.node.filter(|node| is_same && (has_mounts || view.spread(task.service, *node) == 1))
 }
 
-/// Whether `spec` is pinned to another image than `old`.
+/// Whether `spec` has another image than `old`, which is to be prepared before `old` stops.
 pub(super) fn changes_image(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
-    view.compat() == Compat::Skep
-        && digest(spec).is_some()
-        && view.spec_of(old).is_some_and(|old| digest(old) != digest(spec))
+    let is_pinned_to_another =
+        digest(spec).is_some() && view.spec_of(old).is_some_and(|old| digest(old) != digest(spec));
+    (view.compat() == Compat::Skep && is_pinned_to_another)
+        || needs_missing_compiler(view, old, spec)
 }
 
 /// Whether the service's latest update or rollback is stop-first.
@@ -95,6 +131,7 @@ pub(super) fn stops_first(view: &View, service: &Service) -> bool {
     service.update_order(config.as_ref(), view.compat()) == UpdateOrder::StopFirst
 }
 
-fn digest(spec: &ServiceSpec) -> Option<&str> {
+/// The digest that the spec's image is pinned to.
+pub(super) fn digest(spec: &ServiceSpec) -> Option<&str> {
     spec.task.component.image.rsplit_once('@').map(|(_, digest)| digest)
 }

@@ -81,6 +81,11 @@ const LAST: Filter = Filter::MaxReplicas;
 fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Filter) -> String {
     match filter {
         Filter::Ready => not_ready(node),
+        Filter::Compiler => format!(
+            "has no compiler, and no manager compiles for its wasmtime {}; upgrade it to the \
+             managers' version of Skep, and run the default build on a manager",
+            node.description.wasmtime_version().escape_debug()
+        ),
         Filter::Resources => lacking(view, spec, node).join(", "),
         Filter::Constraints => {
             let texts = spec.task.placement.constraints.iter();

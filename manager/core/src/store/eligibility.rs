@@ -56,6 +56,8 @@ pub(crate) struct Room {
     pub(crate) memory: Bytes,
     pub(crate) tasks_max: Option<u64>,
     pub(crate) lowest_port: u16,
+    /// The node has no compiler, and no manager compiles for its engine.
+    pub(crate) lacks_compiler: bool,
     pub(crate) node: Arc<Node>,
 }
 
@@ -76,15 +78,19 @@ impl Fields {
     /// All nodes, by id.
     pub(crate) fn rooms<'a>(&self, nodes: impl Iterator<Item = &'a Arc<Node>>) -> &[Room] {
         self.0.rooms.get_or_init(|| {
-            let room = |node: &Arc<Node>| Room {
+            let nodes = Vec::from_iter(nodes);
+            let managers = Vec::from_iter(nodes.iter().filter(|node| node.seat.is_some()));
+            let room = |node: &&Arc<Node>| Room {
                 id: node.id,
                 cpus: node.description.cpus,
                 memory: node.description.memory,
                 tasks_max: node.description.tasks_max,
                 lowest_port: node.description.lowest_port,
+                lacks_compiler: node.description.has_compiler() == Some(false)
+                    && !managers.iter().any(|it| it.description.compiles_for(&node.description)),
                 node: Arc::clone(node),
             };
-            nodes.map(room).collect()
+            nodes.iter().map(room).collect()
         })
     }
 

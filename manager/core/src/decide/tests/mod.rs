@@ -2,6 +2,7 @@
 
 mod addresses;
 mod autoscaling;
+mod compilers;
 mod during_update;
 mod edge;
 mod enforcer;
