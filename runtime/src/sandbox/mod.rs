@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use self::life::kill;
 use crate::host::engine::Engines;
+use crate::host::files::TaskFile;
 use crate::host::lifecycle::StopSignals;
 use crate::host::task::Task;
 use crate::limits::executor::Share;
