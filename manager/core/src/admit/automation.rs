@@ -1,34 +1,37 @@
-//! Checks of schedules and autoscaling that need the whole spec or the swarm.
+//! Checks of service options, such as schedules and autoscaling, that need the whole spec or the swarm.
 
-use skep_api::{Autoscale, Error, ErrorKind, Mode, Result, Schedule, ServiceSpec};
+use skep_api::{Autoscale, Error, ErrorKind, FileExposure, Mode, Result, Schedule, ServiceSpec};
 
 use super::REPLICAS_MAX;
 use crate::cron::Timetable;
 use crate::store::{RECORDS_LEVEL, View};
+use crate::tenancy::names::NAMES_LEVEL;
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     if let Some(text) = spec.labels.get(Schedule::LABEL) {
-        check_level(view, Schedule::LABEL)?;
+        check_level(view, Schedule::LABEL, RECORDS_LEVEL)?;
         check_schedule(view, spec, &Schedule::parse(text)?)?;
     }
     if let Some(policy) = Autoscale::of(spec)? {
-        check_level(view, Autoscale::LABEL)?;
+        check_level(view, Autoscale::LABEL, RECORDS_LEVEL)?;
         check_autoscale(spec, &policy)?;
     }
     if spec.stays_on_disconnect() {
-        check_level(view, "skep.stay_on_disconnect")?;
+        check_level(view, "skep.stay_on_disconnect", RECORDS_LEVEL)?;
+    }
+    if spec.labels.contains_key(FileExposure::LABEL) {
+        check_level(view, FileExposure::LABEL, NAMES_LEVEL)?;
     }
     Ok(())
 }
 
 /// An older manager that became the leader would ignore the option.
-fn check_level(view: &View, label: &str) -> Result<()> {
+fn check_level(view: &View, label: &str, needed: u32) -> Result<()> {
     let level = view.level();
-    if level >= RECORDS_LEVEL {
+    if level >= needed {
         return Ok(());
     }
-    let message =
-        format!("label {label} needs feature level {RECORDS_LEVEL}, and the swarm has {level}");
+    let message = format!("label {label} needs feature level {needed}, and the swarm has {level}");
     Err(Error::new(ErrorKind::FailedPrecondition, message).hint("upgrade all managers first"))
 }
 
