@@ -1,53 +1,50 @@
-//! Where outside the swarm tasks may connect to.
+//! The destinations outside the swarm that tasks may connect to.
 //!
 //! | the service | its tasks reach |
 //! |---|---|
 //! | is on networks, all of them internal | nothing |
 //! | belongs to a tenant | the tenant's ceiling, narrowed by `skep.egress` |
-//! | says where to (`skep.egress`) | that |
-//! | says nothing | everything, or nothing if that is the swarm's default |
+//! | sets `skep.egress` | those destinations |
+//! | does not set it | everything, or nothing if that is the swarm's default |
 //!
-//! What no task ever reaches, whatever stands here, its node refuses by itself.
+//! Nodes also deny some destinations to every task, regardless of these rules.
 
-use std::collections::BTreeMap;
-
-use skep_api::{DefaultEgress, Destination, Id, Network, ServiceOptions};
+use skep_api::{DefaultEgress, Destination, Id, Network};
 
 use crate::store::View;
 
-/// What is allowed, and the reason if that is nothing.
+/// The allowed destinations, and the reason if there are none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Egress {
     pub(crate) to: Vec<Destination>,
     pub(crate) why_not: Option<&'static str>,
 }
 
-/// The egress of tasks on these networks, whose service has these labels.
+/// The egress of tasks on these networks, whose service lists the destinations `stated`.
 pub(crate) fn egress(
     view: &View,
     service: Id<skep_api::Service>,
     networks: impl Iterator<Item = Id<Network>>,
-    labels: &BTreeMap<String, String>,
+    stated: Option<&[Destination]>,
 ) -> Egress {
-    // One that is gone was internal, for all that is known.
+    // A removed network counts as internal.
     let internal = networks.map(|id| view.network(id).is_none_or(|network| network.spec.internal));
     let default = view.cluster().map(|cluster| cluster.spec.default_egress).unwrap_or_default();
-    let stated = labels.get(ServiceOptions::EGRESS).map(String::as_str);
     let Some(tenant) = view.tenant_of_service(service) else {
         return decide(internal, stated, default);
     };
     let mut egress = decide(internal, stated, DefaultEgress::Allow);
     if egress.why_not.is_none() {
-        egress.to = crate::tenancy::grant::egress(tenant, labels);
+        egress.to = crate::tenancy::grant::egress(tenant, stated);
         egress.why_not = egress.to.is_empty().then_some("its tenant's policy denies it");
     }
     egress
 }
 
-/// Takes of each network whether it is internal.
+/// `internal` says of each network whether it is internal.
 fn decide(
     mut internal: impl Iterator<Item = bool>,
-    stated: Option<&str>,
+    stated: Option<&[Destination]>,
     default: DefaultEgress,
 ) -> Egress {
     let nowhere = |why| Egress { to: Vec::new(), why_not: Some(why) };
@@ -55,19 +52,16 @@ fn decide(
         return nowhere("all of its networks are internal");
     }
     match stated {
-        // Admission refused what does not parse; nothing is allowed by what nobody understands.
-        Some(text) => match Destination::parse_list(text).unwrap_or_default() {
-            to if to.is_empty() => nowhere("its label skep.egress names no destination"),
-            to => Egress { to, why_not: None },
-        },
+        Some([]) => nowhere("its label skep.egress names no destination"),
+        Some(to) => Egress { to: to.to_vec(), why_not: None },
         None if default == DefaultEgress::Deny => nowhere("the swarm's default is to deny it"),
         None => Egress { to: vec![Destination::ANYWHERE], why_not: None },
     }
 }
 
 impl Egress {
-    /// For people.
-    pub(crate) fn words(&self) -> String {
+    /// The text that `service inspect` shows.
+    pub(crate) fn describe(&self) -> String {
         match self.why_not {
             Some(why) => format!("nowhere: {why}"),
             None if self.to == [Destination::ANYWHERE] => "anywhere".to_owned(),
@@ -111,8 +105,9 @@ mod tests {
                 "nowhere: its label skep.egress names no destination",
             ),
         ] {
-            let egress = decide(networks.iter().copied(), stated, default);
-            assert_eq!(egress.words(), expected, "{networks:?} {stated:?} {default:?}");
+            let list = stated.map(|text| Destination::parse_list(text).unwrap_or_default());
+            let egress = decide(networks.iter().copied(), list.as_deref(), default);
+            assert_eq!(egress.describe(), expected, "{networks:?} {stated:?} {default:?}");
         }
     }
 }

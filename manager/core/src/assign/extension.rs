@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_api::{EXTRA_HOSTS_LABEL, FileExposure, GrantExtension, Item, Task, parse_extra_hosts};
+use skep_api::{GrantExtension, Item, LoadMetric, Task};
 
 use crate::admit::denies_wasi_0_3;
 use crate::store::View;
@@ -10,27 +10,27 @@ use crate::store::View;
 /// The extension for `task`, unless it is the default or the task's spec is gone.
 pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     let spec = view.spec_of(task)?;
+    let settings = view.task_settings(task)?;
     let mut extension = GrantExtension::default();
     extension.reserved_memory_bytes = spec.task.reservations.memory.0;
     extension.volume_labels = super::grant::volume_labels(view, task, spec);
-    extension.stores = skep_api::StoreSpec::declared(&spec.labels);
-    let hosts = spec.labels.get(EXTRA_HOSTS_LABEL).and_then(|text| parse_extra_hosts(text).ok());
-    extension.hosts = hosts.unwrap_or_default();
-    let exposed = spec.labels.get(FileExposure::LABEL).map(|text| FileExposure::parse_list(text));
-    extension.exposed_files = exposed.and_then(Result::ok).unwrap_or_default();
+    extension.stores = settings.stores.clone();
+    extension.hosts = settings.extra_hosts.clone();
+    extension.exposed_files = settings.exposed_files.clone();
     if let Some(check) = &spec.task.component.healthcheck {
         *extension.health_request = check.request();
     }
     extension.templates = super::templates::templates(view, task, spec).map(Box::new);
     extension.tenant = view.tenant_of_service(task.service).map(|of| Box::new(of.grant()));
     *extension.storage = super::storage::grant(view, task, spec);
-    let settings = view.settings();
-    extension.strict_imports = settings.strict_imports;
+    let swarm = view.swarm_settings();
+    extension.strict_imports = swarm.strict_imports;
     extension.deny_wasi_0_3 = view
         .service(task.service)
-        .is_some_and(|service| denies_wasi_0_3(view, settings.wasi_0_3, service));
-    let policy = view.service(task.service).and_then(|service| service.spec.autoscale());
-    let on_cpu = policy.filter(|policy| policy.metric == skep_api::LoadMetric::Cpu);
+        .is_some_and(|service| denies_wasi_0_3(view, swarm.wasi_0_3, service));
+    let policy =
+        view.service(task.service).and_then(|service| view.service_settings(service).autoscale);
+    let on_cpu = policy.filter(|policy| policy.metric == LoadMetric::Cpu);
     extension.autoscale_nano_cpus = on_cpu.map(|policy| policy.target);
     (extension != GrantExtension::default()).then(|| Item::Grant(task.id, Arc::new(extension)))
 }

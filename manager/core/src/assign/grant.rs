@@ -1,31 +1,30 @@
-//! The grant of a task: everything that its spec allows it to touch, spelt out.
+//! The grant of a task: everything that its spec allows it to access.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use skep_api::{
     Compat, ComponentSpec, DirGrant, DirSource, FileGrant, FileSource, Generic, Grant, Limits,
-    LogDriver, LogGrant, MountKind, NetworkGrant, SCRATCH_DEFAULT, STACK_LABEL, ServiceOptions,
-    ServiceSpec, Subnet, Task, VOLUME_SIZE_LABEL,
+    LogDriver, LogGrant, MountKind, NetworkGrant, SCRATCH_DEFAULT, ServiceSpec, Subnet, Task,
 };
 
 use super::egress::egress;
 use crate::expand::{Context, expand};
 use crate::path::{self, CONFIGS_DIR, SECRETS_DIR};
-use crate::store::View;
+use crate::store::{ServiceSettings, View};
 
-/// Where a task finds memory to write to.
+/// The path of a task's default in-memory directory.
 const SCRATCH_DIR: &str = "/tmp";
 
-/// The grant of a task that has its node; none if its spec is gone.
+/// The grant of a placed task, unless its spec is gone.
 pub fn grant(view: &View, task: &Task) -> Option<Grant> {
     let spec = view.spec_of(task)?;
     let component = &spec.task.component;
-    // Admission refused what does not parse.
-    let options = ServiceOptions::of_admitted(&spec.labels);
+    let settings = view.task_settings(task)?;
+    let options = &settings.options;
     let expander = Expander { view, task, spec };
-    // Those that the service has now: changing them replaces no task.
-    let labels = view.service(task.service).map_or(&spec.labels, |service| &service.spec.labels);
+    // Egress and offline secrets follow the service's current spec, without replacing its tasks.
+    let current = view.service(task.service).map(|service| view.service_settings(service));
+    let stated_egress = current.as_deref().unwrap_or(settings).egress.as_deref();
     let networks_used = task.addresses.iter().map(|address| address.network);
     let grant = Grant {
         image: component.image.clone(),
@@ -33,10 +32,10 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         env: expander.env(),
         cwd: path::absolute("/", &component.dir).unwrap_or_else(|_| "/".to_owned()),
         files: files(component),
-        dirs: expander.dirs(),
+        dirs: expander.dirs(settings),
         networks: networks(view, task),
-        stack: stack(view, spec),
-        egress: egress(view, task.service, networks_used, labels).to,
+        stack: stack(view, settings),
+        egress: egress(view, task.service, networks_used, stated_egress).to,
         limits: Limits {
             memory: spec.task.limits.memory,
             cpus: spec.task.limits.cpus,
@@ -48,7 +47,7 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         instance_reuse: options.instance_reuse,
         health: component.healthcheck.as_ref().and_then(|check| check.resolve().ok().flatten()),
         stop_grace: component.stop_grace_period.unwrap_or(ComponentSpec::STOP_GRACE_DEFAULT),
-        offline_secrets: offline_secrets(view, task),
+        offline_secrets: current.as_ref().and_then(|current| current.options.offline_secrets),
         log: expander.log(),
     };
     Some(crate::tenancy::grant::narrow(view, task, grant))
@@ -70,14 +69,7 @@ pub(super) fn volume_labels(
     labelled.collect()
 }
 
-/// As the service says now, not when the task was made: who takes the leave back means what is on
-/// disks already.
-fn offline_secrets(view: &View, task: &Task) -> Option<Duration> {
-    let service = view.service(task.service)?;
-    ServiceOptions::of_admitted(&service.spec.labels).offline_secrets
-}
-
-/// The program's name, which is the image's unless the spec has another, and the arguments.
+/// The command line. Its first word is the image's name, unless the spec sets a command.
 fn args(component: &ComponentSpec) -> Vec<String> {
     let image = component.image.split('@').next().unwrap_or_default().to_owned();
     let program = match component.command.as_slice() {
@@ -87,8 +79,9 @@ fn args(component: &ComponentSpec) -> Vec<String> {
     program.into_iter().chain(component.args.iter().cloned()).collect()
 }
 
-fn files(component: &ComponentSpec) -> Vec<FileGrant> {
-    // Admission saw to it that every target is a path; a spec that was not admitted gets no file.
+/// The secrets, and then the configs.
+pub(super) fn files(component: &ComponentSpec) -> Vec<FileGrant> {
+    // Admission refuses a target that is not a valid path.
     let file = |base: &str, target: &skep_api::FileTarget, source| {
         let path = path::absolute(base, &target.name).ok()?;
         Some(FileGrant { path, mode: target.mode, source })
@@ -118,14 +111,16 @@ fn networks(view: &View, task: &Task) -> Vec<NetworkGrant> {
     granted.collect()
 }
 
-/// The stack whose short names a task means first. In Swarm all that are called the same are meant.
-fn stack(view: &View, spec: &ServiceSpec) -> String {
-    let stack = spec.labels.get(STACK_LABEL).filter(|_| view.compat() == Compat::Skep);
-    stack.cloned().unwrap_or_default()
+/// The stack in which a task resolves short names first. Swarm resolves them in all stacks alike.
+fn stack(view: &View, settings: &ServiceSettings) -> String {
+    match view.compat() {
+        Compat::Skep => settings.stack.clone(),
+        Compat::Swarm => String::new(),
+    }
 }
 
 /// The variables that tell a task which generic resources are its own: `DOCKER_RESOURCE_GPU=a,b`
-/// (semantics part 6.6). A spec can't claim others with a variable of that name.
+/// (semantics part 6.6). They override a variable of the same name in the spec.
 fn resources(given: &BTreeMap<String, Generic>) -> Vec<(String, String)> {
     let variable = |(kind, generic): (&String, &Generic)| {
         let value = match generic {
@@ -167,7 +162,7 @@ impl Expander<'_> {
         kept.chain(given.iter().cloned()).collect()
     }
 
-    /// Admission refused what is not known.
+    /// Admission refuses an unknown log driver.
     fn log(&self) -> LogGrant {
         let driver = self.spec.task.log_driver.as_ref().map(LogDriver::resolve);
         match driver.and_then(Result::ok).unwrap_or_default() {
@@ -176,10 +171,10 @@ impl Expander<'_> {
         }
     }
 
-    fn dirs(&self) -> Vec<DirGrant> {
+    fn dirs(&self, settings: &ServiceSettings) -> Vec<DirGrant> {
         let component = &self.spec.task.component;
         let mut dirs = Vec::with_capacity(component.mounts.len() + 1);
-        for mount in &component.mounts {
+        for (mount, &size) in component.mounts.iter().zip(&settings.volume_sizes) {
             let Ok(path) = path::mount_point(&self.expand(&mount.target)) else { continue };
             let source = match &mount.kind {
                 MountKind::Volume { source: Some(source), .. } if !source.is_empty() => {
@@ -189,15 +184,9 @@ impl Expander<'_> {
                 MountKind::Bind { source } => DirSource::Host(self.expand(source)),
                 MountKind::Tmpfs { size } => DirSource::Memory(size.unwrap_or(SCRATCH_DEFAULT)),
             };
-            // Memory of the task's own is what a read-only task is left with to write to.
+            // A read-only task can still write to its in-memory directories.
             let is_memory = matches!(source, DirSource::Memory(_));
             let read_only = mount.read_only || (component.read_only && !is_memory);
-            let size = match &mount.kind {
-                MountKind::Volume { labels, .. } => labels.get(VOLUME_SIZE_LABEL),
-                _ => None,
-            };
-            // What is no size was refused when the service was written.
-            let size = size.and_then(|size| size.parse().ok());
             dirs.push(DirGrant { path, source, read_only, size });
         }
         let has_own = dirs.iter().any(|dir| dir.path == SCRATCH_DIR);
@@ -212,7 +201,7 @@ impl Expander<'_> {
         dirs
     }
 
-    /// The text as the task is to see it; as it is, if it is no template after all.
+    /// Expands `text`, or returns it unchanged if it is not a valid template.
     fn expand(&self, text: &str) -> String {
         if !text.contains("{{") {
             return text.to_owned();

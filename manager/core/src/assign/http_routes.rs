@@ -14,7 +14,7 @@ pub(super) fn items(view: &View, service: &Service) -> Vec<Item> {
     let tasks = routed_tasks(view, service).collect();
     let mut backend =
         RouteBackend::from(route::port_route(view, service, &PortConfig::default(), tasks));
-    backend.scales_to_zero = service.scale_to_zero().is_some();
+    backend.scales_to_zero = view.service_settings(service).scale_to_zero.is_some();
     let mut items = peer::places(view, backend.nodes().collect::<BTreeSet<_>>());
     items.extend([Item::Routes(routes.clone()), Item::Backend(Arc::new(backend))]);
     items

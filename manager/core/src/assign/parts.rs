@@ -50,7 +50,7 @@ fn of_node(view: &View, node: Id<Node>) -> Vec<Item> {
 /// The node's settings, unless they are the default. Inputs: those of [`own`].
 fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Option<Item> {
     let mut extension = NodeExtension::default();
-    extension.trusted_proxies = view.settings().trusted_proxies;
+    extension.trusted_proxies = view.swarm_settings().trusted_proxies.clone();
     extension.port_addresses = ingress.to_vec();
     extension.port_addresses.extend(port_address::of_host(view, node));
     (extension != NodeExtension::default()).then(|| Item::Node(Arc::new(extension)))

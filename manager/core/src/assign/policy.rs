@@ -19,7 +19,8 @@ pub(super) fn own_restart(
     if view.compat() == Compat::Swarm {
         return None;
     }
-    let is_fixed = view.service(task.service).is_some_and(|service| !service.spec.backs_off());
+    let is_fixed =
+        view.service(task.service).is_some_and(|service| !view.service_settings(service).backs_off);
     let policy = if is_fixed { policy.clone().without_backoff() } else { policy.clone() };
     if policy.max_attempts == 0 {
         return Some(policy);

@@ -1,36 +1,39 @@
-//! Where names and published ports lead: to running tasks that are wanted, on nodes that are up.
+//! The targets of names and published ports: running, wanted tasks on nodes that are up.
 
 use skep_api::{
-    Balance, CallingTask, Compat, Id, Item, NameTable, NamedService, NamedTask, Network,
-    PortConfig, PortRoute, PublishMode, RoutedTask, STACK_LABEL, Service, ServiceOptions, Sleeps,
-    Task, TaskState,
+    Balance, CallingTask, Compat, Id, Item, LoadMetric, NameTable, NamedService, NamedTask,
+    Network, PortConfig, PortRoute, PublishMode, RoutedTask, Service, Sleeps, Task, TaskState,
 };
 
-use crate::store::View;
+use crate::store::{ServiceSettings, View};
 
 /// The names of a network; none if it is gone.
 pub(super) fn names(view: &View, network: Id<Network>) -> Option<Item> {
     view.network(network)?;
     let services = view.services_on(network).map(|service| named_service(view, service, network));
-    let (balance, services, callers) = (balance(view), services.collect(), callers(view, network));
-    Some(Item::Names(NameTable { network, balance, services, callers }))
+    Some(Item::Names(NameTable {
+        network,
+        balance: balance(view),
+        services: services.collect(),
+        callers: callers(view, network),
+    }))
 }
 
-/// The tasks on a network that no name leads to. Those of lost nodes are among them: a node that sees
-/// no manager works on.
+/// The tasks on a network that no name resolves to. They include those of lost nodes, because a
+/// partitioned node keeps running its tasks.
 fn callers(view: &View, network: Id<Network>) -> Vec<CallingTask> {
-    let on_it = view.services_on(network);
+    let attached = view.services_on(network);
     // An update may be taking a service off the network: its older tasks work there until they end.
-    let leaving = view.updating().filter(|service| on_it.clone().all(|on| on.id != service.id));
-    let services = on_it.clone().chain(leaving);
+    let leaving = view.updating().filter(|service| attached.clone().all(|on| on.id != service.id));
+    let services = attached.clone().chain(leaving);
     let tasks = services.flat_map(|service| view.tasks_of(service.id));
-    let is_there =
+    let is_live =
         |task: &&Task| task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
     let caller = |task: &Task| {
         let address = task.addresses.iter().find(|address| address.network == network)?;
         Some(CallingTask { task: task.id, node: task.node?, addr: address.addr })
     };
-    tasks.filter(is_there).filter(|task| !serves(view, task)).filter_map(caller).collect()
+    tasks.filter(is_live).filter(|task| !serves(view, task)).filter_map(caller).collect()
 }
 
 /// The ingress ports of `service` that `is_selected` accepts.
@@ -67,8 +70,7 @@ pub(super) fn port_route(
     port: &PortConfig,
     tasks: Vec<RoutedTask>,
 ) -> PortRoute {
-    // Admission refused what does not parse.
-    let options = ServiceOptions::of_admitted(&service.spec.labels);
+    let settings = view.service_settings(service);
     PortRoute {
         published: port.published,
         protocol: port.protocol,
@@ -77,19 +79,19 @@ pub(super) fn port_route(
         name: service.spec.name.clone(),
         kind: service.workload.as_ref().map(|workload| workload.kind),
         balance: balance(view),
-        wait: options.wait_for_task,
-        proxy_protocol: options.proxy_protocol,
-        sleeps: sleeps(service, &options),
+        wait: settings.options.wait_for_task,
+        proxy_protocol: settings.options.proxy_protocol,
+        sleeps: sleeps(&settings),
         tasks,
     }
 }
 
 /// Makes nodes report the load of a service that sleeps or autoscales on requests.
-fn sleeps(service: &Service, options: &ServiceOptions) -> Option<Sleeps> {
-    let policy = service.spec.autoscale().filter(|p| p.metric == skep_api::LoadMetric::Requests);
-    let idle = service.scale_to_zero().map(|scale| scale.idle);
+fn sleeps(settings: &ServiceSettings) -> Option<Sleeps> {
+    let policy = settings.autoscale.filter(|policy| policy.metric == LoadMetric::Requests);
+    let idle = settings.scale_to_zero.map(|scale| scale.idle);
     let idle = idle.or(policy.map(|policy| policy.scale_down_delay))?;
-    Some(Sleeps { idle, wait: options.wait_for_task })
+    Some(Sleeps { idle, wait: settings.options.wait_for_task })
 }
 
 fn balance(view: &View) -> Balance {
@@ -114,7 +116,7 @@ fn named_service(view: &View, service: &Service, network: Id<Network>) -> NamedS
     names.sort_unstable();
     names.dedup();
     let vips = service.endpoint.virtual_ips.iter();
-    let options = ServiceOptions::of_admitted(&service.spec.labels);
+    let settings = view.service_settings(service);
     let tasks = serving(view, service.id).filter_map(|task| {
         let address = task.addresses.iter().find(|address| address.network == network)?;
         Some(NamedTask {
@@ -128,9 +130,9 @@ fn named_service(view: &View, service: &Service, network: Id<Network>) -> NamedS
         service: service.id,
         name: service.spec.name.clone(),
         names,
-        stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+        stack: settings.stack.clone(),
         vip: vips.into_iter().find(|vip| vip.network == network).map(|vip| vip.addr),
-        sleeps: sleeps(service, &options),
+        sleeps: sleeps(&settings),
         tasks: tasks.collect(),
     }
 }

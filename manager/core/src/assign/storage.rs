@@ -1,4 +1,4 @@
-//! What nodes are told about the owners of their images and volumes.
+//! The owners of a node's images and volumes.
 
 use std::sync::Arc;
 
@@ -26,5 +26,5 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
 }
 
 pub(super) fn tombstones(view: &View) -> Option<Item> {
-    Some(Item::Tombstones(Arc::new(view.record::<Tombstones>(Tombstones::KEY)?)))
+    Some(Item::Tombstones(Arc::new(view.get::<Tombstones>(Tombstones::KEY)?.clone())))
 }

@@ -44,7 +44,7 @@ pub fn status(view: &View, host: &str) -> CertificateStatus {
 
 /// The items that carry all certificates and challenges to a node.
 pub(crate) fn assignments(view: &View) -> Vec<Item> {
-    Item::certificates(view.records::<RouteCertificate>().map(|(_, certificate)| certificate))
+    Item::certificates(view.all::<RouteCertificate>().map(|(_, certificate)| certificate.clone()))
 }
 
 /// The event for a written record: its kind, action, host and attributes.

@@ -35,11 +35,12 @@ pub(crate) enum Filter {
 const BASIC_PLATFORMS: [&str; 2] = ["wasip1", "wasip2"];
 
 impl Filter {
-    /// The capabilities that a task with this spec needs of its node.
-    pub(crate) fn needs<'a>(view: &'a View, spec: &ServiceSpec, task: &Task) -> Vec<&'a str> {
+    /// The capabilities that a task needs of its node.
+    pub(crate) fn needs<'a>(view: &'a View, task: &Task) -> Vec<&'a str> {
         let workload = view.service(task.service).and_then(|service| service.workload.as_ref());
         let mut needs = workload.map(Workload::capabilities).unwrap_or_default();
-        let scales_on_cpu = spec.autoscale().is_some_and(|it| it.metric == LoadMetric::Cpu);
+        let autoscale = view.task_settings(task).and_then(|settings| settings.autoscale);
+        let scales_on_cpu = autoscale.is_some_and(|it| it.metric == LoadMetric::Cpu);
         let features = [
             (capability::ROUTES, !view.routes_of(task.service).is_empty()),
             (capability::TENANTS, view.tenant_of_service(task.service).is_some()),
@@ -92,7 +93,7 @@ impl<'a> Want<'a> {
         let constraints = spec.task.placement.constraints.iter();
         Self {
             spec,
-            needs: Filter::needs(view, spec, task),
+            needs: Filter::needs(view, task),
             // Admission refuses a constraint that does not parse.
             constraints: constraints.filter_map(|text| Constraint::parse(text).ok()).collect(),
             ports: host_ports(ports).collect(),

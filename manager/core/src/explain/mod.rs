@@ -58,7 +58,9 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
     }
     tasks.sort();
     let tasks = tasks.into_iter().map(|(_, _, id, lines)| (id, lines)).collect();
-    let egress = egress(view, service.id, networks(&service.spec), &service.spec.labels).words();
+    let settings = view.service_settings(service);
+    let egress =
+        egress(view, service.id, networks(&service.spec), settings.egress.as_deref()).describe();
     Explanation { tasks, update: update::lines(view, service, now), egress }
 }
 

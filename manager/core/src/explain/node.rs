@@ -95,7 +95,7 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
         }
         Filter::Tenant => "is not allowed by the tenant's policy".to_owned(),
         Filter::Capabilities => {
-            let mut missing = Filter::needs(view, spec, task);
+            let mut missing = Filter::needs(view, task);
             missing.retain(|name| !node.description.has(name));
             format!("lacks {}", missing.join(", "))
         }

@@ -1,11 +1,8 @@
 //! Narrows the grant of a tenant's task to the tenant's current policy.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_api::{
-    Bytes, Destination, Grant, LogFiles, LogGrant, Quota, ServiceOptions, Task, Tenant,
-};
+use skep_api::{Bytes, Destination, Grant, LogFiles, LogGrant, Quota, Task, Tenant};
 
 use crate::store::View;
 
@@ -39,15 +36,8 @@ pub(crate) fn stop_grace(view: &View, task: &Task, requested: Duration) -> Durat
     if has_tenant { requested.min(STOP_GRACE_MAX) } else { requested }
 }
 
-/// The tenant's egress ceiling, narrowed by a service's labels.
-pub(crate) fn egress(tenant: &Tenant, labels: &BTreeMap<String, String>) -> Vec<Destination> {
-    let stated = labels.get(ServiceOptions::EGRESS);
-    let stated = stated.map(|text| Destination::parse_list(text).unwrap_or_default());
-    egress_within(tenant, stated.as_deref())
-}
-
 /// The tenant's egress ceiling, narrowed to the destinations that a service states.
-pub(crate) fn egress_within(tenant: &Tenant, stated: Option<&[Destination]>) -> Vec<Destination> {
+pub(crate) fn egress(tenant: &Tenant, stated: Option<&[Destination]>) -> Vec<Destination> {
     let ceiling = tenant.policy.egress_ceiling();
     let Some(stated) = stated else { return ceiling };
     let both = stated.iter().flat_map(|to| ceiling.iter().filter_map(|max| max.intersect(to)));
