@@ -98,12 +98,24 @@ fn source(mount: &Mount) -> &str {
     }
 }
 
+/// Removes secrets or configs by name. After a rotation, a service has `NAME-v2` in place of `NAME`.
+fn remove_files<T>(files: &mut Vec<T>, names: &[String], name_of: fn(&T) -> &String) {
+    for name in names {
+        let is_exact = files.iter().any(|file| name_of(file) == name);
+        files.retain(|file| match name_of(file).strip_prefix(name.as_str()) {
+            Some(suffix) if is_exact => !suffix.is_empty(),
+            Some(suffix) => suffix.strip_prefix("-v").is_none_or(|n| n.parse::<u64>().is_err()),
+            None => true,
+        });
+    }
+}
+
 fn change_files(component: &mut ComponentSpec, args: &ServiceUpdate) -> CliResult<()> {
-    component.secrets.retain(|s| !args.secrets_rm.contains(&s.name));
+    remove_files(&mut component.secrets, &args.secrets_rm, |secret| &secret.name);
     for text in &args.secrets_add {
         component.secrets.push(flags::secret(text)?);
     }
-    component.configs.retain(|c| !args.configs_rm.contains(&c.name));
+    remove_files(&mut component.configs, &args.configs_rm, |config| &config.name);
     for text in &args.configs_add {
         component.configs.push(flags::config(text)?);
     }

@@ -376,6 +376,16 @@ fn an_update_adds_and_removes() {
 }
 
 #[test]
+fn a_rotated_secret_is_removed_by_its_original_name() {
+    let mut spec =
+        create("--secret a-v2 --secret a-vx --secret b --secret b-v2 --config c-v10 img:1");
+    update(&mut spec, "--secret-rm a --secret-rm b --config-rm c web");
+    let component = &spec.task.component;
+    assert_eq!(Vec::from_iter(component.secrets.iter().map(|of| &of.name)), ["a-vx", "b-v2"]);
+    assert!(component.configs.is_empty());
+}
+
+#[test]
 fn behaviour_188_lists_are_added_to_after_removals_sorted_and_left_alone_otherwise() {
     let mut spec = create(
         "--constraint b==1 --constraint a==1 -p 9000:90 -p 8000:80 --mount type=volume,source=z,target=/z --mount type=volume,source=a,target=/a -l x=1 img:1",
