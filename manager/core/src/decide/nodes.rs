@@ -1,4 +1,4 @@
-//! What becomes of the tasks of a node that changed (semantics parts 3.4, 3.9 and 8).
+//! Reconciles the tasks of a node that changed.
 //!
 //! | situation | change |
 //! |---|---|
@@ -12,11 +12,11 @@
 //! | a node is paused, unknown or disconnected | none |
 //! | a node came back, or takes tasks again | none here: what waits for a place is tried in every pass |
 //!
-//! The constraints that count are the service's current ones, not those the task was made with. But
-//! a task that an update has still to replace may meet its own instead: the update takes it away in order,
-//! and a start-first one keeps it until its successor runs, even if the update is over before that.
-//! Tasks hold what they reserve as long as they are wanted; a job's task that is COMPLETE holds
-//! nothing. The older tasks keep their place, so that the same ones are rejected whoever decides.
+//! The service's current constraints apply, not those that the task was created with. A task that
+//! an update has yet to replace may meet its own instead: the update stops it gracefully, and a
+//! start-first update keeps it until its successor runs, even after the update ends. Tasks hold
+//! their reservations while they are wanted; a job's COMPLETE task holds none. Older tasks keep
+//! their place, so that every leader rejects the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,10 +30,10 @@ use super::{SlotKey, constraint, disconnect};
 use crate::change::Change;
 use crate::store::View;
 
-/// How long a node is down before its tasks are given up for good, as in Swarm.
+/// How long a node is down before its tasks are orphaned, as in Swarm.
 const DOWN_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Decides about the tasks of one node.
+/// Reconciles the tasks of one node.
 pub(crate) fn reconcile(view: &View, id: Id<Node>, now: Time) -> Vec<Change> {
     let Some(node) = view.node(id) else {
         let live = view.tasks_on(id).filter(|task| !task.status.state.is_terminal());
@@ -50,13 +50,13 @@ pub(crate) fn reconcile(view: &View, id: Id<Node>, now: Time) -> Vec<Change> {
     changes
 }
 
-/// The nodes whose tasks are to be given up by now.
+/// The nodes whose tasks are due to be orphaned.
 pub(crate) fn due(view: &View, now: Time) -> Vec<Id<Node>> {
     let due = view.nodes_down().take_while(|(since, _)| since.after(DOWN_MAX) <= now);
     due.map(|(_, node)| node).filter(|node| orphans(view, *node).next().is_some()).collect()
 }
 
-/// When the tasks of a node that is down are to be given up.
+/// When the tasks of a node that is down are next due to be orphaned.
 pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let next = view.nodes_down().find(|(_, node)| orphans(view, *node).next().is_some());
     next.map(|(since, _)| (since.after(DOWN_MAX), "the tasks of a down node become orphaned"))
@@ -68,14 +68,14 @@ pub(crate) fn services_to_compare(view: &View, node: Id<Node>) -> BTreeSet<Id<Se
     let is_older = |task: &&Task| {
         view.service(task.service).is_some_and(|s| s.spec_version != task.spec_version)
     };
-    // Those that were not confirmed yet are on no node, but have one.
+    // An unconfirmed task is not assigned yet, but its slot names a node.
     let slot = Slot::Node(node);
     let meant = view.global_services().flat_map(|service| view.tasks_in(service.id, slot));
     let older = view.tasks_on(node).chain(meant).filter(is_older);
     older.map(|task| task.service).collect()
 }
 
-/// The slots of the tasks of a node that can't be counted on.
+/// The slots of the tasks on a node that is down, drained or removed.
 pub(crate) fn slots_of_unfit(view: &View, node: Id<Node>) -> Vec<SlotKey> {
     let drained = |node: &Node| node.spec.availability == Availability::Drain;
     // A node that is gone or back matters too: tasks that wait for one there to stop are held.
@@ -83,12 +83,12 @@ pub(crate) fn slots_of_unfit(view: &View, node: Id<Node>) -> Vec<SlotKey> {
         return Vec::new();
     }
     let there = view.tasks_on(node).map(|task| (task.service, task.slot));
-    // Those that were not confirmed yet are on no node, but have one.
+    // An unconfirmed task is not assigned yet, but its slot names a node.
     let meant = view.global_services().map(|service| (service.id, Slot::Node(node)));
     there.chain(meant).collect()
 }
 
-/// Swarm's words: message and error. It has none for a node that was down for long.
+/// Swarm's message and error. It has none for a node that was down for long.
 type Words = (&'static str, &'static str);
 const GONE: Words = ("", "Task belonged to a node that has been deleted");
 const LONG_DOWN: Words = ("", "Task belonged to a node that was down for 24 hours");
@@ -105,7 +105,7 @@ fn orphans(view: &View, node: Id<Node>) -> impl Iterator<Item = &Task> {
         .filter(move |task| placed.contains(&task.status.state) && !disconnect::stays(view, task))
 }
 
-/// The tasks that an active node can't have any more.
+/// The tasks that no longer fit an active node.
 fn misfits<'a>(view: &'a View, node: &Node) -> Vec<&'a Task> {
     let wanted = |task: &&Task| task.is_wanted() && !task.status.state.is_terminal();
     let mut tasks: Vec<_> = view.tasks_on(node.id).filter(wanted).collect();
@@ -134,7 +134,7 @@ fn suits(view: &View, task: &Task, own: &ServiceSpec, node: &Node) -> bool {
         || (is_replaced(view, service, task) && constraint::all_hold(own, node))
 }
 
-/// Whether an update is to replace a task, or has put the one there that is to take over from it.
+/// Whether an update will replace a task, or has already created its successor.
 fn is_replaced(view: &View, service: &Service, task: &Task) -> bool {
     let under_way = service.update_status.as_ref().is_some_and(|update| {
         !matches!(update.state, UpdateState::Completed | UpdateState::RollbackCompleted)
@@ -145,7 +145,7 @@ fn is_replaced(view: &View, service: &Service, task: &Task) -> bool {
         && (under_way || view.tasks_in(task.service, task.slot).any(takes_over))
 }
 
-/// What is left of a node while its tasks are counted.
+/// A node's remaining capacity while its tasks are counted.
 struct Room {
     /// None if the node did not say how many tasks it can hold.
     tasks: Option<u64>,

@@ -1,6 +1,6 @@
-//! Which of the nodes that pass is the best (semantics parts 6.3 and 6.4).
+//! Ranks the nodes that pass the scheduler's filters.
 //!
-//! | asked in this order | better |
+//! | criterion, in order | better |
 //! |---|---|
 //! | placement preferences, one level a label | the branch with fewer tasks of the service |
 //! | five failures of the service's spec or more in five minutes, on either | fewer |
@@ -8,9 +8,9 @@
 //! | whether it holds the compiled image: it starts sooner there (not in Swarm) | it does |
 //! | ids, so that the same cluster gives the same decision | the lower |
 //!
-//! Every task goes to the best branch and node as they are then. That fills branches as Swarm does,
-//! which divides first and lets the siblings of a full branch share what is left, again and again.
-//! The worth of a node lies in the preferences alone, never in how many nodes a branch has.
+//! Each task goes to the branch and node that are best at that moment. This fills branches as Swarm
+//! does, which divides the tasks first and redistributes those of a full branch among its siblings.
+//! The number of nodes in a branch has no effect.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -23,7 +23,7 @@ use super::candidate::{Seat, Seats};
 use super::filter::Want;
 use crate::store::{Field, FieldBranch, FieldKey, View};
 
-/// So many failures make a node the last choice for a service...
+/// This many failures make a node the last choice for a service...
 const FAILURES_MAX: u64 = 5;
 /// ... if they happened within this time; both are Swarm's.
 pub(super) const FAILURES_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -52,7 +52,7 @@ pub(super) fn field(seats: &Seats<'_>, view: &View, want: &Want<'_>) -> Arc<Fiel
             field.branches[branch as usize].nodes.push(at as u32);
             field.homes[at] = Some(branch);
         }
-        // They come parent by parent, each's in the order of their values.
+        // Branches are ordered by parent, and then by label value.
         for (order, branch) in (0..).zip(known.into_values()) {
             field.branches[branch as usize].order = order;
         }
@@ -62,8 +62,8 @@ pub(super) fn field(seats: &Seats<'_>, view: &View, want: &Want<'_>) -> Arc<Fiel
 
 /// The nodes that pass for the tasks of one service, best first.
 ///
-/// A branch's nodes are only looked at when a task gets there, which changes nothing: until then no
-/// task of the service went to any of them.
+/// A branch's nodes are ranked when the first task reaches it. The result is the same, because no
+/// task of the service went to them before.
 pub(super) struct Ranking {
     field: Arc<Field>,
     measure: Measure,
@@ -78,7 +78,7 @@ struct Branch {
     tasks: u64,
     /// The branches under it that may have nodes left: tasks, order, place.
     below: BinaryHeap<Reverse<(u64, u32, u32)>>,
-    /// Its nodes that pass, once somebody got here.
+    /// Its nodes that pass, once a task has reached this branch.
     nodes: Option<BinaryHeap<Reverse<Rank>>>,
 }
 
@@ -177,7 +177,7 @@ impl Ranking {
         }
     }
 
-    /// Gives the node up, and every branch that has no other. Its tasks stay counted: they are there.
+    /// Drops the node, and each branch that has no other. Its tasks stay counted.
     pub(super) fn gave_up(&mut self) {
         for at in (1..self.path.len()).rev() {
             if !self.branches[self.path[at]].is_empty() {
@@ -246,35 +246,34 @@ fn compiled(view: &View, seats: &Seats<'_>, image: Digest) -> Vec<bool> {
     seats.rooms().iter().map(|room| holders.next_if_eq(&room.id).is_some()).collect()
 }
 
-/// The labels to spread over. Nodes can't be spread over anything else: then Swarm skips the
-/// preference, and so do we.
+/// The labels to spread over. Like Swarm, this skips a preference that is not a label.
 fn labels(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let labels = spec.task.placement.preferences.iter();
     let labels = labels.map(|Preference::Spread(label)| label.as_str());
     labels.filter(|label| name(label).is_some())
 }
 
-/// Whose label it is, and its name.
-fn name(label: &str) -> Option<(Whose, &str)> {
-    [("node.labels.", Whose::Node), ("engine.labels.", Whose::Engine)].into_iter().find_map(
-        |(prefix, whose)| {
+/// A label's source and name.
+fn name(label: &str) -> Option<(LabelSource, &str)> {
+    [("node.labels.", LabelSource::Node), ("engine.labels.", LabelSource::Engine)]
+        .into_iter()
+        .find_map(|(prefix, source)| {
             let head = label.get(..prefix.len())?;
-            head.eq_ignore_ascii_case(prefix).then(|| (whose, &label[prefix.len()..]))
-        },
-    )
+            head.eq_ignore_ascii_case(prefix).then(|| (source, &label[prefix.len()..]))
+        })
 }
 
 #[derive(Clone, Copy)]
-enum Whose {
+enum LabelSource {
     Node,
     Engine,
 }
 
 /// The value of a node's label; empty if it lacks it, which is a branch of its own.
 fn value<'a>(label: &str, node: &'a Node) -> &'a str {
-    let found = name(label).and_then(|(whose, name)| match whose {
-        Whose::Node => node.spec.labels.get(name),
-        Whose::Engine => node.description.engine_labels.get(name),
+    let found = name(label).and_then(|(source, name)| match source {
+        LabelSource::Node => node.spec.labels.get(name),
+        LabelSource::Engine => node.description.engine_labels.get(name),
     });
     found.map_or("", String::as_str)
 }

@@ -1,8 +1,8 @@
-//! Which nodes suit a task whatever is on them, remembered until a node changes.
+//! A cache of the nodes that suit a task regardless of their load. Any change of a node clears it.
 //!
-//! A field follows from the nodes alone, so it is an index; but which ones are asked for follows
-//! from the specs there are, so it is filled by whoever asks first. Copies of the store share it:
-//! ten thousand nodes are not compared with the same constraints again for every task.
+//! A *field* is the set of suitable nodes for one [`FieldKey`]. It derives from the nodes alone,
+//! but the keys come from specs, so it is computed on first use. Copies of the store share the
+//! cache, so that each task does not test ten thousand nodes against the same constraints.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,11 +12,11 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use skep_api::{Bytes, Id, NanoCpus, Node};
 
-/// How many fields are remembered: services of one swarm have few different constraints, and a field
-/// holds every node.
+/// The most cached fields. A swarm has few distinct sets of constraints, and each field lists every
+/// node.
 const FIELDS_MAX: usize = 64;
 
-/// All that a field depends on, beside the nodes.
+/// The inputs of a field, other than the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FieldKey {
     pub(crate) constraints: Vec<String>,
@@ -28,10 +28,10 @@ pub(crate) struct FieldKey {
     pub(crate) labels: Vec<String>,
 }
 
-/// Nodes that suit, by their places among all nodes in the order of ids, in the branches of a tree.
+/// The suitable nodes as a tree of placement preferences. A node is its position in ID order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Field {
-    /// The branch of each node; none where it does not suit.
+    /// The branch of each node; `None` if the node is unsuitable.
     pub(crate) homes: Vec<Option<u32>>,
     /// The root comes first, and every branch after its parent.
     pub(crate) branches: Vec<FieldBranch>,
@@ -47,8 +47,7 @@ pub(crate) struct FieldBranch {
     pub(crate) nodes: Vec<u32>,
 }
 
-/// A node, with what it has side by side with that of all others: who looks at ten thousand nodes for
-/// one task does not want to look into each.
+/// A node's capacity, copied out of the node so that a scan of all nodes reads contiguous memory.
 #[derive(Debug, Clone)]
 pub(crate) struct Room {
     pub(crate) id: Id<Node>,
@@ -61,7 +60,7 @@ pub(crate) struct Room {
     pub(crate) node: Arc<Node>,
 }
 
-/// What was worked out about the nodes as they are.
+/// The cache for the current nodes.
 #[derive(Clone, Default)]
 pub(crate) struct Fields(Arc<Known>);
 
@@ -94,7 +93,7 @@ impl Fields {
         })
     }
 
-    /// The field of that key, made unless it is known.
+    /// The field for `key`, computed by `make` unless it is cached.
     pub(crate) fn get(&self, key: FieldKey, make: impl FnOnce(&FieldKey) -> Field) -> Arc<Field> {
         let mut fields = self.0.fields.lock();
         if let Some(known) = fields.get(&key) {
@@ -110,7 +109,7 @@ impl Fields {
 }
 
 impl PartialEq for Fields {
-    /// What was asked for says nothing about the store.
+    /// The content of a cache is not part of the state.
     fn eq(&self, _: &Self) -> bool {
         true
     }
