@@ -134,6 +134,9 @@ struct Queue {
     state: Mutex<State>,
 }
 
+// Released types are unwind safe, which parking_lot's locks do not imply.
+impl std::panic::RefUnwindSafe for Queue {}
+
 #[derive(Debug, Default)]
 struct State {
     waiting: VecDeque<Datagram>,

@@ -194,6 +194,9 @@ impl AsyncWrite for Pipe {
 #[derive(Debug, Default)]
 struct Channel(Mutex<State>);
 
+// Released types are unwind safe, which parking_lot's locks do not imply.
+impl std::panic::RefUnwindSafe for Channel {}
+
 #[derive(Debug, Default)]
 struct State {
     /// Bytes that were passed without a copy. They precede the buffer.
