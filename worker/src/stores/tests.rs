@@ -144,7 +144,7 @@ async fn sql_stays_within_its_database_and_limits() {
         ("SELECT randomblob(900000000)", "too big"),
         (&format!("{ENDLESS} SELECT zeroblob(99999) FROM n"), "result exceeds"),
         (&format!("{ENDLESS} SELECT zeroblob(99999) || i FROM n ORDER BY 1"), "memory limit"),
-        (&nested, "memory limit"),
+        (&nested, "nested too deep"),
         ("SELECT trim(hex(zeroblob(99999)), hex(zeroblob(99999)))", "time limit"),
         ("SELECT 1;\0", "NUL"),
         ("SELECT instr('añb', 'b'), replace(121, 1, 'x')", r#"[Integer(3), Text("x2x")]"#),
