@@ -59,7 +59,7 @@ impl View {
             !others.any(|other| other.len() > own.len() && begins(other))
                 && name.split_once('/').is_none_or(|(first, _)| first == *own)
                 && Reference::parse(name).is_none_or(|parsed| parsed.host.is_none())
-                && (name.contains('/') || !self.is_repository_taken(tenant, name))
+                && !self.is_repository_taken(tenant, name)
                 && self
                     .image_named(&tagged(name))
                     .is_none_or(|old| tenant.stacks.contains(&old.meta.stack))

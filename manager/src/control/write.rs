@@ -1,5 +1,7 @@
 //! Writing: admit against what is stored, propose, and again if the store moved meanwhile.
 
+use std::collections::BTreeSet;
+
 use rustix::process::{Resource, getrlimit};
 use skep_api::{
     DescriptorShares, Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion,
@@ -281,6 +283,11 @@ impl Inner {
         if !request.dry_run {
             found.hold(&self.group, &self.store).await?;
             actions = self.write(admit).await?;
+            let view = self.view();
+            let deployed = stack.services.iter().filter_map(|spec| view.service_named(&spec.name));
+            let warnings: BTreeSet<_> =
+                deployed.flat_map(|service| rotation_warnings(&view, service.id)).collect();
+            found.warnings.extend(warnings);
         }
         let actions = actions.iter().map(action).collect();
         Ok(pb::DeployStackResponse { actions, warnings: found.warnings })

@@ -27,7 +27,7 @@ pub(super) fn follow(
         if is_fixed(key, name) {
             return None;
         }
-        let (base, current) = current(view, key, name)?;
+        let Versions { base, current, .. } = versions(view, key, name)?;
         (base == name).then_some((current.key, current.name))
     };
     for reference in &mut component.secrets {
@@ -51,14 +51,28 @@ pub fn rotation_warnings(view: &View, service: Id<Service>) -> Vec<String> {
     let Some(service) = view.service(service) else { return Vec::new() };
     let warning = |key: Key| {
         let name = view.name_of(key);
-        let (_, current) = current(view, key, name).filter(|(_, current)| current.key != key)?;
-        Some(format!("{} {name} was rotated; the newer version is {}", key.parts().0, current.name))
+        let versions = versions(view, key, name)?;
+        // A stack's own file decides its content. Any other service should learn of a rollback.
+        let is_own = service.spec.labels.get(STACK_LABEL) == Some(&versions.stack);
+        let newer = if is_own { versions.current } else { versions.newest };
+        (newer.key != key).then(|| {
+            format!("{} {name} was rotated; the newer version is {}", key.parts().0, newer.name)
+        })
     };
     version::references(&service.spec.task.component).filter_map(warning).collect()
 }
 
-/// The original name and the current version of what a reference names. Its ID may be zero.
-fn current(view: &View, key: Key, name: &str) -> Option<(String, Version)> {
+/// The versions of one secret or config.
+struct Versions {
+    stack: String,
+    /// The original name.
+    base: String,
+    current: Version,
+    newest: Version,
+}
+
+/// The versions of what a reference names. Its ID may be zero.
+fn versions(view: &View, key: Key, name: &str) -> Option<Versions> {
     let objects: Vec<_> = match key {
         Key::Secret(_) => (view.secrets().filter(|o| o.spec.name.starts_with(name)))
             .map(|o| (Key::Secret(o.id), &o.meta, &o.spec.name, &o.spec.labels))
@@ -69,7 +83,9 @@ fn current(view: &View, key: Key, name: &str) -> Option<(String, Version)> {
     };
     // Any stack can write the label of a version, but only the owner of a prefix can write the name.
     let later = objects.iter().filter(|(_, meta, own, labels)| {
-        own[name.len()..].starts_with("-v") && version::line(meta, own, labels).1 == name
+        let number = own[name.len()..].strip_prefix("-v");
+        number.is_some_and(|number| number.parse::<u64>().is_ok())
+            && version::line(meta, own, labels).1 == name
     });
     let named = objects.iter().find(|(_, _, own, _)| *own == name);
     let (found, meta, own, labels) = named.or_else(|| later.min_by_key(|of| of.1.created_at))?;
@@ -87,5 +103,11 @@ fn current(view: &View, key: Key, name: &str) -> Option<(String, Version)> {
         services.any(|of| version::references(&of.spec.task.component).any(|k| k == candidate.key))
     };
     let deployed = labels.get(STACK_LABEL).and_then(|_| versions.iter().find(is_deployed));
-    Some((base.to_owned(), deployed.or(versions.first())?.clone()))
+    let newest = versions.first()?;
+    Some(Versions {
+        stack: stack.to_owned(),
+        base: base.to_owned(),
+        current: deployed.unwrap_or(newest).clone(),
+        newest: newest.clone(),
+    })
 }

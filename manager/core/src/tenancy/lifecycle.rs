@@ -82,7 +82,7 @@ pub fn admit_tenant_defaults(
     settings: &BTreeMap<String, String>,
     now: Time,
 ) -> Result<(Vec<Change>, TenantDefaults)> {
-    let mut defaults: TenantDefaults = view.record(TenantDefaults::KEY).unwrap_or_default();
+    let mut defaults = view.get::<TenantDefaults>(TenantDefaults::KEY).cloned().unwrap_or_default();
     if settings.is_empty() {
         return Ok((Vec::new(), defaults));
     }
@@ -207,7 +207,7 @@ fn create(view: &View, request: &TenantRequest, now: Time, ids: &mut IdGen) -> R
             .hint("remove some with `skep tenant rm`"));
     }
     let tenant = Tenant::new(ids.next::<Tenant>().to_string(), &request.name);
-    let TenantDefaults(mut settings) = view.record(TenantDefaults::KEY).unwrap_or_default();
+    let TenantDefaults(mut settings) = view.get(TenantDefaults::KEY).cloned().unwrap_or_default();
     settings.extend(request.settings.clone());
     let mut tenant = configure(tenant, &settings, now)?;
     if !settings.contains_key("ports") {

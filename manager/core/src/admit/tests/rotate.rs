@@ -274,6 +274,22 @@ fn a_new_service_gets_the_content_that_a_stack_returned_to() {
         let admitted = admit_stack(&cluster.view(), request, &mut cluster.ids);
         told(&mut cluster, admitted);
     }
-    assert!(create(&mut cluster, "new", &["secret=todo_key"]).is_empty());
+    let view = cluster.view();
+    assert!(rotation_warnings(&view, view.service_named("todo_web").unwrap().id).is_empty());
+    // A rollback looks the same, and may have brought back a leaked secret.
+    let warnings = create(&mut cluster, "new", &["secret=todo_key"]);
+    assert_eq!(warnings, ["secret todo_key was rotated; the newer version is todo_key-v2"]);
     assert_eq!(files(&cluster, "new"), "todo_key=todo_key");
+}
+
+#[test]
+fn only_a_numbered_name_is_a_later_version() {
+    let mut cluster = cluster("node n1");
+    let mut planted = secret_spec("db-vault_key", "planted");
+    planted.labels.insert("skep.version_of".to_owned(), "db".to_owned());
+    let created = admit_create_secret(&cluster.view(), planted, &mut cluster.ids).unwrap();
+    cluster.apply(created.changes);
+    let spec = service_spec("web", &["secret=db"]);
+    let refused = admit_create_service(&cluster.view(), spec, &mut cluster.ids).unwrap_err();
+    assert_eq!(refused.message, "secret not found: db");
 }

@@ -48,6 +48,7 @@ macro_rules! record_kinds {
     ($($table:ident: $type:ident => $reconcile:ident, $recompute:ident;)*) => {
         /// The decoded records: one table for each known kind, by key.
         #[derive(Clone, Debug, Default, PartialEq)]
+        #[non_exhaustive]
         pub struct RecordTables {
             $($table: Map<Arc<str>, Arc<$type>>,)*
         }

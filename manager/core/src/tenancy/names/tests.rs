@@ -165,6 +165,8 @@ fn a_tenant_adds_no_tag_to_another_owners_repository() {
     for (script, name, is_free) in [
         ("image ann-web:1", "ann-web:2", false),
         ("svc web image=ann:1", "ann:2", false),
+        ("svc web image=ann/app:1", "ann/app:1", false),
+        ("svc web image=ann/app:1", "ann/other:1", true),
         ("svc web image=r.example/ann:1", "ann:2", true),
         ("image ann-web:1", "ann-api:1", true),
         ("set reserved-names=ann-web", "ann-web:1", false),
