@@ -1,4 +1,4 @@
-//! A data directory and a backup that the first release wrote (`tests/golden/write-release.sh`).
+//! The data directories and backups that released binaries wrote (`tests/golden/write-release.sh`).
 
 use std::fs;
 use std::path::Path;
@@ -10,34 +10,101 @@ use serde_json::{Value, json};
 use skep_tests::{Daemon, Setup, free_port, http, repository, wait_for};
 use tempfile::TempDir;
 
+/// Release 0.1.0.
+const FIRST: &str = "9f6a239";
+/// Release 0.2.0, which added records, stores and tenants.
+const SECOND: &str = "a78b6a10";
+
 #[test]
 fn the_first_releases_data_directory_opens_whole() -> Result<()> {
-    let files = unpack()?;
-    let data = files.path().join("data");
+    let files = unpack(FIRST)?;
+    check(&open(files.path())?, files.path())
+}
+
+#[test]
+fn the_first_releases_backup_is_restored_whole() -> Result<()> {
+    let files = unpack(FIRST)?;
+    check(&restore(files.path())?, files.path())
+}
+
+#[test]
+fn the_second_releases_data_directory_opens_whole() -> Result<()> {
+    let files = unpack(SECOND)?;
+    let daemon = open(files.path())?;
+    check(&daemon, files.path())?;
+    check_records(&daemon, files.path())?;
+    check_store(&daemon, "notes", "19379")?;
+    check_store(&daemon, "bea_notes", "19380")
+}
+
+#[test]
+fn the_second_releases_backup_and_store_export_are_restored_whole() -> Result<()> {
+    let files = unpack(SECOND)?;
+    let daemon = restore(files.path())?;
+    check(&daemon, files.path())?;
+    check_records(&daemon, files.path())?;
+    let export = files.path().join("export.db");
+    let import = ["store", "import", "--force", "service:notes/default", &export.to_string_lossy()];
+    daemon.skep(&import)?.ok()?;
+    check_store(&daemon, "notes", "19379")
+}
+
+fn unpack(commit: &str) -> Result<TempDir> {
+    let dir = tempfile::tempdir()?;
+    let mut tar = Command::new("tar");
+    tar.arg("-xmzf").arg(repository().join(format!("tests/golden/release-{commit}.tar.gz")));
+    ensure!(tar.current_dir(dir.path()).status()?.success(), "tar failed");
+    Ok(dir)
+}
+
+fn open(files: &Path) -> Result<Daemon> {
+    let data = files.join("data");
     let mut marker: Value = serde_json::from_slice(&fs::read(data.join("skep.json"))?)?;
     marker["listen_addr"] = json!(format!("127.0.0.1:{}", free_port()?));
     fs::write(data.join("skep.json"), marker.to_string())?;
     let daemon = Daemon::start_with(Setup { data: Some(data), ..Setup::default() })?;
     assert_eq!(daemon.skep(&["volume", "ls", "-q"])?.ok()?, "files\n");
-    check(&daemon, files.path())
+    Ok(daemon)
 }
 
-#[test]
-fn the_first_releases_backup_is_restored_whole() -> Result<()> {
-    let (files, daemon) = (unpack()?, Daemon::start()?);
-    let (backup, own) = (files.path().join("backup"), format!("127.0.0.1:{}", free_port()?));
+fn restore(files: &Path) -> Result<Daemon> {
+    let daemon = Daemon::start()?;
+    let backup = files.join("backup");
     let backup = backup.to_string_lossy();
+    let own = format!("127.0.0.1:{}", free_port()?);
     let init =
         ["swarm", "init", "--restore", &backup, "--advertise-addr", &own, "--listen-addr", &own];
-    daemon.skep_input(&init, &fs::read(files.path().join("backup.key"))?)?.ok()?;
-    check(&daemon, files.path())
+    daemon.skep_input(&init, &fs::read(files.join("backup.key"))?)?.ok()?;
+    Ok(daemon)
 }
 
-fn unpack() -> Result<TempDir> {
-    let (dir, mut tar) = (tempfile::tempdir()?, Command::new("tar"));
-    tar.arg("-xmzf").arg(repository().join("tests/golden/release-9f6a239.tar.gz"));
-    ensure!(tar.current_dir(dir.path()).status()?.success(), "tar failed");
-    Ok(dir)
+/// The tenant keeps its token, its quota and the host that the swarm's settings gave it.
+fn check_records(daemon: &Daemon, files: &Path) -> Result<()> {
+    let token = fs::read_to_string(files.join("tenant.token"))?;
+    let as_tenant =
+        |args: &[&str]| daemon.run(daemon.client().env("SKEP_TOKEN", token.trim()).args(args));
+    assert_eq!(as_tenant(&["service", "ls", "--format={{.Name}}"])?.ok()?, "bea_notes\n");
+    let tenant = as_tenant(&["tenant", "inspect", "--pretty", "bea"])?.ok()?;
+    ensure!(tenant.contains("bea.example.test"), "{tenant}");
+    let scaled = as_tenant(&["service", "scale", "-d", "bea_notes=4"])?;
+    ensure!(scaled.code != 0 && scaled.stderr.contains("quota"), "{scaled:?}");
+    Ok(())
+}
+
+/// The service's store holds the key and the row that were written with `mark`.
+fn check_store(daemon: &Daemon, service: &str, mark: &str) -> Result<()> {
+    let port = free_port()?;
+    if service.starts_with("bea_") {
+        daemon.skep(&["tenant", "update", &format!("--ports={port}-{port}"), "bea"])?.ok()?;
+    }
+    daemon
+        .skep(&["service", "update", "-d", &format!("--publish-add={port}:80"), service])?
+        .ok()?;
+    let value = || http::get(port, "/default/get/key");
+    wait_for("the stored value", value, |seen| seen.body == format!("value-{mark}"))?;
+    let rows = http::get(port, "/default/sql/SELECT+n+FROM+t")?;
+    ensure!(rows.status == 200 && rows.body.contains(mark), "{rows:?}");
+    Ok(())
 }
 
 fn check(daemon: &Daemon, files: &Path) -> Result<()> {
