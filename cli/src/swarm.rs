@@ -19,6 +19,8 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
 
+const TENANT_DOMAIN: &str = "tenant-domain";
+
 pub(crate) async fn run(client: &Client, verb: Swarm) -> CliResult<()> {
     match verb {
         Swarm::Init(args) => init(client, args).await,
@@ -161,6 +163,8 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     let mut settings = settings::own(args);
     settings.extend(acme::settings(args)?);
     settings.extend(signing_keys::setting(&args.signing_key)?);
+    let tenant_domain =
+        if settings.contains_key(TENANT_DOMAIN) { tenant_domain(client).await? } else { None };
     let message = pb::ClusterSpec { settings: settings.clone(), ..(&spec).into() };
     let request = pb::UpdateClusterRequest { version: cluster.meta.version, spec: Some(message) };
     let stored = client.control().update_cluster(request).await?.into_inner();
@@ -175,10 +179,23 @@ async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     }
     out::line("Swarm updated.")?;
     acme::note_if_off(args, &stored);
+    if let Some(previous) = tenant_domain.filter(|old| stored.get(TENANT_DOMAIN) != Some(old)) {
+        out::note(&format!(
+            "WARNING: tenants' services with routes under {previous} are stopped until they are \
+             updated, unless the tenant has that domain in `--domains`"
+        ));
+    }
     if spec.autolock && !cluster.spec.autolock {
         out::line(&keys::unlock_command(&keys::fetch(client).await?))?;
     }
     Ok(())
+}
+
+/// The swarm's tenant domain, if it has one.
+async fn tenant_domain(client: &Client) -> CliResult<Option<String>> {
+    let response = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
+    let mut settings = response.cluster.and_then(|it| it.spec).unwrap_or_default().settings;
+    Ok(settings.remove(TENANT_DOMAIN).filter(|domain| !domain.is_empty()))
 }
 
 /// The swarm as it is stored.

@@ -62,6 +62,12 @@ pub fn rotation_warnings(view: &View, service: Id<Service>) -> Vec<String> {
     version::references(&service.spec.task.component).filter_map(warning).collect()
 }
 
+/// The name of the newest version, if `name` is the original name of an object that was removed.
+/// `kind` has the ID zero.
+pub(super) fn newest_name(view: &View, kind: Key, name: &str) -> Option<String> {
+    versions(view, kind, name).map(|versions| versions.newest.name)
+}
+
 /// The versions of one secret or config.
 struct Versions {
     stack: String,

@@ -13,10 +13,12 @@
 use std::sync::Arc;
 
 use skep_api::{
-    ComponentSpec, ConfigSpec, Error, IdGen, Result, SecretBytes, SecretSpec, Service, ServiceSpec,
+    ComponentSpec, ConfigSpec, Error, Id, IdGen, Result, SecretBytes, SecretSpec, Service,
+    ServiceSpec,
 };
 
 use super::action::{Action, Actions, Verb};
+use super::current_version::newest_name;
 use super::version::{self, Version};
 use super::{Admitted, admit_create_config, admit_create_secret, service};
 use crate::change::{Change, Key};
@@ -37,7 +39,10 @@ pub fn admit_rotate_secret(
     data: SecretBytes,
     ids: &mut IdGen,
 ) -> Result<(Vec<Change>, Vec<Action>)> {
-    let old = view.find_secret(name)?;
+    let old = view.find_secret(name).or_else(|missing| {
+        let newest = newest_name(view, Key::Secret(Id::from_u128(0)), name).ok_or(missing)?;
+        view.find_secret(&newest)
+    })?;
     let (stack, base) = version::line(&old.meta, &old.spec.name, &old.spec.labels);
     let versions = version::secrets(view, stack, base, |held| held == data.expose());
     let next = match versions.first().filter(|newest| newest.same) {
@@ -61,7 +66,10 @@ pub fn admit_rotate_config(
     data: Arc<Vec<u8>>,
     ids: &mut IdGen,
 ) -> Result<(Vec<Change>, Vec<Action>)> {
-    let old = view.find_config(name)?;
+    let old = view.find_config(name).or_else(|missing| {
+        let newest = newest_name(view, Key::Config(Id::from_u128(0)), name).ok_or(missing)?;
+        view.find_config(&newest)
+    })?;
     let (stack, base) = version::line(&old.meta, &old.spec.name, &old.spec.labels);
     let versions = version::configs(view, stack, base, |held| held == data.as_slice());
     let next = match versions.first().filter(|newest| newest.same) {

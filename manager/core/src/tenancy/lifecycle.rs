@@ -9,7 +9,7 @@ use skep_api::{
     excerpt, parse_duration,
 };
 
-use super::names::{Existing, NAMES_LEVEL, claim_domains, claim_stack, refused};
+use super::names::{Existing, NAMES_LEVEL, claim_domains, claim_stack, foreign_objects, refused};
 use super::{policy, quota_use, tasks};
 use crate::admit::access::admit_create_access;
 use crate::change::{Change, Key};
@@ -317,7 +317,10 @@ fn warnings(view: &View, select: impl Fn(&Tenant) -> bool) -> Vec<String> {
             }
         }
         let services = view.services().filter(|o| tenant.stacks.contains(&o.meta.stack));
-        warnings.extend(services.filter_map(|service| policy::warning(view, tenant, service)));
+        for service in services {
+            warnings.extend(policy::warning(view, tenant, service));
+            warnings.extend(foreign_objects(view, tenant, service));
+        }
         let is_unknown = |name: &&String| !view.nodes().any(|node| tasks::is_named(node, name));
         let unknown = tenant.policy.nodes.iter().filter(is_unknown);
         warnings.extend(unknown.map(|node| format!("tenant {name}: node {node} not found")));

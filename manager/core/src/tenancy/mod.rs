@@ -15,7 +15,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use skep_api::{Error, Result, Tenant};
+use skep_api::{Error, Result, ServiceSpec, Tenant};
 
 pub use self::conceal::conceal_names;
 pub use self::lifecycle::{
@@ -46,10 +46,20 @@ pub fn admit_tenant_limits(view: &View, changes: &[Change]) -> Result<()> {
     for (tenant, object) in written.filter(|(of, _)| after.tenant(&of.name) == Some(of)) {
         owners.insert(tenant.name.as_str());
         if let Object::Service(service) = object
-            && view.service(service.id).is_none_or(|old| old.spec != service.spec)
+            && view.service(service.id).is_none_or(|old| concerns_policy(&old.spec, &service.spec))
         {
             policy::check(&after, tenant, &service.spec)?;
         }
     }
     quota::check(view, &after, |tenant: &Tenant| owners.contains(tenant.name.as_str()))
+}
+
+/// Whether an update changes more than the service's secrets, configs and number of tasks. A service
+/// that its policy has stopped must not keep a secret from being rotated, or itself from scaling down.
+fn concerns_policy(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mut rest = new.clone();
+    rest.mode.clone_from(&old.mode);
+    rest.task.component.secrets.clone_from(&old.task.component.secrets);
+    rest.task.component.configs.clone_from(&old.task.component.configs);
+    rest != *old
 }

@@ -18,7 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Config, Error, ErrorKind, Meta, MountKind, Record, Result, STACK_LABEL, ServiceSpec,
+    Config, Error, ErrorKind, Meta, MountKind, Record, Result, STACK_LABEL, Service, ServiceSpec,
     SwarmSettings, Tenant,
 };
 
@@ -26,7 +26,7 @@ use crate::admit::access::adopted;
 use crate::admit::name::check_dns;
 use crate::change::{Change, Key, Object};
 use crate::explain::name_some;
-use crate::store::View;
+use crate::store::{View, networks};
 use crate::tenant_data::namespace;
 
 /// The feature level from which a swarm stores reserved names and [`Tenant::fresh_stacks`].
@@ -77,6 +77,22 @@ pub(super) fn claim_stack(
             .hint(format!("choose another name, or share the prefix: `--adopt {stack}`"))),
         None => Ok(changes),
     }
+}
+
+/// Warns if a service that `tenant` got with its stack uses objects of another owner.
+pub(super) fn foreign_objects(view: &View, tenant: &Tenant, service: &Service) -> Option<String> {
+    let component = &service.spec.task.component;
+    let secrets = component.secrets.iter().map(|secret| Key::Secret(secret.id));
+    let configs = component.configs.iter().map(|config| Key::Config(config.id));
+    let used = secrets.chain(configs).chain(networks(&service.spec).map(Key::Network));
+    let foreign =
+        used.filter(|key| view.stack_of(*key).is_some_and(|of| !tenant.stacks.contains(of)));
+    let names = name_some(foreign.map(|key| format!("{} {}", key.parts().0, view.name_of(key))))?;
+    Some(format!(
+        "service {} of tenant {} still uses {names} of another owner; the tenant can read its \
+         logs, and cannot update it until you remove those from the service",
+        service.spec.name, tenant.name
+    ))
 }
 
 /// Checks the domains that `tenant` has under `settings` and that are not in `had`.

@@ -239,6 +239,8 @@ fn a_new_reference_to_the_original_name_gets_the_newest_version() {
     cluster.apply(vec![Change::Remove(Key::Secret(first))]);
     create(&mut cluster, "late", &["secret=key"]);
     assert_eq!(files(&cluster, "late"), "key=key-v3");
+    rotated(&mut cluster, "key", "four");
+    assert_eq!(files(&cluster, "late"), "key=key-v4");
 }
 
 #[test]

@@ -270,3 +270,10 @@ fn nothing_that_a_level_4_manager_would_drop_is_written_below_level_5() {
     assert_eq!(changes.iter().map(Change::level).max(), Some(RECORDS_LEVEL));
     assert!(warnings[0].contains("not all managers are upgraded"), "{warnings:?}");
 }
+
+#[test]
+fn a_hand_over_names_the_objects_that_its_services_use_outside_the_stack() {
+    let script = "secret tok; svc lab_web secret=tok label=com.docker.stack.namespace:lab";
+    check(script, "tenant lab adopt=lab", "warning: still uses secret tok of another owner");
+    check("as lab secret lab_tok; as lab svc lab_web secret=lab_tok", "tenant lab adopt=lab", "ok");
+}

@@ -136,3 +136,19 @@ fn a_tenants_task_has_at_most_a_minute_to_stop() {
     put(&mut swarm, "ann", "stacks=lab adopt=lab").unwrap();
     expect(&swarm.view(), Duration::from_secs(60));
 }
+
+#[test]
+fn a_stopped_service_can_be_scaled_down_and_get_other_secrets() {
+    let mut swarm = swarm("ports=80");
+    swarm.run("secret key");
+    create(&mut swarm, "ann", "ann_web port=80:80").unwrap();
+    put(&mut swarm, "ann", "ports=81").unwrap();
+    let view = swarm.view();
+    let service = view.service_named("ann_web").unwrap();
+    for (change, is_admitted) in [("replicas=0", true), ("secret=key", true), ("env=A=1", false)] {
+        let spec = service_spec("ann_web", &["port=80:80", change]);
+        let write = crate::ServiceWrite::Spec(Box::new(spec));
+        let changes = crate::admit_update_service(&view, service.id, service.meta.version, write);
+        assert_eq!(admit_tenant_limits(&view, &changes.unwrap()).is_ok(), is_admitted, "{change}");
+    }
+}
