@@ -1,8 +1,8 @@
-//! Every manager answers: a leader itself, the others by passing the call on to the leader.
+//! Every manager accepts calls: the leader serves them, and followers forward them to the leader.
 //!
-//! A call is passed on as it is, unread and streaming both ways, with who called in a header that
-//! only a manager's word is taken for. It is passed on once: a manager that was taken for the
-//! leader and is not says so. Nothing is queued; what is in flight is bounded by HTTP/2's windows.
+//! A call is forwarded unparsed and streams both ways. A header identifies the original caller, and is
+//! trusted only from a manager. A call is forwarded at most once: a receiver that is not the leader
+//! returns an error. Nothing is queued; HTTP/2's windows bound the data in flight.
 
 mod bodies;
 mod revocation;
@@ -28,19 +28,19 @@ use crate::access::{authorize, expect_manager, is_managers, tenant_of};
 use crate::dispatcher::Heartbeats;
 use crate::raft::{Group, Leader, Leadership, no_leader};
 
-/// Who a manager passes a call on for.
+/// The original caller of a forwarded call.
 const CALLER: HeaderName = HeaderName::from_static("skep-caller");
-/// Where they are.
+/// The original caller's address.
 const REMOTE: HeaderName = HeaderName::from_static("skep-remote");
-/// How long a call waits for somebody to lead. Users are told within three seconds.
+/// How long a call waits for a leader. Users get a response within three seconds.
 const LEADER_LIMIT: Duration = Duration::from_millis(2500);
-/// Between two tries to pass a call on to a leader that is not there.
+/// The delay between two attempts to forward a call to an unreachable leader.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
-/// How long one that was passed on waits for the manager that got it to lead: it was elected, and
-/// is about to have all of its log applied.
+/// How long a forwarded call waits for its receiver to become the leader: the receiver was elected, and
+/// is still applying its log.
 const PASSED_ON_LIMIT: Duration = Duration::from_millis(1000);
 
-/// What the layers know.
+/// The state that the middleware layers share.
 #[derive(Clone)]
 pub(crate) struct Forward {
     pub(crate) group: Arc<Group>,
@@ -49,11 +49,11 @@ pub(crate) struct Forward {
     pub(crate) throttle: Throttle,
 }
 
-/// The call came from another manager, for somebody else.
+/// Marks a call that another manager forwarded.
 #[derive(Debug, Clone, Copy)]
 struct PassedOn(Peer);
 
-/// Finds out who calls, and refuses who may not.
+/// Identifies the caller, and refuses unauthorized calls.
 pub(crate) async fn admit(
     State(state): State<Forward>,
     mut request: Request,
@@ -92,7 +92,7 @@ pub(crate) async fn admit(
     response
 }
 
-/// Serves the call where this manager leads, else passes it on to the leader.
+/// Serves the call if this manager is the leader, and otherwise forwards it to the leader.
 pub(crate) async fn forward(
     State(mut state): State<Forward>,
     mut request: Request,
@@ -111,7 +111,7 @@ pub(crate) async fn forward(
             Ok(None) => return state.serve(request, next).await,
             Ok(Some(leader)) => match state.pass_on(&leader, request).await {
                 Passed::Answered(response) => return response,
-                // It is not there, and nobody has read any of the call: there may be another soon.
+                // The leader is unreachable and the call is still unread. A new leader may be elected soon.
                 Passed::NotTaken(again) => request = again,
             },
             Err(_) => return refuse(&no_leader()),
@@ -120,7 +120,7 @@ pub(crate) async fn forward(
     }
 }
 
-/// What became of a call that was passed on.
+/// The outcome of forwarding a call.
 enum Passed {
     Answered(Response),
     NotTaken(Request),
@@ -133,7 +133,7 @@ impl Forward {
         {
             return refuse(&error);
         }
-        // Writes too look at the store before they write.
+        // Writes also read the store first.
         if ["/skep.v1.Control/", "/skep.v1.Stacks/"]
             .iter()
             .any(|service| request.uri().path().starts_with(service))
@@ -144,9 +144,9 @@ impl Forward {
         next.run(request).await
     }
 
-    /// Who is to answer: none is this manager. Waits until there is somebody.
+    /// Waits for a leader and returns it, or `None` if this manager must respond itself.
     async fn leader(&mut self, path: &str, passed_on: bool) -> Option<Leader> {
-        // A node's session must not come between a new leader and what it writes of all nodes.
+        // No session may open before a new leader has written the status of all nodes.
         let wants_duties = path.starts_with("/skep.v1.Dispatcher/");
         let mut leadership = self.group.watch_leadership();
         loop {
@@ -198,7 +198,7 @@ impl Forward {
         };
         let error = match answer {
             Ok(answer) => {
-                // What follows the leader's store would stand still once another one leads.
+                // A stream that follows the leader's store would stall after a change of leader.
                 let end = leads_no_more(self.group.watch_leadership(), leader.clone());
                 let end = end.map(|()| lost());
                 let answer = answer.map(|body| Body::new(Ending::new(body, end)));
@@ -214,12 +214,12 @@ impl Forward {
     }
 }
 
-/// The node that passed a call on, if one did.
+/// The node that forwarded a call, if any.
 pub(crate) fn passed_on_by(extensions: &http::Extensions) -> Option<Id<Node>> {
     extensions.get().map(|PassedOn(peer)| peer.node)
 }
 
-/// The node that a call takes for a manager's: it passes the call on, or asks what only managers may.
+/// The node that acts as a manager in a call: it forwarded the call, or calls a manager-only method.
 fn speaks_as_manager(request: &Request) -> Option<Peer> {
     if let Some(PassedOn(peer)) = request.extensions().get() {
         return Some(*peer);
@@ -230,7 +230,7 @@ fn speaks_as_manager(request: &Request) -> Option<Peer> {
     }
 }
 
-/// Comes back when somebody else leads, or nobody for longer than an election takes.
+/// Returns when the leader changes, or when there is none for longer than an election takes.
 async fn leads_no_more(mut leadership: watch::Receiver<Leadership>, leader: Leader) {
     loop {
         let other = |leadership: &Leadership| leadership.leader.as_ref() != Some(&leader);
@@ -247,7 +247,7 @@ async fn leads_no_more(mut leadership: watch::Receiver<Leadership>, leader: Lead
     }
 }
 
-/// The leader was lost while it had the call.
+/// The error for a call that was in flight when the leader was lost.
 fn lost() -> Error {
     Error::new(
         ErrorKind::Unavailable,
@@ -256,14 +256,14 @@ fn lost() -> Error {
     .hint("check whether it took effect before you retry")
 }
 
-/// Puts the caller in the place where everybody looks for it.
+/// Stores the original caller of a forwarded call in the request's extensions.
 fn identify(request: &mut Request) -> skep_api::Result<()> {
     let remote = request.headers_mut().remove(REMOTE);
     let Some(header) = request.headers_mut().remove(CALLER) else { return Ok(()) };
     let Some(Caller::Node(by @ Peer { role: NodeRole::Manager, .. })) =
         request.extensions().get::<Caller>().copied()
     else {
-        // Anybody else speaks for itself.
+        // Only managers may call on behalf of others.
         return Ok(());
     };
     let caller = header.to_str().ok().and_then(read).ok_or_else(|| {

@@ -26,7 +26,7 @@ const CORPUS: &str = "SKEP_COMPOSE_CORPUS";
 pub(crate) const WORKER_BUILD: [&str; 6] =
     ["--workspace", "--bin", "skep", "--no-default-features", "--features", "skep-cli/worker"];
 
-/// How many tests did what, added up over all test programs.
+/// Test results, summed over all test binaries.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Counts {
     passed: u64,
@@ -169,7 +169,7 @@ pub(crate) fn fix() -> Result<()> {
     let swarm = ["clippy", "--fix", "--allow-dirty", "--allow-staged", "--workspace"];
     command::run(tool().args(swarm).args(["--test", "swarm"]))?;
     run_all(&["fmt", "--all"], &[])?;
-    // Expectations stand in the sources of unit tests; those with processes have none.
+    // Snapshot expectations are only in unit tests, not in process tests.
     let renew = ["test", "--workspace", "--exclude", "skep-tests", "--no-fail-fast"];
     command::run(tool().args(renew).env("UPDATE_EXPECT", "1"))
 }
@@ -181,7 +181,7 @@ fn format_check() -> Result<()> {
 fn lints() -> Result<()> {
     let deny = ["--", "-D", "warnings"];
     run_all(&["clippy", "--quiet", "--workspace", "--all-targets"], &deny)?;
-    // `--all-targets` are those that `cargo test` runs unasked.
+    // `--all-targets` covers only the targets that `cargo test` runs by default.
     run_in(&mut tool(), &["clippy", "--quiet", "--workspace", "--test", "swarm"], &deny)?;
     // `soak worker` runs this build.
     run_in(tool().args(["clippy", "--quiet"]), &WORKER_BUILD, &deny)
@@ -199,19 +199,19 @@ fn run_in(cargo: &mut Command, args: &[&str], last: &[&str]) -> Result<()> {
     command::run(cargo.args(args).args(last))
 }
 
-/// Cargo in the main workspace, with colours where somebody sees them.
+/// Cargo in the main workspace, with colours if the output is a terminal.
 fn tool() -> Command {
     let seen = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let mut command = cargo();
     command.env("CARGO_TERM_COLOR", if seen { "always" } else { "never" });
-    // Errors of tests say what was seen and what was waited for; where is in the name.
+    // Test errors give the actual and expected state, and the test's name locates them.
     command.env("RUST_LIB_BACKTRACE", "0");
     // The same tree gives the same verdict. `soak fuzz` explores other seeds.
     command.env("PROPTEST_RNG_SEED", std::env::var_os("PROPTEST_RNG_SEED").unwrap_or("1".into()));
     command
 }
 
-/// Cargo in a guest workspace, for the host, with a target folder outside of it.
+/// Cargo in a guest workspace, for the host, with a target directory outside it.
 fn guest_cargo(workspace: &str) -> Command {
     let mut command = tool();
     command
@@ -230,7 +230,7 @@ fn part(name: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
     done
 }
 
-/// Runs tests, passes on what they print, and adds up the runner's closing lines.
+/// Runs tests, forwards their output, and sums the runner's summary lines.
 fn test(command: &mut Command, counts: &mut Counts) -> Result<()> {
     let mut child = command.stdout(Stdio::piped()).spawn().context("cargo can't be started")?;
     let stdout = child.stdout.take().context("cargo's output is not captured")?;

@@ -16,11 +16,11 @@ use skep_wire::pb;
 use crate::images::hold_by_most;
 use crate::raft::Group;
 
-/// Looks up images; the node gives the manager its image store as this.
+/// Resolves images. The node passes its image store to the manager through this trait.
 #[tonic::async_trait]
 pub trait ResolveImage: Send + Sync + 'static {
-    /// The image with the digest that its tag stands for now. INVALID_ARGUMENT says that it can't
-    /// run here; NOT_FOUND and UNAVAILABLE that it was not found or its registry not reached.
+    /// The image with its tag's current digest. INVALID_ARGUMENT means that it cannot run here,
+    /// NOT_FOUND that it does not exist, and UNAVAILABLE that its registry is unreachable.
     async fn resolve(&self, image: &str, auth: Option<&SecretBytes>) -> Result<ResolvedImage>;
 
     /// Like [`Self::resolve`], but while the registry is unavailable it may return the image that
@@ -35,7 +35,7 @@ pub trait ResolveImage: Send + Sync + 'static {
         Ok((self.resolve(image, auth).await?, None))
     }
 
-    /// What an image is, if that is known without asking anybody.
+    /// The image's workload, if it is known without a network request.
     fn known(&self, image: &str) -> Option<Workload>;
 
     /// The imports of a held or just resolved image that the host does not provide.
@@ -48,11 +48,11 @@ pub trait ResolveImage: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The whole name and the image, if it was loaded here and no registry has it.
+    /// The full name and description of an image that was loaded here and is in no registry.
     fn loaded(&self, image: &str) -> Option<(String, ImageInfo)>;
 
-    /// The code of a pinned image's component, for nodes that can't compile. UNAVAILABLE says that none
-    /// for that engine is made here, as nobody does who does not say how.
+    /// The compiled code of a pinned image's component, for nodes without a compiler. UNAVAILABLE means
+    /// that this manager does not compile for that engine, which is the default.
     async fn compile(
         &self,
         _image: &str,
@@ -83,7 +83,7 @@ pub trait ResolveImage: Send + Sync + 'static {
 /// Code that was compiled for another node.
 #[derive(Debug)]
 pub struct CompiledImage {
-    /// Who made it.
+    /// The proof of the code's origin.
     pub proof: pb::CodeProof,
     /// The code, with its trailer.
     pub file: File,
@@ -94,19 +94,19 @@ pub struct CompiledImage {
 pub struct ResolvedImage {
     /// The image with its digest, `web:1.0@sha256:...`.
     pub pinned: String,
-    /// What it is, as far as its manifest tells: no component is fetched for it.
+    /// The workload according to the manifest. No component is downloaded for it.
     pub workload: Option<Workload>,
 }
 
-/// What was found out about images in the course of one request, by their pinned names.
+/// The images resolved during one request, by their pinned names.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Found {
     workloads: BTreeMap<String, Workload>,
-    /// Images that no registry has: the swarm's managers are to hold them.
+    /// Images that are in no registry, which the swarm's managers must store.
     loaded: BTreeMap<String, ImageInfo>,
     /// Services that share a tag get one digest, and wait for a failing registry once.
     lookups: Vec<(Query, Outcome)>,
-    /// What the user is to know.
+    /// Warnings for the user.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -138,12 +138,12 @@ impl Found {
         }
     }
 
-    /// Notes what a pinned image is that this manager holds.
+    /// Records the workload of a pinned image that this manager holds.
     pub(crate) fn describe(&mut self, images: &dyn ResolveImage, pinned: &str) {
         self.workloads.extend(images.known(pinned).map(|workload| (pinned.to_owned(), workload)));
     }
 
-    /// Says so if the image that a service gets asks for more than its last one.
+    /// Warns if a service's new image needs more access than its previous one.
     pub(crate) fn compare(&mut self, before: &Service, spec: &ServiceSpec) {
         let image = &spec.task.component.image;
         let (Some(had), Some(has)) = (&before.workload, self.workloads.get(image)) else { return };
@@ -157,7 +157,8 @@ impl Found {
         }
     }
 
-    /// Has most managers hold what was loaded on one of them alone: before the swarm had others.
+    /// Replicates to a majority of managers the images that were loaded on only one, before the others
+    /// joined.
     pub(crate) async fn hold(&self, group: &Arc<Group>, store: &ImageStore) -> Result<()> {
         let view = group.reader().view();
         for (name, info) in &self.loaded {
@@ -170,7 +171,7 @@ impl Found {
         Ok(())
     }
 
-    /// Lists what was loaded, and says in the services what their images are.
+    /// Adds the loaded images to `changes`, and records each service's workload.
     pub(crate) fn complete(
         &self,
         view: &View,
@@ -186,9 +187,9 @@ impl Found {
         Ok(())
     }
 
-    /// Says in the services among the changes what their images are. A service that keeps its image
-    /// keeps what is known of it, and nothing is known of an image that nobody could look at. Refuses
-    /// a service that asks for what its image is not.
+    /// Records the workload of each service in `changes`. A service with an unchanged image keeps its
+    /// workload, and an image that could not be inspected has none. Refuses a service whose spec does
+    /// not fit its workload.
     fn note(&self, view: &View, images: &dyn ResolveImage, changes: &mut [Change]) -> Result<()> {
         for change in changes {
             let (Change::Create(Object::Service(service))
@@ -241,14 +242,14 @@ pub(crate) enum Lookup {
     /// At every deployment.
     #[default]
     Always,
-    /// If the compose file names another image than the last time.
+    /// If the compose file names a different image than at the last deployment.
     Changed,
     /// Not at all.
     Never,
 }
 
 impl Lookup {
-    /// The value of `--resolve-image`; nothing is the default.
+    /// Parses the value of `--resolve-image`. An empty string selects the default.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         match text {
             "" | "always" => Ok(Self::Always),
@@ -262,7 +263,7 @@ impl Lookup {
     }
 }
 
-/// Pins the image of `spec`, which is to follow `before`, to a digest.
+/// Pins the image of `spec`, which replaces `before`, to a digest.
 ///
 /// | the registry | image | warning |
 /// |---|---|---|
@@ -348,11 +349,11 @@ fn pinned_under(
     is_same.then(|| ResolvedImage { pinned: pinned.clone(), workload: None })
 }
 
-/// The image of the version before, if it stands for the same.
+/// The previous spec's image, if the new spec refers to the same one.
 pub(super) fn kept(lookup: Lookup, spec: &ServiceSpec, before: &ServiceSpec) -> Option<String> {
     let (image, had) = (&spec.task.component.image, &before.task.component.image);
     let same = match lookup {
-        // Sent back with its digest, as everything but a change of the image does.
+        // Every update except a change of the image sends it back with its digest.
         Lookup::Always => image.contains('@') && image == had,
         Lookup::Changed | Lookup::Never => {
             let label = |spec: &ServiceSpec| spec.labels.get(STACK_IMAGE_LABEL).cloned();
@@ -376,7 +377,7 @@ mod tests {
         Workload { kind, platform: "wasip2".to_owned(), needs: vec![] }
     }
 
-    /// A registry that knows `web:1`, refuses `redis`, and counts.
+    /// A registry that has `web:1`, refuses `redis`, and records lookups.
     #[derive(Default)]
     struct Registry(Mutex<Vec<String>>);
 

@@ -1,4 +1,4 @@
-//! Writing: admit against what is stored, propose, and again if the store moved meanwhile.
+//! The write path: admit against the store, propose, and retry if the store changed meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +20,12 @@ use super::{Inner, names, pruned};
 use crate::images::hold_by_most;
 use crate::raft::ProposeError;
 
-/// How often a request is admitted again because the store moved before its changes arrived. Each
-/// time another writer was served, so that more than a few in a row does not happen.
+/// The most admissions of one request when the store changes before its proposal is applied. Each
+/// conflict means that another writer succeeded, so more than a few in a row do not occur in practice.
 const ADMISSIONS_MAX: usize = 20;
 
 impl Inner {
-    /// Admits and proposes. What comes back was written, and is seen by who reads after it.
+    /// Admits and proposes. On success the write is committed and visible to later reads.
     pub(super) async fn write<T>(
         &self,
         admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
@@ -56,8 +56,9 @@ impl Inner {
 
     /// Runs every check of a write and returns what to propose. A dry run stops here.
     ///
-    /// For people of one stack it is admitted twice: against what they see, so that what is others' is not
-    /// found, whatever it is called by; and against all there is, whose ports and names are taken.
+    /// A request with a stack-scoped credential is admitted twice: against the stack's view, so that other
+    /// stacks' objects are not found by any name, and against the whole store, where ports and names may
+    /// conflict.
     pub(super) fn admitted<T>(
         &self,
         admit: &impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, T)>,
@@ -113,7 +114,7 @@ impl Inner {
         }
     }
 
-    /// Makes something; answers its id.
+    /// Creates an object and returns its ID.
     pub(super) async fn create<T>(
         &self,
         admit: impl Fn(&View, &mut IdGen) -> Result<Admitted<T>>,
@@ -125,7 +126,7 @@ impl Inner {
         Ok(pb::Created { id: id.await?.to_string() })
     }
 
-    /// Removes what `name` means; answers what that was.
+    /// Removes the object that `name` resolves to, and returns which one it was.
     pub(super) async fn remove<T>(
         &self,
         name: &str,
@@ -140,8 +141,7 @@ impl Inner {
         .await
     }
 
-    /// Puts the digest behind the image of a spec that a service is to have, and finds what its writer is
-    /// to know.
+    /// Pins the image of a service's new spec to a digest, and collects warnings for the user.
     async fn pin(
         &self,
         lookup: Lookup,
@@ -248,7 +248,7 @@ impl Inner {
         Ok(pb::UpdateServiceResponse { warnings: found.warnings })
     }
 
-    /// One request: all of it is admitted, then it is written, in one entry where it fits.
+    /// Deploys a stack. The whole request is admitted first, then written, in one entry if it fits.
     pub(super) async fn deploy(
         &self,
         request: pb::DeployStackRequest,
@@ -323,7 +323,7 @@ impl Inner {
         Ok(pb::DeployStackResponse { actions, ..Default::default() })
     }
 
-    /// Gives a secret or a config another content.
+    /// Replaces the content of a secret or a config.
     pub(super) async fn rotate(
         &self,
         admit: impl Fn(&View, &mut IdGen) -> Result<(Vec<Change>, Vec<Action>)>,
@@ -338,7 +338,7 @@ impl Inner {
         Ok(pb::RotateResponse { actions, warnings: warning.into_iter().collect() })
     }
 
-    /// Lists an image that one manager loaded, once most of them hold it.
+    /// Records an image that one manager loaded, once a majority of managers hold it.
     pub(super) async fn put_image(&self, request: pb::PutImageRequest) -> Result<()> {
         let info = request.image.ok_or_else(|| Error::invalid("the request has no image"))?;
         let info = ImageInfo::try_from(info)?;
@@ -368,7 +368,7 @@ fn published_ports_max() -> usize {
     DescriptorShares::of(getrlimit(Resource::Nofile).current).published_ports
 }
 
-/// What a file of a stack says comes back with its next deploy.
+/// The warning that a stack's next deploy may override a manual change.
 fn file_has_it(view: &View, made: &Action) -> Option<String> {
     let stack = view.stack_of(made.key).filter(|stack| !stack.is_empty())?;
     let (kind, _) = made.key.parts();
@@ -387,7 +387,7 @@ fn all<P, D: TryFrom<P, Error = skep_wire::WireError>>(messages: Vec<P>) -> Resu
     messages.into_iter().map(|message| D::try_from(message).map_err(Error::from)).collect()
 }
 
-/// An action as it is told: `Creating service web`.
+/// Converts an action for display, as in `Creating service web`.
 fn action(action: &Action) -> pb::Action {
     let (kind, id) = action.key.parts();
     pb::Action {

@@ -1,8 +1,8 @@
-//! The dispatcher: what nodes' agents talk to.
+//! The dispatcher: the service that nodes' agents connect to.
 //!
-//! A node opens a session and keeps it alive with beats; on it, it is told what to run and reports
-//! what became of it. Everything sent follows the store, level-triggered: a stream that was slow
-//! gets the difference to what it was sent last, and nothing is queued for it.
+//! A node opens a session and keeps it alive with heartbeats. Over it, the node receives assignments
+//! and reports task status. Streams follow the store, level-triggered: a slow stream gets the
+//! difference from its last message, and nothing is queued for it.
 
 mod assign;
 mod assign_route;
@@ -45,15 +45,15 @@ use crate::raft::{Group, ProposeError};
 use crate::relay::Relay;
 use crate::response::{Answer, Messages, answer};
 
-/// How often a node's object is written again because another writer was first. More than a few
-/// times in a row does not happen.
+/// The most attempts to write a node's object when other writers conflict. More than a few conflicts in
+/// a row do not occur in practice.
 const NODE_WRITES_MAX: usize = 10;
 
-/// How late this manager may wake to look at who missed its beats, and still believe that it would have
-/// heard them.
+/// How late the heartbeat check may wake. Beyond this, the manager assumes that it was paused and could
+/// not have received heartbeats.
 const LATE_MAX: Duration = Duration::from_secs(1);
 
-/// The dispatcher service. Cheap to copy.
+/// The dispatcher service. Cheap to clone.
 #[derive(Clone)]
 pub struct Dispatcher(Arc<Inner>);
 
@@ -61,7 +61,7 @@ struct Inner {
     group: Arc<Group>,
     sessions: Mutex<Sessions>,
     ids: Mutex<IdGen>,
-    /// A session was opened or ended: the next deadline may be another.
+    /// Notified when the next session deadline may have changed.
     moved: Notify,
     feed: Feed,
     nodes: Arc<NodeWrites>,
@@ -70,7 +70,7 @@ struct Inner {
     uses: Mutex<Uses>,
     /// A node with a long heartbeat period reported load.
     slow_load: Notify,
-    /// The manager stops: streams end.
+    /// Cancelled when the manager stops, which closes the streams.
     stop: CancellationToken,
 }
 
@@ -100,12 +100,12 @@ impl Dispatcher {
         self.0.sessions.lock().count()
     }
 
-    /// A manager begins to lead: nodes that were up have to come back, and get nothing new until
-    /// they did (semantics part 8).
+    /// Starts a leadership term. Nodes that were up must register again, and get no new tasks until
+    /// they do (semantics part 8).
     pub(crate) async fn begin(&self) -> Result<()> {
         for _ in 0..NODE_WRITES_MAX {
             match self.await_nodes().await {
-                // A user wrote a node meanwhile.
+                // A user updated a node concurrently.
                 Err(ProposeError::Refused(_)) => {}
                 // Nodes still need their assignments. Their deadlines are kept in memory.
                 Err(ProposeError::NoSpace { .. }) => return Ok(()),
@@ -115,12 +115,12 @@ impl Dispatcher {
         Err(Error::internal("too many conflicting writes to nodes"))
     }
 
-    /// This manager does not lead any more: its sessions end, and nodes open others elsewhere.
+    /// Closes all sessions after a loss of leadership. Nodes then connect to the new leader.
     pub(crate) fn end(&self) {
         self.0.sessions.lock().clear();
     }
 
-    /// Writes a node's loss, as if it had been decided before the node's present session.
+    /// Marks a node down, as if that had been decided before its current session.
     #[cfg(test)]
     pub(crate) async fn lose_late(&self, node: Id<Node>) {
         self.0.lose(node, Lost::Beats).await;
@@ -132,11 +132,11 @@ impl Dispatcher {
         let mut changes = Vec::new();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
             self.0.sessions.lock().await_return(node.id, from, view.heartbeat_period(node.id));
-            // Of a swarm that was made in this moment all is written.
+            // A newly created swarm already has this status stored.
             if node.status.state == NodeState::Unknown && node.meta.updated_at == view.time() {
                 continue;
             }
-            // Those too that another leader waited for: the store is to know since when this one does.
+            // Includes nodes that an earlier leader waited for, to record when this leader began to wait.
             let mut node = node.clone();
             node.status.state = NodeState::Unknown;
             node.status.message =
@@ -159,7 +159,7 @@ impl Dispatcher {
         end.run_until_cancelled(Box::pin(self.0.repeat_loads())).await;
     }
 
-    /// Marks nodes down that miss their beats, until `end`.
+    /// Marks nodes down when they miss their heartbeats, until `end`.
     pub(crate) async fn watch_beats(self, end: CancellationToken) {
         let inner = &self.0;
         loop {
@@ -203,7 +203,7 @@ impl Inner {
         }
     }
 
-    /// A node is down as far as managers know.
+    /// Marks a node down in the store.
     async fn lose(&self, node: Id<Node>, why: Lost) {
         tracing::warn!(%node, reason = why.message(), "node is down");
         let down = move |status: &mut NodeStatus| {
@@ -211,8 +211,8 @@ impl Inner {
             status.message = why.message().to_owned();
         };
         match self.nodes.update(node, move |node| down(&mut node.status)).await {
-            // A session that was opened while this was under way found the node ready, and wrote nothing:
-            // the node is to open another.
+            // A session opened during this write saw the node as ready and wrote nothing, so the node
+            // must register again.
             Ok(()) if self.sessions.lock().is_open(node) => self.require_registration(node),
             Ok(()) => {}
             Err(error) if error.kind == ErrorKind::NotFound => {
@@ -234,7 +234,7 @@ impl Inner {
         self.moved.notify_one();
     }
 
-    /// The node says what it is, and is ready.
+    /// Stores the node's description and marks the node ready.
     async fn register(
         &self,
         node: Id<Node>,
@@ -274,7 +274,7 @@ impl Inner {
         let from = now.after(timing::jitter(&self.group.reader().view()));
         let ended = self.sessions.lock().open(node, id, from, period)?;
         self.moved.notify_one();
-        // No port above these exists.
+        // A value above 65535 is not a valid port.
         let mesh_port = u16::try_from(request.mesh_port).unwrap_or_default();
         match self.register(node, description, (request.addr, mesh_port)).await {
             Err(_) if self.group.is_disk_full() => self.sessions.lock().defer_registration(node),
@@ -283,14 +283,14 @@ impl Inner {
         Ok(Talk { id, node, ended })
     }
 
-    /// Whose session a request is about: nobody's but the caller's own.
+    /// The session that a request names. It must belong to the caller.
     fn talk<T>(&self, request: &Request<T>, session: &str) -> Result<Talk> {
         let peer = peer(request)?;
         let talk = self.find(session)?;
         if talk.node == peer.node { Ok(talk) } else { Err(SessionError::Invalid.into()) }
     }
 
-    /// Whose session it is. A node that was removed has none any more.
+    /// Looks up a session. A removed node's session is dropped.
     fn find(&self, session: &str) -> Result<Talk> {
         let id = session.parse().map_err(|_| SessionError::Invalid)?;
         let (node, ended) = self.sessions.lock().find(id)?;
@@ -307,8 +307,8 @@ impl Inner {
         let is_stale = self.sessions.lock().is_registration_deferred(talk.node)
             || view.node(talk.node).is_some_and(|node| node.status.state != NodeState::Ready);
         if is_stale && !self.group.is_disk_full() {
-            // Its loss was written after it had come back, perhaps by a write that nobody knew the end
-            // of, or its registration met a full disk: it has to register again.
+            // The node must register again: it was marked down after it reconnected, perhaps by a write
+            // with an unknown outcome, or its registration failed on a full disk.
             self.require_registration(talk.node);
             return Err(SessionError::Invalid.into());
         }
@@ -323,7 +323,7 @@ impl Inner {
         Ok(sessions::next_beat(period, random as u8))
     }
 
-    /// Notes how wrong a node's clock is, if that is news. Older nodes don't say what theirs shows.
+    /// Records a node's clock skew if it has changed. Older nodes do not report their time.
     fn compare_clock(self: &Arc<Self>, node: Id<Node>, shown: u64) {
         if shown == 0 {
             return;
@@ -348,8 +348,8 @@ impl Inner {
         }
     }
 
-    /// Writes what a beat told of a node that is there. The beat is answered at once: a write may take its
-    /// time.
+    /// Updates a ready node's status with heartbeat data. The write runs in the background, so that it
+    /// does not delay the response.
     fn note(
         self: &Arc<Self>,
         node: Id<Node>,
@@ -368,7 +368,7 @@ impl Inner {
         });
     }
 
-    /// The node stops, and says so before its tasks end.
+    /// Handles the goodbye that a stopping node sends before it stops its tasks.
     fn part(&self, request: &Request<pb::GoodbyeRequest>) -> Result<()> {
         let pb::GoodbyeRequest { session_id, returns } = request.get_ref();
         let how = if *returns { Goodbye::Returns } else { Goodbye::Stops };
@@ -379,7 +379,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Takes a node's load report for the services that sleep or autoscale.
+    /// Records a node's load report for the services that scale to zero or autoscale.
     async fn note_use(&self, request: &Request<pb::TellUseRequest>) -> Result<()> {
         let node = self.talk(request, &request.get_ref().session_id)?.node;
         let (view, now) = (self.group.reader().view(), self.now());
@@ -430,7 +430,7 @@ struct Talk {
     ended: CancellationToken,
 }
 
-/// Who calls: only nodes have anything to say here, and each for itself.
+/// The calling node. Only nodes may call the dispatcher, each on its own behalf.
 fn peer<T>(request: &Request<T>) -> Result<Peer> {
     match request.extensions().get::<Caller>() {
         Some(Caller::Node(peer)) => Ok(*peer),
@@ -441,12 +441,12 @@ fn peer<T>(request: &Request<T>) -> Result<Peer> {
     }
 }
 
-/// The node is not in the store: it was removed, or never there.
+/// The error for a node that is not in the store: it was removed, or never joined.
 fn removed() -> Error {
     Error::not_found("node not found")
 }
 
-/// What ends a stream.
+/// Waits until a stream must close, and returns its final status.
 async fn ended(talk: &Talk, stop: &CancellationToken) -> Status {
     tokio::select! {
         () = talk.ended.cancelled() => to_status(&SessionError::Invalid.into()),

@@ -346,7 +346,7 @@ mod tests {
         assert_eq!(set.apply(complete(first)), affected(&[1, 2], &[7, 8], true));
 
         let second = vec![task(2, TaskState::Running), task(3, TaskState::Running), names(7)];
-        // Task 1 is listed no more, task 2 is as it was, task 3 is new.
+        // Task 1 is no longer listed, task 2 is unchanged, task 3 is new.
         assert_eq!(set.apply(complete(second)), affected(&[1, 3], &[8], true));
         assert!(matches!(set.wanted(Id::from_u128(1), Time::ZERO), Wanted::Unlisted));
         assert!(matches!(set.wanted(Id::from_u128(2), Time::ZERO), Wanted::Listed(_)));

@@ -1,41 +1,41 @@
-//! What managers say of the node itself, in its session: what it is to be, and whom to trust.
+//! The node's own membership, as managers send it in the session: its role and trust roots.
 
 use skep_api::{Node, NodeRole};
 use skep_wire::{WireError, pb};
 
-/// What the node is to its swarm.
+/// The node's membership state in its swarm.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Standing {
-    /// No manager was reached yet.
+    /// No manager has been reached yet.
     #[default]
     Unknown,
     /// A member.
     Member(Membership),
-    /// None any more: a user removed it.
+    /// A user removed the node from the swarm.
     Removed,
 }
 
-/// What a member is told.
+/// The settings that managers send to a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
-    /// What its certificate is to say.
+    /// The role that its certificate must have.
     pub role: NodeRole,
-    /// Where managers are reached, `192.0.2.1:2377`.
+    /// The managers' addresses, such as `192.0.2.1:2377`.
     pub managers: Vec<String>,
-    /// The roots to trust, X.509 DER. Empty from managers who say nothing of it.
+    /// The roots to trust, X.509 DER. Empty if the manager does not send them.
     pub roots: Vec<Vec<u8>>,
-    /// Whether it is to renew its certificate now.
+    /// Whether the node must renew its certificate now.
     pub renew: bool,
 }
 
 /// How a node ends its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parting {
-    /// It stops, and what it runs moves elsewhere at once.
+    /// The node stops, and its tasks are rescheduled at once.
     Stops,
-    /// It is back in a moment, and keeps its tasks.
+    /// The node restarts shortly and keeps its tasks.
     Returns,
-    /// It says nothing: there is nobody who stays to hear it.
+    /// The node sends no goodbye, because no manager remains to receive it.
     Silent,
 }
 

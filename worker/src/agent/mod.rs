@@ -1,10 +1,10 @@
 //! The session with the managers' dispatcher (semantics part 8).
 //!
-//! While a session lives it beats, takes assignments in, and sends reports, one request at a time.
-//! Whatever of these fails ends the session, and another is opened, later each time up to a limit;
-//! so does a change of what the node says of itself.
-//! Tasks run on meanwhile; what became of them is told when managers are back. A node that could
-//! not open another session is cut off, and decides by itself about tasks that fail.
+//! During a session the agent sends heartbeats, receives assignments and sends reports, one request at
+//! a time. A failure of any of these ends the session, as does a change of the node's description. The
+//! agent then reconnects with a capped backoff. Tasks keep running meanwhile, and their status is
+//! reported after the reconnect. A node that cannot open a new session is partitioned, and handles task
+//! failures itself.
 
 pub(crate) mod membership;
 pub(crate) mod reports;
@@ -37,15 +37,15 @@ use crate::mesh::Links;
 use crate::tasks::engine::Engine;
 use crate::telemetry::logs::publish::{self, Kept};
 
-/// How long an answer may take. Swarm's number; what takes longer is not there.
+/// The response timeout, as in Swarm. A slower manager counts as unreachable.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long managers may take to write what became of a thousand tasks. Beats tell meanwhile whether they
-/// are there: a session that ended for a slow disk would only give them more to do.
+/// How long managers may take to store a thousand task statuses. Heartbeats check liveness meanwhile,
+/// and ending the session because of a slow disk would only add to their load.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long managers have at least before they are told again which services are used: clients that find no
-/// task have them told at once, and there may be many.
+/// The shortest interval between two load reports. Each client that finds no task triggers a report at
+/// once, and there may be many.
 const USE_PAUSE: Duration = Duration::from_millis(50);
-/// The shortest pause between two beats, whatever a manager asks for.
+/// The shortest interval between two heartbeats, whatever period a manager requests.
 const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(10);
 
 /// A node's side of the session.
@@ -57,38 +57,38 @@ pub(crate) struct Agent<E> {
     engine: Arc<E>,
     ends: Ends,
     session: Line,
-    /// What managers may ask for, and the way to bring it.
+    /// The task logs that managers may request, and the client that publishes them.
     kept: (Kept, LogBrokerClient<Channel>),
-    /// Tries since the last session that worked.
+    /// Attempts since the last successful session.
     tries: AtomicU32,
     timing: watch::Sender<Timing>,
 }
 
-/// Where others reach the node, as it tells managers.
+/// The address that the node advertises to managers.
 pub(crate) struct Place {
     /// Its IP address.
     pub(crate) addr: watch::Receiver<String>,
-    /// The port for connections between tasks; 0 if it takes none.
+    /// The port for connections between tasks; 0 if the node accepts none.
     pub(crate) mesh_port: u16,
 }
 
-/// What leads from the agent to the loop that runs tasks, and back.
+/// The channels between the agent and the supervisor.
 pub(crate) struct Ends {
-    /// What is to be told.
+    /// The task statuses to report.
     pub(crate) reports: Arc<Reports>,
-    /// Which services are used that sleep otherwise.
+    /// The use of services that scale to zero.
     pub(crate) sleepers: Arc<Sleepers>,
     /// Where assignments go.
     pub(crate) assignments: mpsc::Sender<Assignments>,
     /// Whether managers can be reached.
     pub(crate) contact: watch::Sender<Contact>,
-    /// What managers say of the node itself.
+    /// The node's membership, as managers report it.
     pub(crate) standing: watch::Sender<Standing>,
-    /// Notified when the manager that is connected to can't serve.
+    /// Notified when the connected manager cannot serve requests.
     pub(crate) unserved: Arc<Notify>,
 }
 
-/// The session that is open, for a goodbye.
+/// A handle to the open session, used to send a goodbye.
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
     client: DispatcherClient<Channel>,
@@ -96,7 +96,7 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// Says why the session ends. Managers who can't be reached find out by themselves.
+    /// Reports why the session ends. Unreachable managers detect the end by missed heartbeats.
     pub(crate) async fn goodbye(&self, parting: Parting) {
         let returns = match parting {
             Parting::Silent => return,
@@ -138,7 +138,7 @@ enum SessionError {
 }
 
 impl SessionError {
-    /// Whether managers can't be reached: who says that it does not know this node is there.
+    /// Whether managers are unreachable. A manager that rejects this node is still reachable.
     fn is_silence(&self) -> bool {
         match self {
             Self::Refused(status) => !matches!(
@@ -150,8 +150,8 @@ impl SessionError {
         }
     }
 
-    /// Whether the manager that answers, or does not, can't serve anybody: another one may. A new leader
-    /// is waited for there first.
+    /// Whether the connected manager cannot serve any node, although another one might. A manager first
+    /// waits for a new leader itself.
     fn is_unserved(&self) -> bool {
         match self {
             Self::Refused(status) => status.code() == Code::Unavailable,
@@ -160,7 +160,7 @@ impl SessionError {
         }
     }
 
-    /// Whether managers say that the node is none of theirs any more. Swarm's words tell it from
+    /// Whether managers report that the node was removed. Swarm's error texts distinguish this from
     /// other refusals.
     fn is_removal(&self) -> bool {
         match self {
@@ -175,7 +175,7 @@ impl SessionError {
 }
 
 impl<E: Engine> Agent<E> {
-    /// An agent of a node that says that of itself, and what it has compiled.
+    /// Creates an agent that reports `description` and the components that `engine` has compiled.
     pub(crate) fn new(
         channel: Channel,
         (node, place): (Id<Node>, Place),
@@ -191,7 +191,7 @@ impl<E: Engine> Agent<E> {
         Self { client, node, place, description, engine, ends, session, kept, tries, timing }
     }
 
-    /// How the node says goodbye.
+    /// Returns the handle for sending a goodbye.
     pub(crate) fn line(&self) -> Line {
         self.session.clone()
     }
@@ -216,14 +216,14 @@ impl<E: Engine> Agent<E> {
                 _ => getrandom::u32().unwrap_or(0),
             };
             let pause = self.timing().reconnect_delay(tries, random);
-            // The end of a session alone says little: the next may open at once.
+            // One ended session does not indicate a partition: the next may open at once.
             if tries > 0 {
                 self.set_contact(match error.is_silence() {
                     true => Contact::CutOff,
                     false => Contact::Managed,
                 });
             }
-            // The first failure is news; that it goes on is not.
+            // Only the first failure is worth a warning.
             if tries == 0 {
                 tracing::warn!(parent: &span, %error, "no session with a manager");
             } else {
@@ -234,7 +234,7 @@ impl<E: Engine> Agent<E> {
     }
 
     async fn session(&self, span: &Span) -> Result<Infallible, SessionError> {
-        // What the session before sent last may be lost with it.
+        // The previous session's last batch may have been lost.
         self.ends.reports.lost();
         let description = self.describe().await;
         let request = pb::SessionRequest {
@@ -268,7 +268,7 @@ impl<E: Engine> Agent<E> {
         Ok(never)
     }
 
-    /// What the node says of itself now.
+    /// The node's current description.
     async fn describe(&self) -> NodeDescription {
         let engine = self.engine.clone();
         let compiled = tokio::task::spawn_blocking(move || engine.compiled()).await;
@@ -279,7 +279,7 @@ impl<E: Engine> Agent<E> {
         NodeDescription { compiled, ..self.description.borrow().clone() }
     }
 
-    /// Later messages tell of changes of what managers want of the node itself.
+    /// Applies later session messages, which carry changes to the node's membership.
     async fn watch(
         &self,
         mut messages: Streaming<pb::SessionMessage>,
@@ -304,7 +304,7 @@ impl<E: Engine> Agent<E> {
         Ok(())
     }
 
-    /// Reading logs is worth no session: if it fails, it is tried again by itself.
+    /// Publishes logs on request. A failure is retried here and does not end the session.
     async fn publish_logs(&self) -> Result<Infallible, SessionError> {
         let (kept, broker) = &self.kept;
         loop {
@@ -405,7 +405,7 @@ impl<E: Engine> Agent<E> {
 }
 
 impl<E: Engine> Agent<E> {
-    /// It is worth no session either: as long as a service is used, it is told again.
+    /// Reports load. A failure does not end the session: reports repeat while a service is in use.
     async fn tell_use(&self, session: &str) -> Result<Infallible, SessionError> {
         let mut filter = ReportFilter::default();
         loop {
@@ -445,8 +445,8 @@ async fn answer_within<T>(
     })
 }
 
-/// What a manager said, or what the system says of the connection to it: what TLS and HTTP/2 say of
-/// one that ended helps nobody.
+/// The manager's error, or the operating system's error for the connection. The TLS and HTTP/2 errors
+/// for a closed connection do not help the user.
 fn refusal(status: &Status) -> String {
     let Some(cause) = status.source() else {
         return format!("the manager refused: {}", from_status(status));

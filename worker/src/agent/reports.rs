@@ -1,4 +1,4 @@
-//! What is to be told to the managers: the newest status of each task, until it has arrived.
+//! The queue of status reports: the newest status of each task, until managers acknowledge it.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use skep_api::{Id, Task, TaskReport};
 use tokio::sync::Notify;
 
-/// How many statuses one request has: far below gRPC's 4 MiB, a few raft entries.
+/// The most statuses in one request: far below gRPC's 4 MiB, a few Raft entries.
 const BATCH_MAX: usize = 1000;
 
-/// The reports that have not arrived yet: at most one waiting and one on its way for each task.
+/// The unacknowledged reports: at most one queued and one in flight for each task.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     state: Mutex<State>,
@@ -23,7 +23,7 @@ struct State {
 }
 
 impl Reports {
-    /// Puts reports in; each replaces an older one of its task that still waits.
+    /// Queues reports. Each replaces any queued report of the same task.
     pub(crate) fn put(&self, reports: impl IntoIterator<Item = TaskReport>) {
         let mut state = self.state.lock();
         state.waiting.extend(reports.into_iter().map(|report| (report.task, report)));
@@ -34,15 +34,15 @@ impl Reports {
         }
     }
 
-    /// Drops what waits of a task that managers know no more.
+    /// Drops the pending reports of a task that managers no longer list.
     pub(crate) fn forget(&self, task: Id<Task>) {
         let mut state = self.state.lock();
         state.waiting.remove(&task);
         state.sent.remove(&task);
     }
 
-    /// Waits until there is something to tell, and takes it to be sent. Nothing else is taken
-    /// before [`Self::arrived`] or [`Self::lost`]: what comes meanwhile becomes one batch.
+    /// Waits for reports and returns a batch to send. No other batch is returned before
+    /// [`Self::arrived`] or [`Self::lost`], so reports queued meanwhile form one batch.
     pub(crate) async fn next(&self) -> Vec<TaskReport> {
         loop {
             if let Some(batch) = self.state.lock().take() {
@@ -52,12 +52,12 @@ impl Reports {
         }
     }
 
-    /// What was taken last has arrived.
+    /// Marks the batch in flight as acknowledged.
     pub(crate) fn arrived(&self) {
         self.state.lock().sent.clear();
     }
 
-    /// What was taken last may not have arrived: it waits again, unless something newer does.
+    /// Requeues the batch in flight, which may be lost, except where a newer report is queued.
     pub(crate) fn lost(&self) {
         let mut state = self.state.lock();
         let sent = std::mem::take(&mut state.sent);

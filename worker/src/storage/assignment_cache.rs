@@ -1,15 +1,15 @@
-//! The files that a node starts by while no manager is in reach.
+//! The assignment cache: the files that a node starts tasks from while no manager is reachable.
 //!
 //! ```text
 //! assignments       tasks, names and ports, and when they were written
 //! config-ID         a config
-//! secret-ID         a secret whose service lends it to the node
+//! secret-ID         an offline secret
 //! ```
 //!
-//! All of it is sealed with the node's own key, so that what a disk loses or changes is noticed, and what
-//! a service's variables and configs say is as hidden as that key is. Each file is written whole, and
-//! contents, which never change under their id, before the file that names them. A file that can't be
-//! read is as good as none.
+//! All files are encrypted with the node's own key. This detects corruption, and keeps a service's
+//! variables and configs as confidential as that key. Each file is written atomically. Secrets and
+//! configs, which are immutable, are written before the file that refers to them. An unreadable file
+//! counts as missing.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -28,23 +28,23 @@ use skep_worker_core::Kept;
 use zeroize::Zeroizing;
 
 const ASSIGNMENTS: &str = "assignments";
-/// The largest of the files: 10,000 tasks with grants of 25 kB. A node that is told more starts without it.
+/// The largest file: 10,000 tasks with grants of 25 kB. A node with more starts without a cache.
 const FILE_BYTES_MAX: usize = 256 << 20;
-/// What secrets and configs take together; the rest is waited for. A task has a megabyte of each at most,
-/// as a rule a few kilobytes.
+/// The total size of cached secrets and configs. Tasks that need the rest wait for managers. A task has
+/// at most a megabyte of each, and usually a few kilobytes.
 const CONTENTS_BYTES_MAX: usize = 256 << 20;
 const NONCE_LEN: usize = 24;
 const TAG_LEN: usize = 16;
 
-/// What a node seals with that it keeps on its disk.
+/// The key that encrypts a node's assignment cache.
 #[derive(Debug, Clone)]
 pub struct SealKey(SecretBytes);
 
 impl SealKey {
-    /// How many bytes a key has.
+    /// The key length in bytes.
     pub const LEN: usize = 32;
 
-    /// That key.
+    /// Moves `key` into locked memory.
     pub fn new(key: Zeroizing<[u8; Self::LEN]>) -> Self {
         Self(lock_secret(&SecretBytes::held_in(key)))
     }
@@ -55,13 +55,13 @@ impl SealKey {
     }
 }
 
-/// The folder of these files.
+/// The cache directory.
 #[derive(Debug)]
 pub(crate) struct Keep {
     dir: PathBuf,
     key: SealKey,
-    /// The secrets and configs that this process wrote or could read: others may be sealed with a key
-    /// that was exchanged.
+    /// The secrets and configs that this process has written or read. Others may be encrypted with a
+    /// key that has since been replaced.
     sound: BTreeSet<OsString>,
 }
 
@@ -70,7 +70,7 @@ impl Keep {
         Self { dir, key, sound: BTreeSet::new() }
     }
 
-    /// What was kept, if something was and can be read. Blocks.
+    /// Returns the cached assignments, if they exist and are readable. Blocks.
     pub(crate) fn read(&mut self) -> Option<Kept> {
         let read = || -> io::Result<Option<Kept>> {
             let Some(clear) = self.open(ASSIGNMENTS)? else { return Ok(None) };
@@ -98,7 +98,7 @@ impl Keep {
         Some(kept)
     }
 
-    /// Keeps that, and nothing else. Blocks.
+    /// Replaces the whole cache with `kept`. Blocks.
     pub(crate) fn write(&mut self, kept: &Kept) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let there = self.names()?;
@@ -126,7 +126,7 @@ impl Keep {
         let [heard_at, stored_at] = [kept.heard_at, kept.stored_at].map(Time::as_nanos);
         let clear = pb::Kept { heard_at, stored_at, items }.encode_to_vec();
         if clear.len() > FILE_BYTES_MAX {
-            // What is there would be started instead, and is outdated.
+            // Otherwise the node would start from the outdated file.
             remove(self.dir.join(ASSIGNMENTS))?;
             return Err(io::Error::other(format!(
                 "{} bytes exceed the cache's limit",
@@ -137,7 +137,7 @@ impl Keep {
         there.difference(&named).try_for_each(|name| remove(self.dir.join(name)))
     }
 
-    /// The files of secrets and configs that are there, and what a crash left.
+    /// The names of the secret and config files, including leftovers from a crash.
     fn names(&self) -> io::Result<BTreeSet<OsString>> {
         let names = fs::read_dir(&self.dir)?.map(|entry| entry.map(|entry| entry.file_name()));
         names.filter(|name| !name.as_ref().is_ok_and(|name| name == ASSIGNMENTS)).collect()
@@ -161,7 +161,7 @@ impl Keep {
         })
     }
 
-    /// What a file says, if it is there. Its name is sealed in, so that none is taken for another.
+    /// Decrypts a file, if it exists. Its name is authenticated, so files cannot be swapped.
     fn open(&self, name: &str) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
         let mut record = Vec::new();
         let most = (FILE_BYTES_MAX + NONCE_LEN + TAG_LEN) as u64;
@@ -198,7 +198,7 @@ impl Keep {
     }
 }
 
-/// The file of a secret or config, and what is in it.
+/// The file name and content of a secret or config.
 fn named_content(item: &AssignmentItem) -> Option<(String, &[u8])> {
     match item {
         AssignmentItem::Secret(id, data) => Some((format!("secret-{id}"), data.expose())),
@@ -261,7 +261,7 @@ mod tests {
                 assert!(!found, "{} has it in clear", file.display());
             }
         }
-        // What is not used any more goes, and what a crash left.
+        // Unused files and leftovers from a crash are deleted.
         fs::write(keep.dir.join("secret-x.new"), "half").expect("written");
         let fewer = kept(all()[..1].to_vec());
         keep.write(&fewer).expect("written");
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(other.read(), Some(kept(all())), "all is sealed anew");
         let mut keep = Keep::new(root.path().to_owned(), key(1));
         keep.write(&kept(all())).expect("written");
-        // A secret in another's place is not taken for it.
+        // A secret copied over another file is rejected.
         let [secret, config] = [3, 2].map(Id::<()>::from_u128);
         let [secret, config] = [format!("secret-{secret}"), format!("config-{config}")];
         fs::copy(root.path().join(secret), root.path().join(&config)).expect("copied");

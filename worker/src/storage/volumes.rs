@@ -1,14 +1,13 @@
-//! The volumes of a node: folders that outlive tasks.
+//! The volumes of a node: directories that outlive tasks.
 //!
-//! A volume is a folder with its data in `_data` and what is known of it in `volume.json`. It
-//! appears whole or not at all: it is made under a name that no volume can have and then renamed,
-//! and it is renamed away before it is deleted. Only [`Volumes::remove`] and the removal of its
-//! tenant delete a named volume, no service and no stack;
-//! an anonymous one belongs to one task, is found by it again
-//! after a restart of the node, and goes with it.
+//! A volume is a directory with its data in `_data` and its metadata in `volume.json`. Creation and
+//! removal are atomic: it is created under a reserved name and then renamed, and it is renamed again
+//! before it is deleted. Only [`Volumes::remove`] and the removal of its tenant delete a named volume;
+//! removing a service or stack does not. An anonymous volume belongs to one task, survives a restart of
+//! the node, and is deleted with the task.
 //!
-//! All tasks that have a volume share one count of what it holds. What guests made in one may be of
-//! any depth: it is deleted without ever going down more than one folder.
+//! All tasks that mount a volume share one usage counter. Guests can nest directories to any depth, so
+//! deletion never descends more than one level.
 
 mod owners;
 
@@ -31,11 +30,11 @@ use skep_wire::pb;
 
 use crate::clock;
 
-/// What a folder's name may have, on every file system we know.
+/// The longest directory name that every known file system allows.
 const NAME_BYTES_MAX: usize = 255;
 const DATA: &str = "_data";
 const METADATA: &str = "volume.json";
-/// Names of folders that are being made or deleted: no volume's name begins with a dot.
+/// Prefixes of directories that are being created or deleted. Volume names never start with a dot.
 const MAKING: &str = ".new-";
 const DELETING: &str = ".removed-";
 
@@ -43,16 +42,16 @@ const DELETING: &str = ".removed-";
 #[derive(Debug, Clone)]
 pub struct Volumes(Arc<Inner>);
 
-/// What is known of a volume.
+/// A description of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeInfo {
     /// Its name.
     pub name: String,
-    /// The folder with its data.
+    /// The directory with its data.
     pub mountpoint: PathBuf,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// When it was made, seconds since 1970.
+    /// When it was created, in seconds since 1970.
     pub created_secs: u64,
     /// The task that an anonymous volume belongs to.
     pub anonymous_of: Option<Id<Task>>,
@@ -74,10 +73,10 @@ impl From<VolumeInfo> for pb::Volume {
     }
 }
 
-/// Why a volume could not be had, or not be removed.
+/// Why a volume operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
-    /// The text can't be a volume's name.
+    /// The string is not a valid volume name.
     #[error(
         "create {0}: \"{0}\" includes invalid characters for a local volume name, \
          only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed"
@@ -91,23 +90,23 @@ pub enum VolumeError {
     InUse {
         /// The volume.
         name: String,
-        /// Who uses it.
+        /// The tasks that use it.
         users: Vec<Id<Task>>,
     },
-    /// No manager has said yet which tasks are to run here.
+    /// The node has not received its assignments yet.
     #[error("remove {0}: the node does not know yet which tasks use it")]
     UseUnknown(String),
-    /// The folder of all volumes can't be used.
+    /// The volumes' root directory cannot be opened.
     #[error("cannot open the volumes `{}`", .0.display())]
     Root(PathBuf, #[source] io::Error),
-    /// The machine said no.
+    /// A file system operation failed.
     #[error("cannot {act} volume {name}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// With which volume.
+        /// The volume's name.
         name: String,
-        /// What the machine said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -117,26 +116,26 @@ pub enum VolumeError {
 struct Inner {
     root: PathBuf,
     reserve: DiskReserve,
-    /// Held while a volume is made or taken away, which waits for the disk.
+    /// Held while a volume is created or removed, which blocks on the disk.
     state: Mutex<State>,
-    /// Taken after `state` where both are, and never held for long.
+    /// Locked after `state` when both are needed, and never held for long.
     users: Mutex<BTreeMap<String, BTreeSet<Id<Task>>>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     volumes: BTreeMap<String, Metadata>,
-    /// What the volumes hold that tasks have open, each with its limit.
+    /// The size limit and usage counter of each volume that tasks have open.
     spaces: BTreeMap<String, (Option<Bytes>, Weak<Space>)>,
-    /// Whether managers have said which tasks are here: before that, any volume may be in use.
+    /// Whether managers have listed this node's tasks. Until then, any volume may be in use.
     tasks_known: bool,
     tenants: owners::Tenants,
 }
 
-/// A volume's folder, and what may be written to it.
+/// A volume's directory and its usage counter.
 pub(crate) type Open = (Dir, Arc<Space>);
 
-/// What `volume.json` has.
+/// The content of `volume.json`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Metadata {
     #[serde(default)]
@@ -161,7 +160,7 @@ impl Metadata {
 }
 
 impl Volumes {
-    /// The volumes under `root`, which is made if it is not there. Tasks leave `reserve` of the disk.
+    /// Opens the volumes under `root`, creating it if needed. Tasks must leave `reserve` of the disk free.
     pub fn open(root: &Path, reserve: DiskReserve) -> Result<Self, VolumeError> {
         let state = read_all(root).map_err(|source| VolumeError::Root(root.to_owned(), source))?;
         let (root, users) = (root.to_owned(), Mutex::default());
@@ -201,7 +200,7 @@ impl Volumes {
         delete(name, doomed).await
     }
 
-    /// Makes a volume; one that is there already stays as it is.
+    /// Creates a volume. An existing one is left unchanged.
     pub fn create(
         &self,
         name: &str,
@@ -236,7 +235,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// The folder of a named volume, which may hold `size`; made if it is not there.
+    /// Opens a named volume with the limit `size`, creating it if needed.
     pub(crate) fn open_named(&self, name: &str, size: Option<Bytes>) -> Result<Open, VolumeError> {
         if !is_name(name) {
             return Err(VolumeError::Name(name.chars().take(100).collect()));
@@ -244,7 +243,7 @@ impl Volumes {
         self.open_or_make(name, size, None)
     }
 
-    /// The folder of the anonymous volume that a task has at `target`.
+    /// Opens the anonymous volume that a task mounts at `target`.
     pub(crate) fn open_anonymous(
         &self,
         task: Id<Task>,
@@ -254,12 +253,12 @@ impl Volumes {
         self.open_or_make(&anonymous_name(task, target), size, Some(task))
     }
 
-    /// What stays free on the disk for the node.
+    /// The disk space that stays free for the node.
     pub(crate) fn reserve(&self) -> DiskReserve {
         self.0.reserve
     }
 
-    /// The task uses these folders from now on, also before they are opened.
+    /// Marks the volumes in `dirs` as used by the task, even before they are opened.
     pub(crate) fn hold(&self, task: Id<Task>, dirs: &[DirGrant]) {
         let mut users = self.0.users.lock();
         for dir in dirs {
@@ -272,7 +271,7 @@ impl Volumes {
         }
     }
 
-    /// The task has ended: it uses no volume any more.
+    /// Releases all volumes of a task that has ended.
     pub(crate) fn release(&self, task: Id<Task>) {
         self.0.users.lock().retain(|_, users| {
             users.remove(&task);
@@ -280,7 +279,7 @@ impl Volumes {
         });
     }
 
-    /// Removes the anonymous volumes of all tasks but these, the only ones that managers list here.
+    /// Removes the anonymous volumes of all tasks except `tasks`, the complete list from managers.
     pub(crate) fn retain(&self, tasks: &BTreeSet<Id<Task>>) {
         let listed: BTreeSet<String> = tasks.iter().map(Id::to_string).collect();
         self.0.state.lock().tasks_known = true;
@@ -309,7 +308,7 @@ impl Volumes {
                     Err(error) => Err(error),
                 };
                 if let Err(error) = deleted {
-                    // What is left of it is deleted when the daemon starts again.
+                    // The remains are deleted when the daemon restarts.
                     let error = Error::from(error);
                     tracing::warn!(volume = name, %error, "cannot delete a volume");
                 }
@@ -323,7 +322,7 @@ impl Volumes {
         size: Option<Bytes>,
         anonymous_of: Option<Id<Task>>,
     ) -> Result<Open, VolumeError> {
-        // Held over the making: a volume that is being removed must not come back half.
+        // Held during creation, so that a volume that is being removed is not partly recreated.
         let mut state = self.0.state.lock();
         self.make_unless_there(&mut state, name, BTreeMap::new(), anonymous_of)?;
         let data = self.0.root.join(name).join(DATA);
@@ -333,7 +332,7 @@ impl Volumes {
         Ok((dir, space))
     }
 
-    /// The count of what a volume holds. A new limit counts for tasks that start from now on.
+    /// A volume's usage counter. A new limit applies to tasks that start from now on.
     fn space(
         &self,
         state: &mut State,
@@ -372,7 +371,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// Renames a volume away, so that it is gone at once; the bytes may take their time.
+    /// Renames a volume so that it disappears at once. Its files can be deleted later.
     fn take_away(&self, state: &mut State, name: &str) -> Result<PathBuf, VolumeError> {
         let doomed = self.0.root.join(format!("{DELETING}{name}"));
         // Left over if an earlier deletion failed half-way.
@@ -423,7 +422,7 @@ impl From<VolumeError> for Error {
     }
 }
 
-/// Whether that can be a volume's name: Docker's rule, and what a folder's name may have.
+/// Whether `name` is a valid volume name, by Docker's rule and the limit on directory names.
 fn is_name(name: &str) -> bool {
     let mut bytes = name.bytes();
     name.len() <= NAME_BYTES_MAX - DELETING.len()
@@ -431,8 +430,8 @@ fn is_name(name: &str) -> bool {
         && bytes.all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'))
 }
 
-/// 64 hex digits, as Docker names them; always the same for a task and a place in it, so that the
-/// task finds it again when the node has restarted.
+/// 64 hex digits, like Docker's names. Derived from the task and the mount target, so that the task
+/// finds its volume after the node restarts.
 fn anonymous_name(task: Id<Task>, target: &str) -> String {
     let hash = Sha256::new().chain_update(task.to_string()).chain_update(target).finalize();
     skep_api::Digest(hash.into()).hex()
@@ -453,7 +452,7 @@ fn read_all(root: &Path) -> io::Result<State> {
     Ok(state)
 }
 
-/// A volume whose metadata is lost is a volume still: its data counts.
+/// Reads a volume's metadata. A volume with lost metadata stays valid, to preserve its data.
 fn read_metadata(volume: &Path) -> Metadata {
     let parsed = fs::read(volume.join(METADATA))
         .and_then(|bytes| serde_json::from_slice(&bytes).map_err(io::Error::other));
@@ -486,8 +485,8 @@ async fn delete(name: &str, doomed: PathBuf) -> Result<(), VolumeError> {
     deleted.unwrap_or_else(|panic| Err(io::Error::other(panic))).map_err(io_error("remove", name))
 }
 
-/// Removes a folder and all that is in it, however deep that is: folders below the first level are
-/// moved up to it, so that neither descriptors nor the stack are used up.
+/// Removes a directory tree of any depth. Nested directories are moved up to the first level, so that
+/// neither descriptors nor the stack are exhausted.
 fn remove_all(path: &Path) -> io::Result<()> {
     let top = match Dir::open_ambient_dir(path, ambient_authority()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -511,7 +510,7 @@ fn remove_all(path: &Path) -> io::Result<()> {
     fs::remove_dir(path)
 }
 
-/// Removes a folder whose files go and whose folders come to `top`.
+/// Removes a directory: deletes its files and moves its subdirectories to `top`.
 fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
     let folder = top.open_dir(name)?;
     for entry in folder.entries()? {
@@ -521,7 +520,7 @@ fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
             folder.remove_file(inner)?;
             continue;
         }
-        // The name may be one that a guest gave to something else.
+        // A guest may already have used this name.
         while let Err(error) = folder.rename(&inner, top, format!("{DELETING}{moved}")) {
             let is_taken = matches!(
                 error.kind(),
@@ -537,7 +536,7 @@ fn empty(top: &Dir, name: &OsStr, moved: &mut u64) -> io::Result<()> {
         *moved += 1;
     }
     match top.remove_dir(name) {
-        // Its listing left something out while it changed: the next round finds it.
+        // The listing missed an entry while the directory changed. The next pass finds it.
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
         other => other,
     }

@@ -1,9 +1,8 @@
-//! The one loop of a worker: takes in what managers want and what became of runs, asks the core
-//! for the next steps, and carries them out.
+//! The worker's event loop: receives assignments and task events, gets the next steps from the core,
+//! and executes them.
 //!
-//! A task costs an entry here and, while it is prepared or runs, one small future that waits for
-//! that. All its reports of one turn leave together when the turn is over, so that a task that
-//! starts at once is told once.
+//! A task costs one entry here, plus one small future while it is preparing or running. Its reports
+//! from one iteration are queued together at the end, so a task that starts at once is reported once.
 
 mod cpu_load;
 mod lifecycle;
@@ -48,12 +47,12 @@ use crate::worker::TaskHere;
 use self::offline::Keeper;
 use self::preparing::Preparing;
 
-/// How many events may wait for the loop; their senders wait beyond it.
+/// The capacity of the event queue. Senders wait when it is full.
 const EVENTS_MAX: usize = 256;
-/// How long after a port could not be opened it is tried again, if nothing changes before.
+/// The delay before retrying a port that failed to open, unless something changes earlier.
 const PORT_RETRY: Duration = Duration::from_secs(5);
 
-/// What a supervisor works with.
+/// A supervisor's dependencies.
 pub(crate) struct Parts<E> {
     pub(crate) node: Id<Node>,
     pub(crate) engine: Arc<E>,
@@ -64,17 +63,17 @@ pub(crate) struct Parts<E> {
     pub(crate) stores: Arc<NodeStores>,
     pub(crate) logs: Logs,
     pub(crate) reports: Arc<Reports>,
-    /// Who asks for the tasks that are here.
+    /// Requests for the list of this node's tasks.
     pub(crate) asks: mpsc::Receiver<oneshot::Sender<Vec<TaskHere>>>,
     /// Whether managers can be reached.
     pub(crate) contact: watch::Receiver<Contact>,
-    /// Told which tasks are here, for whoever asks.
+    /// The shared record of which tasks are on this node.
     pub(crate) present: Arc<Present>,
-    /// Tells a collector, if there is one.
+    /// Exports traces, if a collector is configured.
     pub(crate) tracer: Option<Tracer>,
 }
 
-/// The loop and what it knows.
+/// The event loop and its state.
 pub(crate) struct Supervisor<E> {
     parts: Parts<E>,
     wanted: WantedSet,
@@ -83,10 +82,10 @@ pub(crate) struct Supervisor<E> {
     preparing: Arc<Preparing>,
     /// The tombstones that were acted on.
     tombstones: Arc<skep_api::Tombstones>,
-    /// Tasks to look at again at some time: few, and mostly none.
+    /// When to advance each task that has a timer. Usually empty.
     wakes: BTreeMap<Id<Task>, Time>,
     port_retry: Option<Time>,
-    /// When running tasks are looked at for what holds them back.
+    /// When running tasks are next checked for resource pressure.
     look_at: Option<Time>,
     cpu_load: cpu_load::CpuLoad,
     keeper: Keeper,
@@ -94,22 +93,22 @@ pub(crate) struct Supervisor<E> {
     events: mpsc::Receiver<Event>,
 }
 
-/// A task as this process knows it.
+/// The local state of a task.
 struct Entry {
     /// Names the task in log lines. Its steps and their futures run in it; its requests do not.
     span: Span,
     seen: Observed,
     prepared: Option<Prepared>,
     running: Option<Arc<dyn Running>>,
-    /// What waits for its preparation or its end; dropped, it waits no more.
+    /// Waits for the task's preparation or exit. Dropping it cancels the wait.
     waiter: Option<AbortOnDropHandle<()>>,
-    /// What asks for its health; dropped, it asks no more.
+    /// Runs the health checks. Dropping it cancels them.
     checker: Option<AbortOnDropHandle<()>>,
     /// When it was last told to stop, and the grace period that it got.
     stopping: Option<(tokio::time::Instant, Duration)>,
-    /// How often it was started: what was found out of an earlier run is no news.
+    /// How often the task was started. Results from an earlier run are ignored.
     runs: u64,
-    /// What holds the run back, as far as it was said.
+    /// The run's resource pressure, as last reported.
     pressure: Pressure,
     held: String,
 }
@@ -121,7 +120,7 @@ struct Prepared {
     dirs: Vec<PlanDir>,
 }
 
-/// Something that became of a run.
+/// An event from a task's background futures.
 enum Event {
     Prepared(Id<Task>, Result<Prepared, Error>),
     Progress(Id<Task>, String),
@@ -131,8 +130,8 @@ enum Event {
 }
 
 impl<E: Engine> Supervisor<E> {
-    /// `keep` is what it starts by while no manager is in reach, `clock` has the time that this is judged
-    /// by.
+    /// `keep` is the assignment cache, used to start tasks while no manager is reachable. `clock`
+    /// decides when its offline secrets expire.
     pub(crate) fn new(parts: Parts<E>, keep: Keep, clock: Clock) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
@@ -152,8 +151,8 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Works until `stop`, then ends all runs, each within its grace, and tells nobody: for the
-    /// managers these tasks go on running, and the next start of this node starts them again.
+    /// Runs until `stop`, then stops all tasks, each within its grace period, without reporting it.
+    /// Managers still consider them running, and the node starts them again when it restarts.
     pub(crate) async fn run(
         mut self,
         mut assignments: mpsc::Receiver<Assignments>,
@@ -182,7 +181,7 @@ impl<E: Engine> Supervisor<E> {
     async fn assigned(&mut self, mut message: Assignments) {
         let is_complete = message.kind == AssignmentsKind::Complete;
         for item in &mut message.set {
-            // From here on a secret is in this memory alone.
+            // From here on, a secret exists only in locked memory.
             if let AssignmentItem::Secret(_, bytes) = item {
                 *bytes = lock_secret(bytes);
             }
@@ -200,13 +199,13 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Does what follows from another set of what is wanted.
+    /// Acts on a change of the assignments.
     async fn look_at(&mut self, affected: Affected) {
         for error in self.wanted.errors() {
             tracing::error!(%error, "an item of the assignments is ignored");
         }
         if affected.peers {
-            // Before the names that lead there.
+            // Peers must be set before the names that resolve to them.
             self.parts.fabric.mesh().set_peers(self.wanted.peers().copied().collect());
             self.parts.fabric.outside().set_peers(self.wanted.peers());
         }
@@ -247,7 +246,8 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Managers can't be reached any more, or can be again: who decides about tasks that fail.
+    /// Handles lost or restored contact with managers, which decides whether they or this node handle task
+    /// failures.
     fn contact_changed(&mut self) {
         self.parts.contact.mark_unchanged();
         let contact = self.contact();
@@ -260,7 +260,7 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// What is left on the disk of tasks that went while this process was not there.
+    /// Deletes the data of tasks that were removed while this process was not running.
     fn remove_unlisted(&self) {
         let listed: BTreeSet<Id<Task>> =
             self.wanted.tasks().map(|task| task.task).chain(self.tasks.keys().copied()).collect();
@@ -268,12 +268,12 @@ impl<E: Engine> Supervisor<E> {
         self.parts.logs.retain(&listed);
     }
 
-    /// Statuses that managers do not have: reports may be lost with a manager or a session.
+    /// Resends statuses that managers lack: reports can be lost with a manager or a session.
     fn tell_what_managers_missed(&mut self) {
         for task in self.wanted.tasks() {
             let Some(entry) = self.tasks.get(&task.task) else { continue };
             let status = &entry.seen.status;
-            // Those two are the store's to stamp.
+            // The store sets these two timestamps.
             let TaskStatus { at, started_at, .. } = task.status;
             let is_same = TaskStatus { at, started_at, ..status.clone() } == task.status;
             if !is_same && status.state >= task.status.state {
@@ -312,13 +312,13 @@ impl<E: Engine> Supervisor<E> {
                 entry.seen.health = Some(state);
                 entry.seen.health_said = said;
             }
-            // A preparation that was given up, or the end of a run that is being stopped.
+            // The result of a cancelled preparation, or the exit of a run that is being stopped.
             _ => return,
         }
         self.advance(id);
     }
 
-    /// A deadline has come.
+    /// Handles the deadlines that have expired.
     async fn woken(&mut self) {
         let now = clock::now();
         if self.port_retry.is_some_and(|at| at <= now) {
@@ -333,7 +333,7 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Ports were opened, or not: tells the tasks behind them what is wrong.
+    /// Schedules a retry if needed, and records port errors on the affected tasks.
     fn ports_tried(&mut self, troubles: Troubles) {
         let retry = self.parts.publisher.wants_retry();
         self.port_retry = retry.then(|| clock::now().after(PORT_RETRY));
@@ -349,7 +349,7 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Takes the steps of a task until it has to wait.
+    /// Executes a task's steps until it has to wait.
     fn advance(&mut self, id: Id<Task>) {
         self.wakes.remove(&id);
         while let Some(entry) = self.tasks.get_mut(&id) {
@@ -408,7 +408,7 @@ impl<E: Engine> Supervisor<E> {
         let ends = std::mem::take(&mut self.tasks).into_iter().map(|(id, entry)| {
             let fabric = self.parts.fabric.clone();
             async move {
-                // What was being prepared is given up with its waiter.
+                // Dropping the waiter cancels any preparation.
                 drop((entry.waiter, entry.checker));
                 fabric.leave(id);
                 if let Some(running) = entry.running {
@@ -449,7 +449,7 @@ impl Event {
     }
 }
 
-/// How the health of a task is found out, now that it is known what its component is.
+/// The task's health check, resolved now that the kind of its component is known.
 fn health_of(task: &Assignment, kind: WorkloadKind) -> Result<Option<HealthGrant>, Error> {
     let Some(grant) = task.grant.health.clone() else { return Ok(None) };
     let probe = grant.probe.for_kind(kind)?;

@@ -1,14 +1,14 @@
-//! Another content for a secret or a config, by hand.
+//! Manual rotation of a secret or a config.
 //!
-//! The next version takes the place of all others in every service that uses one, of whatever stack; where the
-//! file is in a task, and who may read it, stays. It is one request: no service is left with the old content
-//! because another one was refused.
+//! The next version replaces all other versions in every service that uses one, in any stack. The
+//! file's path and permissions in the task stay the same. Rotation is one request, so no service keeps
+//! the old content because another service's update was refused.
 //!
-//! | situation | what becomes of it |
+//! | situation | outcome |
 //! |---|---|
-//! | the newest version holds the same | services that use an older one get it |
-//! | it holds something else | the next version is made, and services that use any other get it |
-//! | more former versions are there than services keep | the oldest go that nothing uses, but for the first: its name is what people and files say |
+//! | the newest version has the same content | services that use an older one get it |
+//! | its content differs | the next version is created, and services that use any other get it |
+//! | old versions exceed the limit | the oldest unused are removed, except the first: users and files name it |
 
 use std::sync::Arc;
 
@@ -24,15 +24,15 @@ use super::{Admitted, admit_create_config, admit_create_secret, service};
 use crate::change::{Change, Key};
 use crate::store::View;
 
-/// The version that services are to have, and what makes it if it is not there yet.
+/// The version that services must use, and the changes that create it if it does not exist.
 struct Next {
     key: Key,
     name: String,
     changes: Vec<Change>,
 }
 
-/// Admits another content of a secret, which may be named by any of its versions: what to propose, in this
-/// order, and what to tell.
+/// Admits new content for a secret, which may be named by any of its versions. Returns the changes to
+/// propose, in order, and the actions to report.
 pub fn admit_rotate_secret(
     view: &View,
     name: &str,
@@ -59,7 +59,7 @@ pub fn admit_rotate_secret(
     take_over(view, base, &versions, next)
 }
 
-/// Admits another content of a config, as [`admit_rotate_secret`] does.
+/// Admits new content for a config, like [`admit_rotate_secret`].
 pub fn admit_rotate_config(
     view: &View,
     name: &str,
@@ -91,7 +91,7 @@ impl Next {
         Self { key: version.key, name: version.name.clone(), changes: Vec::new() }
     }
 
-    /// A new one belongs to whom the old one does.
+    /// A new version belongs to the same stack as the old one.
     fn made(key: Key, name: String, mut changes: Vec<Change>, stack: &str) -> Self {
         for change in &mut changes {
             if let Change::Create(object) = change {
@@ -102,7 +102,7 @@ impl Next {
     }
 }
 
-/// Puts one version in the place of the others, and forgets those that are too many.
+/// Replaces the other versions with `next` in all services, and removes surplus versions.
 fn take_over(
     view: &View,
     base: &str,
@@ -143,7 +143,7 @@ fn take_over(
     Ok(acts.finish())
 }
 
-/// Has a component refer to one version where it refers to others.
+/// Points a component's references to any version at `to`.
 fn refer(component: &mut ComponentSpec, is_version: impl Fn(Key) -> bool, to: Key, name: &str) {
     match to {
         Key::Secret(id) => {

@@ -1,19 +1,19 @@
 //! Versions of secrets and configs.
 //!
-//! Objects never change. One that is to have another content gets a successor, named `NAME-v2` and so on,
-//! services refer to that one, and old versions that nothing refers to are forgotten. A stack does so whose
-//! file has other content than before, where Swarm refuses the whole deploy; by hand it is
+//! Secrets and configs are immutable. New content creates a successor, named `NAME-v2` and so on.
+//! Services then refer to it, and old unreferenced versions are removed. A stack deploy does this when
+//! the content in its file has changed, where Swarm refuses the whole deploy. For manual rotation, see
 //! [`super::admit_rotate_secret`].
 //!
-//! Versions are numbered, not named after what they hold: the digest of a short secret would give it
-//! away to whoever may list secrets.
+//! Versions are numbered, not named after their content: the digest of a short secret would reveal it
+//! to any user who may list secrets.
 //!
-//! | situation, for a name in a stack's file | what becomes of it |
+//! | situation, for a name in a stack's file | outcome |
 //! |---|---|
-//! | there is no object of that name | it is made under that name |
-//! | a version of the stack's holds the same | services refer to that one, the newest of several |
-//! | none does | the next version is made |
-//! | the object is not the stack's | it must hold the same: it is not the stack's to replace |
+//! | there is no object of that name | it is created under that name |
+//! | one of the stack's versions has the same content | services refer to the newest such version |
+//! | none does | the next version is created |
+//! | the stack does not own the object | the content must match, because the stack may not replace it |
 //! | the file has no content for it | see [`super::current_version`] |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,30 +26,30 @@ use skep_api::{
 use crate::change::Key;
 use crate::store::View;
 
-/// The label of a version: the name of the first one.
+/// The label that holds the name of a version's first version.
 const VERSION_OF_LABEL: &str = "skep.version_of";
 
-/// An object that is or was what a name stands for.
+/// A current or former version of a secret or config.
 #[derive(Debug, Clone)]
 pub(super) struct Version {
     pub(super) key: Key,
     pub(super) name: String,
-    /// Whether it holds what is wanted.
+    /// Whether it has the requested content.
     pub(super) same: bool,
     template_driver: Option<String>,
     made: (Time, u128),
 }
 
-/// What services refer to by a name in a file.
+/// The object that services use for a name in a stack's file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// This object, which is there.
+    /// An existing object.
     Keep(String),
-    /// One that is to be made.
+    /// An object that must be created.
     Make(String),
 }
 
-/// The versions of a stack's secret, the newest first; of one that is no stack's for the stack "".
+/// The versions of a stack's secret, newest first. The stack "" selects secrets outside any stack.
 pub(super) fn secrets(
     view: &View,
     stack: &str,
@@ -67,7 +67,7 @@ pub(super) fn secrets(
     }))
 }
 
-/// The versions of a config, as [`secrets`] has them.
+/// The versions of a config, like [`secrets`].
 pub(super) fn configs(
     view: &View,
     stack: &str,
@@ -85,7 +85,7 @@ pub(super) fn configs(
     }))
 }
 
-/// The same bytes are other content if only one of two objects is a template.
+/// Equal bytes count as different content if only one of two objects is a template.
 pub(super) fn compare_templating(versions: &mut [Version], labels: &BTreeMap<String, String>) {
     for version in versions {
         version.same &= version.template_driver.as_ref() == labels.get(TEMPLATE_DRIVER_LABEL);
@@ -98,9 +98,9 @@ fn newest_first(versions: impl Iterator<Item = Version>) -> Vec<Version> {
     versions
 }
 
-/// What all versions have in common: the stack that they belong to, and the name of the first one. The label
-/// alone would not do: whoever may make secrets in one stack could name those of others in it, and be given
-/// their successors.
+/// The identity that all versions share: their stack and the name of the first version. The label alone
+/// is not enough: a user who may create secrets in one stack could label them with another stack's
+/// secret, and receive its successors.
 pub(super) fn line<'a>(
     meta: &'a Meta,
     name: &'a str,
@@ -108,14 +108,14 @@ pub(super) fn line<'a>(
 ) -> (&'a str, &'a str) {
     let label = |key: &str| labels.get(key).map(String::as_str);
     let stack = match meta.stack.as_str() {
-        // It may be from before managers wrote down whose objects are.
+        // The object may be from before managers recorded ownership.
         "" => label(STACK_LABEL).unwrap_or_default(),
         stack => stack,
     };
     (stack, label(VERSION_OF_LABEL).unwrap_or(name))
 }
 
-/// What services refer to, of versions with the newest first.
+/// Chooses the version that services use. `versions` is ordered newest first.
 pub(super) fn choose(base: &str, versions: &[Version], is_taken: impl Fn(&str) -> bool) -> Choice {
     match versions.iter().find(|version| version.same) {
         Some(version) => Choice::Keep(version.name.clone()),
@@ -131,7 +131,7 @@ pub(super) fn next(base: &str, versions: &[Version], is_taken: impl Fn(&str) -> 
         text.parse::<u64>().ok()
     };
     let mut last = versions.iter().filter_map(number).max().unwrap_or(1);
-    // People who know Swarm have made versions by hand. There are fewer of them than numbers.
+    // Swarm users may have created versions by hand. There are fewer names than numbers, so this ends.
     loop {
         last = last.wrapping_add(1);
         let name = format!("{base}-v{last}");
@@ -148,16 +148,15 @@ pub(super) fn label(labels: &mut BTreeMap<String, String>, name: &str, base: &st
     }
 }
 
-/// How many former versions are kept besides those that are in use: the most that one of the services
-/// asks for.
+/// How many former versions to keep besides those in use: the highest setting among the services.
 pub(super) fn kept<'a>(services: impl Iterator<Item = &'a ServiceSpec>) -> usize {
     let wanted = services.map(|spec| ServiceOptions::parse(&spec.labels).unwrap_or_default());
     let most = wanted.map(|options| options.keep_versions).max();
     most.unwrap_or(ServiceOptions::KEEP_VERSIONS_DEFAULT)
 }
 
-/// The versions to forget: not the one in use, not the newest others, none that a service refers to, or a
-/// task of these `users` that is still wanted: in an update such tasks are of an older spec.
+/// The versions to remove. Keeps the one in use, the `kept` newest others, and any that a service or a
+/// still wanted task of `users` refers to. During an update such tasks have an older spec.
 pub(super) fn surplus<'a>(
     view: &View,
     users: impl Iterator<Item = &'a Service>,

@@ -228,7 +228,7 @@ mod tests {
     const KEY: Id<Secret> = Id::from_u128(5);
     const SITE: Id<Config> = Id::from_u128(6);
 
-    /// Tasks without a secret, with one in memory, with one that is lent, and with a config.
+    /// Tasks without a secret, with one in memory, with an offline secret, and with a config.
     fn set() -> WantedSet {
         let key = FileSource::Secret(KEY);
         let tasks = [
@@ -300,7 +300,7 @@ mod tests {
         assert!(set.secret(KEY).is_some());
         set.return_secrets(at(100));
         assert_eq!(set.secret(KEY), None, "nor is it in memory any more");
-        // The time does not begin anew with each start.
+        // A restart does not reset the lifetime.
         let mut again = WantedSet::default();
         again.recall(set.keep(at(90), at(90), |_| None), NODE);
         assert_eq!(why(&again, at(100)), [None, memory, over, None]);

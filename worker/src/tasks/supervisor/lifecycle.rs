@@ -117,7 +117,7 @@ impl<E: Engine> Supervisor<E> {
     pub(super) fn stop(&mut self, id: Id<Task>, grace: Duration) {
         let Some(entry) = self.tasks.get_mut(&id) else { return };
         let Some(running) = entry.running.clone() else {
-            // It was being prepared: that is given up.
+            // Cancel the preparation.
             entry.waiter = None;
             entry.seen.run = Run::Stopped(None);
             self.parts.volumes.release(id);
@@ -126,7 +126,7 @@ impl<E: Engine> Supervisor<E> {
         entry.seen.run = Run::Stopping;
         entry.stopping = Some((Instant::now(), grace));
         entry.checker = None;
-        // Nothing new is led to it: what is under way has the grace period to be finished.
+        // Route no new requests to it. Requests in flight have the grace period to finish.
         self.parts.fabric.leave(id);
         let sender = self.sender.clone();
         entry.waiter = Some(spawn(async move {
@@ -147,7 +147,7 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// A run is over: nothing reaches it any more, and it holds nothing.
+    /// Cleans up after a run: removes it from routing and releases its resources.
     pub(super) fn left(&mut self, id: Id<Task>) {
         let Some(entry) = self.tasks.get_mut(&id) else { return };
         entry.waiter = None;

@@ -1,7 +1,7 @@
-//! What the supervisor keeps on the disk, and starts by while no manager is in reach.
+//! Writes the assignment cache, and starts tasks from it while no manager is reachable.
 //!
-//! It is written when something changed, one file at a time, and then rests for longer than that took:
-//! a node with thousands of tasks has better things to do. What a crash may lose is the newest second.
+//! The cache is written after a change, one file at a time. The pause that follows is longer than the
+//! write, which bounds the cost on a node with thousands of tasks. A crash may lose the last second.
 
 use std::time::Duration;
 
@@ -17,32 +17,32 @@ use crate::clock::{self, Clock, Judged};
 use crate::storage::assignment_cache::Keep;
 use crate::tasks::engine::Engine;
 
-/// How long it rests between two writes: so long, or so many times the time that the last one took.
+/// The pause between two writes: at least this long, or a multiple of the last write's duration.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_TIMES: u32 = 10;
 
-/// When what is written to the disk, and whether it is gone by.
+/// Schedules writes of the cache and the fallback to it.
 pub(super) struct Keeper {
-    /// Away while it is written.
+    /// `None` during a write.
     keep: Option<Keep>,
     writing: Option<JoinHandle<Keep>>,
     began: Instant,
     rest_until: Instant,
     judged: Judged,
-    /// When the node goes by what it kept, unless managers say something before.
+    /// When the node falls back to its cache, unless assignments arrive first.
     recall_at: Option<Instant>,
-    /// When managers were last heard.
+    /// The time of the last contact with managers.
     heard_at: Time,
     changed: bool,
-    /// When the time is written down though nothing changed.
+    /// When an unchanged cache gets a new timestamp.
     stamp_at: Option<Instant>,
 }
 
-/// What is to be done.
+/// The cache operation that is due.
 pub(super) enum Due {
-    /// Go by what was kept.
+    /// Apply the cached assignments.
     Recall,
-    /// Write what is known now.
+    /// Write the current assignments.
     Write,
 }
 
@@ -62,12 +62,12 @@ impl Keeper {
         }
     }
 
-    /// The time that secrets are judged by.
+    /// The time that decides whether offline secrets have expired.
     pub(super) fn now(&self) -> Time {
         self.judged.now()
     }
 
-    /// Managers said what is wanted.
+    /// Records that managers sent assignments.
     pub(super) fn heard(&mut self) {
         self.recall_at = None;
         self.changed = true;
@@ -77,7 +77,7 @@ impl Keeper {
         self.changed |= some;
     }
 
-    /// Comes back when there is something to do. May be dropped at any time.
+    /// Waits until an operation is due. Cancel-safe.
     pub(super) async fn due(&mut self) -> Due {
         self.written().await;
         let (due, at) = match (self.recall_at, self.changed, self.stamp_at) {
@@ -103,7 +103,7 @@ impl Keeper {
         self.rest_until = Instant::now() + (self.began.elapsed() * REST_TIMES).max(REST_MIN);
     }
 
-    /// Begins to write, if nothing is being written.
+    /// Starts a write, unless one is in progress.
     fn write(&mut self, kept: Kept, stamp_every: Option<Duration>) {
         self.changed = false;
         self.began = Instant::now();
@@ -117,7 +117,7 @@ impl Keeper {
         }));
     }
 
-    /// What was kept.
+    /// Reads the cached assignments.
     async fn read(&mut self) -> Option<Kept> {
         let mut keep = self.keep.take()?;
         let read = tokio::task::spawn_blocking(move || {
@@ -138,7 +138,7 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Whether managers decide about tasks that fail: not before they said what is wanted.
+    /// Whether managers handle task failures. They do not while the node runs on cached assignments.
     pub(super) fn contact(&self) -> Contact {
         match self.wanted.is_recalled() {
             true => Contact::CutOff,
@@ -146,13 +146,13 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// When a task has to give back secrets that were lent to the node.
+    /// When a task's offline secrets expire.
     pub(super) fn secrets_return(&self, task: Id<Task>) -> Option<Time> {
         let left = self.wanted.lent_for(task, self.keeper.now())?;
         Some(clock::now().after(left))
     }
 
-    /// No manager said anything since this process started: it goes by what they said before.
+    /// Applies the cached assignments, because none have arrived since this process started.
     async fn recall(&mut self) {
         self.keeper.recall_at = None;
         let Some(kept) = self.keeper.read().await else { return };
@@ -166,7 +166,7 @@ impl<E: Engine> Supervisor<E> {
         self.look_at(affected).await;
     }
 
-    /// Managers are back, and what the tasks did without them is compared with what they know.
+    /// Reconciles the tasks' local status with the managers' after contact is restored.
     pub(super) fn meet(&mut self) {
         for task in self.wanted.tasks() {
             if let Some(entry) = self.tasks.get_mut(&task.task) {
@@ -188,7 +188,7 @@ impl<E: Engine> Supervisor<E> {
         self.keeper.write(kept, self.wanted.stamp_every());
     }
 
-    /// Writes what is not written yet: the node stops.
+    /// Writes pending changes before the node stops.
     pub(super) async fn keep_last(&mut self) {
         self.keeper.written().await;
         if self.keeper.changed && self.keeper.recall_at.is_none() {
@@ -197,14 +197,14 @@ impl<E: Engine> Supervisor<E> {
         }
     }
 
-    /// Tells which tasks are here.
+    /// Responds with the list of this node's tasks.
     pub(super) fn tell(&self, asker: oneshot::Sender<Vec<TaskHere>>) {
         let here = self.wanted.tasks().filter_map(|task| {
             let seen = &self.tasks.get(&task.task)?.seen;
             let (state, status) = (seen.state_here(), seen.status.clone());
             Some(TaskHere { task: task.clone(), state, status })
         });
-        // Who asked may have gone away.
+        // The requester may have stopped waiting.
         let _ = asker.send(here.collect());
     }
 }

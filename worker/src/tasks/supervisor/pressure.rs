@@ -1,4 +1,4 @@
-//! Looks from time to time at what holds running tasks back, and has them say so.
+//! Periodically checks running tasks for resource pressure, and reports it in their status.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use super::{Entry, Supervisor};
 use crate::clock;
 use crate::tasks::engine::Engine;
 
-/// How often running tasks are looked at: soon enough for somebody who wonders, and nothing to a node
-/// with ten thousand of them.
+/// The check interval: short enough for a user who investigates, and cheap for a node with ten thousand
+/// tasks.
 const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 10_000 });
 
 impl<E: Engine> Supervisor<E> {
-    /// When they are looked at next, now that one is started.
+    /// Schedules a check after a task starts, unless one is scheduled.
     pub(super) fn look_soon(&mut self) {
         self.look_at.get_or_insert_with(|| clock::now().after(LOOK_EVERY));
     }
 
-    /// Looks at all that run, if it is time.
+    /// Checks all running tasks, if a check is due.
     pub(super) fn look_for_pressure(&mut self, now: Time) {
         if self.look_at.is_none_or(|at| now < at) {
             return;
@@ -43,7 +43,7 @@ impl<E: Engine> Supervisor<E> {
 }
 
 impl Entry {
-    /// What is wrong around it: with its ports, and what holds it back.
+    /// Sets the task's notice from its port errors and its resource pressure.
     pub(super) fn set_notice(&mut self, ports: String) {
         let all = [ports.as_str(), self.held.as_str()].into_iter().filter(|text| !text.is_empty());
         self.seen.notice = all.collect::<Vec<_>>().join("; ");

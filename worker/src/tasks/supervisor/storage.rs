@@ -1,4 +1,4 @@
-//! Follows what managers say about tenants' data, and reports the progress of downloads.
+//! Applies the assignments that concern tenants' data, and reports the progress of downloads.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
