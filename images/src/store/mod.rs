@@ -67,6 +67,10 @@ pub struct ImageStore {
     inner: Arc<Inner>,
 }
 
+// Released as unwind safe, which parking_lot's locks do not imply.
+impl std::panic::UnwindSafe for ImageStore {}
+impl std::panic::RefUnwindSafe for ImageStore {}
+
 /// What a name stands for at this moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {

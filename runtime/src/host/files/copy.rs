@@ -35,6 +35,10 @@ pub struct TaskFile {
     place: Opened,
 }
 
+// Released as unwind safe, which parking_lot's locks do not imply.
+impl std::panic::UnwindSafe for TaskFile {}
+impl std::panic::RefUnwindSafe for TaskFile {}
+
 enum Opened {
     Host(Arc<std::fs::File>, Arc<Space>),
     Memory(Arc<Open>),

@@ -69,6 +69,10 @@ pub struct Space {
     is_measuring: watch::Sender<bool>,
 }
 
+// Released as unwind safe, which parking_lot's locks do not imply.
+impl std::panic::UnwindSafe for Space {}
+impl std::panic::RefUnwindSafe for Space {}
+
 /// A queued or running measurement. Dropping it wakes the writers.
 struct Measurement(Arc<Space>);
 

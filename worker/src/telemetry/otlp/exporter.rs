@@ -40,6 +40,10 @@ const FINISH_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Exporter(Arc<Inner>);
 
+// Released as unwind safe, which parking_lot's locks do not imply.
+impl std::panic::UnwindSafe for Exporter {}
+impl std::panic::RefUnwindSafe for Exporter {}
+
 /// What became of records of one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Exported {
