@@ -10,7 +10,11 @@ use crate::out::{self, text};
 
 /// What the node is, does and listens on; the Swarm block is Docker's line for line.
 pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
-    let info = client.json("/info").await?;
+    show(client, client.json("/info").await?, args).await
+}
+
+/// Prints a document in the format of Docker's `/info`.
+pub(crate) async fn show(client: &Client, info: Value, args: &FormatOnly) -> CliResult<()> {
     if args.format.is_some() {
         return out::print_formatted(&info, args.format.as_deref());
     }

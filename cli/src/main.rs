@@ -5,6 +5,8 @@
 //!
 //! Only modules behind the `node` feature may use `skep_node` or Linux's own system calls. The
 //! others also make up the client-only build, and take what they need from `node_api`.
+//!
+//! `edge/src/main.rs` builds the worker-only binary from some of these modules, and lists them.
 
 mod access;
 mod ago;
@@ -28,6 +30,7 @@ mod info;
 mod inspect;
 mod local_tasks;
 mod logs;
+mod membership;
 mod network;
 mod new;
 mod node;

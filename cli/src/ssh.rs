@@ -115,7 +115,7 @@ impl fmt::Display for Destination {
 
 /// Connects to the daemon, and tells the ssh client either that [`relay`] follows or why it does
 /// not. The client reports a failure, so that the user sees only one error.
-pub(crate) async fn announce(client: &Client) -> CliResult<Connection> {
+async fn announce(client: &Client) -> CliResult<Connection> {
     match client.try_connect().await {
         Ok(daemon) => out::raw(READY).map(|()| daemon),
         Err(error) => {
@@ -126,7 +126,7 @@ pub(crate) async fn announce(client: &Client) -> CliResult<Connection> {
 }
 
 /// Relays standard input and output until the daemon closes the connection, then exits.
-pub(crate) async fn relay(daemon: Connection) -> ! {
+async fn relay(daemon: Connection) -> ! {
     let (mut responses, mut requests) = tokio::io::split(daemon);
     tokio::spawn(async move {
         // An error closes the connection just as the end of the input does.
@@ -136,6 +136,12 @@ pub(crate) async fn relay(daemon: Connection) -> ! {
     let copied = tokio::io::copy(&mut responses, &mut tokio::io::stdout()).await;
     // Returning would wait for the blocking read of standard input.
     std::process::exit(i32::from(copied.is_err()))
+}
+
+/// `skep system dial-stdio`: connects standard input and output to the daemon.
+pub(crate) async fn dial_stdio(client: &Client, announces: bool) -> CliResult<()> {
+    let daemon = if announces { announce(client).await? } else { client.connect().await? };
+    relay(daemon).await
 }
 
 /// `ssh` substitutes user and host names into shell commands such as `ProxyCommand`.

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use skep_api::membership::{CLOCK_STEP_MIN, is_clock_set};
 use skep_api::{NodeCondition, NodeConditions, Skew, Time};
-use skep_manager_core::calendar::{STEP_MIN, is_set};
 
 /// How often the clock is read while something waits for it.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -16,10 +16,10 @@ pub(crate) fn wall() -> Time {
 
 /// Reports the node's clock as wrong until it has been set. Managers report all other errors.
 pub(crate) async fn report_unset(conditions: &NodeConditions) -> Infallible {
-    if !is_set(wall()) {
+    if !is_clock_set(wall()) {
         tracing::warn!(date = %wall(), "this machine's clock is not set");
         let _raised = conditions.raise(NodeCondition::ClockWrong);
-        while !is_set(wall()) {
+        while !is_clock_set(wall()) {
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
@@ -42,8 +42,8 @@ impl Steps {
     /// Whether the clock has stepped since it was last read.
     pub(crate) fn read(&mut self, date: Time, now: Instant) -> bool {
         let (last, at) = std::mem::replace(&mut self.last, (date, now));
-        let has_stepped = Skew::between(date, last.after(now - at)).size() >= STEP_MIN;
-        if has_stepped || !is_set(date) {
+        let has_stepped = Skew::between(date, last.after(now - at)).size() >= CLOCK_STEP_MIN;
+        if has_stepped || !is_clock_set(date) {
             self.steady_since = now;
         }
         has_stepped

@@ -65,7 +65,7 @@ pub struct NodeConfig {
 
 impl NodeConfig {
     /// What this version can read of what managers of any version write.
-    pub const FEATURE_LEVEL: u32 = skep_manager::FEATURE_LEVEL;
+    pub const FEATURE_LEVEL: u32 = skep_api::membership::FEATURE_LEVEL;
     /// Enough to see what a task did last, little enough for a thousand tasks on a small disk.
     pub const LOG_MAX_DEFAULT: Bytes = Bytes::mib(1);
     /// What a container of this size would hardly notice, and a guest's mistake must not exceed.

@@ -12,6 +12,7 @@ use tokio::io::AsyncRead;
 use tokio_util::io::StreamReader;
 use tonic::{Request, Response, Status, Streaming};
 
+#[cfg(manager)]
 use crate::restore::Restore;
 use crate::swarm::{Force as Leaving, Init, Join, Swarm};
 use crate::{disk_usage, images, local_tasks, tasks};
@@ -82,6 +83,15 @@ impl NodeControl for Service {
         Ok(Response::new(pb::InitSwarmResponse { node_id }))
     }
 
+    #[cfg(not(manager))]
+    async fn restore_swarm(
+        &self,
+        _: Request<Streaming<pb::RestoreSwarmRequest>>,
+    ) -> Answer<pb::InitSwarmResponse> {
+        Err(status(crate::worker_only::no_manager()))
+    }
+
+    #[cfg(manager)]
     async fn restore_swarm(
         &self,
         request: Request<Streaming<pb::RestoreSwarmRequest>>,
@@ -174,6 +184,7 @@ impl NodeControl for Service {
         let mut stream = request.into_inner();
         let first = stream.message().await?.unwrap_or_default();
         let source = sent(first.data, stream.map_ok(|message| message.data));
+        #[cfg(manager)]
         if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
             let image = tenant.load(&first.tag, first.files_size, source).await.map_err(status)?;
             return Ok(Response::new(pb::LoadImageResponse { image: Some((&image).into()) }));
@@ -217,19 +228,19 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::ListImagesRequest>,
     ) -> Answer<pb::ListImagesResponse> {
-        let tenant = self.swarm.tenant_call(caller(&request)).await.map_err(status)?;
+        let images = self.swarm.images_of(caller(&request)).await.map_err(status)?;
         let references = request.into_inner().references;
-        let images = tenant.map_or_else(|| self.swarm.images().list(), |tenant| tenant.images());
         let wanted = images.iter().filter(|image| images::matches(image, &references));
         Ok(Response::new(pb::ListImagesResponse { images: wanted.map(Into::into).collect() }))
     }
 
     async fn get_image(&self, request: Request<pb::ImageByName>) -> Answer<pb::Image> {
         let name = &request.get_ref().name;
-        let image = match self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
-            Some(tenant) => tenant.image(name).map_err(status)?,
-            None => self.swarm.images().inspect(name).map_err(status)?,
-        };
+        #[cfg(manager)]
+        if let Some(tenant) = self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
+            return Ok(Response::new((&tenant.image(name).map_err(status)?).into()));
+        }
+        let image = self.swarm.images().inspect(name).map_err(status)?;
         Ok(Response::new((&image).into()))
     }
 
@@ -239,6 +250,7 @@ impl NodeControl for Service {
     ) -> Answer<pb::RemoveImageResponse> {
         let by = caller(&request);
         let pb::ImageByName { name, force } = request.into_inner();
+        #[cfg(manager)]
         if let Some(tenant) = self.swarm.tenant_call(by).await.map_err(status)? {
             let untagged = vec![tenant.remove_image(&name).await.map_err(status)?];
             return Ok(Response::new(pb::RemoveImageResponse { untagged, deleted: Vec::new() }));
@@ -321,15 +333,10 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::PullImageRequest>,
     ) -> Answer<pb::ResolveImageResponse> {
-        let tenant = self.swarm.tenant_call(caller(&request)).await.map_err(status)?;
+        let by = caller(&request);
         let pb::PullImageRequest { image, registry_auth } = request.into_inner();
         let auth = images::auth(registry_auth).map_err(status)?;
-        let found = match tenant {
-            Some(tenant) => tenant.resolve(&image, &auth).await.map_err(status)?,
-            None => {
-                images::resolve_current(self.swarm.images(), &image, &auth).await.map_err(status)?
-            }
-        };
+        let found = self.swarm.resolve_for(by, &image, &auth).await.map_err(status)?;
         let size = self.swarm.images().inspect(&found.digest.to_string());
         Ok(Response::new(pb::ResolveImageResponse {
             pinned: found.pinned,
@@ -372,10 +379,7 @@ impl NodeControl for Service {
         &self,
         request: Request<pb::CheckLoginRequest>,
     ) -> Answer<pb::CheckLoginResponse> {
-        let store = match self.swarm.tenant_call(caller(&request)).await.map_err(status)? {
-            Some(tenant) => tenant.store().await.map_err(status)?,
-            None => self.swarm.images().clone(),
-        };
+        let store = self.swarm.store_of(caller(&request)).await.map_err(status)?;
         let pb::CheckLoginRequest { registry, registry_auth } = request.into_inner();
         let auth = images::auth(Some(registry_auth)).map_err(status)?;
         store.check_login(&registry, &auth).await.map_err(status)?;

@@ -17,6 +17,8 @@ use crate::swarm::addressing::{Addressing, Place};
 /// The layout this version writes and reads. Raised when an older version must not touch it.
 const FORMAT: u32 = 1;
 const MARKER: &str = "skep.json";
+/// The directory of a manager's data.
+pub(crate) const MANAGER: &str = "manager";
 const LOCK: &str = "lock";
 
 /// The marker file.
@@ -160,13 +162,14 @@ impl Folder {
     }
 
     /// Whether a manager's data is here, whole or not.
+    #[cfg(manager)]
     pub(crate) fn has_manager(&self) -> bool {
         skep_manager::has_data(&self.manager())
     }
 
     /// Raft's log, snapshots and keys.
     pub(crate) fn manager(&self) -> PathBuf {
-        self.root.join("manager")
+        self.root.join(MANAGER)
     }
 
     /// The node's certificate and its key, and the roots that it trusts.

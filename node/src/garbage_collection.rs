@@ -65,8 +65,9 @@ async fn pause(swarm: &Swarm, duration: Duration) {
 
 /// The images of this node's tasks and, on a manager, those of all services and their rollbacks.
 async fn used_images(swarm: &Swarm) -> BTreeSet<Digest> {
-    let mut used =
-        swarm.manager_view().await.map(|view| view.images_needed(None)).unwrap_or_default();
+    let mut used = BTreeSet::new();
+    #[cfg(manager)]
+    used.extend(swarm.manager_view().await.into_iter().flat_map(|view| view.images_needed(None)));
     let names = BTreeSet::from_iter(swarm.images_in_use().await);
     used.extend(names.iter().filter_map(|name| Some(swarm.images().inspect(name).ok()?.digest)));
     used

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use skep_api::membership::SWARM_PORTS;
 use skep_api::{Error, Result};
-use skep_manager_core::SWARM_PORTS;
 use skep_worker::WorkerOptions;
 
 use crate::config::{Listen, NodeConfig, NodeOptions};
-use crate::ui;
+
+/// The web UI's default port. If another node of the machine has it, any free port is used.
+pub(crate) const UI_PORT: u16 = 2378;
 
 /// Refuses an `--allow-host-port` that would open the daemon itself to tasks, and route ports that
 /// could never be bound.
@@ -53,5 +55,5 @@ fn own_ports(config: &NodeConfig) -> BTreeSet<u16> {
     let stated =
         api.chain(&config.ui_addr).filter_map(|addr| addr.rsplit_once(':')?.1.parse().ok());
     let metrics = config.metrics_addr.map(|addr| addr.port());
-    stated.chain(metrics).chain(SWARM_PORTS.map(|(_, port)| port)).chain([ui::PORT]).collect()
+    stated.chain(metrics).chain(SWARM_PORTS.map(|(_, port)| port)).chain([UI_PORT]).collect()
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use axum::Extension;
+use skep_api::membership::is_clock_set;
 use skep_api::{Caller, Error, ErrorKind, Id, ImageInfo, Result, Service};
 use skep_images::ImageStore;
-use skep_manager_core::calendar::is_set;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::{from_status, pb};
 use skep_worker::{TaskHere, Volumes};
@@ -43,7 +43,7 @@ impl Swarm {
             start: self.restart().start.clone(),
             ..Default::default()
         };
-        info.warnings.extend((!is_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
+        info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
         let state = self.state().await;
         info.state = match &*state {
             State::Outside => "inactive",
@@ -69,28 +69,40 @@ impl Swarm {
         info.warnings.extend(member.expiry_hint().map(|text| format!("WARNING: {text}")));
         info.managers = member.managers();
         info.tasks_running = member.worker().running() as u64;
-        let Some(manager) = member.manager().await else {
-            info.warnings.extend((!member.worker().is_managed()).then(|| DISCONNECTED.into()));
+        #[cfg(manager)]
+        if let Some(manager) = member.manager().await {
+            self.add_manager_info(&mut info, &manager, caller, place.listen_addr);
             return info;
-        };
+        }
+        info.warnings.extend((!member.worker().is_managed()).then(|| DISCONNECTED.into()));
+        info
+    }
+
+    #[cfg(manager)]
+    fn add_manager_info(
+        &self,
+        info: &mut pb::InfoResponse,
+        manager: &skep_manager::Manager,
+        caller: Caller,
+        listen_addr: SocketAddr,
+    ) {
         info.manager = true;
         info.warnings.extend(cfg!(not(feature = "compiler")).then(|| NO_COMPILER.into()));
         info.warnings.extend(manager.disk_warning().map(|text| format!("WARNING: {text}")));
         info.warnings.extend(manager.clock_warning().map(|text| format!("WARNING: {text}")));
-        info.listening.push(format!("tcp://{} (the swarm's nodes)", place.listen_addr));
+        info.listening.push(format!("tcp://{listen_addr} (the swarm's nodes)"));
         let view = match manager.rights_of(caller) {
             Ok((_, None)) => manager.view(),
             Ok((_, Some(stack))) => manager.view().of_stack(&stack),
-            Err(_) => return info,
+            Err(_) => return,
         };
         info.feature_level = view.level();
         info.listening.extend(view.services().flat_map(|service| {
             service.endpoint.ports.iter().map(move |port| {
-                let at = SocketAddr::new(machine.config.ingress_addr, port.published);
+                let at = SocketAddr::new(self.machine().config.ingress_addr, port.published);
                 format!("{}://{at} (published by {})", port.protocol.name(), service.spec.name)
             })
         }));
-        info
     }
 
     /// The node's images.
@@ -127,11 +139,12 @@ impl Swarm {
 
     /// The swarm's control service to that caller, on a manager.
     async fn control(&self, by: Caller) -> Option<ControlClient<Channel>> {
-        let state = self.state().await;
-        let State::Member(member) = &*state else { return None };
-        let manager = member.manager().await?;
-        let router = manager.router().layer(Extension(by));
-        Some(ControlClient::new(memory::channel(router)))
+        #[cfg(manager)]
+        if let State::Member(member) = &*self.state().await {
+            let router = member.manager().await?.router().layer(Extension(by));
+            return Some(ControlClient::new(memory::channel(router)));
+        }
+        None
     }
 
     /// Refuses to remove an image that a task here or a service runs, as far as this node knows of
@@ -149,6 +162,7 @@ impl Swarm {
             Err(Error::new(ErrorKind::AlreadyExists, message).hint(hint))
         };
         let tasks = self.tasks_here().await;
+        #[cfg(manager)]
         if let State::Member(member) = &*self.state().await
             && let Some(manager) = member.manager().await
         {
@@ -193,6 +207,7 @@ impl Swarm {
         let here = here.filter(|here| !here.state.is_terminal());
         let mut used: BTreeSet<(Id<Service>, String)> =
             here.map(|here| (here.task.service, here.task.grant.image)).collect();
+        #[cfg(manager)]
         if let State::Member(member) = &*self.state().await
             && let Some(manager) = member.manager().await
         {

@@ -4,6 +4,22 @@
 //! through one socket: HTTP/2 with prior knowledge is gRPC, HTTP/1.1 is Docker's API. Nodes reach each
 //! other over TLS, at one port of the managers; the worker reaches its own node's manager by gRPC as
 //! well, over an in-memory transport.
+//!
+//! The package `skep-edge` compiles these sources without `cfg(manager)`, which `build.rs` sets here.
+//! Only code behind it may use the manager's crates, the gateway or the web UI.
+
+#![cfg_attr(
+    not(manager),
+    allow(
+        dead_code,
+        unreachable_code,
+        unused_assignments,
+        unused_imports,
+        unused_mut,
+        unused_variables,
+        reason = "only managers use these, and the full build has the same lints"
+    )
+)]
 
 mod addr;
 mod archives;
@@ -14,6 +30,7 @@ mod config;
 mod connection;
 mod control;
 mod data_directory;
+#[cfg(manager)]
 mod dialer;
 mod disk_probe;
 mod disk_usage;
@@ -30,9 +47,11 @@ mod member;
 mod memory;
 mod metrics;
 mod port;
+#[cfg(manager)]
 mod rebuild;
 mod remotes;
 mod restart;
+#[cfg(manager)]
 mod restore;
 mod routes;
 mod run;
@@ -41,8 +60,11 @@ mod swarm;
 mod system;
 mod tasks;
 mod tls;
+#[cfg(manager)]
 mod ui;
 mod validate;
+#[cfg(not(manager))]
+mod worker_only;
 
 pub use child_process::compile_if_asked;
 pub use config::{Listen, NodeConfig, NodeOptions, TlsFiles, default_data_root, default_socket};

@@ -11,20 +11,18 @@
 //! | that nodes are lost, and its own manager leads | tells those nodes where it is |
 //! | it is no member any more | ends its tasks, and says so until it leaves |
 
+#[cfg(not(manager))]
+mod no_seat;
 mod reconnect;
+#[cfg(manager)]
+mod seat;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::Request;
-use axum::middleware::{Next, from_fn};
-use futures_util::{Stream, StreamExt};
 use skep_api::{
-    Caller, Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, SecretBytes, Time,
-    abort_on_panic,
+    Error, ErrorKind, NodeDescription, NodeRole, Peer, Result, SecretBytes, Time, abort_on_panic,
 };
-use skep_manager::{Manager, NodeSeal};
 use skep_worker::{
     Clock, DetourDialer, MESH_PORT, Membership, MeshConfig, Parting, RelayDialer, Standing, Worker,
     WorkerConfig,
@@ -35,9 +33,15 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes as Services;
 use tonic::transport::Channel;
 
-use crate::dialer::Dialer;
+#[cfg(not(manager))]
+pub(crate) use self::no_seat::OwnManager;
+#[cfg(not(manager))]
+use self::no_seat::{Seat, contact_nodes};
+#[cfg(manager)]
+pub(crate) use self::seat::OwnManager;
+#[cfg(manager)]
+use self::seat::{Seat, contact_nodes};
 use crate::identity::{DesiredCertificate, Identity, keep_renewed};
-use crate::port::{Bound, Port};
 use crate::remotes::{self, Remotes};
 use crate::routes::Part;
 use crate::seal_key;
@@ -79,15 +83,6 @@ struct Common {
     trouble: watch::Sender<Option<Error>>,
 }
 
-/// The manager in this process, and its port.
-struct Seat {
-    manager: Arc<Manager>,
-    port: Port,
-    /// Seals the node's key as the manager says.
-    sealing: AbortOnDropHandle<()>,
-    pinging: AbortOnDropHandle<()>,
-}
-
 /// What a member is made of.
 pub(crate) struct Parts {
     pub(crate) machine: Arc<Machine>,
@@ -117,15 +112,11 @@ fn own_addresses(place: &Place) -> Vec<String> {
 
 impl Member {
     /// Starts to work. With a manager, its port is opened first: it is what the worker asks.
-    pub(crate) async fn start(parts: Parts, manager: Option<(Manager, Bound)>) -> Result<Self> {
+    pub(crate) async fn start(parts: Parts, manager: Option<OwnManager>) -> Result<Self> {
         let Parts { machine, place, identity, remotes, mut description, show } = parts;
         description.issuer = identity.current().issuer;
         let description = watch::Sender::new(description);
-        let seat = manager.map(|(manager, bound)| {
-            let port = bound.serve(identity.clone(), manager.router());
-            manager.report_disk_faults(machine.conditions.clone());
-            Seat::take(manager, port, &identity, &remotes)
-        });
+        let seat = manager.map(|manager| Seat::open(manager, &machine, &identity, &remotes));
         let channel = remotes::channel(remotes.clone(), identity.clone());
         let seal_key = load_seal_key(&machine)?;
         let (judge, known) = (identity.clone(), remotes.clone());
@@ -199,16 +190,11 @@ impl Member {
         let following = tokio::spawn(abort_on_panic(follow(common.clone(), standing, told)));
         let changing =
             tokio::spawn(abort_on_panic(change_managers(common.remotes.clone(), unserved)));
-        let calling = tokio::spawn(abort_on_panic(reconnect::contact_nodes(common.clone())));
+        let calling = tokio::spawn(abort_on_panic(contact_nodes(common.clone())));
         let returning = tokio::spawn(abort_on_panic(reconnect::seek_readmission(common.clone())));
         let following =
             [renewing, following, changing, calling, returning].map(AbortOnDropHandle::new);
         Self { common, following }
-    }
-
-    /// Provides the key that opens the database of an interrupted join.
-    pub(crate) async fn resume_join_with(&self, unlock_key: Option<&SecretBytes>) {
-        *self.common.unlock_key.lock().await = unlock_key.cloned();
     }
 
     /// Where it is in its swarm.
@@ -285,45 +271,15 @@ impl Member {
         self.common.trouble.borrow().clone().or_else(|| self.common.identity.check_expiry().err())
     }
 
-    /// The manager in this process.
-    pub(crate) async fn manager(&self) -> Option<Arc<Manager>> {
-        self.common.seat.lock().await.as_ref().map(|seat| seat.manager.clone())
-    }
-
     /// Stops: says goodbye if somebody stays to hear it, hands the lead over, ends the tasks.
     pub(crate) async fn stop(&self, parting: Parting) {
         self.following.iter().for_each(AbortOnDropHandle::abort);
         let seat = self.common.seat.lock().await.take();
-        let alone = seat.as_ref().is_some_and(|seat| {
-            seat.manager.view().nodes().filter(|node| node.seat.is_some()).count() < 2
-        });
+        let alone = seat.as_ref().is_some_and(Seat::is_only_manager);
         self.common.worker.stop(if alone { Parting::Silent } else { parting }).await;
         if let Some(seat) = seat {
             seat.give_up(&self.common.remotes).await;
         }
-    }
-}
-
-impl Seat {
-    fn take(manager: Manager, port: Port, identity: &Arc<Identity>, remotes: &Remotes) -> Self {
-        remotes.set_own(Some(as_peer(manager.router(), identity.clone())));
-        let sealing = keep_sealed(manager.node_seal(), identity.clone());
-        let sealing = AbortOnDropHandle::new(tokio::spawn(abort_on_panic(sealing)));
-        let pinging = tokio::spawn(abort_on_panic(manager.ping_overdue_nodes()));
-        Self { manager: Arc::new(manager), port, sealing, pinging: AbortOnDropHandle::new(pinging) }
-    }
-
-    /// Hands the lead over, and stops.
-    async fn give_up(self, remotes: &Remotes) {
-        self.manager.step_aside().await;
-        remotes.set_own(None);
-        drop(self.port);
-        for task in [self.sealing, self.pinging] {
-            task.abort();
-            // It has ended either way.
-            let _ = task.await;
-        }
-        self.manager.shutdown().await;
     }
 }
 
@@ -335,25 +291,6 @@ async fn change_managers(remotes: Arc<Remotes>, unserved: Arc<Notify>) {
     }
 }
 
-/// Seals the node's key on the disk as the manager says, while managers are autolocked.
-async fn keep_sealed(seals: impl Stream<Item = Option<NodeSeal>>, identity: Arc<Identity>) {
-    tokio::pin!(seals);
-    while let Some(seal) = seals.next().await {
-        while let Err(error) = identity.seal(seal.clone()) {
-            tracing::error!(%error, "the node's key was not encrypted");
-            tokio::time::sleep(RETRY_MAX).await;
-        }
-    }
-}
-
-/// The manager's services to the worker of its own node, by the certificate of the moment.
-fn as_peer(router: Router, identity: Arc<Identity>) -> Router {
-    router.layer(from_fn(move |mut request: Request, next: Next| {
-        request.extensions_mut().insert(Caller::Node(identity.current().peer));
-        next.run(request)
-    }))
-}
-
 impl Common {
     fn place(&self) -> Place {
         self.place.borrow().clone()
@@ -362,7 +299,7 @@ impl Common {
     fn show_part(&self, seat: Option<&Seat>) {
         self.seated.send_replace(seat.is_some());
         (self.show)(match seat {
-            Some(seat) => Part::Manager(seat.manager.clone()),
+            Some(seat) => seat.part(),
             None => Part::Worker {
                 logs: Services::new(self.worker.logs().server()),
                 delayed: self.delayed.subscribe(),
@@ -401,42 +338,6 @@ impl Common {
         }
         self.trouble.send_replace(None);
         Ok(())
-    }
-
-    /// Becomes a manager.
-    async fn sit(&self) -> Result<Seat> {
-        let bound = Bound::new(self.place().listen_addr)?;
-        self.manager_to_join()?;
-        let asked = remotes::separate_channel(self.remotes.clone(), self.identity.clone());
-        let unlock_key = match self.identity.seal_to_join(asked).await {
-            // The group may have no leader until this node is back in it.
-            Err(_) if skep_manager::has_interrupted_join(&self.machine.folder.manager()) => {
-                self.unlock_key.lock().await.clone()
-            }
-            told => told?,
-        };
-        self.unlock_key.lock().await.clone_from(&unlock_key);
-        let dialer = Dialer::to(&self.identity);
-        let config =
-            self.machine.manager_config(self.place().node_id, &dialer, unlock_key.as_ref());
-        let (identity, mut port) = (self.identity.clone(), None);
-        let serve = |router| port = Some(bound.serve(identity, router));
-        // Asking for the unlock key has moved a manager that responds to the front of the list.
-        let remote = self.manager_to_join()?;
-        let manager = Manager::join(config, &self.place().advertise_addr, &remote, serve).await?;
-        *self.unlock_key.lock().await = None;
-        let port = port.ok_or_else(|| Error::internal("the manager did not start"))?;
-        manager.report_disk_faults(self.machine.conditions.clone());
-        Ok(Seat::take(manager, port, &self.identity, &self.remotes))
-    }
-
-    /// The first known manager except this node, which is listed if it has lost its Raft log.
-    fn manager_to_join(&self) -> Result<String> {
-        let own = self.place().advertise_addr;
-        self.remotes.list().into_iter().find(|addr| *addr != own).ok_or_else(|| {
-            Error::new(ErrorKind::Unavailable, "this node has no Raft log and knows no other manager")
-                .hint("run `skep swarm leave --force`, then restore a backup with `skep swarm init --restore`")
-        })
     }
 }
 
@@ -493,15 +394,6 @@ async fn sleep(wait: Option<Duration>) {
 }
 
 impl Common {
-    /// Comes back when the manager takes no part any more.
-    async fn manager_failed(&self) -> Error {
-        let manager = self.seat.lock().await.as_ref().map(|seat| seat.manager.clone());
-        match manager {
-            Some(manager) => manager.failed().await,
-            None => std::future::pending().await,
-        }
-    }
-
     /// The manager takes no part in the swarm any more, for that reason. Its worker goes on with other
     /// managers, who may say that the node is to be a worker: then all is well.
     async fn lose_seat(&self, error: Error) {

@@ -5,6 +5,7 @@
 //! limit, and so many may be under way at once. Where there are more, the first to come have to go: those
 //! who connect and say nothing keep nobody out.
 
+#[cfg(manager)]
 mod serve;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+#[cfg(manager)]
 pub(crate) use self::serve::serve;
 use crate::connection::Connection;
 use crate::identity::Identity;
@@ -68,6 +70,7 @@ impl Bound {
     }
 
     /// Serves `router` on it.
+    #[cfg(manager)]
     pub(crate) fn serve(self, identity: Arc<Identity>, router: Router) -> Port {
         let stop = CancellationToken::new();
         let door = Door {
@@ -115,6 +118,7 @@ struct Door {
     strangers: Arc<Guests>,
 }
 
+#[cfg(manager)]
 impl Door {
     async fn accept(self, listener: TcpListener) {
         loop {

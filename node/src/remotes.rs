@@ -216,6 +216,7 @@ impl Remotes {
     }
 
     /// Connects to the manager in this process, if there is one.
+    #[cfg(manager)]
     fn connect_own(&self, caller: Caller, purpose: Purpose) -> Option<Connection> {
         let mut state = self.state.lock();
         let own = state.own.as_ref()?;
@@ -227,6 +228,11 @@ impl Remotes {
         }
         tokio::spawn(async move { open.run_until_cancelled(serve).await });
         Some(Box::new(client))
+    }
+
+    #[cfg(not(manager))]
+    fn connect_own(&self, _: Caller, _: Purpose) -> Option<Connection> {
+        None
     }
 
     /// That manager answered: it is the first to be asked again.

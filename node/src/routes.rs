@@ -13,14 +13,19 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Request, Response, StatusCode, Version, header};
 use parking_lot::RwLock;
-use skep_api::{Caller, Error, ErrorKind, Remote};
-use skep_manager::{Manager, WebUi, proof_of};
+use skep_api::{Caller, Digest, Error, ErrorKind, Remote};
+#[cfg(manager)]
+use skep_gateway::router as docker_api;
+#[cfg(manager)]
+use skep_manager::WebUi;
 use tokio::sync::watch;
 use tonic::service::Routes as Services;
 
 use crate::catch_panic::call;
 use crate::listen::{Guard, refused};
 use crate::memory;
+#[cfg(not(manager))]
+use crate::worker_only::docker_api;
 
 /// The node's part in its swarm, as far as requests go.
 pub(crate) enum Part {
@@ -36,7 +41,8 @@ pub(crate) enum Part {
         delayed: watch::Receiver<Option<Error>>,
     },
     /// It manages.
-    Manager(Arc<Manager>),
+    #[cfg(manager)]
+    Manager(Arc<skep_manager::Manager>),
 }
 
 /// The routes of a node. They change when it joins a swarm; open connections see the new ones.
@@ -48,6 +54,7 @@ struct Inner {
     grpc: RwLock<Router>,
     metrics: OnceLock<Router>,
     page: OnceLock<Router>,
+    #[cfg(manager)]
     hosted_page: OnceLock<Arc<dyn WebUi>>,
 }
 
@@ -104,6 +111,7 @@ impl Routes {
                 let logs = logs.into_axum_router().reset_fallback();
                 own.merge(logs).fallback(refusal).layer(from_fn(local))
             }
+            #[cfg(manager)]
             Part::Manager(manager) => {
                 if let Some(web_ui) = self.0.hosted_page.get() {
                     manager.serve_web_ui(web_ui.clone());
@@ -126,6 +134,7 @@ impl Routes {
     }
 
     /// Sets the web UI for its own socket, and for the swarm's host name.
+    #[cfg(manager)]
     pub(crate) fn set_page(&self, page: Router, hosted: Arc<dyn WebUi>) {
         // Once, at the start.
         let _ = self.0.page.set(page);
@@ -145,7 +154,7 @@ impl Routes {
 
     /// Docker's API to that caller.
     fn docker_to(&self, caller: Caller, remote: &Remote) -> Router {
-        let docker = skep_gateway::router(memory::channel(self.grpc_for(caller, remote.clone())));
+        let docker = docker_api(memory::channel(self.grpc_for(caller, remote.clone())));
         if caller == Caller::Local { self.metrics().merge(docker) } else { docker }
     }
 
@@ -201,7 +210,7 @@ const NOBODY: &str = "Permission denied: a client certificate or a token (`SKEP_
 fn named(headers: &HeaderMap) -> Option<Caller> {
     let shown = headers.get(header::AUTHORIZATION)?.as_bytes();
     let token = shown.strip_prefix(b"Bearer ");
-    Some(token.map_or(Caller::Stranger, |token| Caller::User(proof_of(token))))
+    Some(token.map_or(Caller::Stranger, |token| Caller::User(Digest::of(token))))
 }
 
 /// Lets nobody but the users of the node's own sockets pass: only managers know others.

@@ -15,7 +15,10 @@ use crate::data_directory::Folder;
 use crate::restart::Ending;
 use crate::routes::Routes;
 use crate::swarm::{Machine, Swarm, addressing, auto_join};
+#[cfg(manager)]
 use crate::ui::Ui;
+#[cfg(not(manager))]
+use crate::worker_only::Ui;
 use crate::{disk_probe, garbage_collection, listen, metrics, system};
 
 /// Completes when the process is told to stop, by SIGTERM or SIGINT.

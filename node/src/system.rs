@@ -57,6 +57,9 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
         &skep_runtime::trigger_names(),
         &skep_runtime::interface_names(),
     );
+    if cfg!(not(manager)) {
+        description.add_capability(skep_api::capability::WORKER_ONLY);
+    }
     description
 }
 

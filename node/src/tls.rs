@@ -15,8 +15,7 @@ use rustls::{
     ConfigBuilder, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig,
     SignatureScheme, WantsVerifier,
 };
-use skep_api::{Caller, Error, Result};
-use skep_manager::proof_of;
+use skep_api::{Caller, Digest, Error, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -74,7 +73,7 @@ impl Tls {
                     .map_or_else(|_| String::new(), |(_, leaf)| format!("{}, ", leaf.subject()));
                 (Caller::Local, name)
             }
-            Some([leaf, ..]) => (Caller::User(proof_of(leaf)), String::new()),
+            Some([leaf, ..]) => (Caller::User(Digest::of(leaf)), String::new()),
             _ => (Caller::Stranger, String::new()),
         };
         Ok((stream, caller, name))

@@ -20,9 +20,6 @@ use crate::routes::{Routes, locked, no_manager, no_swarm};
 use crate::swarm::{State, Swarm};
 use crate::tls::Tls;
 
-/// Where the page is unless stated, so that it is found again; any other port if another node has it.
-pub(crate) const PORT: u16 = 2378;
-
 /// The page's socket, and who may come in there.
 pub(crate) struct Ui {
     /// As it was stated, `host:port`.
@@ -95,7 +92,7 @@ impl Ui {
             return Listener::bind_host(stated).await;
         }
         let bind = |port| Listener::bind((Ipv4Addr::LOCALHOST, port).into());
-        bind(PORT).or_else(|_| bind(0))
+        bind(crate::host_ports::UI_PORT).or_else(|_| bind(0))
     }
 
     /// What browsers reach it by. Where it listens on all addresses, `node` is that which others know.

@@ -35,6 +35,8 @@ impl NodeOptions {
     /// The checks that a starting daemon makes first. It makes the others when it uses a setting,
     /// because an interface or a key file may appear after it has started.
     pub(crate) fn check_consistency(&self, config: &NodeConfig) -> Result<()> {
+        #[cfg(not(manager))]
+        crate::worker_only::check(config)?;
         host_ports::check(config, self)?;
         Binds::new(&config.allow_binds, &config.data_root)?;
         auto_join::check(self)

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::{Place, SwarmJoin};
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Swarm {
     /// Create a swarm with this node as its first manager
@@ -58,23 +60,6 @@ pub(crate) enum Swarm {
     },
 }
 
-/// Where this node is in the swarm.
-#[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Place {
-    /// IP address, interface or DNS name to advertise to other nodes
-    #[arg(long, value_name = "IP|IF|NAME[:PORT]")]
-    pub(crate) advertise_addr: Option<String>,
-    /// Listen address for swarm traffic (default 0.0.0.0:2377)
-    #[arg(long, value_name = "IP|IF[:PORT]")]
-    pub(crate) listen_addr: Option<String>,
-    /// Node availability: active, pause or drain
-    #[arg(long, value_name = "AVAILABILITY", default_value = "active")]
-    pub(crate) availability: String,
-    /// Accepted for Docker compatibility; has no effect
-    #[arg(long, value_name = "IP|IF", hide = true)]
-    pub(crate) data_path_addr: Option<String>,
-}
-
 /// What a new swarm is made of.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SwarmInit {
@@ -118,19 +103,6 @@ pub(crate) struct Backup {
     /// Output file; must not exist
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-}
-
-/// Which swarm is joined.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct SwarmJoin {
-    #[command(flatten)]
-    pub(crate) place: Place,
-    /// Join token from `skep swarm join-token`
-    #[arg(long, value_name = "TOKEN")]
-    pub(crate) token: Option<String>,
-    /// Address of a manager
-    #[arg(value_name = "HOST:PORT")]
-    pub(crate) remote: String,
 }
 
 /// The settings that `init` and `update` share.

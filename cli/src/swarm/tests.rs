@@ -5,6 +5,7 @@ use skep_api::{ClusterSpec, Compat};
 
 use super::*;
 use crate::args::{Ca, Cli, Verb};
+use crate::membership::{join_request, not_from_here};
 use crate::progress::Line;
 
 fn parsed(line: &str) -> Swarm {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rustls::CertificateError;
+use skep_api::membership::role_name;
 use skep_api::{Digest, Error, Id, NodeRole, Peer, Result, Time};
-use skep_manager::{role_name, root_digest};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::AttributeTypeAndValue;
@@ -64,7 +64,7 @@ pub(super) fn issuer_of(certificate: &[u8], roots: &[Vec<u8>]) -> Option<Digest>
         let Ok(root) = parse(root) else { return false };
         certificate.verify_signature(Some(root.public_key())).is_ok()
     };
-    roots.iter().find(signed).map(|root| root_digest(root))
+    roots.iter().find(signed).map(|root| Digest::of(root))
 }
 
 /// The certificate's public key.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use skep_api::membership::role_name;
 use skep_api::{Caller, NodeRole};
-use skep_manager::role_name;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};

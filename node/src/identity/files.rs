@@ -16,11 +16,10 @@ use std::time::Duration;
 
 use pem::{EncodeConfig, LineEnding, Pem};
 use skep_api::{Error, ErrorKind, Result, Time};
-use skep_manager::NodeSeal;
 use zeroize::Zeroizing;
 
-use super::Credentials;
 use super::key::NodeKey;
+use super::{Credentials, NodeSeal, locked};
 
 const NODE: &str = "node.pem";
 const ROOTS: &str = "roots.pem";
@@ -81,7 +80,7 @@ impl Files {
                 KEY => key = Some(NodeKey::from_pkcs8(block.into_contents())),
                 ENCRYPTED_KEY => {
                     let opened = seals.iter().find_map(|s| Some((s, s.open(block.contents())?)));
-                    let (by, opened) = opened.ok_or_else(skep_manager::locked)?;
+                    let (by, opened) = opened.ok_or_else(locked)?;
                     key = Some(NodeKey::from_pkcs8(opened.to_vec()));
                     seal = Some(by.clone());
                 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, ClientConfig};
-use skep_api::{Availability, Error, ErrorKind, NodeRole, Result, Time};
-use skep_manager::{JoinToken, role_name, root_digest};
+use skep_api::membership::{JoinToken, WORKER_ONLY_HEADER, role_name};
+use skep_api::{Availability, Digest, Error, ErrorKind, NodeRole, Result, Time};
 use skep_wire::pb::ca_client::CaClient;
 use skep_wire::{from_status, pb};
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -73,7 +74,7 @@ pub(crate) async fn download_root(addr: &str, token: &JoinToken) -> Result<Vec<u
     let response = response
         .map_err(|_| not_a_manager(addr, &"it accepts connections but does not respond"))?;
     let root = response.map_err(|status| refused_root(addr, &status))?.into_inner().root;
-    if root_digest(&root) != token.root {
+    if Digest::of(&root) != token.root {
         let message =
             format!("remote CA does not match fingerprint. Expected: {}", token.root.hex());
         return Err(Error::invalid(message).hint(format!(
@@ -95,11 +96,14 @@ pub(crate) async fn request_certificate(
     let trusted = Trusted::new(&[CertificateDer::from(root)], None)?;
     let channel = open(addr, anonymous_config(&trusted, &clock)?).await?;
     let key = NodeKey::generate()?;
-    let request = pb::IssueRequest {
+    let mut request = tonic::Request::new(pb::IssueRequest {
         csr: key.request()?,
         token: token.reveal(),
         availability: pb::Availability::from(availability).into(),
-    };
+    });
+    if cfg!(not(manager)) {
+        request.metadata_mut().insert(WORKER_ONLY_HEADER, MetadataValue::from_static("1"));
+    }
     let response = tokio::time::timeout(ISSUE_TIMEOUT, CaClient::new(channel).issue(request)).await;
     let response = response.map_err(|_| {
         let seconds = ISSUE_TIMEOUT.as_secs();

@@ -29,7 +29,8 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use skep_api::{Digest, Error, ErrorKind, NodeRole, Peer, Result, SecretBytes, Time};
-use skep_manager::{NodeSeal, parse_unlock_key};
+#[cfg(manager)]
+use skep_manager::{NodeSeal, locked, parse_unlock_key};
 use skep_wire::pb::ca_client::CaClient;
 use skep_wire::pb::control_client::ControlClient;
 use skep_wire::{from_status, pb};
@@ -44,6 +45,8 @@ use self::files::{Files, Stored};
 pub(crate) use self::join::{download_root, remote_address, request_certificate};
 pub(crate) use self::key::NodeKey;
 pub(crate) use self::renewal::{DesiredCertificate, keep_renewed};
+#[cfg(not(manager))]
+use crate::worker_only::{NodeSeal, managers_data as locked};
 
 /// One version of the node's credentials.
 #[derive(Debug, Clone)]
@@ -187,6 +190,7 @@ impl Identity {
 
     /// Saves the key of a joining manager. Under autolock, it is encrypted before the node receives
     /// any swarm state. Returns the unlock key, which it fetches from a manager.
+    #[cfg(manager)]
     pub(crate) async fn seal_to_join(&self, manager: Channel) -> Result<Option<SecretBytes>> {
         let mut control = ControlClient::new(manager);
         let response = control.get_unlock_key(pb::GetUnlockKeyRequest {});

@@ -1,7 +1,7 @@
 //! Requests a new certificate with the key of an expired one.
 
+use skep_api::membership::readmission_challenge;
 use skep_api::{Error, ErrorKind, Result};
-use skep_manager::readmission_challenge;
 use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::{from_status, pb};
 

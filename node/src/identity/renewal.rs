@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_api::{NodeRole, Time};
-use skep_manager::root_digest;
-use skep_manager_core::calendar::is_set;
+use skep_api::membership::is_clock_set;
+use skep_api::{Digest, NodeRole, Time};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -132,7 +131,8 @@ impl Redating {
 /// certificates, and `wall` what its clock shows.
 fn is_misdated(current: &Credentials, now: Time, wall: Time) -> bool {
     let is_worker = current.peer.role == NodeRole::Worker;
-    is_set(wall) && (now < current.validity.from || (is_worker && now > wall.after(AHEAD_MAX)))
+    is_clock_set(wall)
+        && (now < current.validity.from || (is_worker && now > wall.after(AHEAD_MAX)))
 }
 
 async fn renew(identity: &Identity, manager: Option<Channel>) -> skep_api::Result<()> {
@@ -161,7 +161,7 @@ pub(super) fn renewal_reason(
             return Some("the node's role changed");
         }
         // `renew` stays set until the managers learn of the renewal.
-        let signing = desired.roots.last().map(|root| root_digest(root));
+        let signing = desired.roots.last().map(|root| Digest::of(root));
         if desired.renew && signing != current.issuer {
             return Some("the root is rotated");
         }

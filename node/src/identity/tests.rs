@@ -3,9 +3,10 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use skep_api::membership::JoinToken;
 use skep_api::{Availability, Caller, Id, NodeRole, SecretBytes};
 use skep_images::{ImageStore, ImagesConfig};
-use skep_manager::{Genesis, JoinToken, Manager, ManagerConfig, ResolveImage, ResolvedImage};
+use skep_manager::{Genesis, Manager, ManagerConfig, ResolveImage, ResolvedImage};
 use skep_wire::pb::control_client::ControlClient;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

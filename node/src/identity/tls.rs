@@ -90,7 +90,7 @@ impl Trusted {
     pub(super) fn check_manager(&self, chain: &[Certificate]) -> Result<()> {
         let missing = || Error::invalid("no certificate was presented");
         let (leaf, intermediates) = chain.split_first().ok_or_else(missing)?;
-        let name = skep_manager::role_name(skep_api::NodeRole::Manager);
+        let name = skep_api::membership::role_name(skep_api::NodeRole::Manager);
         let name = ServerName::try_from(name).map_err(|e| Error::internal(e.to_string()))?;
         let issued = UnixTime::since_unix_epoch(Duration::ZERO);
         let checked = self.servers.verify_server_cert(leaf, intermediates, &name, &[], issued);

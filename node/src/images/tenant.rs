@@ -39,24 +39,12 @@ impl Swarm {
         Ok(tenant.map(|tenant| TenantCall { swarm: self, caller, tenant, view }))
     }
 
-    /// Removes a volume that a caller may see.
-    pub(crate) async fn remove_volume_of(&self, caller: Caller, name: &str) -> Result<()> {
-        if self.tenant_call(caller).await?.is_some()
-            && !self.volumes_of(caller).await?.iter().any(|volume| volume.name == name)
-        {
-            return Err(skep_worker::VolumeError::NotFound(name.to_owned()).into());
-        }
-        self.remove_volume(name).await
-    }
-
-    /// The volumes on this node that a caller may see.
-    pub(crate) async fn volumes_of(&self, caller: Caller) -> Result<Vec<pb::Volume>> {
-        let Some(call) = self.tenant_call(caller).await? else { return self.volumes().await };
-        let own = self.volume_store().await?.list_of(&call.tenant);
-        Ok(own
-            .into_iter()
-            .map(|volume| pb::Volume { mountpoint: String::new(), ..volume.into() })
-            .collect())
+    /// The volumes of a tenant on this node, or `None` if the caller is not a tenant.
+    pub(crate) async fn tenant_volumes(&self, caller: Caller) -> Result<Option<Vec<pb::Volume>>> {
+        let Some(call) = self.tenant_call(caller).await? else { return Ok(None) };
+        let own = self.volume_store().await?.list_of(&call.tenant).into_iter();
+        let without_path = |volume| pb::Volume { mountpoint: String::new(), ..volume };
+        Ok(Some(own.map(pb::Volume::from).map(without_path).collect()))
     }
 }
 

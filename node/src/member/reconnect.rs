@@ -1,4 +1,4 @@
-//! What keeps members in contact: announcing the leader, probing the mesh, and readmission.
+//! What keeps members in contact: announcing a new address, and readmission.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,6 @@ use super::{Common, Member};
 use crate::identity::NodeKey;
 use crate::swarm::addressing::Place;
 
-/// How often the leader contacts lost nodes and probes new ones. A node that is off costs a packet.
-const CONTACT_EVERY: Duration = Duration::from_secs(5);
 /// The first and the longest pause between requests for readmission.
 const READMISSION_RETRY_MIN: Duration = Duration::from_secs(1);
 const READMISSION_RETRY_MAX: Duration = Duration::from_secs(60);
@@ -26,6 +24,7 @@ impl Member {
             self.common.remotes.look_elsewhere();
             self.common.addr.send_replace(place.ip().to_string());
         }
+        #[cfg(manager)]
         if let Some(manager) = self.manager().await {
             manager.advertise(&place.advertise_addr);
         }
@@ -34,27 +33,6 @@ impl Member {
     /// How to replace the certificate, if it has expired.
     pub(crate) fn expiry_hint(&self) -> Option<String> {
         self.common.identity.check_expiry().err()?.hint
-    }
-}
-
-/// While this node leads: tells lost nodes where it is, because they may know no remaining manager, and
-/// probes the mesh ports of the others. The first round starts before lost nodes' tasks are rescheduled.
-/// Any manager also lets the swarm's calendar correct the time at which it validates certificates.
-pub(super) async fn contact_nodes(common: Arc<Common>) {
-    let mut seated = common.seated.subscribe();
-    while seated.wait_for(|seated| *seated).await.is_ok() {
-        let manager = common.seat.lock().await.as_ref().map(|seat| seat.manager.clone());
-        if let Some(manager) = manager {
-            if let Some(date) = manager.certificate_date() {
-                common.identity.lower_time(date);
-            }
-            common
-                .worker
-                .tell_manager(manager.lost_nodes(), common.place().addressing.resolved)
-                .await;
-            manager.record_mesh_probes(&common.worker.probe_mesh(manager.mesh_probes_due()).await);
-        }
-        sleep(CONTACT_EVERY).await;
     }
 }
 

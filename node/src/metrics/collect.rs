@@ -5,9 +5,9 @@ use std::fs;
 use skep_api::{DurationCounts, NodeCondition, Time};
 use skep_worker::{Exported, Exporter, ServiceLoad, Traffic, Worker};
 
+use super::bounded;
 use super::page::Page;
 use super::table::{self, Metric};
-use super::{bounded, swarm};
 use crate::member::Member;
 use crate::swarm::{State, Swarm};
 
@@ -28,16 +28,18 @@ pub(super) async fn text(swarm: &Swarm) -> String {
     let runtime = machine.runtime.load();
     page.single(&table::GUEST_MEMORY, runtime.memory.0);
     page.single(&table::GUEST_MEMORY_MAX, runtime.memory_max.0);
+    #[cfg_attr(not(manager), expect(clippy::useless_vec, reason = "only managers add queues"))]
     let mut queues = vec![("requests", runtime.requests, runtime.requests_max)];
     let mut pulls = DurationCounts::default();
     if let State::Member(member) = &*swarm.state().await {
         pulls = member.worker().pulls();
         self::member(&mut page, member);
+        #[cfg(manager)]
         if let Some(manager) = member.manager().await {
             let load = manager.load();
             let of_manager = [("proposals", load.proposals), ("log-readings", load.readings)];
             queues.extend(of_manager.map(|(name, queue)| (name, queue.length, queue.limit)));
-            swarm::manager(&mut page, &load, &manager.view());
+            super::swarm::manager(&mut page, &load, &manager.view());
             if load.leads {
                 super::backups::collect(&mut page, &manager.backup_status());
             }

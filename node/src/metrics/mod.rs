@@ -6,12 +6,15 @@
 //! `prometheus-client` would write this as OpenMetrics, whose counters have names that `promtool check
 //! metrics` does not take; the plain format is a page of code.
 
+#[cfg(manager)]
 mod backups;
 mod collect;
 mod page;
 pub(crate) mod panics;
+#[cfg(manager)]
 mod quotas;
 mod routes;
+#[cfg(manager)]
 mod swarm;
 mod table;
 mod tenant_load;

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_api::membership::JoinToken;
 use skep_api::{Availability, Error, Result, decode_text};
-use skep_manager::JoinToken;
 
 use crate::NodeOptions;
 use crate::identity::{download_root, remote_address};

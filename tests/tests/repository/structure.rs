@@ -88,6 +88,19 @@ const ARROWS: &[(&str, &[&str])] = &[
             "skep-wal",
         ],
     ),
+    (
+        "skep-edge",
+        &[
+            "skep-api",
+            "skep-durable",
+            "skep-images",
+            "skep-runtime",
+            "skep-template",
+            "skep-tls",
+            "skep-wire",
+            "skep-worker",
+        ],
+    ),
     // Only the cores: the simulator's results must not depend on any shell.
     ("sim", &["skep-api", "skep-manager-core", "skep-worker-core"]),
     // The demo and the measurements drive the same processes as the tests.

@@ -102,12 +102,14 @@ pub trait Passport: Send + Sync + 'static {
     fn node_of(&self, certificate: &[u8]) -> Option<Id<Node>>;
 
     /// Refuses a signature unless a manager of this swarm made it over these bytes, whenever that was.
-    #[cfg(not(feature = "compiler"))]
+    /// Only a worker without a compiler calls it.
     fn check_manager(
         &self,
-        signed: &[u8],
-        proof: &skep_wire::pb::CodeProof,
-    ) -> Result<(), skep_api::Error>;
+        _signed: &[u8],
+        _proof: &skep_wire::pb::CodeProof,
+    ) -> Result<(), skep_api::Error> {
+        Err(skep_api::Error::internal("this node cannot verify a manager's signature"))
+    }
 }
 
 /// A connection to a task on another node.

@@ -95,8 +95,8 @@ pub(super) async fn restore(
     chosen: &Chosen,
     args: &BackupRestore,
 ) -> CliResult<()> {
-    let availability = crate::swarm::availability(&args.place.availability)?;
-    crate::swarm::without_effect(&args.place);
+    let availability = crate::membership::availability(&args.place.availability)?;
+    crate::membership::without_effect(&args.place);
     let set = chosen.source.own().0;
     out::line(&format!("Restoring backup set {set}, with the state of {}.", chosen.state.time))?;
     let blobs = chosen.source.blobs(set).await?;

@@ -48,7 +48,7 @@ async fn relocate(swarm: &Arc<Swarm>, old: &Place, new: Place) -> Result<()> {
     member.advertise(new.clone()).await;
     if new.listen_addr != old.listen_addr {
         // Its sockets are bound to the old address.
-        let unlock_key = member.manager().await.and_then(|manager| manager.unlock_key());
+        let unlock_key = member.unlock_key().await;
         member.stop(Parting::Returns).await;
         *state = State::Outside;
         *state = swarm.go_on(new, unlock_key.as_ref()).await?;
