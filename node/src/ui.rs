@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use skep_api::{Caller, Error, ErrorKind, Remote, Result, Role};
+use skep_api::{Caller, Error, ErrorKind, Result, Role};
 use skep_page::{Door, Guest, Place, Transport};
 use skep_wire::pb;
 use skep_worker::sockets::Listener;
@@ -43,8 +43,8 @@ impl Ui {
         let acceptor = files.map(Tls::for_browsers).transpose()?;
         let transport = if acceptor.is_some() { Transport::Tls } else { Transport::Clear };
         let services = routes.clone();
-        let door = Arc::new(Door::new(move |caller| {
-            memory::channel(services.grpc_for(caller, Remote("web UI".into())))
+        let door = Arc::new(Door::with_remote(move |caller, remote| {
+            memory::channel(services.grpc_for(caller, remote))
         }));
         let place = Place { name: stated.as_deref().and_then(name), transport };
         let hosted = Hosted { door: door.clone(), pages: skep_page::hosted_router(door.clone()) };

@@ -1,4 +1,4 @@
-//! `POST /api/act`: what a command does, for a hand on the page.
+//! `POST /api/act`: the web UI's equivalents of commands.
 
 use axum::Json;
 use axum::extract::State;
@@ -9,9 +9,10 @@ use tonic::Code;
 
 use crate::api::Api;
 use crate::failure::Failure;
+use crate::removal;
+use crate::settings::{self, Settings};
 
-/// What is done goes on top of what is stored then; if that moves meanwhile, again. Managers write
-/// services as their updates go on, and hands are slow.
+/// A change applies to the stored service, which managers also write while an update proceeds.
 const ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug, Deserialize)]
@@ -21,6 +22,12 @@ pub(crate) enum Act {
     Scale { service: String, replicas: u64 },
     /// `skep service update --image`
     Image { service: String, image: String },
+    /// `skep service update --force`
+    Restart { service: String },
+    /// `skep service update` with `--env-add`, `--publish-add` and the like
+    Edit { service: String, before: Settings, after: Settings },
+    /// `skep KIND rm`
+    Remove { kind: removal::Kind, name: String },
     /// `skep service rollback`
     Rollback { service: String },
     /// `skep node update --availability`
@@ -44,7 +51,7 @@ pub(crate) enum Doing {
     Manager,
 }
 
-/// It is done; this is to be known of it.
+/// The response to a successful change.
 #[derive(Serialize)]
 pub(crate) struct Done {
     pub(crate) warnings: Vec<String>,
@@ -65,6 +72,17 @@ pub(crate) async fn act(
             };
             update(&api, &service, set).await?
         }
+        Act::Restart { service } => {
+            let force = |spec: &mut ServiceSpec| {
+                spec.task.force_update = spec.task.force_update.wrapping_add(1);
+                Ok(())
+            };
+            update(&api, &service, force).await?
+        }
+        Act::Edit { service, before, after } => {
+            settings::edit(&api, &service, &before, &after).await?
+        }
+        Act::Remove { kind, name } => removal::remove(&api, kind, name).await?,
         Act::Rollback { service } => roll_back(&api, service).await?,
         Act::Availability { node, to } => {
             let availability = match to {
@@ -97,7 +115,7 @@ fn scale(mode: &mut Mode, count: u64) -> Result<()> {
     Ok(())
 }
 
-async fn update(
+pub(crate) async fn update(
     api: &Api,
     name: &str,
     change: impl Fn(&mut ServiceSpec) -> Result<()>,
@@ -134,7 +152,7 @@ async fn roll_back(api: &Api, name: String) -> Result<Vec<String>> {
     answer.map(|answer| answer.into_inner().warnings).map_err(|status| from_status(&status))
 }
 
-async fn find(api: &Api, name: String) -> Result<Service> {
+pub(crate) async fn find(api: &Api, name: String) -> Result<Service> {
     let found = api.control().get_service(pb::ByName { name }).await;
     let found = found.map_err(|status| from_status(&status))?.into_inner();
     Ok(Service::try_from(found)?)
@@ -166,6 +184,8 @@ mod tests {
         for text in [
             r#"{"act":"scale","service":"a","replicas":3}"#,
             r#"{"act":"image","service":"a","image":"b:1"}"#,
+            r#"{"act":"restart","service":"a"}"#,
+            r#"{"act":"remove","kind":"stack","name":"a"}"#,
             r#"{"act":"rollback","service":"a"}"#,
             r#"{"act":"availability","node":"a","to":"drain"}"#,
             r#"{"act":"role","node":"a","to":"manager"}"#,

@@ -1,11 +1,21 @@
 //! The services behind the page.
 
 use skep_wire::ANSWER_BYTES_MAX;
+use skep_wire::pb::backups_client::BackupsClient;
 use skep_wire::pb::control_client::ControlClient;
+use skep_wire::pb::invitations_client::InvitationsClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::routes_client::RoutesClient;
+use skep_wire::pb::shared_images_client::SharedImagesClient;
+use skep_wire::pb::stack_expiries_client::StackExpiriesClient;
+use skep_wire::pb::store_catalog_client::StoreCatalogClient;
+use skep_wire::pb::store_data_client::StoreDataClient;
+use skep_wire::pb::store_replication_client::StoreReplicationClient;
+use skep_wire::pb::stores_client::StoresClient;
+use skep_wire::pb::tenant_templates_client::TenantTemplatesClient;
 use skep_wire::pb::tenants_client::TenantsClient;
+use skep_wire::pb::web_ui_client::WebUiClient;
 use tonic::transport::Channel;
 
 /// Clients of the node's services. Cheap to clone: they share one connection.
@@ -33,6 +43,46 @@ impl Api {
 
     pub(crate) fn tenants(&self) -> TenantsClient<Channel> {
         TenantsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn backups(&self) -> BackupsClient<Channel> {
+        BackupsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn invitations(&self) -> InvitationsClient<Channel> {
+        InvitationsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn shared_images(&self) -> SharedImagesClient<Channel> {
+        SharedImagesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn stack_expiries(&self) -> StackExpiriesClient<Channel> {
+        StackExpiriesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn store_catalog(&self) -> StoreCatalogClient<Channel> {
+        StoreCatalogClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn store_data(&self) -> StoreDataClient<Channel> {
+        StoreDataClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn store_replication(&self) -> StoreReplicationClient<Channel> {
+        StoreReplicationClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn stores(&self) -> StoresClient<Channel> {
+        StoresClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn tenant_templates(&self) -> TenantTemplatesClient<Channel> {
+        TenantTemplatesClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn web_ui(&self) -> WebUiClient<Channel> {
+        WebUiClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// What tasks wrote.

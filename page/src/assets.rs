@@ -1,16 +1,26 @@
-//! The files of the page. They hold nothing of the swarm, so that anybody who may connect may have them.
+//! The web UI's files. They hold no data of the swarm, so they need no session.
+
+use std::io::Write;
+use std::sync::OnceLock;
 
 use axum::Router;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 /// A file: its path, its type, its content.
 type Asset = (&'static str, &'static str, &'static str);
 
+const INDEX: &str = include_str!("../web/index.html");
+const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 const ASSETS: &[Asset] = &[
-    ("/", "text/html; charset=utf-8", include_str!("../web/index.html")),
+    ("/", HTML, INDEX),
+    ("/invite", HTML, INDEX),
+    ("/invite/{token}", HTML, INDEX),
     ("/style.css", "text/css; charset=utf-8", include_str!("../web/style.css")),
     ("/skep.svg", "image/svg+xml", include_str!("../web/skep.svg")),
     ("/main.js", SCRIPT, include_str!("../web/main.js")),
@@ -31,24 +41,56 @@ const ASSETS: &[Asset] = &[
     ("/tenants.js", SCRIPT, include_str!("../web/tenants.js")),
     ("/upload.js", SCRIPT, include_str!("../web/upload.js")),
     ("/logs.js", SCRIPT, include_str!("../web/logs.js")),
+    ("/confirm.js", SCRIPT, include_str!("../web/confirm.js")),
+    ("/stream.js", SCRIPT, include_str!("../web/stream.js")),
+    ("/account.js", SCRIPT, include_str!("../web/account.js")),
+    ("/invite.js", SCRIPT, include_str!("../web/invite.js")),
+    ("/visitor.js", SCRIPT, include_str!("../web/visitor.js")),
+    ("/edit.js", SCRIPT, include_str!("../web/edit.js")),
+    ("/removal.js", SCRIPT, include_str!("../web/removal.js")),
+    ("/stacks.js", SCRIPT, include_str!("../web/stacks.js")),
+    ("/stores.js", SCRIPT, include_str!("../web/stores.js")),
+    ("/tenant-admin.js", SCRIPT, include_str!("../web/tenant-admin.js")),
+    ("/secrets.js", SCRIPT, include_str!("../web/secrets.js")),
+    ("/rollout.js", SCRIPT, include_str!("../web/rollout.js")),
 ];
 
 pub(crate) fn router() -> Router {
-    ASSETS.iter().fold(Router::new(), |router, (path, kind, content)| {
-        router.route(path, get(([(header::CONTENT_TYPE, *kind)], *content)))
+    ASSETS.iter().enumerate().fold(Router::new(), |router, (index, (path, ..))| {
+        router.route(path, get(move |headers: HeaderMap| async move { serve(index, &headers) }))
     })
+}
+
+fn serve(index: usize, headers: &HeaderMap) -> Response {
+    static COMPRESSED: [OnceLock<Option<Vec<u8>>>; ASSETS.len()] =
+        [const { OnceLock::new() }; ASSETS.len()];
+    let (_, kind, content) = ASSETS[index];
+    let kind = [(header::CONTENT_TYPE, kind), (header::VARY, "accept-encoding")];
+    let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+    if accepted.is_some_and(|codings| codings.split(',').any(|coding| coding.trim() == "gzip"))
+        && let Some(bytes) = COMPRESSED[index].get_or_init(|| gzip(content))
+    {
+        return (kind, [(header::CONTENT_ENCODING, "gzip")], bytes.as_slice()).into_response();
+    }
+    (kind, content).into_response()
+}
+
+fn gzip(content: &str) -> Option<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+    encoder.write_all(content.as_bytes()).ok()?;
+    encoder.finish().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// What a slow phone loads: as it stands, so that compressed it is far less.
-    const PAGE_BYTES_MAX: usize = 150 << 10;
+    /// What a slow phone loads: a second's worth at 640 kbit/s.
+    const PAGE_BYTES_MAX: usize = 80 << 10;
 
     #[test]
     fn the_page_is_small_and_names_no_other_host() {
-        let all: usize = ASSETS.iter().map(|(_, _, content)| content.len()).sum();
+        let all: usize = ASSETS.iter().map(|(_, _, content)| gzip(content).unwrap().len()).sum();
         assert!(all <= PAGE_BYTES_MAX, "{all} bytes");
         for (path, _, content) in ASSETS {
             // The names of namespaces are no addresses, and services are where the page is.

@@ -18,12 +18,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use skep_api::{Caller, Error, Result, Role};
+use skep_api::{Caller, Error, Remote, Result, Role};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use self::credentials::Credentials;
+use crate::api::Api;
 use crate::live::RefreshLock;
 use crate::session::Backend;
 
@@ -38,6 +39,33 @@ const SECRET_LENGTH: usize = 26;
 const ENTRIES_MAX: usize = 256;
 /// 32 letters and digits that are hard to confuse. Each carries five bits.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// Keeps a client certificate, which is public and is hashed like a token, from passing for one.
+const TOKEN_PREFIX: &str = "skep_";
+/// The letters of a new access token, which carry 260 bits.
+const TOKEN_LENGTH: usize = 52;
+
+/// The access token of a new tenant. Managers store only its proof.
+pub(crate) struct Token {
+    pub(crate) text: String,
+}
+
+impl Token {
+    pub(crate) fn generate() -> Result<Self> {
+        Ok(Self { text: format!("{TOKEN_PREFIX}{}", random(TOKEN_LENGTH)?) })
+    }
+
+    /// `None` unless `text` has the form of a generated token.
+    pub(crate) fn generated(text: String) -> Option<Self> {
+        let letters = text.strip_prefix(TOKEN_PREFIX)?.as_bytes();
+        let is_valid =
+            letters.len() == TOKEN_LENGTH && letters.iter().all(|it| ALPHABET.contains(it));
+        is_valid.then_some(Self { text })
+    }
+
+    pub(crate) fn proof(&self) -> Vec<u8> {
+        hash(&self.text).to_vec()
+    }
+}
 
 /// The identity that a sign-in code grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,8 +101,8 @@ struct Entry<T> {
 type Hash = [u8; 32];
 type Table<T> = BTreeMap<Hash, Entry<T>>;
 
-/// Opens a channel to the node's services with a caller's rights.
-type Connect = Box<dyn Fn(Caller) -> Channel + Send + Sync>;
+/// Opens a channel to the node's services with a caller's rights and address.
+type Connect = Box<dyn Fn(Caller, Remote) -> Channel + Send + Sync>;
 
 /// The web UI's sign-in codes and sessions.
 pub struct Door {
@@ -87,6 +115,14 @@ pub struct Door {
 impl Door {
     /// Creates an empty session store. `services` connects to the node's services as a caller.
     pub fn new(services: impl Fn(Caller) -> Channel + Send + Sync + 'static) -> Self {
+        Self::with_remote(move |caller, _| services(caller))
+    }
+
+    /// Like [`Self::new`], and tells `services` where a caller is. Managers limit the rate of
+    /// anonymous visitors by their address.
+    pub fn with_remote(
+        services: impl Fn(Caller, Remote) -> Channel + Send + Sync + 'static,
+    ) -> Self {
         Self {
             connect: Box::new(services),
             refresh_lock: RefreshLock::default(),
@@ -112,6 +148,15 @@ impl Door {
         Ok(code)
     }
 
+    /// The services for a visitor without a session.
+    pub(crate) fn anonymous(&self, remote: Remote) -> Api {
+        Api::new((self.connect)(Caller::Stranger, remote))
+    }
+
+    fn channel(&self, caller: Caller) -> Channel {
+        (self.connect)(caller, Remote("web UI".into()))
+    }
+
     /// Exchanges a code for a session's secret. The client keeps a session that it already has as
     /// the same user, and loses any other.
     fn sign_in(&self, code: &str, client: &Credentials) -> Result<Option<String>> {
@@ -134,7 +179,7 @@ impl Door {
             .find(|other| other.user.guest.caller == caller && !other.value.ended.is_cancelled());
         let backend = match shared {
             Some(other) => other.value.backend.clone(),
-            None => Backend::new(caller, (self.connect)(caller), self.refresh_lock.clone()),
+            None => Backend::new(caller, self.channel(caller), self.refresh_lock.clone()),
         };
         if let Some(oldest) = evict(&mut sessions, caller) {
             oldest.ended.cancel();
@@ -147,7 +192,7 @@ impl Door {
         Ok(Some(secret))
     }
 
-    /// The client's session and its secret. Restarts the idle period.
+    /// The client's session and its secret. Restarts the idle period, unless the request is a poll.
     fn find<'a>(&self, client: &'a Credentials) -> Option<(&'a str, Entry<Session>)> {
         let now = Instant::now();
         client.candidates().find_map(|secret| {
@@ -155,7 +200,9 @@ impl Door {
             let mut sessions = self.sessions.lock();
             let session = sessions.get_mut(&id)?;
             (session.expires_at > now && !session.value.ended.is_cancelled()).then(|| {
-                session.expires_at = now + IDLE_MAX;
+                if !client.is_poll {
+                    session.expires_at = now + IDLE_MAX;
+                }
                 (secret, session.clone())
             })
         })

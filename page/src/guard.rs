@@ -35,6 +35,10 @@ pub enum Transport {
     Tls,
 }
 
+/// The HTTPS port at which a browser reached the swarm's host name, and so reaches routes.
+#[derive(Clone, Copy)]
+pub(crate) struct HostedPort(pub(crate) u16);
+
 /// What every answer says: nothing from elsewhere, and in nobody's frame.
 const HEADERS: [(HeaderName, &str); 6] = [
     (
@@ -78,7 +82,9 @@ pub(crate) async fn hosted(mut request: Request, next: Next) -> Result<Response,
     }
     let client = headers.get(WebUiSettings::CLIENT_HEADER).and_then(|value| value.to_str().ok());
     let remote = Remote(client.unwrap_or_default().into());
+    let port = HostedPort(port(headers).unwrap_or(443));
     request.extensions_mut().insert(remote);
+    request.extensions_mut().insert(port);
     Ok(next.run(request).await)
 }
 

@@ -12,18 +12,23 @@ mod api;
 mod assets;
 mod auth;
 mod body;
+mod caller;
 mod colors;
 mod deploy;
 mod failure;
 mod guard;
+mod invite;
 mod live;
 mod logs;
+mod removal;
 mod resources;
 mod rotate;
 mod routes;
 mod rows;
 mod session;
+mod settings;
 mod snapshot;
+mod stores;
 mod tenants;
 mod upload;
 mod usage;
@@ -32,7 +37,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
-use axum::routing::{any, get};
+use axum::routing::{any, get, post};
 
 use auth::handlers;
 pub use auth::{Door, Guest};
@@ -54,6 +59,9 @@ fn unguarded(door: Arc<Door>, transport: Transport) -> Router {
     let limit = from_fn_with_state(body::BODY_BYTES_MAX, body::limit);
     let session = get(handlers::identity).post(handlers::sign_in).delete(handlers::sign_out);
     Router::new()
+        .route("/api/invite/preview", post(invite::preview))
+        .route("/api/invite/accept", post(invite::accept))
+        .route_layer(from_fn_with_state(invite::BODY_BYTES_MAX, body::limit))
         .route("/api/{*what}", any(handlers::serve))
         .route("/api/session", session.layer(limit))
         .with_state((door, transport))

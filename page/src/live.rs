@@ -1,20 +1,24 @@
-//! `GET /api/live`: all rows, and then their changes.
+//! `GET /api/live`: all rows, and then their changes. With `poll=true`, all rows once, unless the
+//! client has them already.
 //!
 //! One task computes the rows for all viewers of a credential, and runs only while there are any. It
 //! waits for the store to change, and after each refresh pauses for longer than it worked. No other
-//! feed refreshes meanwhile, so the web UI costs a manager a small share of a core under any load. A
+//! feed refreshes meanwhile, so the web UI costs a manager at most a quarter of a core. A
 //! viewer gets the difference to the newest rows when its connection has room, so a slow one skips
 //! states and reaches the same result.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use axum::extract::State;
+use axum::extract::{Query, State};
+use axum::http::HeaderMap;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use parking_lot::Mutex;
+use serde::Deserialize;
 use skep_api::Time;
 use skep_wire::pb;
 use tokio::sync::watch;
@@ -27,8 +31,10 @@ use crate::rows::{Rows, difference, trouble};
 use crate::snapshot;
 use crate::usage::Hour;
 
-/// The pause after a refresh, as a multiple of its duration.
+/// The pause after a refresh, as a multiple of its duration. Feeds divide it among themselves, so
+/// that a full classroom does not wait long for its turns.
 const PAUSE_FACTOR: u32 = 40;
+const PAUSE_FACTOR_MIN: u32 = 3;
 /// More than ten refreshes a second are not visible.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -39,8 +45,21 @@ const EVENTS_MAX: usize = 100;
 /// The messages that one refresh consumes: more than arrive between two refreshes.
 const MESSAGES_MAX: usize = 4096;
 
-/// Held during a refresh and its pause. All feeds share one.
-pub(crate) type RefreshLock = Arc<tokio::sync::Mutex<()>>;
+/// All feeds share one.
+#[derive(Clone, Default)]
+pub(crate) struct RefreshLock {
+    /// Held during a refresh and its pause.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    /// Each feed that has or awaits a turn holds a receiver.
+    queue: watch::Sender<()>,
+}
+
+impl RefreshLock {
+    fn pause_after(&self, work: Duration) -> Duration {
+        let feeds = u32::try_from(self.queue.receiver_count()).unwrap_or(u32::MAX);
+        (work * (PAUSE_FACTOR / feeds.max(1)).max(PAUSE_FACTOR_MIN)).min(PAUSE_MAX)
+    }
+}
 
 type Publisher = watch::Sender<Arc<Rows>>;
 
@@ -126,13 +145,18 @@ impl Feed {
             }
             recent.drain(..recent.len().saturating_sub(EVENTS_MAX));
             let before = publisher.borrow().clone();
-            let turn = self.refresh_lock.lock().await;
+            let queued = self.refresh_lock.queue.subscribe();
+            // A viewer with an empty page does not wait for the other feeds.
+            let turn =
+                if before.is_empty() { None } else { Some(self.refresh_lock.turn.lock().await) };
             let start = Instant::now();
             let mut rows = snapshot::paint(&self.api, &recent, &before).await?;
             rows.extend(hour.rows());
             publisher.send_replace(Arc::new(rows));
-            tokio::time::sleep((start.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
-            drop(turn);
+            if turn.is_some() {
+                tokio::time::sleep(self.refresh_lock.pause_after(start.elapsed())).await;
+            }
+            drop((turn, queued));
             tokio::time::sleep(PAUSE_MIN.saturating_sub(start.elapsed())).await;
         }
     }
@@ -165,20 +189,48 @@ fn clock() -> Time {
     Time::ZERO.after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
+#[derive(Deserialize)]
+pub(crate) struct Wanted {
+    #[serde(default)]
+    poll: bool,
+}
+
 pub(crate) async fn watch(
     State(feed): State<Feed>,
+    Query(Wanted { poll }): Query<Wanted>,
+    headers: HeaderMap,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
-    let mut rows = feed.subscribe();
+    let rows = feed.subscribe();
+    let events = if poll {
+        stream::once(unless_known(rows, headers)).filter_map(std::future::ready).boxed()
+    } else {
+        changes(rows).boxed()
+    };
+    Sse::new(events.map(Ok)).keep_alive(KeepAlive::default())
+}
+
+fn changes(mut rows: watch::Receiver<Arc<Rows>>) -> impl Stream<Item = Event> {
     rows.mark_changed();
     let sent: Arc<Rows> = Arc::default();
-    let changes = stream::unfold((rows, sent), |(mut rows, sent)| async move {
+    stream::unfold((rows, sent), |(mut rows, sent)| async move {
         loop {
             rows.changed().await.ok()?;
             let newest = rows.borrow_and_update().clone();
             if let Some(changes) = difference(&sent, &newest) {
-                return Some((Ok(Event::default().data(changes)), (rows, newest)));
+                return Some((Event::default().data(changes), (rows, newest)));
             }
         }
-    });
-    Sse::new(changes).keep_alive(KeepAlive::default())
+    })
+}
+
+/// All rows, unless the request names their hash as its last event.
+async fn unless_known(mut rows: watch::Receiver<Arc<Rows>>, headers: HeaderMap) -> Option<Event> {
+    let rows = rows.wait_for(|rows| !rows.is_empty()).await.ok()?.clone();
+    let mut hasher = DefaultHasher::new();
+    rows.hash(&mut hasher);
+    let id = hasher.finish().to_string();
+    if headers.get("last-event-id").is_some_and(|known| *known == *id) {
+        return None;
+    }
+    Some(Event::default().data(difference(&Rows::new(), &rows)?).id(id))
 }

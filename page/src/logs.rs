@@ -1,4 +1,5 @@
-//! `GET /api/logs?service=ID` or `?task=ID`: what tasks wrote last, and what they write.
+//! `GET /api/logs?service=ID` or `?task=ID`: the last lines of tasks, and new ones as they come.
+//! With `poll=true`, the response ends after the lines that exist.
 
 use std::convert::Infallible;
 
@@ -21,6 +22,8 @@ pub(crate) struct Wanted {
     service: String,
     #[serde(default)]
     task: String,
+    #[serde(default)]
+    poll: bool,
 }
 
 #[derive(Serialize)]
@@ -33,16 +36,16 @@ struct Line<'a> {
 
 pub(crate) async fn follow(
     State(api): State<Api>,
-    Query(Wanted { service, task }): Query<Wanted>,
+    Query(Wanted { service, task, poll }): Query<Wanted>,
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Failure> {
     // A browser that connects again says up to where it has read.
     let read = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse::<u64>().ok());
     let mut request = pb::LogsRequest {
-        follow: true,
+        follow: !poll,
         stdout: true,
         stderr: true,
-        since_ns: read.map(|at| at + 1),
+        since_ns: read.map(|at| at.saturating_add(1)),
         tail: read.is_none().then_some(TAIL),
         ..Default::default()
     };

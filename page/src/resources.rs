@@ -1,13 +1,17 @@
-//! `GET /api/configs`, `/secrets`, `/images`, `/volumes`: what services use, read when somebody wants to see it.
+//! `/api/configs`, `/secrets`, `/images`, `/volumes` and `/stacks`: lists that are read on demand.
 
 use axum::Json;
-use axum::extract::State;
+use axum::body::Bytes;
+use axum::extract::{Query, State};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_api::STACK_LABEL;
 use skep_wire::pb;
 
+use crate::actions::Done;
 use crate::api::Api;
 use crate::failure::{Failure, refused};
+use crate::rows::nanos_to_millis;
 
 /// What of a config is shown: more than anybody reads on a page.
 const CONFIG_BYTES_SHOWN: usize = 32 << 10;
@@ -50,14 +54,44 @@ pub(crate) async fn secrets(State(api): State<Api>) -> Answer {
     Ok(Json(answer.into_inner().secrets.into_iter().map(show).collect()))
 }
 
-/// Those of this manager, with what they need of a node.
+#[derive(Deserialize)]
+pub(crate) struct Named {
+    name: String,
+}
+
+/// `POST /api/secrets?name=NAME`. The content is the unparsed body, so no error can quote it.
+pub(crate) async fn create_secret(
+    State(api): State<Api>,
+    Query(Named { name }): Query<Named>,
+    content: Bytes,
+) -> Result<Json<Done>, Failure> {
+    let spec = pb::SecretSpec { name, data: content.into(), ..Default::default() };
+    let created = api.control().create_secret(spec).await.map_err(refused)?;
+    Ok(Json(Done { warnings: skep_wire::warnings_of(&created) }))
+}
+
+/// The dates at which stacks are removed.
+pub(crate) async fn stack_expiries(State(api): State<Api>) -> Answer {
+    let listed = api.stack_expiries().list_stack_expiries(pb::ListStackExpiriesRequest {}).await;
+    // A released leader lacks the call, and so has no such stacks.
+    let expiries = listed.map(|listed| listed.into_inner().expires_at_ns).unwrap_or_default();
+    let row = |(name, at): (String, u64)| json!({ "name": name, "expires": nanos_to_millis(at) });
+    Ok(Json(expiries.into_iter().map(row).collect()))
+}
+
+/// This manager's images, with their imports.
 pub(crate) async fn images(State(api): State<Api>) -> Answer {
     let request = pb::ListImagesRequest::default();
     let answer = api.node().list_images(request).await.map_err(refused)?;
+    // A released leader lacks the call, and so shares none.
+    let shared = api.shared_images().list_shared_images(pb::ListSharedImagesRequest {}).await;
+    let shared = shared.map(|shared| shared.into_inner().names).unwrap_or_default();
     let show = |image: pb::Image| {
         let pb::Image { tags, digest, size, kind, imports, created_secs, .. } = image;
         json!({
             "name": if tags.is_empty() { digest.clone() } else { tags.join(", ") },
+            "shared": tags.iter().any(|tag| shared.contains(tag)),
+            "tags": tags,
             "digest": digest,
             "size": size,
             "kind": kind,
@@ -73,7 +107,8 @@ pub(crate) async fn volumes(State(api): State<Api>) -> Answer {
     let request = pb::LogsRequest { volumes: true, ..Default::default() };
     let mut volumes = Vec::new();
     let all = api.logs().read(request).await;
-    if all.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound) {
+    let is_local = all.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound);
+    if is_local {
         let own = api.node().list_volumes(pb::ListVolumesRequest::default()).await;
         volumes = own.map_err(refused)?.into_inner().volumes;
     } else {
@@ -87,6 +122,7 @@ pub(crate) async fn volumes(State(api): State<Api>) -> Answer {
             "name": volume.name,
             "node": volume.node,
             "tasks": volume.used_by,
+            "local": is_local,
             "anonymous": volume.anonymous,
             "created": volume.created_secs * 1000,
         })

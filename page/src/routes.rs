@@ -1,20 +1,27 @@
 //! `GET /api/routes`: the routes that the caller may see, with their certificates and failures.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use serde_json::{Value, json};
 use skep_api::{Node, RoutePorts};
 use skep_wire::pb;
 
 use crate::api::Api;
 use crate::failure::{Failure, refused};
+use crate::guard::HostedPort;
 
-pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Failure> {
-    let ports = own_ports(&api).await.unwrap_or_default();
+pub(crate) async fn list(
+    State(api): State<Api>,
+    hosted: Option<Extension<HostedPort>>,
+) -> Result<Json<Vec<Value>>, Failure> {
+    let hosted = hosted.map(|Extension(HostedPort(https))| RoutePorts { http: 0, https });
+    let own = own_ports(&api).await.unwrap_or_default();
     let batches = api.routes().list_routes(pb::ListRoutesRequest::default()).await;
     let (mut batches, mut rows) = (batches.map_err(refused)?.into_inner(), Vec::new());
     while let Some(batch) = batches.message().await.map_err(refused)? {
         rows.extend(batch.routes.iter().map(|route| {
+            // A browser that shows the web UI over HTTPS trusts the swarm's certificates.
+            let ports = hosted.filter(|_| !route.certificate.is_empty()).unwrap_or(own);
             json!({
                 "name": format!("{}{}", route.host, route.path),
                 "url": url(route, ports),

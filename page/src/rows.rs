@@ -67,10 +67,20 @@ pub(crate) fn node(node: &Node, leader: &str, is_reachable: bool) -> (String, Va
     (format!("node/{id}"), value)
 }
 
+/// A service's slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Progress {
+    /// Those that run, or that have completed if it is a job.
+    pub(crate) done: u64,
+    /// Those of any other service whose command has exited with status 0.
+    pub(crate) finished: u64,
+    pub(crate) wanted: u64,
+}
+
 pub(crate) fn service(
     service: &Service,
     hue: u16,
-    [done, wanted]: [u64; 2],
+    Progress { done, finished, wanted }: Progress,
     why: &[String],
 ) -> (String, Value) {
     let spec = &service.spec;
@@ -96,6 +106,8 @@ pub(crate) fn service(
         "mode": spec.mode.name(),
         "replicas": replicas,
         "done": done,
+        "finished": finished,
+        "repeats": task.restart.condition == skep_api::RestartCondition::Any,
         "wanted": wanted,
         "asleep": service.is_asleep(),
         "previous": service.previous.is_some(),
@@ -158,7 +170,11 @@ pub(crate) fn event(event: &pb::Event) -> (String, Value) {
 
 /// Milliseconds since 1970, as browsers count.
 fn millis(time: Time) -> u64 {
-    time.as_nanos() / 1_000_000
+    nanos_to_millis(time.as_nanos())
+}
+
+pub(crate) fn nanos_to_millis(nanos: u64) -> u64 {
+    nanos / 1_000_000
 }
 
 #[cfg(test)]

@@ -14,7 +14,10 @@ use tonic::{Code, Status};
 
 use crate::api::Api;
 use crate::live::{self, Feed, RefreshLock};
-use crate::{actions, body, deploy, logs, resources, rotate, routes, tenants, upload};
+use crate::{
+    actions, body, caller, deploy, logs, resources, rotate, routes, settings, stores, tenants,
+    upload,
+};
 
 /// The delay before a credential is watched again, after a change of leader for example.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -42,12 +45,18 @@ impl Backend {
             .with_state(feed)
             .route("/api/logs", get(logs::follow))
             .route("/api/configs", get(resources::configs))
-            .route("/api/secrets", get(resources::secrets))
+            .route("/api/secrets", get(resources::secrets).post(resources::create_secret))
             .route("/api/images", get(resources::images))
             .route("/api/volumes", get(resources::volumes))
             .route("/api/routes", get(routes::list))
-            .route("/api/tenants", get(tenants::list))
+            .route("/api/tenants", get(tenants::list).post(tenants::put))
+            .route("/api/tenants/templates", get(tenants::templates))
             .route("/api/tenants/usage", get(tenants::usage))
+            .route("/api/me", get(caller::describe))
+            .route("/api/settings", get(settings::get))
+            .route("/api/stacks", get(resources::stack_expiries))
+            .route("/api/stores", get(stores::list))
+            .route("/api/stores/query", post(stores::query))
             .route("/api/act", post(actions::act))
             .route("/api/rotate/{kind}/{name}", post(rotate::rotate))
             .layer(limit(body::BODY_BYTES_MAX))

@@ -9,7 +9,7 @@ use tonic::Status;
 
 use crate::api::Api;
 use crate::colors::hues;
-use crate::rows::{Rows, event, network, node, row, service, swarm, task};
+use crate::rows::{Progress, Rows, event, network, node, row, service, swarm, task};
 
 /// Services that are asked what they wait for at a time. Where more are in trouble, one cause is behind
 /// most of them.
@@ -40,42 +40,70 @@ pub(crate) async fn paint(
         rows.push(node(&seen, &nodes.leader, is_reachable));
         lost.extend((seen.status.state == NodeState::Down).then_some(seen.id));
     }
-    let serving = serving(&tasks, &lost);
     let mut known = Vec::with_capacity(services.len());
+    let serving = serving(&tasks, &lost);
     for pb::ServiceRow { service, desired, completed, .. } in services {
         let service = Service::try_from(service.unwrap_or_default())?;
-        // A job is as far as it has completed, whatever runs of it.
-        let numbers = match service.spec.mode {
-            _ if service.spec.is_scheduled()
-                && service.job.is_some_and(|job| job.iteration == 0) =>
-            {
-                [0, 0]
-            }
-            Mode::ReplicatedJob { total_completions, .. } => [completed, total_completions],
-            Mode::GlobalJob => [completed, completed + desired],
-            Mode::Replicated { .. } | Mode::Global => {
-                [serving.get(&service.id).copied().unwrap_or_default(), desired]
-            }
-        };
-        known.push((service, numbers));
-    }
-    let why = explain(api, &known).await;
-    let hues = hues(known.iter().map(|(service, _)| service));
-    for ((of, numbers), why) in known.iter().zip(why) {
-        rows.push(service(of, hues[&of.id], *numbers, &why));
+        let running = serving.get(&service.id).copied().unwrap_or_default();
+        let progress = progress(&service, running, desired, completed);
+        known.push((service, progress));
     }
     let versions: BTreeMap<_, _> =
         known.iter().map(|(service, _)| (service.id, service.spec_version)).collect();
     let is_mixed = tasks.iter().any(|task| versions.get(&task.service) != Some(&task.spec_version));
     let current = if is_mixed { up_to_date(api).await? } else { BTreeSet::new() };
-    for of in tasks.iter().filter(|task| is_shown(task) && versions.contains_key(&task.service)) {
-        rows.push(task(of, is_mixed && !current.contains(&of.id.to_string())));
+    let is_old = |task: &Task| is_mixed && !current.contains(&task.id.to_string());
+    let mut finished = finished(&tasks);
+    let jobs = known.iter().filter(|(service, _)| service.spec.mode.is_job());
+    let jobs: BTreeSet<_> = jobs.map(|(service, _)| service.id).collect();
+    finished.retain(|_, task| !is_old(task) && !jobs.contains(&task.service));
+    for (service, progress) in &mut known {
+        progress.finished =
+            finished.values().filter(|task| task.service == service.id).count() as u64;
+    }
+    let why = explain(api, &known).await;
+    let hues = hues(known.iter().map(|(service, _)| service));
+    for ((of, progress), why) in known.iter().zip(why) {
+        rows.push(service(of, hues[&of.id], *progress, &why));
+    }
+    let shown = tasks.iter().filter(|task| is_shown(task) || finished.contains_key(&task.id));
+    for of in shown.filter(|task| versions.contains_key(&task.service)) {
+        rows.push(task(of, is_old(of)));
     }
     for message in networks.into_inner().networks {
         rows.push(network(&skep_api::Network::try_from(message)?));
     }
     rows.extend(told.iter().map(event));
     Ok(rows.into_iter().map(|(key, value)| row(before, key, value)).collect())
+}
+
+/// A job's progress is what it has completed, whatever is running.
+fn progress(service: &Service, running: u64, desired: u64, completed: u64) -> Progress {
+    let [done, wanted] = match service.spec.mode {
+        _ if service.spec.is_scheduled() && service.job.is_some_and(|job| job.iteration == 0) => {
+            [0, 0]
+        }
+        Mode::ReplicatedJob { total_completions, .. } => [completed, total_completions],
+        Mode::GlobalJob => [completed, completed + desired],
+        Mode::Replicated { .. } | Mode::Global => [running, desired],
+    };
+    Progress { done, finished: 0, wanted }
+}
+
+/// The commands that exited with status 0, in the slots where nothing has run or failed since.
+fn finished(tasks: &[Task]) -> BTreeMap<Id<Task>, &Task> {
+    let mut newest: BTreeMap<_, &Task> = BTreeMap::new();
+    // A successor that is on its way decides nothing yet, unless it cannot be placed.
+    let decides =
+        |task: &&Task| task.status.state >= TaskState::Running || !task.status.err.is_empty();
+    for task in tasks.iter().filter(decides) {
+        let known = newest.entry((task.service, task.slot)).or_insert(task);
+        if task.meta.created_at > known.meta.created_at {
+            *known = task;
+        }
+    }
+    let complete = newest.into_values().filter(|task| task.status.state == TaskState::Complete);
+    complete.filter(|task| task.desired < TaskState::Remove).map(|task| (task.id, task)).collect()
 }
 
 /// How many tasks of each service run and are to run. `service ls` counts those of lost nodes and those on
@@ -108,10 +136,10 @@ fn is_shown(task: &Task) -> bool {
 }
 
 /// What each service waits for, in words; nothing of those that are whole.
-async fn explain(api: &Api, services: &[(Service, [u64; 2])]) -> Vec<Vec<String>> {
+async fn explain(api: &Api, services: &[(Service, Progress)]) -> Vec<Vec<String>> {
     let mut asked = 0;
-    join_all(services.iter().map(|(service, [done, wanted])| {
-        let is_stuck = done < wanted || is_paused(service);
+    join_all(services.iter().map(|(service, progress)| {
+        let is_stuck = progress.done + progress.finished < progress.wanted || is_paused(service);
         asked += usize::from(is_stuck);
         let is_asked = is_stuck && asked <= EXPLAINED_MAX;
         let name = service.id.to_string();

@@ -1,12 +1,16 @@
-//! `GET /api/tenants` and `/api/tenants/usage`. Managers decide which tenants the caller sees.
+//! `/api/tenants`. Managers decide which tenants the caller may see and change.
+
+use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_api::Quota;
 use skep_wire::pb;
 
 use crate::api::Api;
+use crate::auth::Token;
 use crate::failure::{Failure, refused};
 
 /// Responds at once, with the use that managers know.
@@ -19,6 +23,37 @@ pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Value>, Failure>
 pub(crate) async fn usage(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     let response = api.tenants().get_tenant_usage(pb::ListTenantsRequest::default()).await;
     Ok(show(response.map_err(refused)?.get_ref()))
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Change {
+    name: String,
+    #[serde(default)]
+    create: bool,
+    #[serde(default)]
+    settings: BTreeMap<String, String>,
+    suspended: Option<bool>,
+}
+
+/// Creates or changes a tenant. Only this response has a new tenant's token.
+pub(crate) async fn put(
+    State(api): State<Api>,
+    Json(Change { name, create, settings, suspended }): Json<Change>,
+) -> Result<Json<Value>, Failure> {
+    let token = create.then(Token::generate).transpose()?;
+    let proof = token.as_ref().map(Token::proof).unwrap_or_default();
+    let tenants = vec![pb::TenantChange { name, settings, proof, suspended }];
+    let request = pb::PutTenantsRequest { tenants, create, update: !create, dry_run: false };
+    let warnings = api.tenants().put_tenants(request).await.map_err(refused)?.into_inner().warnings;
+    Ok(Json(json!({ "token": token.map(|token| token.text), "warnings": warnings })))
+}
+
+/// The names of the templates for new tenants.
+pub(crate) async fn templates(State(api): State<Api>) -> Result<Json<Vec<String>>, Failure> {
+    let listed =
+        api.tenant_templates().list_tenant_templates(pb::ListTenantTemplatesRequest {}).await;
+    let templates = listed.map_err(refused)?.into_inner().templates;
+    Ok(Json(templates.into_iter().map(|template| template.name).collect()))
 }
 
 fn show(response: &pb::ListTenantsResponse) -> Json<Value> {

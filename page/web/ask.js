@@ -1,6 +1,7 @@
 // What the page asks of the manager, and how it says what became of it.
 
-import { api, remember } from "./session.js";
+import { expire } from "./poll.js";
+import { api, remember, restart } from "./session.js";
 
 const said = document.getElementById("said");
 let hiding;
@@ -18,10 +19,15 @@ export function say(text, is = "good") {
  * in words. */
 export async function post(path, body) {
   const sent = body instanceof Blob ? { body } : { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
-  const answer = await fetch(api(path), { method: "POST", ...sent });
+  const answer = await fetch(api(path), { method: "POST", ...sent }).catch(() => {
+    throw Object.assign(new Error("the manager is not responding – check your connection and try again"), { status: 0 });
+  });
+  if (answer.status === 401) restart();
   remember(answer);
   if (answer.status === 204) return null;
-  const got = await answer.json().catch(() => ({ message: `the manager responded with ${answer.status}` }));
-  if (!answer.ok) throw new Error([got.message, got.hint].filter(Boolean).join(" – "));
+  const got = await answer.json().catch(() => ({ message: `the manager responded with ${answer.status}`, hint: "try again in a moment" }));
+  if (!answer.ok) throw Object.assign(new Error([got.message, got.hint].filter(Boolean).join(" – ")), { status: answer.status });
+  expire();
+  window.dispatchEvent(new Event("posted"));
   return got;
 }

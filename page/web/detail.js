@@ -3,10 +3,12 @@
 import { nodeActs, serviceActs } from "./acts.js";
 import { h } from "./dom.js";
 import { logs } from "./logs.js";
+import { serviceButtons } from "./removal.js";
+import { rollout } from "./rollout.js";
 import { links } from "./routes.js";
 import { swarm } from "./swarm.js";
 import { lastHour } from "./usage.js";
-import { ago, bytes, count, health, hue, image, isOld, isThere, plural, taskIs, taskName } from "./words.js";
+import { ago, bytes, count, health, hue, image, isCompiling, isOld, isThere, plural, taskIs, taskName } from "./words.js";
 
 /** What the sheet shows for `#/KIND/ID`: its title and its content. `changed` shows it anew. */
 export function detail(kind, id, changed) {
@@ -25,7 +27,10 @@ function ofService(service, changed) {
     h("p", { class: "lead" }, h("span", { class: "state", "data-is": state.is }, state.word),
       ` ${count(service)}`),
     why(state),
+    state.note && h("p", { key: "note", class: "soft" }, state.note),
     links(service, changed),
+    serviceButtons(service),
+    rollout(service, changed),
     serviceActs(service, changed),
     lastHour(service.id),
     taskTable(tasks),
@@ -95,7 +100,7 @@ function ofNode(node) {
 
 const badge = (task) => {
   const is = { running: "good", failed: "bad", ended: "" }[taskIs(task)] ?? "busy";
-  return h("span", { class: "state", "data-is": is }, taskIs(task) === "running" ? "running" : task.state);
+  return h("span", { class: "state", "data-is": is }, taskIs(task) === "running" ? "running" : isCompiling(task) ? task.message : task.state);
 };
 
 function why({ why }) {

@@ -77,7 +77,7 @@ function set(dom, before, after) {
   for (const name of new Set([...Object.keys(before), ...Object.keys(after)])) {
     const value = after[name];
     if (name === "key" || name === "start" || value === before[name]) continue;
-    if (name.startsWith("on") || name === "value") dom[name] = value ?? null;
+    if (name.startsWith("on") || name === "value" || name === "defaultValue") dom[name] = value ?? null;
     else if (name.startsWith("--")) dom.style.setProperty(name, value);
     else if (value == null || value === false) dom.removeAttribute(name);
     else dom.setAttribute(name, value === true && !name.startsWith("aria-") ? "" : value);

@@ -1,14 +1,16 @@
 // The swarm at a glance: is all well, why not, where is what, and what happened.
 
 import { h } from "./dom.js";
+import { stackLink, stackNames } from "./stacks.js";
 import { link, may, sorted, swarm, tasksBy } from "./swarm.js";
+import { visitorWelcome } from "./visitor.js";
 import { ago, bytes, count, health, hue, image, isOld, isThere, plural, taskIs, taskName, told, verdict } from "./words.js";
 
 /** From so many tasks a node on, a task is a square with its number. */
 const ROOMY_MAX = 14;
 const EVENTS_SHOWN = 40;
 
-export function home() {
+export function home(changed) {
   const ofService = tasksBy((task) => task.service);
   const services = sorted("service").map((service) => {
     const tasks = ofService.get(service.id) ?? [];
@@ -23,9 +25,9 @@ export function home() {
       h("header", { class: "verdict", "data-is": is },
         h("h1", null, sentence),
         h("p", null, counts.join(" · "))),
-      services.length === 0 && may("operator") && welcome(),
+      visitorWelcome(services, changed) ?? (services.length === 0 && may("operator") && welcome()),
       reasons(services)),
-    services.length > 0 && h("section", { class: "services", "aria-labelledby": "services" },
+    services.length + stackNames().length > 0 && h("section", { class: "services", "aria-labelledby": "services" },
       h("h2", { id: "services" }, "Services"), stacks(services)),
     hives(nodes),
     events(),
@@ -52,9 +54,10 @@ function reasons(services) {
 
 function stacks(services) {
   const groups = Map.groupBy ? Map.groupBy(services, (service) => service.stack ?? "") : group(services);
+  for (const name of stackNames()) if (!groups.has(name)) groups.set(name, []);
   return [...groups].sort(([a], [b]) => a.localeCompare(b)).map(([stack, members]) =>
     h("div", { key: stack, class: "stack" },
-      stack && h("h3", null, stack),
+      stack && h("h3", null, stackLink(stack)),
       h("ul", null, members.map((service) => h("li", { key: service.id }, serviceRow(service))))));
 }
 
@@ -74,7 +77,7 @@ function serviceRow(service) {
   return h("a", { class: "service", href: `#/service/${service.id}`, "--hue": hue(service.id) },
     h("span", { class: "dot", "aria-hidden": true }),
     h("span", { class: "name" }, ownName(service)),
-    h("span", { class: "count" }, `${service.done}/${service.wanted}`),
+    h("span", { class: "count" }, `${service.done + service.finished}/${service.wanted}`),
     h("span", { class: "image" }, image(service.image)),
     h("span", { class: "state", "data-is": service.health.is }, service.health.word));
 }

@@ -1,7 +1,7 @@
 // What tasks write, as they write it.
 
-import { api } from "./session.js";
 import { h } from "./dom.js";
+import { subscribe } from "./stream.js";
 import { swarm } from "./swarm.js";
 import { hue, taskName } from "./words.js";
 
@@ -9,6 +9,9 @@ import { hue, taskName } from "./words.js";
 const LINES_MAX = 3000;
 /** Colours and the like, which terminals understand. */
 const ESCAPES = /\x1b\[[0-9;?]*[A-Za-z]/g;
+const TIME = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
+const CLOCK = new Intl.DateTimeFormat("en", TIME);
+const CALENDAR = new Intl.DateTimeFormat("en", { month: "short", day: "numeric", ...TIME });
 
 export function logs(query, command) {
   return h("section", { key: `logs ${query}`, class: "logs", "aria-labelledby": "logs" },
@@ -19,27 +22,28 @@ export function logs(query, command) {
 }
 
 function follow(box, query) {
-  const source = new EventSource(api(`/api/logs?${query}`));
   const add = (...elements) => {
     const atEnd = box.scrollHeight - box.scrollTop - box.clientHeight < 40;
     box.append(...elements);
     while (box.childElementCount > LINES_MAX) box.firstElementChild.remove();
     if (atEnd) box.scrollTop = box.scrollHeight;
   };
-  source.onmessage = ({ data }) => {
-    const { lines, warnings } = JSON.parse(data);
-    const wanted = box.parentElement?.querySelector("input").value ?? "";
-    add(...lines.map((each) => line(each, wanted)), ...warnings.map(note));
+  const noted = new Set();
+  const notes = (texts) => texts.filter((text) => !noted.has(text) && noted.add(text)).map(note);
+  const event = (type, data, { isPoll }) => {
+    if (type === "message") {
+      const { lines, warnings } = JSON.parse(data);
+      const wanted = box.parentElement?.querySelector("input").value ?? "";
+      add(...lines.map((each) => line(each, wanted)), ...notes(warnings));
+    } else if (type === "broken") {
+      add(...notes([data]));
+    } else if (type === "end" && !isPoll) {
+      close();
+      add(note("End of log."));
+    }
   };
-  source.addEventListener("end", () => {
-    source.close();
-    add(note("End of log."));
-  });
-  source.addEventListener("broken", ({ data }) => {
-    source.close();
-    add(note(data));
-  });
-  return () => source.close();
+  const close = subscribe(`/api/logs?${query}`, { event, resumes: true });
+  return close;
 }
 
 function line({ task, at, stderr, text }, wanted) {
@@ -49,8 +53,12 @@ function line({ task, at, stderr, text }, wanted) {
   from.className = "from";
   from.style.setProperty("--hue", hue(task));
   from.textContent = row ? taskName(row).replace(/^.*_/, "") : task.slice(0, 6);
-  from.title = new Date(at).toLocaleString();
-  element.append(from, text.replace(ESCAPES, ""));
+  const time = document.createElement("time");
+  const date = new Date(at);
+  time.dateTime = date.toISOString();
+  time.title = date.toLocaleString();
+  time.textContent = (date.toDateString() === new Date().toDateString() ? CLOCK : CALENDAR).format(date);
+  element.append(time, from, text.replace(ESCAPES, ""));
   element.classList.toggle("stderr", stderr);
   element.hidden = !element.textContent.toLowerCase().includes(wanted.toLowerCase());
   return element;

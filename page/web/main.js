@@ -1,17 +1,24 @@
 // Signs in, follows the swarm, and shows what the address asks for.
 
+import { signedInAs } from "./account.js";
 import { post } from "./ask.js";
+import { confirmed } from "./confirm.js";
 import { deploy } from "./deploy.js";
 import { detail } from "./detail.js";
 import { h, render } from "./dom.js";
+import { edit } from "./edit.js";
 import { home } from "./home.js";
 import { graph } from "./graph.js";
+import { invitation, isInvitation } from "./invite.js";
 import { routes } from "./routes.js";
 import { closing, hasSession, restart, signOut } from "./session.js";
+import { stack } from "./stacks.js";
+import { stores } from "./stores.js";
 import { connect, disconnect, isSignedIn, link, may } from "./swarm.js";
 import { ownTenant, tenants } from "./tenants.js";
 import { things } from "./things.js";
 import { upload } from "./upload.js";
+import { endedVisit, keepVisit, resumeVisit, visit } from "./visitor.js";
 
 const app = document.getElementById("app");
 let refusal = null;
@@ -32,18 +39,21 @@ const sheets = {
   volumes: () => things("volumes", soon),
 };
 
+const sheetsWithId = new Map(Object.entries({ edit, stack, stores, tenants }));
+
 function show() {
+  if (isInvitation()) return closing() || render(app, invitation(soon, start));
   if (link.state === "refused" && hasSession()) restart();
   if (closing()) return;
   if (link.state === "refused") return render(app, door());
   const [kind, id] = place();
-  const sheet = link.state === "opening" ? null : kind === "tenants" ? tenants(id, soon) : id ? detail(kind, id, soon) : kind ? sheets[kind]?.() : null;
+  const sheet = link.state === "opening" ? null : sheetsWithId.has(kind) ? sheetsWithId.get(kind)(id, soon) : id ? detail(kind, id, soon) : kind ? sheets[kind]?.() : null;
   document.title = sheet ? `${sheet[0]} · Skep` : "Skep";
   render(app,
     h("a", { class: "skip", href: "#main", onclick: skip }, "Skip to main content"),
     h("header", { class: "bar" },
       h("a", { class: "brand", href: "#/" }, h("img", { src: "/skep.svg", alt: "", width: 28, height: 28 }), "Skep"),
-      h("nav", { "aria-label": "Swarm resources" }, ["routes", "networks", "configs", "secrets", "images", "volumes"].map((name) =>
+      h("nav", { "aria-label": "Swarm resources" }, ["routes", "networks", "configs", "secrets", "images", "volumes", "stores"].map((name) =>
         h("a", { href: `#/${name}`, "aria-current": kind === name && "page" }, name[0].toUpperCase() + name.slice(1))),
         link.state !== "opening" && (!link.stack || ownTenant(soon)) &&
           h("a", { href: "#/tenants", "aria-current": kind === "tenants" && "page" }, link.stack ? "Quotas" : "Tenants")),
@@ -51,11 +61,12 @@ function show() {
         { opening: "connecting", live: link.trouble ? "no response" : "live", lost: "reconnecting" }[link.state]),
       may("operator") && h("a", { class: "button", href: "#/upload" }, "Upload"),
       may("operator") && h("a", { class: "button", href: "#/deploy" }, "Deploy"),
+      link.state !== "opening" && signedInAs(soon),
       h("button", { type: "button", class: "quiet", onclick: leave }, "Sign out")),
     link.trouble && h("p", { class: "trouble", role: "alert" }, link.trouble.message,
       link.trouble.hint && h("span", null, ` ${link.trouble.hint}`)),
     h("div", { class: sheet ? "stage beside" : "stage" },
-      h("main", { id: "main", tabindex: -1 }, link.state === "opening" ? h("h1", { class: "soft" }, "Loading …") : home()),
+      h("main", { id: "main", tabindex: -1 }, link.state === "opening" ? h("h1", { class: "soft" }, "Loading …") : home(soon)),
       sheet && h("aside", { key: `${kind}/${id}`, class: "sheet", "aria-labelledby": "title" },
         h("header", null,
           h("h2", { id: "title", tabindex: -1 }, sheet[0]),
@@ -73,6 +84,7 @@ function door() {
   return h("main", { class: "door" },
     h("img", { src: "/skep.svg", alt: "", width: 72, height: 72 }),
     h("h1", null, "Skep"),
+    endedVisit(),
     h("p", null, "Type the code that ", h("code", null, "skep ui"), " prints on a manager", isSecureContext && ", or your access token", "."),
     h("form", { onsubmit: submit },
       h("label", null, isSecureContext ? "Code or token" : "Code", h("input", { name: "code", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true })),
@@ -90,13 +102,17 @@ async function enter(code) {
     if (code.trim().startsWith("skep_") && !isSecureContext) throw new Error("a token is sent only over HTTPS – use the code from `skep ui`");
     await post("/api/session", { code });
     refusal = null;
+    if (code.trim() !== visit()?.token) keepVisit(null);
   } catch (error) {
     refusal = error.message;
   }
   start();
 }
 
-function leave() {
+async function leave() {
+  const text = "This browser forgets your access token. Copy it from the welcome card first if you want to come back.";
+  if (visit() && !(await confirmed({ title: "Sign out of your demo?", text, action: "Sign out" }))) return;
+  keepVisit(null);
   disconnect();
   signOut();
 }
@@ -104,9 +120,10 @@ function leave() {
 async function start() {
   link.state = "opening";
   show();
-  const isKnown = await isSignedIn();
+  let isKnown = await isSignedIn();
+  if (isKnown === false) isKnown = (await resumeVisit()) && (await isSignedIn());
   if (isKnown) return connect(soon);
-  if (isKnown === undefined && hasSession()) return void setTimeout(start, 2000);
+  if (isKnown === undefined && (hasSession() || visit())) return void setTimeout(start, 2000);
   link.state = "refused";
   show();
 }
@@ -128,7 +145,7 @@ function soon() {
 let before = null;
 
 window.addEventListener("hashchange", () => {
-  if (codeInAddress()) return location.reload();
+  if (codeInAddress() || isInvitation()) return location.reload();
   const isOpen = Boolean(place()[0]);
   if (isOpen && !before) before = document.activeElement;
   show();
@@ -141,11 +158,14 @@ window.addEventListener("hashchange", () => {
 window.addEventListener("keydown", (event) => {
   if (event.key === "Escape" && place()[0]) location.hash = "#/";
 });
+window.addEventListener("posted", soon);
 // Times are told from now.
 setInterval(() => document.hidden || soon(), 10000);
 
 const code = codeInAddress();
-if (code) {
+if (isInvitation()) {
+  show();
+} else if (code) {
   history.replaceState(null, "", "#/");
   enter(code);
 } else {

@@ -78,7 +78,7 @@ function row({ name, url, service, serviceName, weight, tasks, asleep, certifica
   const [is, state] = errors.length > 0 ? ["bad", "failing"] : ["good", asleep ? "scaled to zero" : "serving"];
   return h("li", { key: `${name} ${service}` },
     h("p", { class: "heading" }, h("strong", null, url ? external(url, name) : name), h("span", { class: "state", "data-is": is }, state)),
-    h("p", { class: "soft" }, h("a", { href: `#/service/${service}` }, serviceName), ` · ${plural(tasks, "task")}`, weight !== null && ` · weight ${weight}`),
+    h("p", { class: "soft" }, service ? h("a", { href: `#/service/${service}` }, serviceName) : serviceName, ` · ${plural(tasks, "task")}`, weight !== null && ` · weight ${weight}`),
     h("p", { class: "soft" }, SOURCES[certificate] ?? "No certificate", expires !== null && `, valid until ${new Date(expires).toLocaleString()}`),
     errors.map((error) => h("p", { class: "why" }, error)));
 }

@@ -8,7 +8,7 @@
  * @param {() => T} operation
  * @returns {T | null}
  */
-function attempt(operation) {
+export function attempt(operation) {
   try {
     return operation();
   } catch {
@@ -28,7 +28,7 @@ let secret = attempt(() => sessionStorage.getItem("secret"));
 let isClosing = false;
 
 /**
- * The URL of an API path. The credentials are in the query because `EventSource` cannot send headers.
+ * The URL of an API path. The query has the credentials.
  * @param {string} path
  * @returns {string}
  */

@@ -1,6 +1,7 @@
 // The swarm as the manager tells it: rows by kind and id, kept up by one stream.
 
 import { api, remember } from "./session.js";
+import { subscribe } from "./stream.js";
 
 /** `swarm.task.get(id)`; each row has its `id`. A row that changes is another object. */
 export const swarm = { node: new Map(), service: new Map(), task: new Map(), network: new Map(), event: new Map(), usage: new Map() };
@@ -13,43 +14,42 @@ const ROLES = ["viewer", "config", "operator", "admin"];
 /** Whether who looks may do what takes that role. Managers decide; the page offers nothing in vain. */
 export const may = (role) => ROLES.indexOf(link.role) >= ROLES.indexOf(role);
 
-let source;
+let close;
 
 /** Opens the stream; `changed` is called after whatever it brings. */
 export function connect(changed) {
-  source?.close();
-  source = new EventSource(api("/api/live"));
-  source.onopen = () => {
-    // What comes now is everything, whatever was known before.
-    for (const rows of Object.values(swarm)) rows.clear();
-    link.trouble = null;
-  };
-  source.onmessage = ({ data }) => {
-    link.state = "live";
-    for (const [key, row] of Object.entries(JSON.parse(data))) take(key, row);
-    changed();
-  };
-  // Who looks was let in no longer.
-  source.addEventListener("over", () => {
-    source.close();
+  const refuse = () => {
+    close();
     link.state = "refused";
-    changed();
-  });
-  source.onerror = async () => {
-    link.state = "lost";
-    // A refused stream is closed for good; one that broke is opened again by the browser.
-    if (source.readyState === EventSource.CLOSED) {
-      if ((await isSignedIn()) === false) link.state = "refused";
-      else setTimeout(() => connect(changed), 2000);
-    }
-    changed();
   };
+  close?.();
+  close = subscribe("/api/live", {
+    event(type, data, { isFirst }) {
+      if (type === "over") {
+        refuse();
+        return changed();
+      }
+      if (isFirst) {
+        // What comes now is everything, whatever was known before.
+        for (const rows of Object.values(swarm)) rows.clear();
+        link.trouble = null;
+      }
+      link.state = "live";
+      for (const [key, row] of Object.entries(JSON.parse(data))) take(key, row);
+      changed();
+    },
+    failed(status) {
+      if (status === 401) refuse();
+      else link.state = "lost";
+      changed();
+    },
+  });
 }
 
 /** Whether this browser may look; nothing if nobody answers. */
 export async function isSignedIn() {
   const answer = await fetch(api("/api/session")).catch(() => null);
-  if (!answer) return undefined;
+  if (!answer?.ok) return undefined;
   remember(answer);
   const session = await answer.json();
   link.role = session?.role ?? null;
@@ -58,7 +58,7 @@ export async function isSignedIn() {
 }
 
 export function disconnect() {
-  source?.close();
+  close?.();
 }
 
 function take(key, row) {

@@ -1,8 +1,10 @@
 // Tenants and their use against quota. A tenant's credential receives only its own tenant.
 
+import { when } from "./account.js";
 import { h } from "./dom.js";
 import { poll } from "./poll.js";
 import { link } from "./swarm.js";
+import { newTenant, tenantActions } from "./tenant-admin.js";
 import { bytes, plural } from "./words.js";
 
 /**
@@ -40,8 +42,14 @@ export const ownTenant = (changed) => (link.stack ? poll("/api/tenants", changed
 export function tenants(name, changed) {
   /** @type {Tenants} */
   const measured = poll("/api/tenants/usage", changed, 5000);
+  // Measuring takes seconds, so the rest comes from a call that responds at once.
   /** @type {Tenants} */
-  const { value } = measured.value ? measured : poll("/api/tenants", changed, 60000);
+  const listed = poll("/api/tenants", changed, 5000);
+  const usage = new Map(measured.value?.tenants.map(({ name, quotas, traffic }) => [name, { quotas, traffic }]));
+  const value = listed.value && {
+    tenants: listed.value.tenants.map((tenant) => ({ ...tenant, ...usage.get(tenant.name) })),
+    warnings: measured.value?.warnings ?? [],
+  };
   const notes = [measured.error ?? [], value?.warnings ?? []].flat().map((text) => h("p", { class: "why", role: "alert" }, text));
   const one = value?.tenants.find((tenant) => link.stack || tenant.name === name);
   if (one) return [`Tenant ${one.name}`, [notes, details(one)]];
@@ -51,9 +59,10 @@ export function tenants(name, changed) {
     changed();
   };
   return ["Tenants", [
+    newTenant(changed),
     h("input", { type: "search", "aria-label": "Filter tenants", placeholder: "Filter by name", value: filter, oninput }),
     notes,
-    value?.tenants.length === 0 && h("p", { class: "soft" }, "No tenants yet. Create one with ", h("code", null, "skep tenant create NAME"), "."),
+    value?.tenants.length === 0 && h("p", { class: "soft" }, "No tenants yet. To let visitors create their own, run ", h("code", null, "skep invite create"), "."),
     h("ul", { class: "things rows" }, value?.tenants.filter((tenant) => tenant.name.includes(filter.toLowerCase())).map(row)),
     h("p", { class: "command" }, h("code", null, "skep tenant usage")),
   ]];
@@ -74,7 +83,7 @@ function row(tenant) {
 
 /** @param {Tenant} tenant */
 function details(tenant) {
-  const { name, stacks, domains, expires, policy, quotas, traffic } = tenant;
+  const { name, state, stacks, domains, expires, policy, quotas, traffic } = tenant;
   const facts = {
     stacks: stacks.join(", "),
     traffic: traffic ? `${plural(traffic.requests, "request")}, ${bytes(traffic.received)} in, ${bytes(traffic.sent)} out` : "…",
@@ -83,7 +92,8 @@ function details(tenant) {
     expires: expires ? new Date(expires).toLocaleString() : "never",
   };
   return [
-    h("p", { class: "lead" }, badge(tenant)),
+    h("p", { class: "lead" }, badge(tenant), expires && state !== "expired" && ` Expires ${when(expires)}`),
+    tenantActions(tenant),
     meters(quotas),
     h("dl", { class: "facts" }, Object.entries(facts).map(([key, value]) => h("div", null, h("dt", null, key), h("dd", null, value || "none")))),
     h("p", { class: "command" }, h("code", null, `skep tenant inspect ${name}`)),

@@ -2,8 +2,10 @@
 
 import { rotateAct } from "./acts.js";
 import { h } from "./dom.js";
+import { removeButton } from "./removal.js";
+import { newSecret } from "./secrets.js";
 import { api } from "./session.js";
-import { byName, may, sorted, swarm } from "./swarm.js";
+import { byName, link, may, sorted, swarm } from "./swarm.js";
 import { ago, bytes } from "./words.js";
 
 const TITLES = {
@@ -14,6 +16,8 @@ const TITLES = {
 };
 
 const read = { kind: null, mark: null, rows: null, trouble: null };
+
+for (const type of ["posted", "hashchange"]) window.addEventListener(type, () => (read.mark = null));
 
 /** What the sheet shows for `#/configs` and its like. */
 export function things(kind, changed) {
@@ -26,9 +30,11 @@ export function things(kind, changed) {
   const [title, none, command] = TITLES[kind];
   return [title, [
     kind === "secrets" && h("p", { class: "soft" }, "Only names are shown. Only tasks can read a secret's content."),
+    kind === "secrets" && newSecret(changed),
     read.trouble && h("p", { class: "why", role: "alert" }, read.trouble),
     read.rows && (read.rows.length === 0 ? h("p", { class: "soft" }, none) :
-      h("ul", { class: "things" }, read.rows.map((row) => h("li", { key: `${row.node} ${row.name}` }, thing[kind](row))))),
+      h("ul", { class: "things removable" }, read.rows.map((row) =>
+        h("li", { key: `${row.node} ${row.name}` }, h("div", null, thing[kind](row)), removal[kind](row))))),
     h("p", { class: "command" }, h("code", null, command)),
   ]];
 }
@@ -49,6 +55,13 @@ function usedBy(kind, name) {
   return users.length > 0 ? `used by ${users.map((service) => service.name).join(", ")}` : "unused";
 }
 
+const removal = {
+  configs: ({ name }) => removeButton("config", name),
+  secrets: ({ name }) => removeButton("secret", name),
+  images: ({ name, tags, digest, shared }) => !(shared && link.stack) && removeButton("image", name, { ids: tags.length > 0 ? tags : [digest] }),
+  volumes: ({ name, local }) => local && removeButton("volume", name),
+};
+
 const thing = {
   configs: ({ name, size, created, text, whole }) => h("details", null,
     h("summary", null, head(name, bytes(size), ago(created), usedBy("configs", name))),
@@ -58,8 +71,8 @@ const thing = {
     const line = head(name, ago(created), usedBy("secrets", name));
     return may("config") ? h("details", null, h("summary", null, line), rotateAct("secrets", name, "")) : line;
   },
-  images: ({ name, size, kind, created, imports, digest }) => h("details", null,
-    h("summary", null, head(name, bytes(size), kind, ago(created))),
+  images: ({ name, size, kind, created, imports, digest, shared }) => h("details", null,
+    h("summary", null, head(name, bytes(size), kind, ago(created), shared && "shared by the administrator")),
     h("pre", { tabindex: 0 }, [digest, ...imports.map((each) => `import ${each}`)].join("\n"))),
   volumes: ({ name, node, tasks, anonymous }) => head(anonymous ? `${name.slice(0, 12)}…` : name,
     swarm.node.get(node)?.name ?? node, tasks.length > 0 ? `used by ${tasks.length}` : "unused"),

@@ -94,7 +94,8 @@ async function expose(name, port) {
   if (!domain) return { ports: [{ target: port || 80 }] };
   /** @type {import("./routes.js").Route[]} */
   const taken = await get("/api/routes");
-  const host = taken.some((route) => route.name === domain) ? `${name}.${domain}` : domain.replace("*", name);
+  const isTaken = taken.some((route) => route.name === domain);
+  const host = isTaken ? ((await get(`/api/me?app=${name}`)).host ?? `${name}.${domain}`) : domain.replace("*", name);
   return { "x-skep": { routes: [port ? { host, port } : host] } };
 }
 
@@ -106,6 +107,7 @@ function result(changed) {
   return h("section", { class: "differences", "aria-label": "Result", "aria-live": "polite" },
     h("p", { class: "heading" }, h("strong", null, service.name), h("span", { class: "state", "data-is": state.is }, state.word)),
     state.why.map((line) => h("p", { class: "why" }, line)),
+    state.note && h("p", { key: "note", class: "soft" }, state.note),
     form.warnings.map((warning) => h("p", { class: "soft" }, warning)),
     service.done > 0 && links(service, changed),
     h("p", { class: "links" }, h("a", { href: `#/service/${service.id}` }, "Logs and details")));

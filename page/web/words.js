@@ -59,7 +59,12 @@ export const isOld = (task) => task.old;
 const isJob = (service) => service.mode.endsWith("job");
 
 /** How far a service is: `2 of 3 running`. */
-export const count = (service) => `${service.done} of ${service.wanted} ${isJob(service) ? "completed" : "running"}`;
+export function count(service) {
+  if (service.finished > 0 && service.done === 0) return `${service.finished} of ${service.wanted} exited with status 0`;
+  return `${service.done} of ${service.wanted} ${isJob(service) ? "completed" : "running"}`;
+}
+
+export const isCompiling = (task) => task.state === "preparing" && /compil/.test(task.message) && !ENDED.has(task.want);
 
 /** A service in a word for colours and in one for people, and what there is to say about it. */
 export function health(service, tasks = []) {
@@ -67,9 +72,17 @@ export function health(service, tasks = []) {
   const why = [...new Set([...unplaced, ...service.why])];
   const failed = tasks.filter((task) => taskIs(task) === "failed" && task.err && !isOld(task));
   const last = failed.sort((a, b) => b.at - a.at)[0];
-  const isShort = service.done < service.wanted;
+  const isShort = service.done + service.finished < service.wanted;
   if (last && isShort) why.unshift(`${taskName(last)} failed ${ago(last.at)}: ${last.err}`);
   const update = service.update?.state ?? "";
+  if (!isShort && service.finished > 0 && service.done === 0 && !tasks.some(isCompiling)) {
+    const note = service.repeats ? "Its restart policy starts it again. To run it once, set the restart condition to on-failure." : null;
+    return { is: "good", word: "finished", why: [], note };
+  }
+  if (!update.endsWith("paused") && tasks.some(isCompiling)) {
+    const note = "A component is compiled before its first start on a node. A large one can take a minute; later starts are fast.";
+    return { is: "busy", word: "waiting for the compiler", why: [], note };
+  }
   if (update.endsWith("paused")) return { is: "bad", word: "update paused", why };
   if (update === "updating") return { is: "busy", word: "updating", why };
   if (update === "rollback_started") return { is: "busy", word: "rolling back", why };
@@ -91,6 +104,7 @@ export function verdict(services, nodes) {
   if (busy.length > 2) return ["busy", `${busy.length} services are changing`];
   if (busy.length > 0) return ["busy", busy.map((each) => `${each.name} is ${each.health.word}`).join(", ")];
   if (services.length === 0) return ["good", "Your swarm is ready"];
+  if (services.some((service) => service.health.word === "finished")) return ["good", "Everything is running or has finished"];
   return ["good", "Everything is running"];
 }
 

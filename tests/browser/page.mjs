@@ -29,6 +29,8 @@ async function open(url, options) {
   page.setDefaultTimeout(LIMIT_MS);
   page.on("pageerror", (error) => problems.push(`an exception: ${error.stack}`));
   page.on("console", (message) => {
+    // A request may be under way when its session ends.
+    if (message.text().includes("status of 401")) return;
     if (["error", "warning"].includes(message.type())) problems.push(`the console: ${message.text()} ${message.location().url}`);
   });
   page.on("request", (request) => {

@@ -25,8 +25,9 @@ impl pb::routes_server::Routes for Control {
             .for_caller(request.extensions(), "ListRoutes")
             .map_err(|error| to_status(&error))?;
         let (visible, view) = (caller.view(), self.0.group.reader().view());
-        let rows: Vec<_> =
+        let mut rows: Vec<_> =
             route_statuses(&view, &visible).into_iter().map(|status| row(&view, status)).collect();
+        rows.extend(crate::web_ui::route_status(&view).filter(|_| caller.0.stack.is_none()));
         let batches =
             stream::iter(rows).chunks(BATCH_MAX).map(|routes| pb::ListRoutesResponse { routes });
         answer(Ok(batches.map(Ok).boxed()))

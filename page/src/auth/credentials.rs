@@ -21,6 +21,8 @@ pub(super) struct Credentials {
     key: Hash,
     parameter: Option<String>,
     cookies: Vec<String>,
+    /// Whether a tab sent the request in place of a stream, so it is no sign of a user.
+    pub(super) is_poll: bool,
 }
 
 impl Credentials {
@@ -36,6 +38,7 @@ impl Credentials {
         let secrets = values.filter(|value| value.len() == SECRET_LENGTH);
         Self {
             key: hash(parameter("key=").unwrap_or_default()),
+            is_poll: parameter("poll=").is_some(),
             parameter: parameter("session=").map(str::to_owned),
             cookies: secrets.filter_map(|value| String::from_utf8(value.to_vec()).ok()).collect(),
         }

@@ -15,13 +15,11 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use super::credentials::{Credentials, set_cookie};
-use super::{Door, Session, User, hash};
+use super::{Door, Session, TOKEN_PREFIX, User, hash};
 use crate::api::Api;
 use crate::failure::{Failure, refused};
 use crate::guard::Transport;
 
-/// Keeps a client certificate, which is public and is hashed like a token, from passing for one.
-const TOKEN_PREFIX: &str = "skep_";
 /// Gives a tab its session's secret, so that it does not depend on the cookie.
 const SECRET_HEADER: HeaderName = HeaderName::from_static("skep-session");
 /// The last event of a stream whose session ends. Without it, browsers would reconnect.
@@ -46,24 +44,36 @@ pub(crate) async fn sign_in(
     State((door, transport)): Auth,
     headers: HeaderMap,
     uri: Uri,
-    Json(SignIn { mut code }): Json<SignIn>,
+    Json(SignIn { code }): Json<SignIn>,
 ) -> Result<Response, Failure> {
-    if code.trim().starts_with(TOKEN_PREFIX) {
-        let api = Api::new((door.connect)(Caller::User(Digest(hash(code.trim())))));
+    let session = open_session(&door, transport, &headers, &uri, code.trim()).await?;
+    Ok((StatusCode::NO_CONTENT, session).into_response())
+}
+
+/// Opens a session with a code or an access token. Returns the response headers that convey it.
+pub(crate) async fn open_session(
+    door: &Door,
+    transport: Transport,
+    headers: &HeaderMap,
+    uri: &Uri,
+    code: &str,
+) -> Result<[(HeaderName, String); 2], Failure> {
+    let mut code = code.to_owned();
+    if code.starts_with(TOKEN_PREFIX) {
+        let api = Api::new(door.channel(Caller::User(Digest(hash(&code)))));
         let opened = api.node().open_page(pb::OpenPageRequest::default()).await;
         code = opened.map_err(refused)?.into_inner().code;
     }
     let code: String = code.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-    let Some(secret) = door.sign_in(&code, &Credentials::of(&headers, &uri, transport))? else {
+    let Some(secret) = door.sign_in(&code, &Credentials::of(headers, uri, transport))? else {
         let error = Error::new(
             ErrorKind::PermissionDenied,
             "this sign-in code has expired or was already used",
         );
         return Err(error.hint("run `skep ui` for a new one").into());
     };
-    let cookie = set_cookie(&headers, transport, &secret);
-    let headers = [(header::SET_COOKIE, cookie), (SECRET_HEADER, secret)];
-    Ok((StatusCode::NO_CONTENT, headers).into_response())
+    let cookie = set_cookie(headers, transport, &secret);
+    Ok([(header::SET_COOKIE, cookie), (SECRET_HEADER, secret)])
 }
 
 /// `GET /api/session`: the user's role and stack. Without a session it is `null`, because browsers

@@ -143,6 +143,16 @@ async fn the_oldest_session_of_a_credential_ends_at_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn polling_keeps_no_session_alive() {
+    let door = door();
+    let poll = request(&format!("poll=true&key=k&session={}", sign_in(&door, ADMIN)), &[]);
+    advance(IDLE_MAX - SECOND).await;
+    assert_eq!(guest(&door, &poll), Some(ADMIN));
+    advance(SECOND).await;
+    assert_eq!(guest(&door, &poll), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_session_expires_and_ends_its_streams() {
     let door = door();
     let secret = sign_in(&door, ADMIN);

@@ -16,7 +16,8 @@ const FILTERED: &str = "
     GET /containers/json | GET /events?since=1&until=NOW
     POST /networks/prune | POST /containers/prune | POST /build/prune
     GET /api/session | GET /api/configs | GET /api/secrets | GET /api/images | GET /api/volumes
-    GET /api/routes | GET /api/tenants | GET /api/tenants/usage | GET /api/live";
+    GET /api/routes | GET /api/tenants | GET /api/tenants/usage | GET /api/live
+    GET /api/me?app=a | GET /api/stacks | GET /api/stores | GET /api/live?poll=true";
 
 /// Requests that are refused. `@` stands for each reference in turn.
 const REFUSED: &str = r#"
@@ -46,6 +47,19 @@ const REFUSED: &str = r#"
     POST /api/act {"act":"scale","service":"@","replicas":0}
     POST /api/act {"act":"image","service":"@","image":"ann/app:1"}
     POST /api/act {"act":"rollback","service":"@"}
+    GET /api/settings?service=@ | POST /api/secrets?name=@ x | GET /api/tenants/templates
+    POST /api/tenants {"name":"neighbour","suspended":true} | POST /api/tenants {"name":"new","create":true}
+    POST /api/act {"act":"restart","service":"@"}
+    POST /api/act {"act":"edit","service":"@","before":UNSET,"after":UNSET}
+    POST /api/act {"act":"remove","kind":"service","name":"@"} | POST /api/act {"act":"remove","kind":"stack","name":"@"}
+    POST /api/act {"act":"remove","kind":"secret","name":"@"} | POST /api/act {"act":"remove","kind":"config","name":"@"}
+    POST /api/act {"act":"remove","kind":"image","name":"@"} | POST /api/act {"act":"remove","kind":"volume","name":"@"}
+    POST /api/act {"act":"remove","kind":"tenant","name":"neighbour"}
+    POST /api/act {"act":"remove","kind":"store","name":"neighbour/default"}
+    POST /api/stores/query {"store":"neighbour/default","kind":"sql","text":"SELECT 1"}
+    POST /api/stores/query {"store":"neighbour/default","kind":"keys","text":""}
+    POST /api/stores/query {"store":"neighbour/default","kind":"get","text":"a"}
+    POST /api/invite/preview {"token":"unknown"} | POST /api/invite/accept {"token":"unknown"}
     POST /api/deploy {"stack":"@","compose":"services: {y: {image: 'ann/app:1'}}","then":"deploy"}"#;
 
 pub(super) fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
@@ -56,6 +70,7 @@ pub(super) fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
     let send = |request: &str, reference: &str| -> Result<(u16, String)> {
         let request =
             request.replace('@', reference).replace("OUTSIDE", &outside).replace("NOW", &now);
+        let request = request.replace("UNSET", r#"{"env":[],"ports":[],"routes":[],"secrets":[]}"#);
         let (method, rest) = request.split_once(' ').context("a method")?;
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let parts = |response: Answer| (response.status, response.body);
@@ -77,14 +92,27 @@ pub(super) fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
     }
     for request in requests(REFUSED) {
         let references = neighbour.references.iter().map(String::as_str);
-        for reference in if request.contains('@') { references.collect() } else { vec![""] } {
+        // An error may repeat the name that its request has.
+        let named = if request.contains("neighbour/default") { "neighbour/default" } else { "" };
+        for reference in if request.contains('@') { references.collect() } else { vec![named] } {
             let (status, text) = send(request, reference)?;
-            let is_malformed = reference.contains('/') && status >= 400;
+            let is_malformed = reference != named && reference.contains('/') && status >= 400;
             let is_refused = [403, 404].contains(&status)
                 || ["Permission denied", "policy does not allow"]
                     .iter()
                     .any(|why| text.contains(why));
             failures.extend((!is_refused && !is_malformed).then_some(text));
+        }
+    }
+    // Without a session, only an invitation's routes and the session's own respond.
+    visitor.ask("DELETE", "/api/session", "")?;
+    let is_open = |request: &str| request.contains("/api/invite/") || request.ends_with("/session");
+    for request in requests(FILTERED).chain(requests(REFUSED)) {
+        let mut words = request.split(' ');
+        let (method, path) = words.next().zip(words.next()).context("a method and a path")?;
+        if path.starts_with("/api/") && !is_open(request) {
+            let status = visitor.ask(method, path, "")?.status;
+            failures.extend((status != 401).then(|| format!("anonymous {request}: {status}")));
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));

@@ -1,0 +1,32 @@
+//! `GET /api/me[?app=NAME]`: the signed-in user, and the default host of its tenant's app.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use skep_api::Tenant;
+use skep_wire::pb;
+
+use crate::api::Api;
+use crate::failure::{Failure, refused};
+
+#[derive(Deserialize)]
+pub(crate) struct Wanted {
+    app: Option<String>,
+}
+
+pub(crate) async fn describe(
+    State(api): State<Api>,
+    Query(Wanted { app }): Query<Wanted>,
+) -> Result<Json<Value>, Failure> {
+    let caller = match api.web_ui().get_caller(pb::GetCallerRequest {}).await {
+        Ok(caller) => caller.into_inner(),
+        // A released leader lacks the call.
+        Err(status) if status.message().contains("unknown method") => Default::default(),
+        Err(status) => return Err(refused(status)),
+    };
+    let pb::GetCallerResponse { name, tenant, tenant_domain } = caller;
+    let app = app.filter(|_| !tenant.is_empty() && !tenant_domain.is_empty());
+    let host = app.map(|app| Tenant::app_host(&tenant, &app, &tenant_domain));
+    Ok(Json(json!({ "name": name, "tenant": tenant, "host": host })))
+}

@@ -1,0 +1,55 @@
+//! Removes an object, as the `rm` command of its kind does without `--force`.
+
+use serde::Deserialize;
+use skep_api::{Error, Result};
+use skep_wire::{from_status, pb};
+use tonic::Status;
+
+use crate::api::Api;
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Kind {
+    Config,
+    Image,
+    Secret,
+    Service,
+    Stack,
+    Store,
+    Tenant,
+    /// On this node.
+    Volume,
+}
+
+/// Returns the warnings.
+pub(crate) async fn remove(api: &Api, kind: Kind, name: String) -> Result<Vec<String>> {
+    call(api, kind, name).await.map_err(|status| {
+        let error = from_status(&status);
+        // Hints about flags are for the command line.
+        let hint = error.hint.as_deref().map(|hint| match hint.contains("--force") {
+            true => "remove the services that use it first".to_owned(),
+            false => hint.to_owned(),
+        });
+        Error { hint, ..error }
+    })
+}
+
+async fn call(api: &Api, kind: Kind, name: String) -> std::result::Result<Vec<String>, Status> {
+    let force = false;
+    match kind {
+        Kind::Config => drop(api.control().remove_config(pb::ByName { name }).await?),
+        Kind::Image => drop(api.node().remove_image(pb::ImageByName { name, force }).await?),
+        Kind::Secret => drop(api.control().remove_secret(pb::ByName { name }).await?),
+        Kind::Service => drop(api.control().remove_service(pb::ByName { name }).await?),
+        Kind::Stack => {
+            api.control().remove_stack(pb::RemoveStackRequest { stack: name }).await?;
+        }
+        Kind::Store => {
+            let removed = api.stores().remove_store(pb::RemoveStoreRequest { name, force }).await?;
+            return Ok(removed.into_inner().warnings);
+        }
+        Kind::Tenant => drop(api.tenants().remove_tenant(pb::ByName { name }).await?),
+        Kind::Volume => drop(api.node().remove_volume(pb::VolumeByName { name, force }).await?),
+    }
+    Ok(Vec::new())
+}

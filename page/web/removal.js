@@ -1,0 +1,67 @@
+// Buttons that remove an object, and the restart of a service.
+
+import { post, say } from "./ask.js";
+import { confirmed } from "./confirm.js";
+import { h } from "./dom.js";
+import { may } from "./swarm.js";
+
+/** The role that each kind needs, and what its removal means. */
+const KINDS = {
+  config: ["config", "Its content is deleted."],
+  image: ["operator", "To use it again, you have to upload it again."],
+  secret: ["config", "Its content is deleted, and cannot be recovered."],
+  service: ["operator", "Its tasks stop, and its URLs no longer work. Its image, volumes and stores stay."],
+  stack: ["operator", "Its services stop, and its networks, configs and secrets are deleted. Images, volumes and stores stay."],
+  store: ["operator", "All its keys and tables are deleted."],
+  tenant: ["admin", "Its services stop, and all its images, secrets, volumes and stores are deleted on every node."],
+  volume: ["operator", "All its files are deleted."],
+};
+
+/**
+ * Runs an action and reports its outcome.
+ * @param {string} success
+ * @param {() => Promise<{warnings: string[]}>} action
+ * @returns {Promise<boolean>} Whether it succeeded.
+ */
+export function perform(success, action) {
+  return action().then(
+    ({ warnings }) => (say([success, ...warnings].join("\n")), true),
+    (error) => (say(error.message, "bad"), false));
+}
+
+/**
+ * A button that asks, and then removes an object. A user without the role gets none.
+ * @param {keyof typeof KINDS} kind
+ * @param {string} name
+ * @param {{ids?: string[], next?: string}} [options] What to remove if not `name`, and the address to go to.
+ */
+export function removeButton(kind, name, { ids = [name], next } = {}) {
+  const [role, text] = KINDS[kind];
+  const remove = async () => {
+    const warnings = [];
+    for (const id of ids) warnings.push(...(await post("/api/act", { act: "remove", kind, name: id })).warnings);
+    return { warnings };
+  };
+  const onclick = async () => {
+    if (!(await confirmed({ title: `Remove ${kind} ${name}?`, text, action: `Remove ${kind}` }))) return;
+    if (!(await perform(`Removed ${kind} ${name}`, remove))) return;
+    if (next) location.hash = next;
+    else document.getElementById("title")?.focus();
+  };
+  return may(role) && h("button", { type: "button", class: "quiet danger", "aria-label": `Remove ${name}`, onclick }, "Remove");
+}
+
+/** @param {{id: string, name: string, mode: string, finished: number}} service */
+export function serviceButtons({ id, name, mode, finished }) {
+  const isOver = finished > 0 || mode.endsWith("job");
+  const action = isOver ? "Run again" : "Restart";
+  const restart = async () => {
+    const text = isOver ? "Its command starts again." : "Its tasks are replaced, and lose what they hold in memory.";
+    if (!(await confirmed({ title: isOver ? `Run ${name} again?` : `Restart ${name}?`, text, action }))) return;
+    perform(`Restarting ${name}`, () => post("/api/act", { act: "restart", service: id }));
+  };
+  return may("operator") && h("p", { key: "buttons", class: "actions" },
+    h("a", { class: "button quiet", href: `#/edit/${id}` }, "Edit settings"),
+    h("button", { type: "button", class: "quiet", onclick: restart }, action),
+    removeButton("service", name, { ids: [id], next: "#/" }));
+}
