@@ -6,8 +6,11 @@
 //! with an invalid trailer counts as absent. Entries are written under a temporary name, synced and
 //! renamed, because a node without a compiler cannot replace a lost one while it is offline. If the
 //! directory is not writable, nothing is cached.
+//!
+//! Code that only one tenant may run is `<component>.<layer>.cwasm`. The compiler keeps its packs of
+//! functions in the same directory, also under the name of a component and a layer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
@@ -24,15 +27,19 @@ pub const CODE_CACHE_MAX: u64 = 1 << 30;
 
 /// The last bytes of every entry; the digit is the layout's version.
 const MAGIC: &[u8; 8] = b"skepaot1";
-const TRAILER_LEN: usize = 8 + 8 + 32 + MAGIC.len();
+pub(crate) const TRAILER_LEN: usize = 8 + 8 + 32 + MAGIC.len();
 const EXTENSION: &str = "cwasm";
+pub(crate) const PACK_EXTENSION: &str = "functions";
 /// The size of a proof: a signature and a few certificates.
 const PROOF_MAX: u64 = 64 << 10;
 
 /// The compiled code that one kind of engine can load.
+#[derive(Clone)]
 pub(crate) struct CodeCache {
     dir: PathBuf,
     fingerprint: u64,
+    /// How the names of its entries end.
+    extension: String,
 }
 
 impl CodeCache {
@@ -54,7 +61,22 @@ impl CodeCache {
         if let Err(error) = fs::create_dir_all(&dir) {
             tracing::warn!(%error, dir = %dir.display(), "cannot create the compiled code cache directory");
         }
-        Self { dir, fingerprint }
+        Self { dir, fingerprint, extension: EXTENSION.to_owned() }
+    }
+
+    /// The entries that only the tenant with this layer may run.
+    pub(crate) fn private(&self, layer: &str) -> Self {
+        Self { extension: format!("{layer}.{EXTENSION}"), ..self.clone() }
+    }
+
+    #[cfg(feature = "compiler")]
+    pub(crate) fn directory(&self) -> &Path {
+        &self.dir
+    }
+
+    #[cfg(feature = "compiler")]
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.fingerprint
     }
 
     /// The entry of a component, if it is valid.
@@ -94,6 +116,24 @@ impl CodeCache {
         }
     }
 
+    /// Removes the private code and the packs of the tenants with these IDs.
+    pub(crate) fn purge(cache_dir: &Path, tenants: &[String]) {
+        let layers: BTreeSet<_> = tenants.iter().map(|id| tenant_layer(id)).collect();
+        for (path, _) in entries(cache_dir) {
+            let layer = path.file_name().and_then(|name| name.to_str()?.split('.').nth(1));
+            if layer.is_some_and(|layer| layers.contains(layer)) {
+                // A file that stays is removed with its image.
+                let _ = fs::remove_file(&path);
+            }
+        }
+    }
+
+    /// The components that have an entry, private or not.
+    pub(crate) fn components(&self) -> BTreeSet<Digest> {
+        let is_code = |path: &Path| path.extension().is_some_and(|it| it == EXTENSION);
+        files(self.dir.clone()).filter(|(path, _)| is_code(path)).map(|(_, of)| of).collect()
+    }
+
     /// Whether a component has an entry, valid or not.
     pub(crate) fn has(&self, component: &Digest) -> bool {
         self.path(component).exists()
@@ -130,7 +170,7 @@ impl CodeCache {
     }
 
     pub(crate) fn path(&self, component: &Digest) -> PathBuf {
-        entry_path(&self.dir, component)
+        self.dir.join(component.hex()).with_extension(&self.extension)
     }
 
     /// Removes the oldest entries until the rest is within the limit; `newest` stays.
@@ -241,7 +281,7 @@ pub(crate) fn prove_entry(
     file.write_all(&[proof, &trailer(fingerprint, entry.len, &entry.code.0)].concat())
 }
 
-fn trailer(fingerprint: u64, len: u64, digest: &[u8]) -> Vec<u8> {
+pub(crate) fn trailer(fingerprint: u64, len: u64, digest: &[u8]) -> Vec<u8> {
     [&fingerprint.to_le_bytes(), &len.to_le_bytes()[..], digest, MAGIC].concat()
 }
 
@@ -251,23 +291,27 @@ fn directories(cache_dir: &Path) -> impl Iterator<Item = PathBuf> {
     directories.map(|entry| entry.path()).filter(|path| is_fingerprint(path))
 }
 
-/// The entries of all engines, and the component of each.
+/// The entries and packs of all engines, and the component of each.
 fn entries(cache_dir: &Path) -> impl Iterator<Item = (PathBuf, Digest)> {
-    let files =
-        directories(cache_dir).flat_map(|dir| fs::read_dir(dir).into_iter().flatten().flatten());
-    files.filter_map(|entry| {
+    directories(cache_dir).flat_map(files)
+}
+
+fn files(directory: PathBuf) -> impl Iterator<Item = (PathBuf, Digest)> {
+    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(|entry| {
         let path = entry.path();
-        let name = path.file_name()?.to_str()?.strip_suffix(EXTENSION)?.strip_suffix('.')?;
+        path.extension().filter(|it| *it == EXTENSION || *it == PACK_EXTENSION)?;
+        let name = path.file_name()?.to_str()?.split('.').next()?;
         let component = format!("sha256:{name}").parse().ok()?;
         Some((path, component))
     })
 }
 
-fn entry_path(dir: &Path, component: &Digest) -> PathBuf {
-    dir.join(component.hex()).with_extension(EXTENSION)
+/// The name of a tenant's private files. It is a hash, so that no ID can be a path.
+pub(crate) fn tenant_layer(id: &str) -> String {
+    Digest(Sha256::digest(id).into()).hex()[..32].to_owned()
 }
 
-fn sha256(mut from: impl Read) -> io::Result<[u8; 32]> {
+pub(crate) fn sha256(mut from: impl Read) -> io::Result<[u8; 32]> {
     let mut hasher = Sha256::new();
     let mut buffer = vec![0; 64 * 1024];
     loop {

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-#[cfg(any(feature = "compiler", test))]
+#[cfg(test)]
 use wasmtime::Engine;
 use wasmtime::{Config, WasmBacktraceDetails};
 
@@ -13,7 +13,7 @@ use crate::limits::instance::{GUEST_STACK_MAX, STACK_SIZE};
 const BACKTRACE_FRAMES_MAX: usize = 64;
 
 /// An engine that only compiles for a target.
-#[cfg(feature = "compiler")]
+#[cfg(test)]
 pub(crate) fn compiling_engine(target: &Target) -> Result<Engine, String> {
     Engine::new(&config(target)).map_err(|error| format!("{error:#}"))
 }

@@ -1,10 +1,10 @@
 //! The entry point of the crate: prepares components and starts them.
 
+#[cfg(feature = "compiler")]
+mod local;
 mod unloaded;
 
-use std::collections::BTreeMap;
-#[cfg(feature = "compiler")]
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 #[cfg(feature = "compiler")]
 use std::path::Path;
@@ -19,10 +19,8 @@ use tokio::sync::OnceCell;
 use crate::code::cache::{CodeCache, Draft};
 use crate::code::compiler::{CompileElsewhere, CompileLimit, CompileQueue, compile_elsewhere};
 #[cfg(feature = "compiler")]
-use crate::code::compiler::{Compiled, Compiler, compile, compile_in_child, read_component};
+use crate::code::compiler::{Compiler, Owner};
 use crate::code::error::{PrepareError, blocking};
-#[cfg(feature = "compiler")]
-use crate::code::settings::compiling_engine;
 use crate::code::target::{OWN, Target};
 use crate::host::engine::{Engines, GuestResources};
 use crate::host::plan::{Plan, PlanExtension, StartError};
@@ -114,7 +112,7 @@ enum Slot {
 pub(crate) enum CodeSource {
     /// This node compiles this file.
     #[cfg(feature = "compiler")]
-    Own(PathBuf),
+    Own(PathBuf, Owner),
     Others(Arc<dyn CompileElsewhere>),
 }
 
@@ -122,8 +120,17 @@ impl CodeSource {
     fn others(&self) -> Option<&dyn CompileElsewhere> {
         match self {
             #[cfg(feature = "compiler")]
-            Self::Own(_) => None,
+            Self::Own(..) => None,
             Self::Others(others) => Some(others.as_ref()),
+        }
+    }
+
+    /// The layer of the tenant whose private code may be used.
+    fn layer(&self) -> Option<&str> {
+        match self {
+            #[cfg(feature = "compiler")]
+            Self::Own(_, owner) => owner.tenant_layer(),
+            Self::Others(_) => None,
         }
     }
 }
@@ -154,7 +161,7 @@ impl Runtime {
     /// the cache, or compiles it on another thread. Needs a tokio runtime.
     #[cfg(feature = "compiler")]
     pub async fn prepare(&self, component: Digest, wasm: &Path) -> Result<Component, PrepareError> {
-        self.prepare_by(component, CodeSource::Own(wasm.to_owned())).await
+        self.prepare_by(component, CodeSource::Own(wasm.to_owned(), Owner::Node)).await
     }
 
     /// Prepares a component by having `others` compile it, unless their code is cached and its
@@ -186,6 +193,11 @@ impl Runtime {
     /// Creates no engine, since none is needed before the first component.
     pub fn has_code(&self, component: &Digest) -> bool {
         self.0.cache().has(component)
+    }
+
+    /// The components that have code in the cache, if only for one tenant. Blocks.
+    pub fn compiled_components(&self) -> BTreeSet<Digest> {
+        self.0.cache().components()
     }
 
     /// Where the compiled code of a component is cached, if [`Self::has_code`].
@@ -342,95 +354,31 @@ impl Runtime {
         digest: Digest,
         by: &CodeSource,
     ) -> Result<Draft, PrepareError> {
-        let kept = match cache.draft(&digest) {
-            Ok(draft) => self.compile_into(target, digest, by, &draft).await.map(|()| draft),
-            Err(error) => Err(cache_error(error)),
-        };
+        let kept = self.compile_into(Some(cache), target, digest, by).await;
         let Err(PrepareError::Keep(error)) = kept else { return kept };
         // A task must still run if, for example, the disk is full.
         tracing::warn!(error, component = %digest, "cannot cache the compiled code on disk");
-        let draft = Draft::in_memory().map_err(cache_error)?;
-        self.compile_into(target, digest, by, &draft).await.map(|()| draft)
+        self.compile_into(None, target, digest, by).await
     }
 
     async fn compile_into(
         &self,
+        cache: Option<&CodeCache>,
         target: &Target,
         digest: Digest,
         by: &CodeSource,
-        draft: &Draft,
-    ) -> Result<(), PrepareError> {
-        let file = draft.file().map_err(cache_error)?;
+    ) -> Result<Draft, PrepareError> {
         match by {
             CodeSource::Others(others) => {
-                compile_elsewhere(others.as_ref(), target, digest, file).await
+                let draft = new_draft(cache, &digest)?;
+                let file = draft.file().map_err(cache_error)?;
+                compile_elsewhere(others.as_ref(), target, digest, file).await.map(|()| draft)
             }
             #[cfg(feature = "compiler")]
-            CodeSource::Own(wasm) => self.compile_here(target, digest, wasm, file).await,
-        }
-    }
-}
-
-#[cfg(feature = "compiler")]
-impl Runtime {
-    async fn compile_here(
-        &self,
-        target: &Target,
-        digest: Digest,
-        wasm: &Path,
-        file: File,
-    ) -> Result<(), PrepareError> {
-        let limits = match self.0.config.compiler {
-            Compiler::Aside(limits) => limits,
-            Compiler::Inside => {
-                let (target, wasm) = (*target, wasm.to_owned());
-                return blocking(move || {
-                    let engine = compiling_engine(&target).map_err(PrepareError::Engine)?;
-                    compile(&engine, &target, digest, read_component(&wasm)?, &file)
-                })
-                .await;
+            CodeSource::Own(wasm, owner) => {
+                Box::pin(self.compile_here(cache, target, digest, wasm, owner)).await
             }
-        };
-        compile_in_child(limits, target, digest, wasm, file).await
-    }
-
-    /// The code of a component for the engine of a node that has no compiler, from the cache or
-    /// compiled now. The file holds the code and the cache's trailer. `engine` is the name that
-    /// [`CompileElsewhere`](crate::CompileElsewhere) passes.
-    pub async fn compile_for(
-        &self,
-        engine: &str,
-        component: Digest,
-        wasm: &Path,
-    ) -> Result<(Compiled, File), PrepareError> {
-        let target = Target::of_engine(engine).ok_or_else(|| PrepareError::OtherEngine {
-            asked: engine.to_owned(),
-            own: OWN.engine(),
-        })?;
-        let cache = Arc::new(self.0.cache_of(&target));
-        let find = || {
-            let cache = cache.clone();
-            blocking(move || Ok(cache.find(&component)))
-        };
-        // A lookup hashes the code, and a fleet asks for it all at once.
-        let lookup = self.0.compiles.turn(None).await;
-        let mut found = find().await?;
-        drop(lookup);
-        if found.is_none() {
-            let _turn = self.0.compiles.turn(Some(wasm)).await;
-            // An earlier turn may have compiled the same component.
-            if find().await?.is_none() {
-                let by = CodeSource::Own(wasm.to_owned());
-                let draft = self.compile(&cache, &target, component, &by).await?;
-                let cache = cache.clone();
-                blocking(move || cache.keep(draft).map(drop).map_err(cache_error)).await?;
-            }
-            found = find().await?;
         }
-        let nowhere = || PrepareError::Keep("the disk is full".to_owned());
-        let (path, kept) = found.ok_or_else(nowhere)?;
-        let made = Compiled { component, engine: engine.to_owned(), code: kept.code };
-        Ok((made, File::open(path).map_err(cache_error)?))
     }
 }
 
@@ -439,7 +387,7 @@ impl Inner {
     async fn turn(&self, component: Digest, by: &CodeSource) -> impl Send {
         match by {
             #[cfg(feature = "compiler")]
-            CodeSource::Own(wasm) => (None, self.compiles.turn(Some(wasm)).await),
+            CodeSource::Own(wasm, _) => (None, self.compiles.turn(Some(wasm)).await),
             CodeSource::Others(_) => {
                 let lock = &self.downloads[usize::from(component.0[0]) % self.downloads.len()];
                 (Some(lock.lock().await), self.compiles.turn(None).await)
@@ -454,6 +402,11 @@ impl Inner {
     fn cache_of(&self, target: &Target) -> CodeCache {
         CodeCache::open(&self.config.cache_dir, target)
     }
+}
+
+/// A new entry in `cache`, or without one in memory.
+fn new_draft(cache: Option<&CodeCache>, component: &Digest) -> Result<Draft, PrepareError> {
+    cache.map_or_else(Draft::in_memory, |cache| cache.draft(component)).map_err(cache_error)
 }
 
 fn cache_error(error: io::Error) -> PrepareError {

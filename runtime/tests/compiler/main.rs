@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test may panic, and reports")]
 
 mod confinement;
+mod reuse;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -40,6 +41,9 @@ fn main() -> ExitCode {
         a_small_component_that_needs_much_memory_is_refused,
         a_small_component_that_needs_much_time_is_refused_at_once_the_next_time,
         who_does_not_wait_for_a_component_ends_its_compiler,
+        reuse::reused_functions_give_the_same_code_and_a_damaged_pack_is_replaced,
+        reuse::tenants_share_only_the_functions_of_a_skeleton,
+        reuse::code_from_a_tenants_own_functions_is_private,
         confinement::native_code_reaches_only_its_own_directory,
         confinement::quotas_hold_without_the_cooperation_of_the_process,
         confinement::compiling_stops_at_the_quota_and_cached_code_is_free

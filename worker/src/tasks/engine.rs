@@ -1,5 +1,6 @@
 //! What runs tasks, as the supervisor sees it: the image store and the runtime, or a fake in tests.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -46,8 +47,8 @@ pub(crate) trait Engine: Send + Sync + 'static {
         None
     }
 
-    /// Has the images of a removed tenant deleted.
-    fn purge(&self, _tenant: &str) {}
+    /// Has the images and the private code of the removed tenants with these IDs deleted.
+    fn purge(&self, _tenants: Vec<String>) {}
 
     /// Unpacks and compiles a task's fetched image.
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error>;
@@ -186,8 +187,14 @@ impl Engine for Sandboxes {
         })
     }
 
-    fn purge(&self, tenant: &str) {
-        self.images.abandon(tenant);
+    fn purge(&self, removed: Vec<String>) {
+        for tenant in &removed {
+            self.images.abandon(tenant);
+        }
+        if !removed.is_empty() {
+            let tenants = self.tenants.clone();
+            tokio::task::spawn_blocking(move || tenants.purge(&removed));
+        }
     }
 
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
@@ -209,7 +216,8 @@ impl Engine for Sandboxes {
     fn compiled(&self) -> BTreeSet<Digest> {
         let mut images = self.images.list();
         images.sort_by_key(|image| Reverse((image.created_secs, image.digest)));
-        let held = images.iter().filter(|image| self.runtime.has_code(&image.component));
+        let compiled = LazyCell::new(|| self.runtime.compiled_components());
+        let held = images.iter().filter(|image| compiled.contains(&image.component));
         held.take(COMPILED_MAX).map(|image| image.digest).collect()
     }
 }

@@ -1,45 +1,80 @@
 //! Compiles a component in the current process.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 use skep_api::Digest;
 use wasmtime::Engine;
 
 use super::footprint;
+use super::pack::Packs;
 use crate::PrepareError;
 use crate::code::cache::write_entry;
 use crate::code::preview1;
+use crate::code::settings::config;
 use crate::code::target::Target;
 
-pub(crate) fn read_component(wasm: &Path) -> Result<Vec<u8>, PrepareError> {
-    fs::read(wasm).map_err(|error| PrepareError::Read(error.to_string()))
+/// The files of one compilation.
+pub(crate) struct Job {
+    /// The digest of `wasm`.
+    pub(super) component: Digest,
+    pub(super) wasm: PathBuf,
+    /// The packs to take functions from.
+    pub(super) reads: Vec<PathBuf>,
+    /// An empty file for the new pack.
+    pub(super) write: Option<PathBuf>,
 }
 
-/// Compiles a component into a cache entry, with an engine for that target. Blocks.
-pub(crate) fn compile(
-    engine: &Engine,
-    target: &Target,
-    digest: Digest,
+/// A job that opens no further file, so that its process can be confined.
+pub(crate) struct OpenJob {
+    component: Digest,
     bytes: Vec<u8>,
-    entry: &File,
-) -> Result<(), PrepareError> {
-    let found = Digest(Sha256::digest(&bytes).into());
-    if found != digest {
-        return Err(PrepareError::Digest { expected: digest, found });
+    packs: Arc<Packs>,
+}
+
+impl Job {
+    /// Blocks.
+    pub(crate) fn open(&self) -> Result<OpenJob, PrepareError> {
+        let bytes = fs::read(&self.wasm).map_err(|error| PrepareError::Read(error.to_string()))?;
+        let packs = Arc::new(Packs::open(&self.reads, self.write.as_deref()));
+        Ok(OpenJob { component: self.component, bytes, packs })
     }
-    let component = |bytes: &[u8]| {
-        footprint::check(engine, bytes).and_then(|()| engine.precompile_component(bytes))
-    };
-    let code = if !preview1::is_module(&bytes) {
-        component(&bytes)
-    } else if preview1::is_plain_command(&bytes) {
-        footprint::check_module(engine, &bytes).and_then(|()| engine.precompile_module(&bytes))
-    } else {
-        component(&preview1::adapt(engine, &bytes).map_err(PrepareError::Module)?)
-    };
-    let code = code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?;
-    write_entry(entry, target.fingerprint(), &code)
-        .map_err(|error| PrepareError::Keep(error.to_string()))
+}
+
+impl OpenJob {
+    /// Compiles the component into a cache entry. Blocks.
+    pub(crate) fn compile(self, target: &Target, entry: &File) -> Result<(), PrepareError> {
+        let engine = &self.engine(target).map_err(|e| PrepareError::Engine(format!("{e:#}")))?;
+        let Self { component: expected, bytes, packs } = self;
+        let found = Digest(Sha256::digest(&bytes).into());
+        if found != expected {
+            return Err(PrepareError::Digest { expected, found });
+        }
+        let component = |bytes: &[u8]| {
+            footprint::check(engine, bytes).and_then(|()| engine.precompile_component(bytes))
+        };
+        let code = if !preview1::is_module(&bytes) {
+            component(&bytes)
+        } else if preview1::is_plain_command(&bytes) {
+            footprint::check_module(engine, &bytes).and_then(|()| engine.precompile_module(&bytes))
+        } else {
+            component(&preview1::adapt(engine, &bytes).map_err(PrepareError::Module)?)
+        };
+        let code = code.map_err(|error| PrepareError::Compile(format!("{error:#}")))?;
+        write_entry(entry, target.fingerprint(), &code)
+            .map_err(|error| PrepareError::Keep(error.to_string()))?;
+        packs.finish(target.fingerprint());
+        Ok(())
+    }
+
+    fn engine(&self, target: &Target) -> wasmtime::Result<Engine> {
+        let mut config = config(target);
+        // Computing the key of each function takes time.
+        if !self.packs.is_empty() {
+            config.enable_incremental_compilation(self.packs.clone())?;
+        }
+        Engine::new(&config)
+    }
 }

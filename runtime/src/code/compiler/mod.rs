@@ -12,13 +12,19 @@ mod footprint;
 mod limit;
 #[cfg(feature = "compiler")]
 mod limits;
+#[cfg(feature = "compiler")]
+mod pack;
 mod precompiled;
 #[cfg(feature = "compiler")]
 mod process;
 mod queue;
+#[cfg(feature = "compiler")]
+mod reuse;
+#[cfg(feature = "compiler")]
+mod skeleton;
 
 #[cfg(feature = "compiler")]
-pub(crate) use self::compile::{compile, read_component};
+pub(crate) use self::compile::Job;
 pub use self::limit::CompileLimit;
 #[cfg(feature = "compiler")]
 pub use self::limits::CompileLimits;
@@ -29,6 +35,8 @@ pub use self::process::compile_if_asked;
 #[cfg(feature = "compiler")]
 pub(crate) use self::process::compile_in_child;
 pub(crate) use self::queue::CompileQueue;
+#[cfg(feature = "compiler")]
+pub(crate) use self::reuse::{Owner, Plan, Planner};
 
 /// Where components are compiled.
 #[cfg(feature = "compiler")]

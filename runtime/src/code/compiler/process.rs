@@ -1,6 +1,6 @@
 //! The child process that compiles one component: its start, its work and its exit status.
 //!
-//! Its arguments give the component and the limits. It writes the code to standard output, which is
+//! Its arguments give the limits and the job's files. It writes the code to standard output, which is
 //! the new cache entry, and an error to standard error; the exit code gives the kind of error. Its
 //! standard input carries no data and closes when the node exits, which ends the process.
 
@@ -17,10 +17,9 @@ use skep_api::{Bytes, Digest};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{CompileLimit, CompileLimits, compile, read_component};
+use super::{CompileLimit, CompileLimits, Job};
 use crate::PrepareError;
 use crate::code::cache::CODE_CACHE_MAX;
-use crate::code::settings::compiling_engine;
 use crate::code::target::Target;
 use crate::os::kernel::{Confinement, close_inherited_descriptors};
 
@@ -40,13 +39,12 @@ const NO_MEMORY: &str = "memory allocation of ";
 pub(crate) async fn compile_in_child(
     limits: CompileLimits,
     target: &Target,
-    component: Digest,
-    wasm: &Path,
+    job: &Job,
     entry: File,
 ) -> Result<(), PrepareError> {
-    let size = fs::metadata(wasm).map_err(|error| PrepareError::Read(error.to_string()))?.len();
-    let limits = limits.scaled(Bytes(size));
-    let mut child = start(limits, target, component, wasm, entry).map_err(no_compiler)?;
+    let wasm = fs::metadata(&job.wasm).map_err(|error| PrepareError::Read(error.to_string()))?;
+    let limits = limits.scaled(Bytes(wasm.len()));
+    let mut child = start(limits, target, job, entry).map_err(no_compiler)?;
     // Waiting for the process would close it.
     let lifeline = child.stdin.take();
     let end = tokio::time::timeout(limits.time(), wait_for_exit(&mut child)).await;
@@ -54,7 +52,7 @@ pub(crate) async fn compile_in_child(
     match end {
         Ok(end) => {
             let (status, stderr_text) = end.map_err(no_compiler)?;
-            result_of_exit(status, &stderr_text, component, limits)
+            result_of_exit(status, &stderr_text, job.component, limits)
         }
         Err(_) => Err(PrepareError::Limit(CompileLimit::Time(limits.time()))),
     }
@@ -64,18 +62,14 @@ fn no_compiler(error: io::Error) -> PrepareError {
     PrepareError::Engine(format!("cannot start the compiler process: {error}"))
 }
 
-fn start(
-    limits: CompileLimits,
-    target: &Target,
-    component: Digest,
-    wasm: &Path,
-    entry: File,
-) -> io::Result<Child> {
+fn start(limits: CompileLimits, target: &Target, job: &Job, entry: File) -> io::Result<Child> {
     let (memory, seconds) = (limits.memory.0.to_string(), limits.cpu.as_secs().to_string());
     Command::new(PROGRAM)
         .arg0("skep")
-        .args([VERB, &target.engine(), &component.to_string(), &memory, &seconds])
-        .arg(wasm)
+        .args([VERB, &target.engine(), &job.component.to_string(), &memory, &seconds])
+        .arg(&job.wasm)
+        .arg(job.write.as_deref().unwrap_or(Path::new("")))
+        .args(&job.reads)
         .env_clear()
         .env("RAYON_NUM_THREADS", limits.threads().to_string())
         .stdin(Stdio::piped())
@@ -157,11 +151,11 @@ pub fn compile_if_asked() -> Option<ExitCode> {
     if args.next()? != VERB {
         return None;
     }
-    let Some((target, component, limits, wasm)) = arguments(args) else {
+    let Some((target, limits, job)) = arguments(args) else {
         let _ = writeln!(io::stderr(), "`{VERB}` is for the daemon's own use");
         return Some(ExitCode::FAILURE);
     };
-    Some(match work(&target, component, limits, &wasm) {
+    Some(match work(&target, limits, &job) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let (code, text) = exit_report(error);
@@ -172,34 +166,29 @@ pub fn compile_if_asked() -> Option<ExitCode> {
     })
 }
 
-type Arguments = (Target, Digest, CompileLimits, PathBuf);
-
-fn arguments(mut args: impl Iterator<Item = OsString>) -> Option<Arguments> {
+fn arguments(mut args: impl Iterator<Item = OsString>) -> Option<(Target, CompileLimits, Job)> {
     let mut text = || args.next()?.into_string().ok();
     let target = Target::of_engine(&text()?)?;
     let component = text()?.parse().ok()?;
     let memory = Bytes(text()?.parse().ok()?);
     let cpu = std::time::Duration::from_secs(text()?.parse().ok()?);
-    Some((target, component, CompileLimits { memory, cpu }, args.next()?.into()))
+    let wasm = args.next()?.into();
+    let write = args.next().filter(|path| !path.is_empty()).map(PathBuf::from);
+    let job = Job { component, wasm, write, reads: args.map(PathBuf::from).collect() };
+    Some((target, CompileLimits { memory, cpu }, job))
 }
 
-fn work(
-    target: &Target,
-    component: Digest,
-    limits: CompileLimits,
-    wasm: &Path,
-) -> Result<(), PrepareError> {
+fn work(target: &Target, limits: CompileLimits, job: &Job) -> Result<(), PrepareError> {
     let engine = |error: io::Error| PrepareError::Engine(error.to_string());
     confine(limits).map_err(engine)?;
-    let wasm = read_component(wasm)?;
     // Cached now, because older kernels report it only through a file.
     rustix::param::page_size();
     close_inherited_descriptors().map_err(engine)?;
+    let job = job.open()?;
     Confinement::available().apply(&[]).map_err(engine)?;
     std::thread::spawn(exit_with_the_node);
     let entry = io::stdout().as_fd().try_clone_to_owned().map_err(engine)?;
-    let engine = compiling_engine(target).map_err(PrepareError::Engine)?;
-    compile(&engine, target, component, wasm, &entry.into())
+    job.compile(target, &entry.into())
 }
 
 /// Has the kernel enforce this process's limits.

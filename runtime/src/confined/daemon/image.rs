@@ -13,6 +13,8 @@ use tokio::sync::Semaphore;
 use super::calls::Host;
 use super::process::{describe, open_directory};
 use super::{TenantRuntime, cannot_start};
+#[cfg(feature = "compiler")]
+use crate::code::{cache::tenant_layer, compiler::Owner};
 use crate::confined::protocol::{Directory, FileSpec, MountSource, MountSpec, PartSpec, TaskSpec};
 use crate::host::files::Tree;
 use crate::os::channel::Stream;
@@ -67,7 +69,8 @@ impl TenantRuntime {
     /// Like [`Runtime::prepare`](crate::Runtime::prepare), within the tenant's compile time quota.
     #[cfg(feature = "compiler")]
     pub async fn prepare(&self, component: Digest, wasm: &Path) -> Result<ConfinedPart, Error> {
-        self.prepare_by(component, CodeSource::Own(wasm.to_owned())).await
+        let owner = Owner::Tenant(tenant_layer(&self.tenant.grant().id));
+        self.prepare_by(component, CodeSource::Own(wasm.to_owned(), owner)).await
     }
 
     /// Like [`Runtime::prepare_elsewhere`](crate::Runtime::prepare_elsewhere), within the same quota.

@@ -29,6 +29,7 @@ use self::tenant::Tenant;
 pub use self::tenant::TenantLoad;
 use super::protocol::ToChild;
 use super::relay;
+use crate::code::cache::CodeCache;
 use crate::os::kernel::{Confinement, DirectoryAccess};
 use crate::{Outcome, Pipe, Runtime};
 
@@ -86,6 +87,11 @@ impl Tenants {
     /// What each tenant has used on this node, by tenant ID.
     pub fn loads(&self) -> BTreeMap<String, TenantLoad> {
         self.0.tenants.lock().iter().map(|(id, tenant)| (id.clone(), tenant.load())).collect()
+    }
+
+    /// Deletes the compiled code and functions that are private to the tenants with these IDs. Blocks.
+    pub fn purge(&self, tenants: &[String]) {
+        CodeCache::purge(&self.0.runtime.config().cache_dir, tenants);
     }
 
     /// Ends all processes and waits for them.

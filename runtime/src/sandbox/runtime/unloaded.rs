@@ -19,10 +19,14 @@ impl<F: FnMut(Duration)> Drop for Stopwatch<F> {
 }
 
 impl Runtime {
-    /// The verified cache entry of a component.
+    /// The verified cache entry of a component: the one for everyone, or else its tenant's.
     pub(crate) async fn code_file(&self, component: Digest, by: &CodeSource) -> Option<PathBuf> {
-        let inner = self.0.clone();
-        let (path, kept) = blocking(move || Ok(inner.cache().find(&component))).await.ok()??;
+        let (inner, source) = (self.0.clone(), by.clone());
+        let find = move || {
+            let cache = inner.cache();
+            Ok(cache.find(&component).or_else(|| cache.private(source.layer()?).find(&component)))
+        };
+        let (path, kept) = blocking(find).await.ok()??;
         let made = Compiled { component, engine: OWN.engine(), code: kept.code };
         by.others().is_none_or(|others| others.check(&made, &kept.proof).is_ok()).then_some(path)
     }
@@ -40,11 +44,12 @@ impl Runtime {
             return Ok(path);
         }
         let (cache, stopwatch) = (self.0.cache_of(&OWN), Stopwatch(Instant::now(), charge));
-        let draft = cache.draft(&component).map_err(cache_error)?;
         // A download from a manager has its own timeout, which allows for slow links.
         let limit = if by.others().is_some() { Duration::MAX } else { limit };
-        let compiled = tokio::time::timeout(limit, self.compile_into(&OWN, component, by, &draft));
-        compiled.await.unwrap_or(Err(PrepareError::Limit(CompileLimit::Time(limit))))?;
+        let compiled =
+            tokio::time::timeout(limit, self.compile_into(Some(&cache), &OWN, component, by));
+        let draft =
+            compiled.await.unwrap_or(Err(PrepareError::Limit(CompileLimit::Time(limit))))?;
         self.0.engines.compiles.add(stopwatch.0.elapsed());
         blocking(move || Ok(cache.keep(draft).map_err(cache_error)?.path)).await
     }

@@ -35,8 +35,8 @@ impl<E: Engine> Supervisor<E> {
         for tombstone in &all.0 {
             self.parts.volumes.purge(tombstone);
             self.parts.stores.purge(tombstone);
-            self.parts.engine.purge(&tombstone.tenant);
         }
+        self.parts.engine.purge(all.0.iter().map(|tombstone| tombstone.tenant.clone()).collect());
     }
 }
 
