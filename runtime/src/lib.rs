@@ -82,6 +82,7 @@ pub use limits::outcome::Outcome;
 pub use limits::rate::{LOG_BURST_MAX, LOG_RATE_MAX};
 pub use limits::sql_disk::{SqlDisk, SqlDiskLimits};
 pub use limits::sql_memory::SqlMemory;
+pub use limits::sql_state::SqlState;
 pub use os::heap::{configure_heap, give_back_memory};
 pub use os::kernel::{Confinement, DirectoryAccess};
 pub use os::resolver::use_built_in_resolvers;

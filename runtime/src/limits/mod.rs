@@ -11,4 +11,5 @@ pub(crate) mod rate;
 pub(crate) mod slots;
 pub(crate) mod sql_disk;
 pub(crate) mod sql_memory;
+pub(crate) mod sql_state;
 pub(crate) mod ticker;

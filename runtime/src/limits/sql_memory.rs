@@ -2,7 +2,8 @@
 //!
 //! SQLite's own heap limit is process-wide, so one guest could make every other store fail. This
 //! allocator tags each block with the budget in whose [`SqlMemory::charge`] it was allocated.
-//! SQLite handles a refused allocation by failing the statement.
+//! SQLite handles a refused allocation by failing the statement, so refusals also stop what its
+//! progress handler cannot.
 #![expect(unsafe_code, reason = "SQLite takes its allocator as C callbacks")]
 
 use std::alloc::{self, Layout};
@@ -12,6 +13,7 @@ use std::ptr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use rusqlite::ffi;
 
@@ -21,6 +23,12 @@ const STACK_DEPTH_MAX: usize = 1 << 20;
 /// The largest block that a cancelled statement gets. SQLite polls for interrupts only in loops;
 /// this also stops a long expression over large values, and still lets a rollback through.
 const CANCELLED_BLOCK_MAX: usize = 128 << 10;
+/// The largest block of an inline statement. It bounds each value, and so the time of a function.
+const INLINE_BLOCK_MAX: usize = 8 << 10;
+/// The same while its values are copied. Converting text can double its size.
+const INLINE_COPY_BLOCK_MAX: usize = 8 * INLINE_BLOCK_MAX;
+/// An inline statement may run on what a guest leaves of its stack.
+const INLINE_STACK_DEPTH_MAX: usize = 64 << 10;
 
 /// A memory budget for SQL statements.
 #[derive(Debug)]
@@ -47,6 +55,9 @@ struct Scope {
     budget: Arc<SqlMemory>,
     cancelled: Arc<AtomicBool>,
     stack_base: usize,
+    /// Set for a statement that runs inline.
+    deadline: Option<Instant>,
+    is_copying: bool,
 }
 
 /// Precedes every block.
@@ -92,16 +103,66 @@ impl SqlMemory {
         Arc::new(Self { bytes, free: AtomicUsize::new(bytes) })
     }
 
+    /// Whether enough is free to spend some on caches.
+    pub fn is_mostly_free(&self) -> bool {
+        self.free.load(Relaxed) >= self.kept_free()
+    }
+
     /// Runs `work` and charges what SQLite allocates in it to this budget, until that is freed.
     pub fn charge<T>(self: &Arc<Self>, cancelled: &Arc<AtomicBool>, work: impl FnOnce() -> T) -> T {
+        self.enter(cancelled, None, work)
+    }
+
+    /// Like [`Self::charge`], on a thread that others need. A statement fails instead of waiting
+    /// for the disk or a lock, handling a large value, or allocating after `deadline`.
+    pub fn charge_inline<T>(
+        self: &Arc<Self>,
+        cancelled: &Arc<AtomicBool>,
+        deadline: Instant,
+        work: impl FnOnce() -> T,
+    ) -> T {
+        self.enter(cancelled, Some(deadline), work)
+    }
+
+    /// Runs `work`, which reads values that a statement already holds. Even an inline statement
+    /// may allocate for that, because rusqlite panics if it cannot.
+    pub fn copy_values<T>(work: impl FnOnce() -> T) -> T {
+        let replace = |is_copying| {
+            SCOPE.with_borrow_mut(|scope| {
+                scope.as_mut().is_some_and(|it| std::mem::replace(&mut it.is_copying, is_copying))
+            })
+        };
+        let was_copying = replace(true);
+        let outcome = work();
+        replace(was_copying);
+        outcome
+    }
+
+    /// What optional uses must leave free.
+    fn kept_free(&self) -> usize {
+        self.bytes / 4 * 3
+    }
+
+    fn enter<T>(
+        self: &Arc<Self>,
+        cancelled: &Arc<AtomicBool>,
+        deadline: Option<Instant>,
+        work: impl FnOnce() -> T,
+    ) -> T {
         struct Restore(Option<Scope>);
         impl Drop for Restore {
             fn drop(&mut self) {
                 SCOPE.set(self.0.take());
             }
         }
-        let (budget, cancelled, stack_base) = (self.clone(), cancelled.clone(), stack_position());
-        let _restore = Restore(SCOPE.replace(Some(Scope { budget, cancelled, stack_base })));
+        let scope = Scope {
+            budget: self.clone(),
+            cancelled: cancelled.clone(),
+            stack_base: stack_position(),
+            deadline,
+            is_copying: false,
+        };
+        let _restore = Restore(SCOPE.replace(Some(scope)));
         work()
     }
 }
@@ -112,7 +173,7 @@ impl Reservation {
         let budget = budget.ok().flatten();
         if let Some(budget) = &budget {
             let kept = match urgency {
-                Urgency::Optional => budget.bytes / 4 * 3,
+                Urgency::Optional => budget.kept_free(),
                 Urgency::Required => 0,
             };
             let take = |free: usize| free.checked_sub(size).filter(|left| *left >= kept);
@@ -124,8 +185,20 @@ impl Reservation {
 
 impl Scope {
     fn reserve(&self, size: usize) -> Option<Arc<SqlMemory>> {
-        let is_too_deep = stack_position().abs_diff(self.stack_base) > STACK_DEPTH_MAX;
-        if is_too_deep || (size > CANCELLED_BLOCK_MAX && self.cancelled.load(Relaxed)) {
+        let depth = stack_position().abs_diff(self.stack_base);
+        let is_refused = match self.deadline {
+            None => {
+                depth > STACK_DEPTH_MAX
+                    || (size > CANCELLED_BLOCK_MAX && self.cancelled.load(Relaxed))
+            }
+            Some(_) if self.is_copying => size > INLINE_COPY_BLOCK_MAX,
+            Some(deadline) => {
+                depth > INLINE_STACK_DEPTH_MAX
+                    || size > INLINE_BLOCK_MAX
+                    || Instant::now() > deadline
+            }
+        };
+        if is_refused {
             return None;
         }
         self.budget.free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(size)).ok()?;
@@ -139,6 +212,12 @@ impl Drop for Header {
             budget.free.fetch_add(self.size, Relaxed);
         }
     }
+}
+
+/// Whether the current thread runs a statement inline, and so must not wait.
+pub(super) fn is_inline() -> bool {
+    let is_inline = |scope: &Scope| scope.deadline.is_some();
+    SCOPE.try_with(|scope| scope.borrow().as_ref().is_some_and(is_inline)).unwrap_or(false)
 }
 
 fn stack_position() -> usize {

@@ -13,7 +13,7 @@ use skep_api::{Bytes, Error, ErrorKind};
 use skep_runtime::{SqlMemory, StoreResult};
 use skep_wire::pb;
 
-use super::confine::{as_host, confine};
+use super::confine::Confinement;
 use super::database::{blocking, connect, sqlite, used_bytes};
 use super::home::{KEY_VALUE_FILE, SQL_FILE, existing};
 use super::jobs::ARCHIVE_BYTES_MAX;
@@ -83,13 +83,17 @@ fn check_export(file: &Path) -> StoreResult<()> {
 }
 
 /// Opens an archive, confined like a guest, and checks its structure.
-fn open_checked(path: &Path, cancelled: &Arc<AtomicBool>) -> StoreResult<Connection> {
+fn open_checked(
+    path: &Path,
+    cancelled: &Arc<AtomicBool>,
+) -> StoreResult<(Connection, Arc<Confinement>)> {
     let len = path.metadata().map_err(failed)?.len();
     if len > ARCHIVE_BYTES_MAX {
         return Err(failed(format!("the file exceeds {}", Bytes(ARCHIVE_BYTES_MAX))));
     }
     let mut archive = connect(path)?;
-    confine(&mut archive, cancelled).map_err(sqlite)?;
+    let confinement = Confinement::new(cancelled);
+    confinement.apply(&mut archive).map_err(sqlite)?;
     if len == 0 || len != used_bytes(&archive)? {
         return Err(failed("it is not a complete SQLite database"));
     }
@@ -97,7 +101,7 @@ fn open_checked(path: &Path, cancelled: &Arc<AtomicBool>) -> StoreResult<Connect
     archive.execute_batch("PRAGMA ignore_check_constraints = ON").map_err(sqlite)?;
     let check = archive.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
     match check.map_err(sqlite)? {
-        check if check == "ok" => Ok(archive),
+        check if check == "ok" => Ok((archive, confinement)),
         damage => Err(failed(damage)),
     }
 }
@@ -114,7 +118,7 @@ pub(super) fn import(directory: &Path, cancelled: &Arc<AtomicBool>) -> StoreResu
     let import = || {
         let path = directory.join(SQL_FILE);
         let len = path.metadata().map_err(failed)?.len();
-        let mut archive = open_checked(&path, cancelled)?;
+        let (archive, confinement) = open_checked(&path, cancelled)?;
         let keys = create_file(&directory.join(KEY_VALUE_FILE))?;
         keys.execute_batch(SCHEMA).map_err(sqlite)?;
         let kind = "SELECT type FROM pragma_table_list(?)";
@@ -131,7 +135,7 @@ pub(super) fn import(directory: &Path, cancelled: &Arc<AtomicBool>) -> StoreResu
             Some(_) => return Err(failed(format!("`{TABLE}` must be an ordinary table"))),
         }
         journal_mode(&keys, "WAL")?;
-        as_host(&mut archive, |archive| journal_mode(archive, "WAL"))
+        confinement.as_host(|| journal_mode(&archive, "WAL"))
     };
     let imported = SqlMemory::new(MEMORY_BYTES_MAX as usize).charge(cancelled, import);
     imported.map_err(|error| failed(format!("cannot import the file: {error}")))

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
+use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, params_from_iter};
-use skep_runtime::StoreResult;
+use skep_runtime::SqlMemory;
 
-use super::database::sqlite;
 use super::{VALUE_BYTES_MAX, key_value};
 
 /// The length of a statement or script. Large values belong in parameters.
@@ -20,6 +21,8 @@ pub(super) const PATTERN_BYTES_MAX: usize = 256;
 /// The product of the lengths of the first two arguments of a [`QUADRATIC`] function: a few
 /// seconds in the worst case.
 const COMPARISONS_MAX: usize = 1 << 30;
+/// The same for a statement that runs inline: a tenth of a millisecond.
+const INLINE_COMPARISONS_MAX: usize = 1 << 15;
 /// Virtual machine instructions between two checks for cancellation.
 const CHECK_PERIOD: i32 = 100;
 
@@ -27,15 +30,20 @@ const CHECK_PERIOD: i32 = 100;
 const QUADRATIC: [(&str, usize); 6] =
     [("instr", 2), ("replace", 3), ("trim", 2), ("ltrim", 2), ("rtrim", 2), ("unhex", 2)];
 
-/// Pragmas that a guest may use freely.
+/// Pragmas that a guest may use freely, and that leave nothing in its connection.
 #[rustfmt::skip]
 const OPEN_PRAGMAS: &[&str] = &[
-    "application_id", "case_sensitive_like", "collation_list", "compile_options", "data_version",
-    "defer_foreign_keys", "foreign_key_check", "foreign_key_list", "foreign_keys", "freelist_count",
-    "function_list", "ignore_check_constraints", "index_info", "index_list", "index_xinfo",
-    "integrity_check", "legacy_alter_table", "module_list", "optimize", "page_count", "query_only",
-    "quick_check", "read_uncommitted", "recursive_triggers", "table_info", "table_list",
+    "application_id", "collation_list", "compile_options", "foreign_key_check", "foreign_key_list",
+    "freelist_count", "function_list", "index_info", "index_list", "index_xinfo", "integrity_check",
+    "module_list", "optimize", "page_count", "quick_check", "table_info", "table_list",
     "table_xinfo", "user_version",
+];
+/// Pragmas that a guest may use freely, and whose value belongs to its connection.
+#[rustfmt::skip]
+const CONNECTION_PRAGMAS: &[&str] = &[
+    "case_sensitive_like", "data_version", "defer_foreign_keys", "foreign_keys",
+    "ignore_check_constraints", "legacy_alter_table", "query_only", "read_uncommitted",
+    "recursive_triggers",
 ];
 /// Pragmas that the host manages. Many libraries set them on every connection, so that is accepted
 /// and has no effect.
@@ -57,61 +65,154 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Limits `connection`, and interrupts its statements while `cancelled` is set.
-pub(super) fn confine(
-    connection: &mut Connection,
-    cancelled: &Arc<AtomicBool>,
-) -> Result<(), Error> {
-    for (limit, value) in [
-        // A row is a little longer than its largest value.
-        (Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX + (64 << 10)),
-        (Limit::SQLITE_LIMIT_SQL_LENGTH, SQL_BYTES_MAX),
-        (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX),
-        (Limit::SQLITE_LIMIT_ATTACHED, 1),
-        (Limit::SQLITE_LIMIT_WORKER_THREADS, 0),
-    ] {
-        connection.set_limit(limit, value as i32)?;
-    }
-    for (name, arguments) in QUADRATIC {
-        bound_function(connection, name, arguments, cancelled.clone())?;
-    }
-    let cancelled = cancelled.clone();
-    connection.progress_handler(CHECK_PERIOD, Some(move || cancelled.load(Ordering::Relaxed)))?;
-    connection.authorizer(Some(authorize))
+/// The limits on one connection.
+pub(super) struct Confinement {
+    cancelled: Arc<AtomicBool>,
+    pub(super) hooks: Mutex<Hooks>,
 }
 
-/// Runs the host's own statements on a confined connection.
-pub(super) fn as_host<T>(
-    connection: &mut Connection,
-    work: impl FnOnce(&Connection) -> StoreResult<T>,
-) -> StoreResult<T> {
-    connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>).map_err(sqlite)?;
-    let outcome = work(connection);
-    connection.authorizer(Some(authorize)).map_err(sqlite)?;
-    outcome
+/// What SQLite's callbacks obey, and what they have seen. Never locked while SQLite runs.
+#[derive(Default)]
+pub(super) struct Hooks {
+    /// When the running statement is interrupted. A commit clears it before it writes.
+    pub(super) deadline: Option<Instant>,
+    pub(super) is_inline: bool,
+    is_host: bool,
+    /// Whether the connection may differ from a new one, outside a transaction.
+    has_state: bool,
+    /// Whether it has gathered statistics, which other open connections do not load.
+    pub(super) has_analyzed: bool,
+    pub(super) nested: Nested,
 }
 
-fn authorize(context: AuthContext<'_>) -> Authorization {
-    let is_in = |name: &str, list: &[&str]| list.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let allow_if = |allowed| if allowed { Authorization::Allow } else { Authorization::Deny };
-    match context.action {
-        // `VACUUM` attaches the nameless database, which is a temporary file.
-        AuthAction::Attach { filename } => allow_if(filename.is_empty()),
-        // Includes `ATTACH` with a computed file name.
-        AuthAction::Unknown { .. } => Authorization::Deny,
-        AuthAction::Pragma { pragma_name, pragma_value } if is_in(pragma_name, HOST_PRAGMAS) => {
-            pragma_value.map_or(Authorization::Allow, |_| Authorization::Ignore)
-        }
-        AuthAction::Pragma { pragma_name, .. } => allow_if(is_in(pragma_name, OPEN_PRAGMAS)),
-        AuthAction::Function { function_name } => {
-            allow_if(!is_in(function_name, &["load_extension", "fts3_tokenizer"]))
-        }
-        AuthAction::CreateTable { table_name: name }
-        | AuthAction::CreateVtable { table_name: name, .. }
-        | AuthAction::CreateIndex { index_name: name, .. }
-        | AuthAction::CreateView { view_name: name } => allow_if(!is_in(name, &[key_value::TABLE])),
-        _ => Authorization::Allow,
+/// What the triggers, views and subqueries of the statement that was compiled last do.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Nested {
+    pub(super) writes: bool,
+    pub(super) reads_changes: bool,
+}
+
+impl Confinement {
+    /// Statements are interrupted while `cancelled` is set.
+    pub(super) fn new(cancelled: &Arc<AtomicBool>) -> Arc<Self> {
+        Arc::new(Self { cancelled: cancelled.clone(), hooks: Mutex::default() })
     }
+
+    pub(super) fn apply(self: &Arc<Self>, connection: &mut Connection) -> Result<(), Error> {
+        for (limit, value) in [
+            // A row is a little longer than its largest value.
+            (Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX + (64 << 10)),
+            (Limit::SQLITE_LIMIT_SQL_LENGTH, SQL_BYTES_MAX),
+            (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX),
+            (Limit::SQLITE_LIMIT_ATTACHED, 1),
+            (Limit::SQLITE_LIMIT_WORKER_THREADS, 0),
+        ] {
+            connection.set_limit(limit, value as i32)?;
+        }
+        for (name, arguments) in QUADRATIC {
+            bound_function(connection, name, arguments, self.clone())?;
+        }
+        let this = self.clone();
+        connection.progress_handler(CHECK_PERIOD, Some(move || this.is_interrupted()))?;
+        let this = self.clone();
+        connection.commit_hook(Some(move || {
+            this.hooks.lock().deadline = None;
+            false
+        }))?;
+        let this = self.clone();
+        connection.authorizer(Some(move |it: AuthContext<'_>| this.hooks.lock().authorize(&it)))
+    }
+
+    /// Runs the host's own statements. Replacing the authorizer would discard prepared statements.
+    pub(super) fn as_host<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.hooks.lock().is_host = true;
+        let outcome = work();
+        self.hooks.lock().is_host = false;
+        outcome
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection is of no use to another session, even after its transaction.
+    pub(super) fn is_private(&self) -> bool {
+        self.is_cancelled() || self.hooks.lock().has_state
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.is_cancelled() || self.hooks.lock().deadline.is_some_and(|at| Instant::now() > at)
+    }
+}
+
+impl Hooks {
+    fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
+        if self.is_host {
+            return Authorization::Allow;
+        }
+        self.observe(context);
+        match context.action {
+            AuthAction::Pragma { pragma_name, pragma_value } => {
+                self.authorize_pragma(pragma_name, pragma_value)
+            }
+            // `VACUUM` attaches the nameless database, which is a temporary file.
+            AuthAction::Attach { filename } => allow_if(filename.is_empty()),
+            // Includes `ATTACH` with a computed file name.
+            AuthAction::Unknown { .. } => Authorization::Deny,
+            AuthAction::Function { function_name } => {
+                allow_if(!is_in(function_name, &["load_extension", "fts3_tokenizer"]))
+            }
+            AuthAction::CreateTable { table_name: name }
+            | AuthAction::CreateVtable { table_name: name, .. }
+            | AuthAction::CreateIndex { index_name: name, .. }
+            | AuthAction::CreateView { view_name: name } => {
+                allow_if(!is_in(name, &[key_value::TABLE]))
+            }
+            _ => Authorization::Allow,
+        }
+    }
+
+    fn authorize_pragma(&mut self, name: &str, value: Option<&str>) -> Authorization {
+        if is_in(name, HOST_PRAGMAS) {
+            return value.map_or(Authorization::Allow, |_| Authorization::Ignore);
+        }
+        if !is_in(name, CONNECTION_PRAGMAS) {
+            return allow_if(is_in(name, OPEN_PRAGMAS));
+        }
+        // Many libraries set this default on every connection.
+        let is_default = is_in(name, &["foreign_keys"])
+            && value.is_some_and(|value| is_in(value, &["1", "on", "true", "yes"]));
+        if is_default && !self.has_state {
+            return Authorization::Ignore;
+        }
+        self.has_state = true;
+        Authorization::Allow
+    }
+
+    fn observe(&mut self, context: &AuthContext<'_>) {
+        // Every temporary object is first written to the schema of the database `temp`.
+        self.has_state |= context.database_name.is_some_and(|name| !is_in(name, &["main"]));
+        let is_nested = context.accessor.is_some();
+        match context.action {
+            AuthAction::Attach { .. } => self.has_state = true,
+            AuthAction::Analyze { .. } => self.has_analyzed = true,
+            AuthAction::Insert { .. } | AuthAction::Update { .. } | AuthAction::Delete { .. } => {
+                self.nested.writes |= is_nested;
+            }
+            AuthAction::Function { function_name } => {
+                self.nested.reads_changes |= is_nested && is_in(function_name, &["changes"]);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn is_in(name: &str, list: &[&str]) -> bool {
+    list.iter().any(|it| it.eq_ignore_ascii_case(name))
+}
+
+fn allow_if(is_allowed: bool) -> Authorization {
+    if is_allowed { Authorization::Allow } else { Authorization::Deny }
 }
 
 /// Replaces a built-in function with one that checks its cost, then calls the original on an empty
@@ -120,13 +221,15 @@ fn bound_function(
     connection: &Connection,
     name: &'static str,
     arguments: usize,
-    cancelled: Arc<AtomicBool>,
+    confinement: Arc<Confinement>,
 ) -> Result<(), Error> {
     let query = format!("SELECT {name}({})", vec!["?"; arguments].join(", "));
     let original = std::cell::OnceCell::new();
-    let function = move |call: &mut Context<'_>| {
+    let evaluate = move |call: &Context<'_>| {
         let len = |index| call.get_raw(index).as_bytes().map_or(1, <[u8]>::len);
-        if len(0).saturating_mul(len(1)) > COMPARISONS_MAX || cancelled.load(Ordering::Relaxed) {
+        let is_inline = confinement.hooks.lock().is_inline;
+        let max = if is_inline { INLINE_COMPARISONS_MAX } else { COMPARISONS_MAX };
+        if len(0).saturating_mul(len(1)) > max || confinement.is_interrupted() {
             let message = format!("the arguments of {name}() are too long for the time limit");
             return Err(Error::UserFunctionError(message.into()));
         }
@@ -143,6 +246,7 @@ fn bound_function(
             })
         })
     };
+    let function = move |call: &mut Context<'_>| SqlMemory::copy_values(|| evaluate(call));
     let flags = FunctionFlags::SQLITE_UTF8
         | FunctionFlags::SQLITE_DETERMINISTIC
         | FunctionFlags::SQLITE_INNOCUOUS;

@@ -99,6 +99,13 @@ impl StoreConnection {
         work(connection, &mut state.write_lock)
     }
 
+    /// Like [`Self::with`], unless that would have to wait or to open the file.
+    pub(super) fn try_with<T>(&self, work: impl FnOnce(&Connection) -> T) -> Option<T> {
+        let state = self.state.try_lock()?;
+        let state = state.as_ref().filter(|_| !self.cancelled.load(Ordering::Relaxed))?;
+        state.connection.as_deref().map(work)
+    }
+
     /// Rolls back and closes the connection, and returns its write lock. Blocks.
     pub(super) fn close(&self) -> WriteLock {
         let state = self.state.lock().take();

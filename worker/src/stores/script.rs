@@ -87,6 +87,18 @@ impl Statement<'_> {
         self.head.first().is_some_and(|first| is_any(first, words))
     }
 
+    /// Whether it inserts, updates or deletes, or may do so after `WITH`.
+    pub(super) fn may_change_rows(&self) -> bool {
+        self.begins_with(&["INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"])
+    }
+
+    /// Whether it is `CREATE TABLE` or `CREATE INDEX` with `IF NOT EXISTS`.
+    pub(super) fn creates_if_absent(&self) -> bool {
+        let mut words = self.head.iter().filter(|word| !is_any(word, &["UNIQUE"]));
+        let wanted: [&[&str]; 4] = [&["CREATE"], &["TABLE", "INDEX"], &["IF"], &["NOT"]];
+        wanted.iter().all(|wanted| words.next().is_some_and(|word| is_any(word, wanted)))
+    }
+
     /// Whether it begins or ends a transaction, or does not work inside one.
     pub(super) fn needs_autocommit(&self) -> bool {
         let is_foreign_keys = |word: &&str| is_any(word, &["foreign_keys"]);

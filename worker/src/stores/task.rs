@@ -217,7 +217,7 @@ impl Handle {
         let stream = match &self.client.node.links {
             _ if record.is_replicated() => return Ok(Route::Group(GroupSession::default())),
             _ if record.home == self.client.node.node => {
-                return Ok(Route::Local(Session::default()));
+                return Ok(Route::Local(Session::with_inline_reads()));
             }
             Some(links) => Box::pin(links.open_store(record)).await,
             None => None,

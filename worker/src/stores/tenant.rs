@@ -201,7 +201,7 @@ pub(crate) fn serve(directory: &Path, mut pipe: Pipe) {
     });
     let directory = directory.to_owned();
     tokio::spawn(async move {
-        let mut session = Session::default();
+        let mut session = Session::with_inline_reads();
         loop {
             let purpose = receive::<Purpose>(&mut pipe).await?;
             match purpose {

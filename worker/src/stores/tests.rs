@@ -1,8 +1,10 @@
 //! A home node with real files, called as another node calls it.
 
+mod batches;
 mod capture;
 mod commands;
 mod large;
+mod reuse;
 
 use std::fs;
 
@@ -76,13 +78,32 @@ impl Client {
 
     /// The values of the result, or the error.
     async fn sql(&mut self, text: &str) -> String {
-        let statement = pb::SqlStatement { text: text.to_owned(), ..Default::default() };
-        match self.call(Request::Sql(statement)).await {
-            Ok(rows) => {
-                format!("{:?}", Vec::from_iter(rows.values.iter().flat_map(|it| &it.value)))
-            }
-            Err(error) => error.to_string(),
-        }
+        show(self.call(statement(text)).await)
+    }
+}
+
+/// A session of a task on the home node.
+struct Local<'a>(&'a Home, sql::Session);
+
+impl<'a> Local<'a> {
+    fn new(home: &'a Home) -> Self {
+        Self(home, sql::Session::with_inline_reads())
+    }
+
+    /// As [`Client::sql`].
+    async fn sql(&mut self, text: &str) -> String {
+        show(self.0.call(STORE, &mut self.1, statement(text)).await)
+    }
+}
+
+fn statement(text: &str) -> Request {
+    Request::Sql(pb::SqlStatement { text: text.to_owned(), ..Default::default() })
+}
+
+fn show(outcome: StoreResult<Response>) -> String {
+    match outcome {
+        Ok(rows) => format!("{:?}", Vec::from_iter(rows.values.iter().flat_map(|it| &it.value))),
+        Err(error) => error.to_string(),
     }
 }
 

@@ -1,4 +1,5 @@
-//! SQLite's `unix-excl` VFS, with our own temporary files and a check on writes to the log.
+//! SQLite's `unix-excl` VFS, with our own temporary files, a check on writes to the log, and no
+//! waiting in inline statements.
 #![expect(unsafe_code, reason = "SQLite takes a VFS as C callbacks")]
 
 use std::ffi::{CStr, c_char, c_int, c_void};
@@ -8,8 +9,8 @@ use std::{io, ptr, slice};
 
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
 
-use super::Call;
 use super::temporary_file::TemporaryFile;
+use super::{Call, no_wait};
 use crate::SqlMemory;
 
 const NAME: &CStr = c"skep";
@@ -70,7 +71,9 @@ pub(super) fn register() -> Option<&'static CStr> {
             vfs.pNext = ptr::null_mut();
             vfs.szOsFile = vfs.szOsFile.max(size_of::<Handle>() as c_int);
             vfs.xOpen = Some(open);
-            ffi::sqlite3_vfs_register(Box::into_raw(Box::new(vfs)), 0) == ffi::SQLITE_OK
+            vfs.xSleep = Some(no_wait::sleep);
+            no_wait::replace_reads(parent)
+                && ffi::sqlite3_vfs_register(Box::into_raw(Box::new(vfs)), 0) == ffi::SQLITE_OK
         }
     });
     IS_REGISTERED.then_some(NAME)

@@ -119,7 +119,8 @@ fn key_value(label: &str, call: &[&str]) -> Result<String, Box<dyn Error>> {
 fn hoard_connections() -> Result<String, Box<dyn Error>> {
     loop {
         let connection = Connection::open("default")?;
-        if let Err(error) = connection.execute("SELECT * FROM sqlite_schema", &[]) {
+        // Outside a transaction, they would all share one connection to SQLite.
+        if let Err(error) = connection.execute("BEGIN", &[]) {
             println!("{error}");
             std::thread::sleep(Duration::from_secs(3600));
         }

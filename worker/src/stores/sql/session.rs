@@ -1,0 +1,268 @@
+//! A guest's connection. It borrows one of SQLite's for each call, and keeps that only during a
+//! transaction, or for good once it has a temporary object, an attached database or a pragma.
+//!
+//! | a call | runs |
+//! |---|---|
+//! | of a session that keeps a connection | there, on a store thread |
+//! | that is a short query | [inline](super::inline), if the session allows that |
+//! | that is one statement which changes rows | in a [batch](super::batch) |
+//! | of any other kind | alone, on a store thread |
+
+use std::sync::{Arc, Weak};
+
+use skep_runtime::{Pipe, SqlMemory, StoreError, StoreResult};
+use skep_wire::pb;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::batch::Written;
+use super::call::{Call, Caller, Kind};
+use super::connection::{GuestConnection, Open};
+use super::counters::Counters;
+use super::{INTERRUPTED, Sql, is_rollback, may_vacuum};
+use crate::stores::checkpoints::LOG_BYTES_KEPT;
+use crate::stores::connections::WriteLock;
+use crate::stores::database::blocking;
+use crate::stores::store::{Databases, Entry};
+use crate::stores::{Request, Response, failed};
+
+/// One guest connection, opened by its first statement. Cancelling a call closes it.
+#[derive(Default)]
+pub(in crate::stores) struct Session {
+    guest: Option<Box<Guest>>,
+    /// The connection to a tenant's process, instead of `guest`.
+    pub(in crate::stores) pipe: Option<Pipe>,
+    /// What the connection belongs to.
+    databases: Weak<Databases>,
+    /// Whether the guest has a transaction to end, even if it was interrupted.
+    pub(in crate::stores) in_transaction: bool,
+    /// Between the calls of a transaction that was not interrupted.
+    entry: Option<Box<Entry>>,
+    reads_inline: bool,
+}
+
+struct Guest {
+    sql: Arc<Sql>,
+    memory: Arc<SqlMemory>,
+    counters: Counters,
+    kept: Option<GuestConnection>,
+    has_write_lock: bool,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Session {
+    /// A session for a thread whose time is charged to the guest or its tenant.
+    pub(in crate::stores) fn with_inline_reads() -> Self {
+        Self { reads_inline: true, ..Self::default() }
+    }
+
+    pub(in crate::stores) fn in_transaction(&self) -> bool {
+        self.in_transaction
+    }
+
+    /// The entry of the open transaction, unless it was interrupted.
+    pub(in crate::stores) fn resume(&mut self) -> Option<Entry> {
+        let entry = self.entry.take().filter(|entry| !entry.databases.connections.is_closed());
+        entry.map(|entry| *entry)
+    }
+
+    /// Keeps the entry of a call that leaves a transaction open.
+    pub(in crate::stores) fn suspend(&mut self, entry: Entry) {
+        if self.in_transaction && (self.guest.is_some() || self.pipe.is_some()) {
+            self.entry = Some(Box::new(entry));
+        }
+    }
+
+    /// Answers a request in an interrupted transaction. A new connection would commit the rest of
+    /// the transaction statement by statement.
+    pub(in crate::stores) fn interrupted(&mut self, request: &Request) -> StoreResult<Response> {
+        self.disconnect();
+        if !matches!(request, Request::Sql(sql) if is_rollback(&sql.text)) {
+            return Err(failed(INTERRUPTED));
+        }
+        self.in_transaction = false;
+        Ok(Response::default())
+    }
+
+    /// Drops a connection from before the store was last closed.
+    pub(in crate::stores) fn attach(&mut self, entry: &Entry) {
+        if self.databases.as_ptr() != Arc::as_ptr(&entry.databases) {
+            self.disconnect();
+            self.databases = Arc::downgrade(&entry.databases);
+        }
+    }
+
+    pub(in crate::stores) async fn execute(
+        &mut self,
+        sql: &Arc<Sql>,
+        statement: pb::SqlStatement,
+    ) -> StoreResult<Response> {
+        if statement.text.contains('\0') {
+            return Err(failed("the statement contains a NUL character"));
+        }
+        let guest = match self.guest.take() {
+            Some(guest) => guest,
+            None => Guest::new(sql, &statement).await?,
+        };
+        let call = Call::new(statement, guest.memory.clone());
+        if self.reads_inline
+            && call.kind == Kind::Query
+            && guest.kept.is_none()
+            && let Some(response) = sql.read_inline(&call, guest.counters).await
+        {
+            self.guest = Some(guest);
+            return Ok(response);
+        }
+        // Boxed, to keep the future of an inline read small.
+        let (guest, outcome) = Box::pin(guest.execute(sql, call)).await?;
+        let kept = guest.kept.as_ref();
+        // Closing the store rolls back, which the guest must acknowledge.
+        let was_interrupted =
+            outcome.is_err() && kept.is_some_and(|it| it.confinement.is_cancelled());
+        self.in_transaction =
+            kept.is_some_and(|it| it.in_transaction) || (self.in_transaction && was_interrupted);
+        self.guest = Some(guest);
+        outcome
+    }
+
+    fn disconnect(&mut self) {
+        self.pipe = None;
+        self.guest = None;
+    }
+}
+
+impl Guest {
+    async fn new(sql: &Arc<Sql>, statement: &pb::SqlStatement) -> StoreResult<Box<Self>> {
+        let permit = sql.connections.clone().acquire_owned().await.map_err(failed)?;
+        Ok(Box::new(Self {
+            sql: sql.clone(),
+            memory: sql.budget(&statement.task, statement.memory_bytes),
+            counters: Counters::default(),
+            kept: None,
+            has_write_lock: false,
+            _permit: permit,
+        }))
+    }
+
+    /// Runs a call on a store thread.
+    async fn execute(
+        mut self: Box<Self>,
+        sql: &Arc<Sql>,
+        call: Call,
+    ) -> StoreResult<(Box<Self>, StoreResult<Response>)> {
+        let caller = Caller(Arc::new(call));
+        let kind = caller.0.kind;
+        let mut writes = match kind {
+            Kind::Change | Kind::Creation => self.kept.is_none(),
+            // A later statement cannot be prepared before the earlier ones have run.
+            Kind::Script => true,
+            Kind::Query | Kind::Other => false,
+        };
+        loop {
+            let mut write_lock = None;
+            if writes && kind.is_plain() && self.kept.is_none() {
+                match sql.write(&caller.0, self.counters).await {
+                    Written::Done((outcome, counters)) => {
+                        self.counters = counters;
+                        return Ok((self, outcome));
+                    }
+                    Written::Alone(acquired) => write_lock = acquired,
+                }
+            }
+            if writes && write_lock.is_none() && !self.has_write_lock {
+                write_lock = Some(sql.database.writing().lock_owned().await);
+            }
+            let may_extend = writes || self.has_write_lock;
+            let turn = sql.turn().await;
+            let call = caller.0.clone();
+            let running = blocking(move || {
+                let _turn = turn;
+                let outcome = self.call(&call, write_lock);
+                Ok((self, outcome))
+            });
+            let (back, outcome) =
+                if may_extend { sql.extend_while(running).await? } else { running.await? };
+            self = back;
+            if let Some(outcome) = outcome.transpose() {
+                return Ok((self, outcome));
+            }
+            writes = true;
+        }
+    }
+
+    /// Runs a call within the limits on memory and disk space. Returns `None`, having run nothing,
+    /// if it needs the write lock. Blocks.
+    fn call(&mut self, call: &Call, acquired: WriteLock) -> StoreResult<Option<Response>> {
+        let sql = self.sql.clone();
+        let text = &call.statement.text;
+        let is_borrowed = self.kept.is_none();
+        let mut connection = self.kept.take().map_or_else(|| sql.pool.take(), Ok)?;
+        let cancelled = connection.handle.cancelled.clone();
+        let run = |open: &Open<'_>, write_lock: &mut WriteLock| {
+            *write_lock = acquired.or(write_lock.take());
+            self.has_write_lock = write_lock.is_some();
+            let outcome = self.run(open, call, is_borrowed);
+            (outcome, write_lock.take_if(|_| open.sqlite.is_autocommit()))
+        };
+        let run = || call.run(&cancelled, || connection.with(run))?;
+        let (outcome, refusal) = sql.disk.charge(sql.disk_limits(text), run);
+        self.keep_or_return(connection);
+        let (outcome, released) = outcome?;
+        if released.is_some() {
+            self.has_write_lock = false;
+            if sql.database.log_bytes() > LOG_BYTES_KEPT || may_vacuum(text) {
+                sql.truncate_log();
+            }
+        }
+        match (outcome, refusal) {
+            (Err(StoreError::Full(_)), Some(reason)) => Err(StoreError::Full(reason.to_owned())),
+            (outcome, _) => outcome,
+        }
+    }
+
+    fn run(
+        &mut self,
+        open: &Open<'_>,
+        call: &Call,
+        is_borrowed: bool,
+    ) -> StoreResult<Option<Response>> {
+        if is_borrowed {
+            open.refresh_schema().map_err(|failure| failure.error)?;
+        }
+        if self.has_write_lock {
+            open.limit_growth()?;
+        }
+        let may_write = || match self.has_write_lock {
+            true => self.sql.limit_log().map(|()| true),
+            false => Ok(false),
+        };
+        open.run(call, &mut self.counters, &may_write).map_err(|failure| failure.error)
+    }
+
+    /// Blocks.
+    fn keep_or_return(&mut self, connection: GuestConnection) {
+        if !connection.in_transaction
+            && std::mem::take(&mut connection.confinement.hooks.lock().has_analyzed)
+        {
+            self.sql.pool.renew();
+        }
+        match connection.is_bound() {
+            true => self.kept = Some(connection),
+            false => self.sql.pool.put(connection, &self.memory),
+        }
+    }
+}
+
+impl Drop for Guest {
+    fn drop(&mut self) {
+        let Some(connection) = self.kept.take() else { return };
+        let sql = self.sql.clone();
+        drop(blocking(move || {
+            if let Some(_write_lock) = connection.handle.close()
+                && sql.database.log_bytes() > LOG_BYTES_KEPT
+            {
+                sql.truncate_log();
+            }
+            Ok(())
+        }));
+    }
+}
