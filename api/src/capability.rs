@@ -32,6 +32,8 @@ pub const PACKED_ITEMS: &str = "packed-items";
 pub const REDIS_TLS: &str = "redis-tls";
 /// The node can hold copies of replicated stores, and finds their leader without managers.
 pub const REPLICATED_STORES: &str = "replicated-stores";
+/// The node applies the [options](crate::RouteSpec::options) of routes.
+pub const ROUTE_OPTIONS: &str = "route-options";
 /// The node matches the routes of a Spin app that split a segment at its dots.
 pub const ROUTE_PATTERNS: &str = "route-patterns";
 /// The node serves routes and accepts routed requests.
@@ -75,6 +77,7 @@ pub(crate) const FEATURES: &[(&str, u32)] = &[
     (INBOUND_HTTP, 6),
     (LLM, 6),
     (MIDDLEWARE, 6),
+    (ROUTE_OPTIONS, 6),
     (ROUTE_PATTERNS, 6),
     (RUN_0_3_FIRST, 6),
     (STATIC_APPS, 6),

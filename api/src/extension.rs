@@ -83,6 +83,9 @@ pub struct NodeExtension {
     /// The host at which the node serves the web UI; empty for none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub web_ui_host: String,
+    /// The domain under which a host without a route gets the page for expired demos; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub tenant_domain: String,
 }
 
 /// The host address of a published port.

@@ -124,7 +124,8 @@ pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions
 pub use record::Record;
 pub use reference::Reference;
 pub use route::{
-    RateLimit, RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,
+    BasicAuth, ClientNetworks, Maintenance, PasswordFile, PasswordHash, PasswordScheme, RateLimit,
+    RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,
 };
 pub use schedule::{Overlap, RunState, Schedule, ScheduleStatus, ScheduledRun};
 pub use secret::SecretBytes;

@@ -2,7 +2,9 @@
 
 mod assignment;
 mod listeners;
+mod options;
 mod parse;
+mod password_file;
 mod path;
 #[cfg(test)]
 mod tests;
@@ -15,10 +17,12 @@ use serde::{Deserialize, Serialize};
 
 pub use self::assignment::{RouteBackend, ServiceRoutes};
 pub use self::listeners::RoutePorts;
+pub use self::options::{BasicAuth, ClientNetworks, Maintenance};
+pub use self::password_file::{PasswordFile, PasswordHash, PasswordScheme};
 pub use self::path::normalize_url_path;
 use crate::Result;
 
-/// One entry of `x-skep.routes`.
+/// One entry of `x-skep.routes`, or one host of its `redirect_from`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -46,6 +50,30 @@ pub struct RouteSpec {
     /// The source of the host's certificate.
     #[serde(skip_serializing_if = "is_default")]
     pub tls: RouteTls,
+    /// Set if the route is a host of `redirect_from`: the host that it redirects to.
+    #[serde(skip_serializing_if = "is_default")]
+    pub redirect_to: Option<String>,
+    /// Whether a cookie keeps each client on one task.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sticky: bool,
+    /// Whether nodes compress responses.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compress: bool,
+    /// Whether a service that listens on a socket receives HTTP/2.
+    #[serde(skip_serializing_if = "is_default")]
+    pub h2c: bool,
+    /// The passwords that clients need.
+    #[serde(skip_serializing_if = "is_default")]
+    pub basic_auth: Option<BasicAuth>,
+    /// The only clients that are served.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow_from: Option<ClientNetworks>,
+    /// The response headers to set, by their names in lower case. An empty value removes a header.
+    #[serde(skip_serializing_if = "is_default")]
+    pub headers: BTreeMap<String, String>,
+    /// Set while nodes respond in place of the service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub maintenance: Option<Maintenance>,
 }
 
 /// A number of requests per period, all of which may arrive at once.
@@ -81,6 +109,7 @@ impl RouteSpec {
     pub const PATH_BYTES_MAX: usize = 256;
 
     /// Parses the label: `HOST[/PATH]` separated by commas, or a JSON list of these and long forms.
+    /// The hosts of `redirect_from` follow as routes of their own, so every check of a host covers them.
     pub fn parse_list(text: &str) -> Result<Vec<Self>> {
         parse::list(text)
     }
@@ -93,6 +122,55 @@ impl RouteSpec {
     /// For the host `*.example.com`, returns `example.com`.
     pub fn wildcard_domain(&self) -> Option<&str> {
         self.host.strip_prefix("*.")
+    }
+
+    /// The route's options, by their keys: the settings that Skep 0.2.0 lacks.
+    pub fn options(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let options = [
+            ("allow_from", self.allow_from.is_some()),
+            ("basic_auth", self.basic_auth.is_some()),
+            ("compress", self.compress),
+            ("headers", !self.headers.is_empty()),
+            ("maintenance", self.maintenance.is_some()),
+            ("protocol", self.h2c),
+            ("redirect_from", self.redirect_to.is_some()),
+            ("sticky", self.sticky),
+        ];
+        options.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key)
+    }
+
+    /// Whether the route has any [option](Self::options).
+    pub fn has_options(&self) -> bool {
+        self.options().next().is_some()
+    }
+
+    /// Whether a node that ignored the options would serve the route wrongly.
+    pub fn needs_options(&self) -> bool {
+        self.options().any(|key| key != "compress")
+    }
+
+    /// Whether the route is only for some clients.
+    pub fn is_protected(&self) -> bool {
+        self.basic_auth.is_some() || self.allow_from.is_some()
+    }
+
+    /// A route with this host and path that nodes of every release answer with 503.
+    pub fn closed(&self) -> Self {
+        Self { weight: Some(0), ..self.without_options() }
+    }
+
+    pub(crate) fn without_options(&self) -> Self {
+        Self {
+            host: self.host.clone(),
+            path: self.path.clone(),
+            port: self.port,
+            strip_prefix: self.strip_prefix,
+            weight: self.weight,
+            max_body_bytes: self.max_body_bytes,
+            rate_limit: self.rate_limit,
+            tls: self.tls.clone(),
+            ..Self::default()
+        }
     }
 }
 

@@ -35,13 +35,10 @@ impl TryFrom<String> for TrustedProxies {
             return Ok(Self::default());
         }
         let network = |text: &str| {
-            let address = text.parse::<IpAddr>().map(|addr| IpNet::from(addr.to_canonical()));
-            address.or_else(|_| text.parse::<IpNet>().map(|network| network.trunc())).map_err(
-                |_| {
-                    let rule = "an IP address, a network such as 10.0.0.0/8, or `none` alone";
-                    Error::invalid(format!("trusted-proxy must be {rule}, got `{}`", excerpt(text)))
-                },
-            )
+            parse_network(text).ok_or_else(|| {
+                let rule = "an IP address, a network such as 10.0.0.0/8, or `none` alone";
+                Error::invalid(format!("trusted-proxy must be {rule}, got `{}`", excerpt(text)))
+            })
         };
         let networks = text.split(',').map(str::trim).map(network).collect::<Result<Vec<_>>>()?;
         match networks.len() {
@@ -57,6 +54,16 @@ impl From<TrustedProxies> for String {
     fn from(proxies: TrustedProxies) -> Self {
         let networks: Vec<_> = proxies.0.iter().map(ToString::to_string).collect();
         if networks.is_empty() { "none".to_owned() } else { networks.join(",") }
+    }
+}
+
+/// Parses an address or a network. An IPv4-mapped one becomes IPv4, in which clients are compared.
+pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
+    let network =
+        text.parse::<IpAddr>().map(IpNet::from).or_else(|_| text.parse::<IpNet>()).ok()?;
+    match (network.addr().to_canonical(), network.prefix_len().checked_sub(96)) {
+        (addr @ IpAddr::V4(_), Some(length)) => Some(IpNet::new(addr, length).ok()?.trunc()),
+        _ => Some(network.trunc()),
     }
 }
 

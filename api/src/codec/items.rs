@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::routes::EncodedRoutes;
 use crate::{
     AssignmentItem, AssignmentKey, Config, Error, GrantExtension, Id, Item, ItemKey, NodeExtension,
     Result, RouteBackend, RouteCertificate, Secret, SecretBytes, Service, ServiceRoutes,
@@ -163,7 +164,7 @@ impl ServiceRoutes {
 
     /// The item that carries this as JSON.
     pub fn to_item(&self) -> AssignmentItem {
-        config(Self::id(self.service), self)
+        config(Self::id(self.service), &EncodedRoutes::from(self.clone()))
     }
 }
 
@@ -233,7 +234,7 @@ fn decode_config(
     } else if id == Tombstones::ID {
         Item::Tombstones(Arc::new(parse("list of removed tenants", &content)?))
     } else if ServiceRoutes::IDS.contains(&id) {
-        Item::Routes(Arc::new(parse("routes", &content)?))
+        Item::Routes(Arc::new(parse::<EncodedRoutes>("routes", &content)?.into()))
     } else if RouteBackend::IDS.contains(&id) {
         Item::Backend(Arc::new(parse("route backend", &content)?))
     } else if tasks.contains(&task) {

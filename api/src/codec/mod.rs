@@ -6,6 +6,7 @@
 //! | Data | Carrier | File |
 //! |---|---|---|
 //! | Grant and node extensions, routes, store tables, tombstones | JSON in a config item with a reserved ID | `items` |
+//! | The options of routes | A second list in the routes' JSON; the first has closed routes in their place | `routes` |
 //! | Route certificates | JSON in a secret item with a reserved ID | `items` |
 //! | A node's capabilities | An engine label; for released nodes, their level and platforms | `capabilities` |
 //! | The capabilities that an image needs | Suffixes of its platform | `capabilities` |
@@ -25,5 +26,6 @@ mod engine;
 mod fields;
 mod items;
 mod released;
+mod routes;
 
 pub use self::decoder::ItemDecoder;

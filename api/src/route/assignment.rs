@@ -3,13 +3,14 @@
 //! [`ServiceRoutes`] changes with the service's label and [`RouteBackend`] with its tasks, so a task
 //! change neither resends nor rebuilds any route.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::RouteSpec;
 use crate::{
-    Balance, Id, Node, PortRoute, Protocol, RoutedTask, Service, Sleeps, Task, WorkloadKind,
+    Balance, Id, Node, PortRoute, Protocol, RoutedTask, Secret, Service, Sleeps, Task, WorkloadKind,
 };
 
 /// The routes of one service.
@@ -20,6 +21,12 @@ pub struct ServiceRoutes {
     pub service: Id<Service>,
     /// Its routes.
     pub routes: Vec<RouteSpec>,
+    /// The secret item for each name in a `basic_auth`. A route whose name is missing admits no one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub password_files: BTreeMap<String, Id<Secret>>,
+    /// The ID of the tenant that is charged for hashing and compression, if the routes have options.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
 }
 
 /// The tasks behind a service's routes.
@@ -39,7 +46,7 @@ pub struct RouteBackend {
 impl ServiceRoutes {
     /// The `routes` of `service`.
     pub fn new(service: Id<Service>, routes: Vec<RouteSpec>) -> Self {
-        Self { service, routes }
+        Self { service, routes, password_files: BTreeMap::new(), tenant: None }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::{RateLimit, RouteSpec, RouteTls, normalize_url_path};
+use super::{RateLimit, RouteSpec, RouteTls, normalize_url_path, options};
 use crate::{Bytes, Error, Result, ServiceOption, excerpt, parse_duration};
 
 /// The limits of DNS.
@@ -15,14 +15,23 @@ const LABEL_BYTES_MAX: usize = 63;
 const WEIGHT_MAX: u32 = 10_000;
 /// Nodes count in memory, so a longer period would not be enforced reliably.
 const RATE_PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Each is a route with a certificate, which repeats the path.
+const REDIRECTS_MAX: usize = 32;
+/// The only header that a redirect takes over. It has no effect unless each host sends it.
+const HSTS: &str = "strict-transport-security";
+/// Several times its longest valid value. Each redirect holds a copy.
+const HSTS_BYTES_MAX: usize = 256;
+const KEYS: &str = "host, path, port, strip_prefix, weight, max_body, rate_limit, tls, \
+                    redirect_from, sticky, compress, basic_auth, allow_from, headers, maintenance \
+                    or protocol";
 
 pub(super) fn list(text: &str) -> Result<Vec<RouteSpec>> {
     let text = text.trim();
     let routes: Vec<RouteSpec> = if text.starts_with(['[', '{']) {
         let rule = r#"JSON such as `[{"host": "example.com", "port": 8080}]`"#;
         match serde_json::from_str(text).map_err(|_| refused("the long form", text, rule))? {
-            Value::Array(entries) => entries.iter().map(entry).collect::<Result<_>>()?,
-            single => vec![entry(&single)?],
+            Value::Array(list) => entries(&list)?,
+            single => entries(&[single])?,
         }
     } else if text.is_empty() {
         Vec::new()
@@ -34,6 +43,48 @@ pub(super) fn list(text: &str) -> Result<Vec<RouteSpec>> {
         return Err(refused("route", &twice.to_string(), "listed only once"));
     }
     Ok(routes)
+}
+
+fn entries(list: &[Value]) -> Result<Vec<RouteSpec>> {
+    let mut routes = list.iter().map(entry).collect::<Result<Vec<_>>>()?;
+    for (index, value) in list.iter().enumerate() {
+        if let Some(hosts) = value.get("redirect_from") {
+            let redirects = redirects(&routes[index], &ServiceOption::label_value(hosts))?;
+            routes.extend(redirects);
+        }
+    }
+    Ok(routes)
+}
+
+/// The routes that redirect from `hosts` to `target`.
+fn redirects(target: &RouteSpec, hosts: &str) -> Result<Vec<RouteSpec>> {
+    let invalid = |rule: &str| refused("redirect_from", hosts, rule);
+    if hosts.is_empty() {
+        return Ok(Vec::new());
+    }
+    if target.wildcard_domain().is_some() {
+        return Err(invalid("left out when `host` is a wildcard"));
+    }
+    if hosts.contains([':', '/']) {
+        return Err(invalid("a list of host names, without a scheme, a port or a path"));
+    }
+    if hosts.split(',').count() > REDIRECTS_MAX {
+        return Err(invalid(&format!("at most {REDIRECTS_MAX} hosts")));
+    }
+    let hsts = target.headers.get(HSTS).filter(|value| value.len() <= HSTS_BYTES_MAX);
+    let redirect = |name: &str| {
+        Ok(RouteSpec {
+            host: host(name.trim())?,
+            path: target.path.clone(),
+            // The services that share a route can share its redirects.
+            weight: target.weight,
+            tls: target.tls.clone(),
+            redirect_to: Some(target.host.clone()),
+            headers: hsts.map(|value| (HSTS.to_owned(), value.clone())).into_iter().collect(),
+            ..RouteSpec::default()
+        })
+    };
+    hosts.split(',').map(redirect).collect()
 }
 
 fn entry(value: &Value) -> Result<RouteSpec> {
@@ -64,17 +115,16 @@ fn long(fields: &Map<String, Value>) -> Result<RouteSpec> {
         // Interpolated numbers and booleans are strings.
         let text = ServiceOption::label_value(value);
         let invalid = |rule: &str| refused(key, &text, rule);
+        let flag = || text.parse::<bool>().map_err(|_| invalid("`true` or `false`"));
         match key.as_str() {
-            "host" => {}
+            "host" | "redirect_from" => {}
             "path" if route.path.is_empty() => route.path = path(&text)?,
             "path" => return Err(invalid("left out when `host` includes a path")),
             "port" => {
                 let port = text.parse().ok().filter(|port| *port > 0);
                 route.port = Some(port.ok_or_else(|| invalid("between 1 and 65535"))?);
             }
-            "strip_prefix" => {
-                route.strip_prefix = text.parse().map_err(|_| invalid("`true` or `false`"))?;
-            }
+            "strip_prefix" => route.strip_prefix = flag()?,
             "weight" => {
                 let weight = text.parse().ok().filter(|weight| *weight <= WEIGHT_MAX);
                 let rule = format!("a whole number between 0 and {WEIGHT_MAX}");
@@ -93,10 +143,15 @@ fn long(fields: &Map<String, Value>) -> Result<RouteSpec> {
                 let rule = "`auto`, `acme`, `local`, `off` or `{secret: NAME}`";
                 route.tls = tls(value).ok_or_else(|| invalid(rule))?;
             }
-            _ => {
-                let rule = "host, path, port, strip_prefix, weight, max_body, rate_limit or tls";
-                return Err(refused("key", key, rule));
-            }
+            "sticky" => route.sticky = flag()?,
+            "compress" => route.compress = flag()?,
+            "protocol" if text == "http" || text == "h2c" => route.h2c = text == "h2c",
+            "protocol" => return Err(invalid("`http`, or `h2c` for HTTP/2 and gRPC")),
+            "basic_auth" => route.basic_auth = Some(options::basic_auth(value)?),
+            "allow_from" => route.allow_from = Some(text.clone().try_into()?),
+            "headers" => route.headers = options::headers(value)?,
+            "maintenance" => route.maintenance = options::maintenance(value)?,
+            _ => return Err(refused("key", key, KEYS)),
         }
     }
     Ok(route)
@@ -179,7 +234,7 @@ fn tls(value: &Value) -> Option<RouteTls> {
     }
 }
 
-fn refused(subject: &str, value: &str, rule: &str) -> Error {
+pub(super) fn refused(subject: &str, value: &str, rule: &str) -> Error {
     let label = RouteSpec::LABEL;
     Error::invalid(format!("label {label}: {subject} `{}` must be {rule}", excerpt(value)))
 }

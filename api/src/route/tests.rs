@@ -24,6 +24,49 @@ fn the_long_form_sets_every_field_and_survives_the_trip_to_a_node() {
 }
 
 #[test]
+fn a_released_node_reads_closed_routes_in_place_of_those_with_options() {
+    let text = r#"[{"host": "b", "compress": true}, {"host": "a/x", "port": 81, "sticky": true,
+        "redirect_from": ["WWW.a"], "protocol": "h2c", "basic_auth": "users", "allow_from": "::1",
+        "headers": {"Server": null, "Strict-Transport-Security": "max-age=1"},
+        "maintenance": {"message": "m", "retry_after": "1m", "allow_from": ["10.1.1.1/8"]}}]"#;
+    let mut item =
+        ServiceRoutes::new(crate::Id::from_u128(0), RouteSpec::parse_list(text).unwrap());
+    item.password_files.insert("users".to_owned(), crate::Id::from_u128(0));
+    item.tenant = Some("t".to_owned());
+    let crate::AssignmentItem::Config(_, json) = item.to_item() else { panic!("not a config") };
+    let expected = concat!(
+        r#"{"service":"ID","routes":[{"host":"b"},{"host":"a","path":"/x","port":81,"weight":0},"#,
+        r#"{"host":"www.a","path":"/x","weight":0}],"with_options":[{"host":"b","compress":true},"#,
+        r#"{"host":"a","path":"/x","port":81,"sticky":true,"h2c":true,"#,
+        r#""basic_auth":{"secret":"users","realm":"Restricted"},"allow_from":"::1/128","#,
+        r#""headers":{"server":"","strict-transport-security":"max-age=1"},"#,
+        r#""maintenance":{"message":"m","retry_after":{"secs":60,"nanos":0},"#,
+        r#""allow_from":"10.0.0.0/8"}},{"host":"www.a","path":"/x","redirect_to":"a","#,
+        r#""headers":{"strict-transport-security":"max-age=1"}}],"#,
+        r#""password_files":{"users":"ID"},"tenant":"t"}"#
+    );
+    assert_eq!(String::from_utf8_lossy(&json), expected.replace("ID", &item.service.to_string()));
+    let kind = crate::AssignmentsKind::Complete;
+    let message = crate::Assignments { kind, set: vec![item.to_item()], remove: Vec::new() };
+    assert_eq!(crate::ItemDecoder::default().read(message).set, [crate::Item::Routes(item.into())]);
+}
+
+#[test]
+fn mapped_addresses_and_networks_count_as_ipv4() {
+    let text = "::ffff:10.0.0.0/104, 192.0.2.1, 2001:db8::/32".to_owned();
+    let networks = ClientNetworks::try_from(text).unwrap();
+    for (addr, is_allowed) in [
+        ("10.9.9.9", true),
+        ("::ffff:192.0.2.1", true),
+        ("2001:db8::1", true),
+        ("::192.0.2.1", false),
+        ("11.0.0.1", false),
+    ] {
+        assert_eq!(networks.contains(addr.parse().unwrap()), is_allowed, "{addr}");
+    }
+}
+
+#[test]
 fn an_invalid_route_is_refused_with_its_rule() {
     for (text, rule) in [
         ("https://a.test", "without a scheme"),
@@ -51,9 +94,33 @@ fn an_invalid_route_is_refused_with_its_rule() {
         (r#"{"host": "a", "rate_limit": "1/0s"}"#, "above zero"),
         (r#"{"host": "a", "tls": "secret"}"#, "{secret: NAME}"),
         (r#"{"host": "a", "strip": true}"#, "strip_prefix"),
+        (r#"{"host": "a", "redirect_from": ["A."]}"#, "only once"),
+        (r#"["b", {"host": "a", "redirect_from": ["b"]}]"#, "only once"),
+        (r#"{"host": "a", "redirect_from": ["https://b"]}"#, "without a scheme"),
+        (r#"{"host": "a", "redirect_from": [1]}"#, "a DNS name"),
+        (r#"{"host": "*.a", "redirect_from": ["b"]}"#, "wildcard"),
+        (r#"{"host": "a", "redirect_to": "b"}"#, "redirect_from"),
+        (r#"{"host": "a", "sticky": "yes"}"#, "`true` or `false`"),
+        (r#"{"host": "a", "protocol": "grpc"}"#, "`h2c`"),
+        (r#"{"host": "a", "basic_auth": ""}"#, "name of a secret"),
+        (r#"{"host": "a", "basic_auth": "ann:hash"}"#, "name of a secret"),
+        (r#"{"host": "a", "basic_auth": {"ann": "hash"}}"#, "name of a secret"),
+        (r#"{"host": "a", "basic_auth": {"secret": "s", "realm": "\""}}"#, "ASCII"),
+        (r#"{"host": "a", "allow_from": []}"#, "IP addresses"),
+        (r#"{"host": "a", "allow_from": ["10.0.0.0/33"]}"#, "IP addresses"),
+        (r#"{"host": "a", "headers": ["A: b"]}"#, "a mapping"),
+        (r#"{"host": "a", "headers": {"-Server": ""}}"#, "a name such as"),
+        (r#"{"host": "a", "headers": {"A": "b\r\nC: d"}}"#, "one line"),
+        (r#"{"host": "a", "headers": {"A": "b", "a": "c"}}"#, "only once"),
+        (r#"{"host": "a", "headers": {"Content-Length": 1}}"#, "left out"),
+        (r#"{"host": "a", "maintenance": "soon"}"#, "a mapping"),
+        (r#"{"host": "a", "maintenance": {"retry_after": "0s"}}"#, "at least 1s"),
     ] {
         let error = RouteSpec::parse_list(text).expect_err(text);
-        assert!(error.message.contains(rule), "{text}: {error:?}");
+        assert!(
+            error.message.contains(rule) && !error.message.contains("hash"),
+            "{text}: {error:?}"
+        );
     }
 }
 
