@@ -1,14 +1,15 @@
-//! The secrets that routes take their certificates from. Tasks never receive them.
+//! The secrets that routes take their certificates and passwords from. Tasks never receive them.
 
 use skep_api::{Error, Result, RouteSpec, RouteTls, Secret, Service};
 
 use super::action::Actions;
 use super::version::{self, Version};
 use crate::change::{Change, Key, Object};
+use crate::routes::passwords;
 use crate::store::View;
 
-/// Refuses changes that leave a route without a usable certificate source. `stack` is the only stack
-/// that the caller may use, and `check` verifies the content of a secret for a host.
+/// Refuses changes that leave a route without a usable certificate source or password file. `stack`
+/// is the only stack that the caller may use, and `check` verifies the content of a secret for a host.
 pub fn admit_route_secrets(
     view: &View,
     stack: Option<&str>,
@@ -30,6 +31,7 @@ pub fn admit_route_secrets(
     let mut draft = Actions::new(view);
     draft.add(changes.to_vec());
     let after = draft.view();
+    passwords::check(view, &after, stack)?;
     for (service, route) in after.routes() {
         if route.tls == RouteTls::Acme && route.wildcard_domain().is_some() {
             return Err(Error::invalid(format!(
@@ -80,9 +82,13 @@ pub(crate) fn resolve_in<'a>(view: &'a View, stack: &str, name: &str) -> Option<
 /// Routes use a secret's newest version, so going back to earlier content must create a new one.
 pub(super) fn reuse_only_newest(view: &View, versions: &mut [Version]) {
     let Some((newest, older)) = versions.split_first_mut() else { return };
-    let mut used = view.routes().filter_map(|(service, route)| match &route.tls {
-        RouteTls::Secret(name) => resolve(view, service, name),
-        _ => None,
+    let mut used = view.routes().flat_map(|(service, route)| {
+        let certificate = match &route.tls {
+            RouteTls::Secret(name) => Some(name.as_str()),
+            _ => None,
+        };
+        let names = certificate.into_iter().chain(passwords::secret_name(route));
+        names.filter_map(move |name| resolve(view, service, name))
     });
     if older.iter().any(|old| old.same) && used.any(|used| Key::Secret(used.id) == newest.key) {
         older.iter_mut().for_each(|old| old.same = false);

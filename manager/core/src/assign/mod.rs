@@ -1,7 +1,7 @@
 //! A node's assignments: its tasks with their grants, and the items that these need.
 //!
 //! A node learns nothing else. It has a secret or config only while an active task on it uses that
-//! (semantics part 8). It has another node's address only while a name or a published port leads
+//! (semantics part 8), apart from the password files of routes. It has another node's address only while a name or a published port leads
 //! there, or a task there may call one of its own.
 //!
 //! The parts compute typed [`Item`]s. The codec of `skep_api` encodes them when they leave this module.

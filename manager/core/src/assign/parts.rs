@@ -52,6 +52,7 @@ fn node_extension(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Optio
     let mut extension = NodeExtension::default();
     extension.trusted_proxies = view.swarm_settings().trusted_proxies.clone();
     extension.web_ui_host.clone_from(&view.swarm_settings().web_ui.host);
+    extension.tenant_domain.clone_from(&view.swarm_settings().tenant_domain);
     extension.backup = crate::backup::plan(view);
     extension.port_addresses = ingress.to_vec();
     extension.port_addresses.extend(port_address::of_host(view, node));

@@ -6,6 +6,8 @@
 //! | the host and path of another service | refused, unless both routes have a weight |
 //! | a route on the host of a service that the caller cannot see | refused, without naming it |
 //! | a host under such a service's wildcard, or a wildcard over its host | the same, except under a wildcard outside any stack, or for a host that is one of the tenant's domains |
+//! | a share of a route whose other services differ in `allow_from`, or in having `basic_auth` | refused |
+//! | an option, below feature level 6 | refused |
 //! | a second certificate source for a host | refused |
 //! | a route, while a service publishes a node's HTTP or HTTPS port | refused |
 //! | such a published port, while a route exists | refused |
@@ -16,12 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Error, ErrorKind, Id, Protocol, Result, RoutePorts, RouteSpec, RouteTls, Service};
 
-use super::conflict;
+use super::{conflict, protections_differ};
 use crate::change::{Change, Key, Object};
 use crate::store::{RECORDS_LEVEL, View};
 
 /// Every node holds all routes, at about 1 KB each.
 const ROUTES_MAX: usize = 50_000;
+/// An earlier manager cannot parse a label with the options of routes.
+const OPTIONS_LEVEL: u32 = 6;
 
 /// The services after a request.
 struct Outcome<'a> {
@@ -83,6 +87,13 @@ impl Outcome<'_> {
         if route.host == self.view.swarm_settings().web_ui.host {
             return Err(refused("the host serves the web UI".into()).hint("use another host name"));
         }
+        let level = self.view.level();
+        if let Some(key) = route.options().next().filter(|_| level < OPTIONS_LEVEL) {
+            let why =
+                format!("`{key}` needs feature level {OPTIONS_LEVEL}, and the swarm has {level}");
+            return Err(Error { kind: ErrorKind::FailedPrecondition, ..refused(why) }
+                .hint("upgrade every manager; `skep node ls` shows their versions"));
+        }
         for (owner, other) in on_host {
             let is_rival = owner.id != service.id;
             if is_rival && !self.is_visible(owner) {
@@ -93,6 +104,13 @@ impl Outcome<'_> {
                 return Err(refused(format!("it is already in use by {}", self.name(owner))).hint(
                     "use another host or path; to share the traffic, set a `weight` on both routes",
                 ));
+            }
+            if is_rival && protections_differ(route, other) {
+                let owner = self.name(owner);
+                return Err(refused(format!(
+                    "{owner} shares it with another `basic_auth` or `allow_from`"
+                ))
+                .hint("protect both alike in one `skep stack deploy`, or remove one route first"));
             }
             if route.tls != other.tls && ![&route.tls, &other.tls].contains(&&RouteTls::Auto) {
                 return Err(refused(format!(

@@ -1,6 +1,7 @@
 //! HTTP routes: which ones may be written, and why one is failing.
 
 mod admit;
+pub(crate) mod passwords;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -12,5 +13,13 @@ use skep_api::RouteSpec;
 
 /// Whether two services cannot both have these routes of one host.
 fn conflict(route: &RouteSpec, other: &RouteSpec) -> bool {
-    route.path == other.path && (route.weight.is_none() || other.weight.is_none())
+    let is_shared = route.weight.is_some() && other.weight.is_some();
+    route.path == other.path && (!is_shared || route.redirect_to != other.redirect_to)
+}
+
+/// Whether two routes of one host share a path, so that a client whom one refuses could get the other.
+fn protections_differ(route: &RouteSpec, other: &RouteSpec) -> bool {
+    route.path == other.path
+        && (route.allow_from != other.allow_from
+            || route.basic_auth.is_some() != other.basic_auth.is_some())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_api::{Node, NodeState, RoutePorts, RouteSpec, Service, ServiceSpec, capability};
 
-use super::conflict;
+use super::{conflict, passwords, protections_differ};
 use crate::admit::open_port;
 use crate::assign::routed_tasks;
 use crate::explain::name_some;
@@ -31,6 +31,7 @@ pub struct RouteStatus<'a> {
 /// The routes in `visible`, the caller's part of `view`, sorted by host and path.
 pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>> {
     let of_nodes = node_errors(view, reported_error);
+    let outdated = [false, true].map(|is_closed| outdated_nodes(view, is_closed));
     // Nodes resolve a conflict in favour of the first service.
     let mut first = BTreeMap::new();
     for (service, route) in view.routes() {
@@ -41,11 +42,27 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
         let (tasks, name) = (routed_tasks(view, service).count(), &service.spec.name);
         for route in visible.routes_of(service.id) {
             let mut errors = of_nodes.clone();
-            if tasks == 0 && !service.is_asleep() {
+            if route.has_options() {
+                errors.extend_from_slice(&outdated[usize::from(route.needs_options())]);
+            }
+            if let Some(secret) = passwords::secret_name(route)
+                && passwords::file(view, service, secret).is_none()
+            {
+                errors
+                    .push(format!("secret {secret} is missing or not an htpasswd file; create it"));
+            }
+            let needs_task = route.redirect_to.is_none() && route.maintenance.is_none();
+            if needs_task && tasks == 0 && !service.is_asleep() {
                 errors.push(format!("no healthy task; see `skep service ps {name}`"));
             }
-            let mut sharing = view.routes_at(&route.host).filter(|(_, it)| it.path == route.path);
-            if route.weight == Some(0) && sharing.all(|(_, other)| other.weight == Some(0)) {
+            let sharing = || {
+                let on_host = view.routes_at(&route.host).map(|(_, other)| other);
+                on_host.filter(|other| other.path == route.path)
+            };
+            if route.is_protected() && sharing().any(|other| protections_differ(route, other)) {
+                errors.push("another service shares this route without its protection".to_owned());
+            }
+            if needs_task && route.weight == Some(0) && sharing().all(|it| it.weight == Some(0)) {
                 errors.push("all its weights are 0; raise one".to_owned());
             }
             let winner = first.get(&(&route.host, &route.path));
@@ -63,16 +80,32 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
 
 /// Warnings for a deploy of `spec` about nodes that will not serve its routes.
 pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
-    if RouteSpec::declared(&spec.labels).is_empty() {
+    let routes = RouteSpec::declared(&spec.labels);
+    if routes.is_empty() {
         return Vec::new();
     }
-    node_errors(view, |node| {
+    let mut warnings = node_errors(view, |node| {
         reported_error(node).or_else(|| {
             let (port, flag) = RoutePorts::of(&node.description).enabled().min()?;
             (port < node.description.lowest_port).then(|| {
                 format!("routes need port {port}: run `{}`, or set `{flag}`", open_port(port))
             })
         })
+    });
+    if routes.iter().any(RouteSpec::has_options) {
+        warnings.extend(outdated_nodes(view, routes.iter().any(RouteSpec::needs_options)));
+    }
+    warnings
+}
+
+/// The error for the nodes that serve routes but lack their options.
+fn outdated_nodes(view: &View, is_closed: bool) -> Vec<String> {
+    let effect =
+        if is_closed { "answers 503 on routes with newer keys" } else { "does not compress" };
+    node_errors(view, |node| {
+        let node = &node.description;
+        (node.has(capability::ROUTES) && !node.has(capability::ROUTE_OPTIONS))
+            .then(|| format!("this version of Skep {effect}; upgrade it"))
     })
 }
 

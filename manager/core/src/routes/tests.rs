@@ -22,6 +22,7 @@ fn swarm(labels: &[(&str, &str)], script: &str) -> Cluster {
 fn write(view: &View, name: &str, routes: &str) -> Change {
     let mut service = view.service_named(name).unwrap().clone();
     Arc::make_mut(&mut service.spec).labels.insert(RouteSpec::LABEL.into(), routes.into());
+    service.spec_version.0 += 1;
     Change::Update(Object::Service(service))
 }
 
@@ -148,5 +149,41 @@ fn a_route_fails_while_all_its_weights_are_zero() {
         let route = |weight| format!(r#"label=skep.routes:{{"host":"a.test","weight":{weight}}}"#);
         let view = swarm(&[], &format!("svc a {}\nsvc b {}\nrun", route(0), route(other))).view();
         assert_eq!(route_statuses(&view, &view)[0].errors.len(), errors);
+    }
+}
+
+#[test]
+fn options_need_upgraded_managers_and_name_the_nodes_that_lack_them() {
+    let mut swarm = swarm(&[], "svc web\nrun");
+    let change = write(&swarm.view(), "web", r#"{"host": "a.test", "redirect_from": "b.test"}"#);
+    let message = refusal(&swarm.view(), &swarm.view(), std::slice::from_ref(&change));
+    assert!(message.ends_with("`redirect_from` needs feature level 6, and the swarm has 4"));
+    swarm.apply(vec![change]);
+    let view = swarm.view();
+    let outdated =
+        ["on n1: this version of Skep answers 503 on routes with newer keys; upgrade it"];
+    let statuses = route_statuses(&view, &view);
+    assert!(statuses[0].errors.is_empty());
+    assert_eq!(statuses[1].errors, outdated);
+    assert_eq!(route_warnings(&view, &view.service_named("web").unwrap().spec), outdated);
+}
+
+#[test]
+fn a_redirected_host_has_one_owner_and_a_shared_route_one_protection() {
+    let mut swarm = swarm(&[], "svc old\nsvc new");
+    swarm.apply(vec![Change::Level(6)]);
+    let view = swarm.view();
+    let route = |keys: &str| format!(r#"{{"host": "a.test", "weight": 1, {keys}}}"#);
+    let old = write(&view, "old", &route(r#""redirect_from": "b.test", "allow_from": "::1""#));
+    for (new, expected) in [
+        (route(r#""redirect_from": "b.test", "allow_from": "::1/128""#), ""),
+        (route(r#""allow_from": "::/0""#), "another `basic_auth` or `allow_from`"),
+        (route(r#""allow_from": "::1", "basic_auth": "s""#), "another `basic_auth`"),
+        (r#"{"host": "b.test", "weight": 1}"#.to_owned(), "already in use"),
+        (r#"{"host": "c.test", "redirect_from": "a.test"}"#.to_owned(), "already in use"),
+    ] {
+        let result = admit_routes(&view, &view, &[old.clone(), write(&view, "new", &new)]);
+        let message = result.err().map(|error| error.message).unwrap_or_default();
+        assert!(message.contains(expected) && message.is_empty() == expected.is_empty(), "{new}");
     }
 }

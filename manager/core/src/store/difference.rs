@@ -22,6 +22,8 @@ pub(crate) struct Difference<'a> {
     pub(crate) swarm: bool,
     /// Whether another object changed that any task may depend on.
     pub(crate) other: bool,
+    /// Whether any secret was written. A route follows a new version without a change of its service.
+    pub(crate) secrets: bool,
 }
 
 impl View {
@@ -44,6 +46,7 @@ impl View {
                 || is_rewritten(&new.networks, &old.networks)
                 || is_rewritten(&new.secrets, &old.secrets)
                 || is_rewritten(&new.configs, &old.configs),
+            secrets: differs(&new.secrets, &old.secrets),
         }
     }
 }

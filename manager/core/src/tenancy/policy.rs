@@ -5,6 +5,7 @@
 //! | a published port | it is in the tenant's ranges, and in host mode the policy allows that |
 //! | a route | its host is not reserved, and no other tenant has a domain that matches its host better than one of this tenant's |
 //! | a wildcard route | it also matches no reserved host and no domain of another tenant |
+//! | a route's response headers | none sets or clears cookies |
 //! | an egress label | the ceiling covers each destination |
 //! | an extra host | it cannot redirect a name of the ceiling to an address outside it |
 //! | a bind mount | it is in one of the tenant's directories |
@@ -27,6 +28,8 @@ use crate::store::View;
 
 /// An earlier leader would stop a service with a route for `APP--NAME.DOMAIN`.
 const APP_HOSTS_LEVEL: u32 = 6;
+/// Response headers with which one host can change the cookies of its parent domain.
+const SITE_WIDE_HEADERS: [&str; 2] = ["clear-site-data", "set-cookie"];
 
 /// Checks one service of `tenant`.
 pub(super) fn check(view: &View, tenant: &Tenant, spec: &ServiceSpec) -> Result<()> {
@@ -72,6 +75,11 @@ pub(super) fn warning(view: &View, tenant: &Tenant, service: &Service) -> Option
 /// Whether the policy of the service's tenant, if it has one, lets it publish the port `number`.
 pub(crate) fn allows_port(view: &View, service: &Service, number: u16) -> bool {
     view.tenant_of_stack(&service.meta.stack).is_none_or(|of| of.policy.allows_port(number))
+}
+
+/// Whether `host` is in one of the domains of `tenant`.
+pub(crate) fn allows_host(view: &View, tenant: &Tenant, host: &str) -> bool {
+    longest_match(tenant, &view.swarm_settings().tenant_domain, host).is_some()
 }
 
 /// The length of the longest domain of `tenant` that covers `host`. An app host is its own domain.
@@ -125,7 +133,13 @@ impl Check<'_> {
     fn routes(&self) -> Result<()> {
         let settings = self.view.swarm_settings();
         let shared = &settings.tenant_domain;
-        for RouteSpec { host, .. } in RouteSpec::declared(&self.spec.labels) {
+        for RouteSpec { host, headers, .. } in RouteSpec::declared(&self.spec.labels) {
+            let is_set = |name: &&str| headers.get(*name).is_some_and(|value| !value.is_empty());
+            if let Some(name) = SITE_WIDE_HEADERS.into_iter().find(is_set) {
+                return Err(self
+                    .denied(&format!("the response header {name} on {host}"))
+                    .hint("it can affect other hosts of the domain; remove it from `headers`"));
+            }
             let best = |of: &Tenant| longest_match(of, shared, &host);
             let own = best(self.tenant);
             let takes_from = |other: &Tenant| {

@@ -1,4 +1,5 @@
 mod revocation;
+mod routes;
 
 use skep_api::{Author, Mount, MountKind, Quota, ServiceSpec, TaskState, UpdateState};
 

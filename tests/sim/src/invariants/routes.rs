@@ -1,5 +1,5 @@
 //! Once faults stop, every node has each service's routes, exactly the tasks that serve them, and the
-//! hosts' certificates.
+//! hosts' certificates. No node has a suspended tenant's routes.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,10 @@ pub(crate) fn converged(view: &View, agents: &BTreeMap<Id<Node>, Agent>) -> Chec
 }
 
 fn on_node(view: &View, wanted: &WantedSet) -> Checked {
-    if !wanted.routes().keys().copied().eq(view.routed_services().map(|service| service.id)) {
+    let routed = view.routed_services().filter(|service| {
+        !view.tenant_of_stack(&service.meta.stack).is_some_and(|tenant| tenant.suspended)
+    });
+    if !wanted.routes().keys().copied().eq(routed.map(|service| service.id)) {
         return Err(format!("the routes of {:?}", wanted.routes().keys()));
     }
     for (id, item) in wanted.routes() {

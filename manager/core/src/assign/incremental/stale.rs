@@ -7,6 +7,7 @@
 //! | a node | its tasks' | its tasks' | itself; all if it holds a store |
 //! | any of these | | | the home nodes of the stores that those services may open |
 //! | a service with standby tasks, their record or their node | itself | its own | those in the record |
+//! | a new secret | those with `basic_auth` | | |
 //! | a record | | | as its kind declares, in `store/records/kinds.rs` |
 //! | anything else | all | all | all |
 
@@ -33,7 +34,8 @@ pub(super) struct Stale {
 
 impl Stale {
     pub(super) fn new(view: &View, difference: &Difference<'_>) -> Self {
-        let Difference { before, nodes, services, tasks, records, swarm, other } = difference;
+        let Difference { before, nodes, services, tasks, records, swarm, other, secrets } =
+            difference;
         let everything = *swarm || *other || records.contains(&Recompute::Everything);
         let mut stale = Self {
             everything,
@@ -57,6 +59,10 @@ impl Stale {
         if everything {
             stale.services.extend(view.services().map(|service| service.id));
             return stale;
+        }
+        if *secrets {
+            let protected = view.routes().filter(|(_, route)| route.basic_auth.is_some());
+            stale.services.extend(protected.map(|(service, _)| service.id));
         }
         let mut slots = BTreeSet::new();
         for task in tasks.iter().flatten().flatten() {
