@@ -3,7 +3,10 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Bytes, Frame};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use skep_tests::load::Load;
 use skep_tests::swarm::{CLIENT, Swarm};
 use skep_tests::{LIMIT, wait_for};
@@ -27,8 +30,26 @@ services:
     image: socket:1
     stop_grace_period: 1ms
     deploy: *deploy
-    x-skep: {routes: [socket.test, {host: web/api, port: 3000, strip_prefix: true}]}
+    x-skep:
+      routes:
+        - socket.test
+        - {host: web/api, port: 3000, strip_prefix: true}
+        - {host: grpc.test, protocol: h2c}
+        - host: staff.test
+          redirect_from: [www.staff.test]
+          basic_auth: users
+          allow_from: [192.168.99.0/24]
+          sticky: true
+          compress: true
+          headers: {Content-Type: text/plain, Server: null}
+secrets:
+  users: {external: true}
 "#;
+/// The passwords `secret` and `changed` of the user `ann`: as a line of htpasswd, and in a request.
+const PASSWORDS: [(&str, &str); 2] = [
+    ("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=", "Authorization: Basic YW5uOnNlY3JldA==\n"),
+    ("ann:{SHA}N8bFe+30MF70EknBeUdgtcuPrRc=", "Authorization: Basic YW5uOmNoYW5nZWQ=\n"),
+];
 
 /// A port of a node.
 struct Endpoint<'a>(&'a Swarm, &'a str, u16);
@@ -115,6 +136,65 @@ fn check_streams(at: &Endpoint<'_>) -> Result<()> {
     at.check(&(upload("web") + "8\n12345678\n1\n9\n0\n\n"), "HTTP/1.1 413")
 }
 
+/// Each message is echoed before the next is sent, and trailers end the response.
+#[tokio::main(flavor = "current_thread")]
+async fn check_grpc(stream: TcpStream) -> Result<()> {
+    stream.set_nonblocking(true)?;
+    let io = TokioIo::new(tokio::net::TcpStream::from_std(stream)?);
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await?;
+    tokio::spawn(connection);
+    let (messages, mut queue) = tokio::sync::mpsc::unbounded_channel::<Result<Frame<Bytes>>>();
+    let body = StreamBody::new(futures_util::stream::poll_fn(move |cx| queue.poll_recv(cx)));
+    let request = hyper::Request::post("http://grpc.test/echo.Echo/Chat");
+    let request = request.header("content-type", "application/grpc").body(body)?;
+    let call = async move {
+        let mut response = sender.send_request(request).await?.into_body();
+        for message in ["ping", "pong"] {
+            ensure!(messages.send(Ok(Frame::data(message.into()))).is_ok());
+            let echo = response.frame().await.context("the response ended")??;
+            ensure!(echo.data_ref().is_some_and(|data| data == message), "{echo:?}");
+        }
+        drop(messages);
+        let rest = response.collect().await?;
+        ensure!(rest.trailers().is_some_and(|trailers| trailers["grpc-status"] == "0"));
+        Ok(())
+    };
+    tokio::time::timeout(LIMIT, call).await?
+}
+
+fn check_options(swarm: &Swarm) -> Result<()> {
+    let manager = &swarm["m1"];
+    let [old, new] = PASSWORDS.map(|(_, header)| get("staff.test", header));
+    for node in NODES {
+        let at = Endpoint(swarm, node, 80);
+        at.wait_for(&old, "set-cookie: skep_route_")?;
+        at.check(&new, "HTTP/1.1 401")?;
+        at.check(&get("www.staff.test", ""), "location: http://staff.test/headers")?;
+        let mut compressed = at.open(&old.replace("Host:", "Accept-Encoding: gzip\nHost:"))?;
+        ensure!(read_until(&mut compressed, "\r\n\r\n")?.contains("content-encoding: gzip"));
+        check_grpc(at.open("")?)?;
+    }
+    let tasks = || manager.skep(&["service", "ps", "-q", "site_socket"])?.ok();
+    let before = tasks()?;
+    let at = Endpoint(swarm, "w1", 80);
+    manager.skep_input(&["secret", "rotate", "users", "-"], PASSWORDS[1].0.as_bytes())?.ok()?;
+    at.wait_for(&new, "HTTP/1.1 200")?;
+    at.check(&old, "HTTP/1.1 401")?;
+    let removal = manager.skep(&["secret", "rm", "users-v2"])?.ok();
+    ensure!(format!("{removal:?}").contains("in use by route staff.test"), "{removal:?}");
+    manager.skep(&["route", "maintenance", "on", "staff.test", "--message=Back soon"])?.ok()?;
+    at.wait_for(&new, "Back soon")?;
+    let format = "--format={{.Route}} {{.Options}}";
+    let listed = manager.skep(&["route", "ls", "--filter=status=maintenance", format])?.ok()?;
+    let expected = "staff.test allow_from,basic_auth,compress,headers,maintenance,sticky";
+    ensure!(listed.trim() == expected, "{listed}");
+    manager.skep(&["route", "maintenance", "off", "staff.test"])?.ok()?;
+    at.wait_for(&new, "HTTP/1.1 200")?;
+    ensure!(tasks()? == before, "a task was replaced");
+    Ok(())
+}
+
 #[test]
 fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()> {
     let mut swarm = Swarm::form(1, 1)?;
@@ -122,6 +202,7 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
     manager.load("hello-http", "hello:1")?;
     manager.load("rt-http", "handler:1")?;
     manager.load("http-socket", "socket:1")?;
+    manager.skep_input(&["secret", "create", "users", "-"], PASSWORDS[0].0.as_bytes())?.ok()?;
     manager.skep_input(&["stack", "deploy", "-c", "-", "site"], STACK.as_bytes())?.ok()?;
     let endpoints = [(80, "handler.test"), (80, "socket.test"), (8080, "any")];
     for node in NODES {
@@ -136,6 +217,7 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
         }
         check_streams(&routes)?;
     }
+    check_options(&swarm)?;
 
     manager.skep(&["swarm", "update", "--trusted-proxy", "192.168.99.0/24"])?.ok()?;
     ensure!(manager.skep(&["info"])?.ok()?.contains("Trusted Proxies: 192.168.99.0/24"));
@@ -144,6 +226,8 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
             let request = get(host, "X-Forwarded-For: 192.0.2.5\nX-Forwarded-Proto: https\n");
             Endpoint(&swarm, node, port).wait_for(&request, "for=192.0.2.5;proto=https")?;
         }
+        let proxied = get("staff.test", "X-Forwarded-For: 192.0.2.5\n");
+        Endpoint(&swarm, node, 80).check(&proxied, "HTTP/1.1 403")?;
     }
 
     let addresses = NODES.map(|node| SocketAddr::from((swarm[node].address(), 80)));
@@ -154,14 +238,15 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
     load.go_on()?;
     load.end()?;
 
-    // A node serves routes to its own tasks from its cached assignments.
+    // A node serves routes to its own tasks from its cached assignments, with their offline passwords.
     let create = [
         "service",
         "create",
         "--name=edge",
         "--constraint=node.hostname==w1",
         "--update-monitor=1ms",
-        "--label=skep.routes=edge.test",
+        r#"--label=skep.routes=["edge.test", {"host": "staff.edge.test", "basic_auth": "users"}]"#,
+        r#"--label=skep.offline_secrets={"max_age": "1h"}"#,
         "hello:1",
     ];
     manager.skep(&create)?.ok()?;
@@ -169,5 +254,8 @@ fn every_node_serves_routes_alike_and_an_update_fails_no_request() -> Result<()>
         swarm[node].stop()?;
     }
     swarm["w1"].restart()?;
-    Endpoint(&swarm, "w1", 80).wait_for(&get("edge.test", ""), "Hello from")
+    let at = Endpoint(&swarm, "w1", 80);
+    at.wait_for(&get("edge.test", ""), "Hello from")?;
+    at.check(&get("staff.edge.test", ""), "HTTP/1.1 401")?;
+    at.check(&get("staff.edge.test", PASSWORDS[1].1), "Hello from")
 }

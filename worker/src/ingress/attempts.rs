@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use skep_api::{Id, Task};
 use tokio::time::{Instant, timeout_at};
 
 use super::balance::{Place, Target, Targets};
@@ -28,6 +29,8 @@ const REPEATS_MAX: u32 = 2;
 pub(crate) struct Attempts<'a> {
     fabric: &'a Fabric,
     targets: &'a Targets,
+    /// The task to try first, whatever its load.
+    preferred: Option<&'a Target>,
     /// The task that is being tried, and how many doubts had been raised when that began.
     current: Option<(&'a Target, u64)>,
     /// The tasks that are left, best first. Most clients never need the list.
@@ -38,14 +41,32 @@ pub(crate) struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     pub(crate) fn new(fabric: &'a Fabric, targets: &'a Targets) -> Self {
-        Self { fabric, targets, current: None, rest: None, repeats: 0, deadline: None }
+        Self {
+            fabric,
+            targets,
+            preferred: None,
+            current: None,
+            rest: None,
+            repeats: 0,
+            deadline: None,
+        }
+    }
+
+    /// Starts with `task`, if it is one of the targets.
+    pub(super) fn preferring(self, task: Option<Id<Task>>) -> Self {
+        let targets = self.targets;
+        let preferred = task.and_then(|task| targets.all.iter().find(|it| it.task == task));
+        Self { preferred, ..self }
     }
 
     /// The next task to try. Calling it again means that the last one failed.
     pub(crate) async fn next(&mut self) -> Option<&'a Target> {
         let is_first = self.current.is_none() && self.rest.is_none();
-        let best =
-            if is_first { Some(self.fabric.loads().order(self.targets).next()?) } else { None };
+        let best = match (is_first, self.preferred) {
+            (true, None) => Some(self.fabric.loads().order(self.targets).next()?),
+            (true, preferred) => preferred,
+            (false, _) => None,
+        };
         let target = match best {
             Some(best) if self.reach(best) == Reach::Connected => best,
             _ => Box::pin(self.find(best)).await?,

@@ -13,17 +13,17 @@ use bytes::Bytes;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use skep_api::{
-    PortRoute, Protocol, RefillRate, TokenBucket, WorkloadKind, excerpt, format_duration,
+    Id, PortRoute, Protocol, RefillRate, Task, TokenBucket, WorkloadKind, excerpt, format_duration,
 };
 use skep_runtime::{HttpBody, end_with_grpc_status};
 use tokio::sync::{Semaphore, watch};
 
-use super::Entrance;
 use super::access_log::AccessLog;
 use super::attempts::Attempts;
 use super::forwarded::Source;
 use super::route::{Route, Waiting};
 use super::websocket::{self, Handshake};
+use super::{Entrance, http2};
 use crate::fabric::Fabric;
 use crate::ingress::balance::Turn;
 use crate::ingress::request::{Repeated, Silence};
@@ -50,6 +50,23 @@ pub(super) struct Requests {
     pub(super) route: watch::Receiver<Arc<Route>>,
     waiting: Semaphore,
 }
+
+/// How a route's request reaches a task. The default is that of a published port.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Delivery {
+    /// Overrides the target port.
+    pub(super) port: Option<u16>,
+    /// Whether a task that listens on a socket gets HTTP/2.
+    pub(super) h2c: bool,
+    /// Whether the response gets the extension [`ServedBy`].
+    pub(super) is_sticky: bool,
+    /// The task that has the client's session.
+    pub(super) preferred: Option<Id<Task>>,
+}
+
+/// The task that sent a response.
+#[derive(Clone, Copy)]
+pub(super) struct ServedBy(pub(super) Id<Task>);
 
 /// Why a request was not answered.
 enum Unanswered {
@@ -86,19 +103,19 @@ impl Requests {
     ) -> Response<AnswerBody> {
         let log = self.access_log.as_ref();
         let line = log.map(|log| log.begin(&request, source, None, Some(&self.route().port)));
-        let response = self.answer(request, source.addr, None).await;
+        let response = self.answer(request, source.addr, Delivery::default()).await;
         if let Some(line) = line {
             line.finish(response.status());
         }
         response
     }
 
-    /// Has a task respond. `port` overrides the target port.
+    /// Has a task respond.
     pub(super) async fn answer(
         &self,
         request: Request<HttpBody>,
         peer: SocketAddr,
-        port: Option<u16>,
+        mut delivery: Delivery,
     ) -> Response<AnswerBody> {
         let route = self.route();
         let (meter, began) = (&route.targets.meter, Instant::now());
@@ -111,11 +128,14 @@ impl Requests {
         if route.port.kind.is_some_and(WorkloadKind::takes_requests) {
             // `wasi:http` has no upgrades: a handler sees an ordinary request.
             head.extensions.remove::<Handshake>();
+            delivery.h2c = false;
         }
         let (method, uri) = (head.method.clone(), head.uri.clone());
         let request = Request::from_parts(head, body);
-        let answer = match self.ask(&route, request, peer, port).await {
-            Err(Unanswered::Refused(request)) => Box::pin(self.wait(*request, peer, port)).await,
+        let answer = match self.ask(&route, request, peer, delivery).await {
+            Err(Unanswered::Refused(request)) => {
+                Box::pin(self.wait(*request, peer, delivery)).await
+            }
             answer => answer,
         };
         let answer = match answer {
@@ -154,12 +174,12 @@ impl Requests {
         &self,
         mut request: Request<HttpBody>,
         peer: SocketAddr,
-        port: Option<u16>,
+        delivery: Delivery,
     ) -> Result<Response<AnswerBody>, Unanswered> {
         let Ok(_waiting) = self.waiting.try_acquire() else { return Err(Unanswered::Busy) };
         let mut waiting = Waiting::new(self.route.clone());
         while let Some(route) = waiting.next().await {
-            match self.ask(&route, request, peer, port).await {
+            match self.ask(&route, request, peer, delivery).await {
                 Err(Unanswered::Refused(back)) => request = *back,
                 answer => return answer,
             }
@@ -173,26 +193,37 @@ impl Requests {
         route: &Route,
         mut request: Request<HttpBody>,
         addr: SocketAddr,
-        port: Option<u16>,
+        delivery: Delivery,
     ) -> Result<Response<AnswerBody>, Unanswered> {
         let PortRoute { published, target, .. } = *route.port;
-        let port = port.unwrap_or(target);
+        let port = delivery.port.unwrap_or(target);
         let origin = Origin::Client { addr, protocol: Protocol::Tcp, published };
         let mut is_busy = false;
-        let mut attempts = Attempts::new(&self.fabric, &route.targets);
+        let mut attempts =
+            Attempts::new(&self.fabric, &route.targets).preferring(delivery.preferred);
         while let Some(target) = attempts.next().await {
             let sent = match request.extensions().get::<Handshake>().is_some() {
                 true => {
                     Box::pin(websocket::send(&self.fabric, target, port, origin, request)).await
                 }
+                false if delivery.h2c => {
+                    Box::pin(http2::send(&self.fabric, target, port, origin, request)).await
+                }
                 false => self.fabric.ask(target, port, origin, request).await,
             };
             request = match sent {
                 Ok((answer, turn)) => {
-                    let answer = end_with_grpc_status(answer).await;
+                    let mut answer = end_with_grpc_status(answer).await;
+                    if delivery.is_sticky {
+                        answer.extensions_mut().insert(ServedBy(target.task));
+                    }
                     return Ok(answer.map(|body| Held::new(body, Some(turn))));
                 }
                 Err(Silence::Refused(back)) => *back,
+                // Another task would not have the session.
+                Err(Silence::Busy(_)) if delivery.preferred == Some(target.task) => {
+                    return Err(Unanswered::Busy);
+                }
                 Err(Silence::Busy(back)) => {
                     is_busy = true;
                     *back

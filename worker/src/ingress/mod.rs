@@ -24,6 +24,7 @@ mod connection;
 mod forwarded;
 mod head;
 mod http;
+mod http2;
 mod proxy;
 pub(crate) mod request;
 pub(crate) mod response;
@@ -195,6 +196,7 @@ impl Publisher {
     /// Closes all listeners.
     pub(crate) async fn close(&mut self) {
         self.http_routes.listeners.are_needed = false;
+        self.http_routes.listeners.are_wanted = false;
         self.http_routes.router.web_ui.set_host("");
         self.set(std::iter::empty()).await;
     }

@@ -88,7 +88,8 @@ fn readdress(request: &mut Request<HttpBody>) {
     }
 }
 
-fn copy(request: &Request<HttpBody>) -> Request<HttpBody> {
+/// A copy of a request that has no body.
+pub(super) fn copy(request: &Request<HttpBody>) -> Request<HttpBody> {
     let mut copy = Request::new(empty());
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();

@@ -7,7 +7,7 @@
 //! | has offline secrets | runs until they expire |
 //!
 //! Offline secrets expire a set time after the last contact with managers. The cache holds no
-//! registry credentials, and only the secrets that a task may still use. The shell adds the certificates
+//! registry credentials, and only the secrets that a task or its routes may still use. The shell adds the certificates
 //! of the [services with offline secrets](WantedSet::offline_services), which expire with them.
 
 use std::collections::BTreeSet;
@@ -81,7 +81,8 @@ impl WantedSet {
             Assignment { registry_auth: None, ..task }
         });
         let tasks: Vec<Assignment> = tasks.collect();
-        let offline = offline_secrets(&tasks, now.since(heard_at));
+        let mut offline = offline_secrets(&tasks, now.since(heard_at));
+        offline.extend(self.offline_password_files(heard_at, now));
         let mut items = Vec::with_capacity(tasks.len());
         items.extend(tasks.into_iter().map(|task| AssignmentItem::Task(Box::new(task))));
         let secrets = self.secrets.iter().filter(|(id, _)| offline.contains(id));
@@ -117,7 +118,8 @@ impl WantedSet {
     /// Drops the offline secrets and certificates that have expired.
     pub fn return_secrets(&mut self, now: Time) {
         if let Some(heard_at) = self.recalled {
-            let offline = offline_secrets(self.tasks(), now.since(heard_at));
+            let mut offline = offline_secrets(self.tasks(), now.since(heard_at));
+            offline.extend(self.offline_password_files(heard_at, now));
             self.secrets.retain(|id, _| offline.contains(id));
             let services = self.offline_services(heard_at, now);
             let routes = services.iter().filter_map(|service| self.routes.get(service));
@@ -137,6 +139,13 @@ impl WantedSet {
     pub fn offline_services(&self, heard_at: Time, now: Time) -> BTreeSet<Id<Service>> {
         let silence = now.since(self.recalled.unwrap_or(heard_at));
         self.tasks().filter(|task| is_offline(task, silence)).map(|task| task.service).collect()
+    }
+
+    /// The secrets with which the routes of the services with offline secrets check passwords.
+    fn offline_password_files(&self, heard_at: Time, now: Time) -> Vec<Id<Secret>> {
+        let services = self.offline_services(heard_at, now);
+        let routes = services.iter().filter_map(|service| self.routes.get(service));
+        routes.flat_map(|routes| routes.password_files.values().copied()).collect()
     }
 
     /// Whether these assignments come from the cache.

@@ -1,4 +1,4 @@
-//! The HTTP and HTTPS listeners, which are open while the swarm has a route.
+//! The HTTP and HTTPS listeners, which are open while the swarm has a route or a tenant domain.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,6 +23,8 @@ const CONNECTIONS_MAX: usize = 16_384;
 
 pub(in crate::ingress) struct Listeners {
     pub(in crate::ingress) are_needed: bool,
+    /// Whether to open the ports that are free even if none is needed. A failure is then no error.
+    pub(in crate::ingress) are_wanted: bool,
     entrance: Entrance,
     router: Arc<Router>,
     open: BTreeMap<u16, (AbortOnDropHandle<()>, DropGuard)>,
@@ -34,6 +36,7 @@ impl Listeners {
     pub(super) fn new(entrance: Entrance, router: Arc<Router>) -> Self {
         Self {
             are_needed: false,
+            are_wanted: false,
             entrance,
             router,
             open: BTreeMap::new(),
@@ -60,7 +63,7 @@ impl Listeners {
         let lowest = self.router.ports.enabled().map(|(port, _)| port).min().unwrap_or_default();
         for (port, flag) in self.router.ports.enabled() {
             let mut error = taken(port).map(|reason| format!("port {port} is {reason}"));
-            if !self.are_needed || error.is_some() {
+            if !(self.are_needed || self.are_wanted) || error.is_some() {
                 if let Some((accepting, _closed)) = self.open.remove(&port) {
                     accepting.abort();
                     // A published port may need the number next.

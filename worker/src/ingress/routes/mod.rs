@@ -3,10 +3,21 @@
 //! This module keeps the [`Router`] in step with the assignments, and touches only the services whose
 //! items changed.
 
+mod budget;
+mod compress;
+mod encoder;
+mod hashes;
 mod listeners;
 mod metrics;
+mod options;
+#[cfg(test)]
+mod options_tests;
+mod pages;
+mod passwords;
+mod protected;
 mod rate_limit;
 mod router;
+mod sticky;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -15,12 +26,17 @@ mod web_ui;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use skep_api::{Id, PortRoute, RouteBackend, RoutePorts, RouteSpec, Service, ServiceRoutes};
+use skep_api::{
+    Id, PortRoute, RouteBackend, RoutePorts, RouteSpec, Secret, Service, ServiceRoutes,
+};
 use skep_worker_core::WantedSet;
 use tokio::sync::watch;
 
+use self::budget::{Budget, Budgets};
 use self::listeners::Listeners;
 pub use self::metrics::RouteTraffic;
+use self::options::Options;
+use self::passwords::Passwords;
 use self::rate_limit::RateLimiter;
 pub(crate) use self::router::Router;
 use self::table::{Entry, Table};
@@ -35,6 +51,7 @@ pub(super) struct Routes {
     pub(super) listeners: Listeners,
     entrance: Entrance,
     services: BTreeMap<Id<Service>, RoutedService>,
+    budgets: Budgets,
 }
 
 struct RoutedService {
@@ -45,6 +62,8 @@ struct RoutedService {
     tasks: watch::Sender<Arc<Route>>,
     backend: Arc<Requests>,
     entries: Vec<Arc<Entry>>,
+    /// The password files that the node has; `None` for one that it cannot read.
+    passwords: BTreeMap<Id<Secret>, Option<Arc<Passwords>>>,
 }
 
 impl Routes {
@@ -57,7 +76,7 @@ impl Routes {
         // The meters of published ports do not count routed requests.
         let entrance = Entrance { meters: Meters::default(), ..entrance.clone() };
         let listeners = Listeners::new(entrance.clone(), router.clone());
-        Self { router, listeners, entrance, services: BTreeMap::new() }
+        Self { router, listeners, entrance, services: BTreeMap::new(), budgets: Budgets::default() }
     }
 
     pub(super) fn has(&self, service: Id<Service>) -> bool {
@@ -67,12 +86,16 @@ impl Routes {
     /// Applies the assignments. Returns whether any route changed.
     pub(super) fn update(&mut self, wanted: &WantedSet) -> bool {
         self.router.certificates.update(wanted);
-        let is_web_ui_changed = wanted
-            .node_extension()
-            .is_ok_and(|extension| self.router.web_ui.set_host(&extension.web_ui_host));
+        let are_hosts_changed = wanted.node_extension().is_ok_and(|extension| {
+            let domain = extension.tenant_domain;
+            let before = std::mem::replace(&mut *self.router.tenant_domain.write(), domain.clone());
+            self.router.web_ui.set_host(&extension.web_ui_host) || before != domain
+        });
         let is_changed = |item: &&Arc<ServiceRoutes>| {
             let known = self.services.get(&item.service);
-            known.is_none_or(|known| !Arc::ptr_eq(&known.routes_item, item))
+            known.is_none_or(|known| {
+                !Arc::ptr_eq(&known.routes_item, item) || !known.has_passwords_of(wanted)
+            })
         };
         let changed: Vec<_> = wanted.routes().values().filter(is_changed).collect();
         let removed: Vec<_> =
@@ -85,14 +108,14 @@ impl Routes {
                 service.tasks.send_replace(backend(&self.entrance, item));
             }
         }
-        if changed.is_empty() && removed.is_empty() && !is_web_ui_changed {
+        if changed.is_empty() && removed.is_empty() && !are_hosts_changed {
             return false;
         }
         // Under one lock, so that a route that moves to another service is never missing.
         let router = self.router.clone();
         let mut table = router.table.write();
         for (_, mut service) in removed {
-            service.set_routes(Vec::new(), &mut table, &self.entrance);
+            service.set_routes(Vec::new(), None, &mut table, &self.entrance);
         }
         for item in changed {
             let known = self.services.remove(&item.service);
@@ -100,12 +123,16 @@ impl Routes {
                 continue;
             };
             service.routes_item = item.clone();
-            service.set_routes(item.routes.clone(), &mut table, &self.entrance);
+            service.set_passwords(wanted);
+            let has_options = item.routes.iter().any(RouteSpec::has_options);
+            let budget = has_options.then(|| self.budgets.of(item.tenant.as_deref()));
+            service.set_routes(item.routes.clone(), budget.as_ref(), &mut table, &self.entrance);
             self.services.insert(item.service, service);
         }
         drop(table);
         self.entrance.meters.retain_used();
         self.listeners.are_needed = !self.services.is_empty() || self.router.web_ui.has_host();
+        self.listeners.are_wanted = !self.router.tenant_domain.read().is_empty();
         true
     }
 
@@ -124,32 +151,62 @@ impl Routes {
             tasks,
             backend,
             entries: Vec::new(),
+            passwords: BTreeMap::new(),
         })
     }
 }
 
 impl RoutedService {
-    /// An unchanged route keeps its counters and rate limits.
-    fn set_routes(&mut self, routes: Vec<RouteSpec>, table: &mut Table, entrance: &Entrance) {
-        let ports = routes.iter().map(|route| route.port.unwrap_or_default());
+    /// An offline secret expires without a change of the routes.
+    fn has_passwords_of(&self, wanted: &WantedSet) -> bool {
+        let mut files = self.routes_item.password_files.values();
+        files.all(|id| wanted.secret(*id).is_some() == self.passwords.contains_key(id))
+    }
+
+    /// An unchanged file keeps the passwords that it has accepted.
+    fn set_passwords(&mut self, wanted: &WantedSet) {
+        let old = std::mem::take(&mut self.passwords);
+        for id in self.routes_item.password_files.values() {
+            if let Some(secret) = wanted.secret(*id) {
+                let passwords = old.get(id).cloned().unwrap_or_else(|| Passwords::new(secret));
+                self.passwords.insert(*id, passwords);
+            }
+        }
+    }
+
+    fn options(&self, spec: &RouteSpec, budget: &Arc<Budget>) -> Options {
+        let files = &self.routes_item.password_files;
+        let passwords = spec
+            .basic_auth
+            .as_ref()
+            .and_then(|auth| self.passwords.get(files.get(&auth.secret)?)?.clone());
+        Options::new(spec, passwords, budget.clone())
+    }
+
+    /// An unchanged route keeps its counters and rate limits. Routes with options need a `budget`.
+    fn set_routes(
+        &mut self,
+        routes: Vec<RouteSpec>,
+        budget: Option<&Arc<Budget>>,
+        table: &mut Table,
+        entrance: &Entrance,
+    ) {
+        let served = routes.iter().filter(|route| route.redirect_to.is_none());
+        let ports = served.map(|route| route.port.unwrap_or_default());
         entrance.fabric.set_routed_ports(self.id, ports.collect());
         let old = std::mem::take(&mut self.entries);
         old.iter().for_each(|entry| table.remove(entry));
         let mut old: HashMap<_, _> =
             old.into_iter().map(|entry| (entry.spec.to_string(), entry)).collect();
         for spec in routes {
-            let unchanged = old.remove(&spec.to_string()).filter(|entry| entry.spec == spec);
-            let entry = unchanged.unwrap_or_else(|| {
-                let (backend, limiter) =
-                    (self.backend.clone(), spec.rate_limit.map(RateLimiter::new));
-                Arc::new(Entry {
-                    spec,
-                    service: self.id,
-                    backend,
-                    limiter,
-                    meter: Default::default(),
-                })
-            });
+            let (limiter, meter) = match old.remove(&spec.to_string()) {
+                Some(old) if old.spec == spec => (old.limiter.clone(), old.meter.clone()),
+                _ => (spec.rate_limit.map(RateLimiter::new).map(Arc::new), Arc::default()),
+            };
+            let options = budget.filter(|_| spec.has_options()).map(|it| self.options(&spec, it));
+            let backend = self.backend.clone();
+            let entry =
+                Arc::new(Entry { spec, service: self.id, backend, limiter, meter, options });
             table.insert(entry.clone());
             self.entries.push(entry);
         }

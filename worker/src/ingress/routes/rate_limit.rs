@@ -40,11 +40,7 @@ impl RateLimiter {
             clients.retain(|_, bucket| bucket.used(self.rate, now) > 0);
             *pruned_at = Some(now);
         }
-        let client = match client {
-            // One subscriber has a whole /64.
-            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64)).into(),
-            IpAddr::V4(_) => client,
-        };
+        let client = subscriber(client);
         let is_tracked = clients.len() < CLIENTS_MAX || clients.contains_key(&Some(client));
         let bucket = clients.entry(is_tracked.then_some(client)).or_default();
         let wait = bucket.time_until_at_most(self.burst - 1, self.rate, now);
@@ -53,6 +49,14 @@ impl RateLimiter {
         }
         bucket.take(1, self.rate, now);
         Ok(())
+    }
+}
+
+/// The address under which a client is counted. One subscriber has a whole IPv6 /64.
+pub(super) fn subscriber(client: IpAddr) -> IpAddr {
+    match client.to_canonical() {
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64)).into(),
+        ip @ IpAddr::V4(_) => ip,
     }
 }
 

@@ -4,8 +4,12 @@
 //! |---|---|
 //! | a pending ACME challenge | its key authorisation |
 //! | for the web UI's host | from the managers; 308 to HTTPS if it is plain HTTP |
-//! | matches no route | 404 |
+//! | matches no route | 404; under the tenant domain, with the page for expired demos |
+//! | for a host of `redirect_from` | 308 to the route's host |
 //! | plain HTTP, and the host has an ACME or secret certificate | 308 to HTTPS |
+//! | a server could take its path for that of another, protected route | 400 |
+//! | the route has options | see [`super::options`] |
+//! | fetches exactly the prefix that is stripped | 308 to the prefix with a slash |
 //! | above the route's rate or body limit | 429 or 413 |
 //! | any other | from the service, as through a published port |
 
@@ -19,18 +23,19 @@ use std::time::Instant;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Body;
 use hyper::header::{HOST, HeaderValue, LOCATION, RETRY_AFTER};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::RwLock;
 use skep_api::{Bytes, RoutePorts, RouteSpec, RouteTls, normalize_url_path};
 use skep_runtime::{HttpBody, HttpError};
 
 use super::table::{Entry, Table};
 use super::web_ui::WebUi;
-use super::{AccessLog, RouteTraffic};
+use super::{AccessLog, RouteTraffic, pages};
 use crate::certificates::Certificates;
 use crate::ingress::forwarded::Source;
 use crate::ingress::head::without_port;
-use crate::ingress::http::{AnswerBody, own_response};
+use crate::ingress::http::{AnswerBody, Delivery, own_response};
+use crate::ingress::websocket::Handshake;
 
 const PREFIX_HEADER: &str = "x-forwarded-prefix";
 
@@ -40,6 +45,8 @@ pub(crate) struct Router {
     pub(super) table: RwLock<Table>,
     pub(in crate::ingress) certificates: Certificates,
     pub(in crate::ingress) web_ui: WebUi,
+    /// Empty for none.
+    pub(super) tenant_domain: RwLock<String>,
     pub(super) ports: RoutePorts,
     pub(super) access_log: Option<AccessLog>,
 }
@@ -71,7 +78,14 @@ impl Router {
         if self.web_ui.is_at(&host) && self.certificates.challenge(&host, path).is_none() {
             return Box::pin(self.serve_web_ui(&host, request, source)).await;
         }
-        let entry = self.table.read().find(&host, path).and_then(|group| group.choose().cloned());
+        let (entry, is_ambiguous) = {
+            let table = self.table.read();
+            let entry =
+                table.find(&host, path).and_then(|group| group.choose(request.headers(), source));
+            let is_ambiguous =
+                |entry: &Arc<Entry>| table.protected.is_ambiguous(&host, path, &entry.spec);
+            (entry.cloned(), entry.is_some_and(is_ambiguous))
+        };
         let line = self.access_log.as_ref().map(|log| {
             let route = entry.as_ref().map(|entry| entry.spec.to_string());
             let target = entry.as_ref().map(|entry| entry.backend.route().port.clone());
@@ -83,13 +97,27 @@ impl Router {
         let challenge = self.certificates.challenge(&host, path);
         let response = match (challenge, &entry) {
             (Some(authorization), _) => own_response(StatusCode::OK, authorization),
-            (_, None) => {
-                own_response(StatusCode::NOT_FOUND, "no route matches this host and path\n")
+            (_, None) => self.not_found(&host),
+            (_, Some(entry)) if entry.spec.redirect_to.is_some() => {
+                self.redirect_host(entry, &request, source)
             }
-            (_, Some(entry)) if self.must_redirect(&entry.spec, source) => {
+            (_, Some(entry)) if self.must_redirect(&entry.spec, &entry.spec.host, source) => {
                 self.redirect(&host, request.uri(), source)
             }
-            (_, Some(entry)) => forward(entry, request, source).await,
+            _ if is_ambiguous => {
+                let text = "this path could be mistaken for that of a protected route\n";
+                own_response(StatusCode::BAD_REQUEST, text)
+            }
+            (_, Some(entry)) => {
+                if let Some(options) = &entry.options {
+                    Box::pin(options.respond(entry, request, source)).await
+                } else if let Some(response) = intercept(entry, &request, source) {
+                    response
+                } else {
+                    let delivery = Delivery { port: entry.spec.port, ..Delivery::default() };
+                    forward(entry, request, source, delivery).await
+                }
+            }
         };
         if let Some(entry) = entry {
             entry.meter.count(response.status(), began.elapsed());
@@ -119,23 +147,51 @@ impl Router {
         response
     }
 
-    fn must_redirect(&self, route: &RouteSpec, source: Source) -> bool {
+    fn not_found(&self, host: &str) -> Response<AnswerBody> {
+        let domain = self.tenant_domain.read();
+        if !domain.is_empty()
+            && host.strip_suffix(domain.as_str()).is_some_and(|it| it.ends_with('.'))
+        {
+            return pages::unused_host();
+        }
+        own_response(StatusCode::NOT_FOUND, "no route matches this host and path\n")
+    }
+
+    /// Redirects from a host of `redirect_from`, and to HTTPS in the same step if the target would.
+    fn redirect_host(
+        &self,
+        entry: &Entry,
+        request: &Request<HttpBody>,
+        source: Source,
+    ) -> Response<AnswerBody> {
+        let host = entry.spec.redirect_to.as_deref().unwrap_or_default();
+        let response = if self.must_redirect(&entry.spec, host, source) {
+            self.redirect(host, request.uri(), source)
+        } else {
+            let authority = request.headers().get(HOST).and_then(|value| value.to_str().ok());
+            let port = authority.and_then(|it| it.rsplit_once(':')?.1.parse::<u16>().ok());
+            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+            moved(format!("{}://{host}{port}{}", source.scheme(), target(request.uri())))
+        };
+        match &entry.options {
+            Some(options) => options.decorate(response, source),
+            None => response,
+        }
+    }
+
+    fn must_redirect(&self, route: &RouteSpec, host: &str, source: Source) -> bool {
         route.tls != RouteTls::Off
             && !source.is_https
             && self.ports.https != 0
-            && self.certificates.redirects(&route.host)
+            && self.certificates.redirects(host)
     }
 
     fn redirect(&self, host: &str, uri: &Uri, source: Source) -> Response<AnswerBody> {
-        let target = uri.path_and_query().map(|target| target.as_str());
-        let target = target.filter(|target| target.starts_with('/')).unwrap_or("/");
-        let location = match self.ports.https {
+        let target = target(uri);
+        moved(match self.ports.https {
             port if port == 443 || source.is_proxied => format!("https://{host}{target}"),
             port => format!("https://{host}:{port}{target}"),
-        };
-        let mut response = own_response(StatusCode::PERMANENT_REDIRECT, "");
-        response.headers_mut().extend(HeaderValue::try_from(location).map(|url| (LOCATION, url)));
-        response
+        })
     }
 }
 
@@ -145,15 +201,18 @@ impl fmt::Debug for Router {
     }
 }
 
-/// Applies the route's settings and passes the request to its service.
-async fn forward(
+/// The node's own response, if the route's weight, rate limit or prefix calls for one.
+pub(super) fn intercept(
     entry: &Entry,
-    mut request: Request<HttpBody>,
+    request: &Request<HttpBody>,
     source: Source,
-) -> Response<AnswerBody> {
-    let Entry { spec, backend, limiter, .. } = entry;
+) -> Option<Response<AnswerBody>> {
+    let Entry { spec, limiter, .. } = entry;
     if spec.weight == Some(0) {
-        return own_response(StatusCode::SERVICE_UNAVAILABLE, "the route's weights are all 0\n");
+        return Some(own_response(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the route's weights are all 0\n",
+        ));
     }
     if let Some(Err(wait)) =
         limiter.as_ref().map(|limiter| limiter.admit(source.addr.ip(), tokio::time::Instant::now()))
@@ -161,8 +220,29 @@ async fn forward(
         let mut response =
             own_response(StatusCode::TOO_MANY_REQUESTS, "the route's rate limit is exceeded\n");
         response.headers_mut().insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
-        return response;
+        return Some(response);
     }
+    // A browser would resolve the page's relative links outside the prefix. Other requests have no
+    // links, and their clients may not follow a redirect.
+    let lacks_slash = spec.strip_prefix
+        && !spec.path.is_empty()
+        && request.uri().path() == spec.path
+        && matches!(*request.method(), Method::GET | Method::HEAD)
+        && request.extensions().get::<Handshake>().is_none();
+    lacks_slash.then(|| match request.uri().query() {
+        Some(query) => moved(format!("{}/?{query}", spec.path)),
+        None => moved(format!("{}/", spec.path)),
+    })
+}
+
+/// Applies the route's prefix and body limit, and passes the request to its service.
+pub(super) async fn forward(
+    entry: &Entry,
+    mut request: Request<HttpBody>,
+    source: Source,
+    delivery: Delivery,
+) -> Response<AnswerBody> {
+    let Entry { spec, backend, .. } = entry;
     if !source.is_proxied {
         request.headers_mut().remove(PREFIX_HEADER);
     }
@@ -182,7 +262,7 @@ async fn forward(
         }
         _ => {}
     }
-    let response = backend.answer(request, source.addr, spec.port).await;
+    let response = backend.answer(request, source.addr, delivery).await;
     match overflow {
         Some((limit, exceeded)) if exceeded.load(Ordering::Acquire) => too_large(limit),
         _ => response,
@@ -215,6 +295,19 @@ fn limited(body: HttpBody, limit: u64, exceeded: Arc<AtomicBool>) -> HttpBody {
         }
     });
     body.boxed_unsync()
+}
+
+/// The path and query to redirect to.
+fn target(uri: &Uri) -> &str {
+    let target = uri.path_and_query().map(|target| target.as_str());
+    target.filter(|target| target.starts_with('/')).unwrap_or("/")
+}
+
+/// Status 308, with which clients keep their method and body.
+fn moved(location: String) -> Response<AnswerBody> {
+    let mut response = own_response(StatusCode::PERMANENT_REDIRECT, "");
+    response.headers_mut().extend(HeaderValue::try_from(location).map(|url| (LOCATION, url)));
+    response
 }
 
 fn canonical(host: &str) -> String {

@@ -4,10 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use hyper::HeaderMap;
 use skep_api::{Id, RouteSpec, Service};
 
 use super::metrics::RouteMeter;
+use super::options::Options;
+use super::protected::Protected;
 use super::rate_limit::RateLimiter;
+use super::sticky;
+use crate::ingress::forwarded::Source;
 use crate::ingress::http::Requests;
 
 /// 2^32 divided by the golden ratio. Its multiples are evenly spread over any run of requests.
@@ -18,8 +23,10 @@ pub(super) struct Entry {
     pub(super) spec: RouteSpec,
     pub(super) service: Id<Service>,
     pub(super) backend: Arc<Requests>,
-    pub(super) limiter: Option<RateLimiter>,
-    pub(super) meter: RouteMeter,
+    pub(super) limiter: Option<Arc<RateLimiter>>,
+    pub(super) meter: Arc<RouteMeter>,
+    /// Present if the route has any.
+    pub(super) options: Option<Options>,
 }
 
 /// The routes with one host and path, sorted by service.
@@ -29,40 +36,45 @@ pub(super) struct Group {
     position: AtomicU32,
 }
 
-/// Groups by host and path. The key of `*.example.com` is `.example.com`.
 #[derive(Default)]
-pub(super) struct Table(HashMap<Box<str>, HashMap<Box<str>, Group>>);
+pub(super) struct Table {
+    /// Groups by the [`key`] of their host, and by path.
+    hosts: HashMap<Box<str>, HashMap<Box<str>, Group>>,
+    pub(super) protected: Protected,
+}
 
 impl Table {
     pub(super) fn insert(&mut self, entry: Arc<Entry>) {
-        let paths = self.0.entry(key(&entry.spec).into()).or_default();
+        self.protected.insert(&entry.spec);
+        let paths = self.hosts.entry(key(&entry.spec).into()).or_default();
         let group = paths.entry(entry.spec.path.as_str().into()).or_default();
         group.entries.push(entry);
         group.entries.sort_by_key(|entry| entry.service);
     }
 
     pub(super) fn remove(&mut self, entry: &Entry) {
+        self.protected.remove(&entry.spec);
         let (host, path) = (key(&entry.spec), entry.spec.path.as_str());
-        let Some(paths) = self.0.get_mut(host) else { return };
+        let Some(paths) = self.hosts.get_mut(host) else { return };
         let Some(group) = paths.get_mut(path) else { return };
         group.entries.retain(|other| other.service != entry.service);
         if group.entries.is_empty() {
             paths.remove(path);
         }
         if paths.is_empty() {
-            self.0.remove(host);
+            self.hosts.remove(host);
         }
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
-        self.0.values().flat_map(HashMap::values).flat_map(|group| &group.entries)
+        self.hosts.values().flat_map(HashMap::values).flat_map(|group| &group.entries)
     }
 
     /// The longest matching prefix of the exact host, or else of its wildcard.
     pub(super) fn find(&self, host: &str, path: &str) -> Option<&Group> {
-        let wildcard = host.find('.').map(|dot| &host[dot..]);
+        let wildcard = wildcard_key(host);
         let hosts = [Some(host), wildcard].into_iter().flatten().filter(|_| !host.starts_with('.'));
-        hosts.filter_map(|host| self.0.get(host)).find_map(|paths| {
+        hosts.filter_map(|host| self.hosts.get(host)).find_map(|paths| {
             let slashes = path.rmatch_indices('/').map(|(index, _)| index);
             let ends = [path.len()].into_iter().chain(slashes).chain([0]);
             ends.filter(|end| *end <= RouteSpec::PATH_BYTES_MAX)
@@ -72,8 +84,9 @@ impl Table {
 }
 
 impl Group {
-    /// Chooses by weight, skipping services without tasks while another has some.
-    pub(super) fn choose(&self) -> Option<&Arc<Entry>> {
+    /// Chooses by a sticky route's cookie, or else by weight. Skips services that have no task or are
+    /// in maintenance, while another is available.
+    pub(super) fn choose(&self, headers: &HeaderMap, source: Source) -> Option<&Arc<Entry>> {
         // An automatic rollback can restore a conflict. Every node then picks the same service.
         if self.entries.iter().any(|entry| entry.spec.weight.is_none()) {
             return self.entries.first();
@@ -82,9 +95,17 @@ impl Group {
         let weighted = self.entries.iter().filter(|entry| weight(entry) > 0);
         let (available, others): (Vec<_>, Vec<_>) = weighted.partition(|entry| {
             let route = entry.backend.route();
-            !route.port.tasks.is_empty() || route.scales_to_zero
+            (!route.port.tasks.is_empty() || route.scales_to_zero)
+                && entry.spec.maintenance.is_none()
         });
         let candidates = if available.is_empty() { others } else { available };
+        let sessions = candidates.iter().filter(|entry| entry.spec.sticky);
+        let sessions =
+            sessions.filter_map(|entry| Some((*entry, sticky::read(entry, headers, source)?)));
+        // A client that was moved between services has a cookie for each.
+        if let Some((entry, _)) = sessions.min_by_key(|(_, task)| task.is_none()) {
+            return Some(entry);
+        }
         let total: u64 = candidates.iter().map(|entry| weight(entry)).sum();
         let point =
             (u64::from(self.position.fetch_add(GOLDEN_STEP, Ordering::Relaxed)) * total) >> 32;
@@ -97,6 +118,12 @@ impl Group {
     }
 }
 
-fn key(spec: &RouteSpec) -> &str {
+/// The key of the wildcard that matches `host`.
+pub(super) fn wildcard_key(host: &str) -> Option<&str> {
+    host.find('.').map(|dot| &host[dot..])
+}
+
+/// The key of `*.example.com` is `.example.com`.
+pub(super) fn key(spec: &RouteSpec) -> &str {
     spec.host.trim_start_matches('*')
 }

@@ -12,22 +12,22 @@ use crate::ingress::tests::{World, route, world};
 use crate::mesh::{Call, Origin};
 use crate::testing::FakeRun;
 
-struct Site {
-    world: World,
+pub(super) struct Site {
+    pub(super) world: World,
     wanted: WantedSet,
 }
 
-fn tasks(service: u128, tasks: &[u128]) -> AssignmentItem {
+pub(super) fn tasks(service: u128, tasks: &[u128]) -> AssignmentItem {
     RouteBackend::from(PortRoute { service: Id::from_u128(service), ..route(0, tasks) }).to_item()
 }
 
-fn routes(service: u128, label: &str) -> AssignmentItem {
+pub(super) fn routes(service: u128, label: &str) -> AssignmentItem {
     ServiceRoutes::new(Id::from_u128(service), RouteSpec::parse_list(label).unwrap()).to_item()
 }
 
 impl Site {
     /// Each service has one task. Both are numbered from 1.
-    fn new(services: &[(&'static str, &str)]) -> Self {
+    pub(super) fn new(services: &[(&'static str, &str)]) -> Self {
         let mut site = Self { world: world(), wanted: WantedSet::default() };
         for (id, (name, label)) in (1..).zip(services) {
             site.world.join(id).member().serve_http(FakeRun::says(name));
@@ -36,7 +36,7 @@ impl Site {
         site
     }
 
-    fn assign(&mut self, set: Vec<AssignmentItem>, remove: Vec<AssignmentKey>) -> bool {
+    pub(super) fn assign(&mut self, set: Vec<AssignmentItem>, remove: Vec<AssignmentKey>) -> bool {
         self.wanted.apply(Assignments { kind: AssignmentsKind::Incremental, set, remove });
         self.world.publisher.update_routes(&self.wanted)
     }
