@@ -39,7 +39,7 @@ pub(crate) use local::{Build, Cp, Language, New, Run};
 pub(crate) use network::{Network, NetworkCreate};
 pub(crate) use node::{Node, NodeUpdate};
 pub(crate) use rollout::Rollout;
-pub(crate) use route::Route;
+pub(crate) use route::{Maintenance, Route};
 pub(crate) use service::{
     Counts, Health, LogFlags, Logs, Options, Restart, Service, ServiceCreate, ServiceScalars,
     ServiceUpdate, Waiting,
@@ -146,7 +146,7 @@ pub(crate) enum Verb {
     /// Manage volumes
     #[command(subcommand, arg_required_else_help = true)]
     Volume(Volume),
-    /// Show routes and their certificates
+    /// Show routes and their certificates, and switch maintenance
     #[command(subcommand, arg_required_else_help = true)]
     Route(Route),
     /// Manage key-value and SQLite stores

@@ -1,6 +1,10 @@
 //! `skep route`: the host names and paths at which nodes serve services.
 
-use skep_api::Time;
+mod maintenance;
+
+use std::collections::BTreeMap;
+
+use skep_api::{RouteSpec, Time};
 use skep_wire::pb;
 
 use crate::args::{self, ListArgs};
@@ -14,6 +18,7 @@ const COLUMNS: &[Column] = &[
     ("Service", "SERVICE"),
     ("Weight", "WEIGHT"),
     ("Tasks", "TASKS"),
+    ("Options", "OPTIONS"),
     ("Certificate", "CERTIFICATE"),
     ("Expires", "EXPIRES"),
     ("Status", "STATUS"),
@@ -39,23 +44,47 @@ pub(crate) async fn run(client: &Client, verb: args::Route) -> CliResult<()> {
             client.certificates().renew_certificate(pb::RenewCertificateRequest { host }).await?;
             out::line("Renewal requested. `skep route ls` shows the result.")
         }
+        args::Route::Maintenance(verb) => maintenance::run(client, verb).await,
     }
+}
+
+/// The name and routes of each service that has some, by its ID.
+async fn declared(client: &Client) -> CliResult<BTreeMap<String, (String, Vec<RouteSpec>)>> {
+    let request =
+        pb::ListRequest { labels: vec![RouteSpec::LABEL.to_owned()], ..Default::default() };
+    let mut all = BTreeMap::new();
+    for row in client.control().list_services(request).await?.into_inner().services {
+        let service = skep_api::Service::try_from(row.service.unwrap_or_default())?;
+        let routes = RouteSpec::declared(&service.spec.labels);
+        all.insert(service.id.to_string(), (service.spec.name.clone(), routes));
+    }
+    Ok(all)
 }
 
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let filters = filter::pairs(&args.filters, &["host", "service", "stack", "status"])?;
-    let is_status = |value: &str| ["ready", "asleep", "failing"].contains(&&*value.to_lowercase());
+    let is_status = |value: &str| {
+        ["ready", "asleep", "maintenance", "failing"].contains(&&*value.to_lowercase())
+    };
     if let Some((_, value)) =
         filters.iter().find(|(key, value)| *key == "status" && !is_status(value))
     {
         return Err(crate::error::CliError::new(format!("invalid filter 'status={value}'"))
-            .hint("a route's status is `ready`, `asleep` or `failing`"));
+            .hint("a route's status is `ready`, `asleep`, `maintenance` or `failing`"));
     }
+    let services = declared(client).await?;
+    let specs = services.iter().flat_map(|(id, (_, routes))| {
+        routes.iter().map(move |spec| (format!("{id} {spec}"), spec))
+    });
+    let specs = BTreeMap::from_iter(specs);
+    let spec = |route: &pb::RouteStatus| {
+        specs.get(&format!("{} {}{}", route.service_id, route.host, route.path)).copied()
+    };
     let matches = |route: &pb::RouteStatus, key: &str, value: &str| match key {
         "host" => route.host.eq_ignore_ascii_case(value),
         "service" => route.service_name == value || route.service_id == value,
         "stack" => route.stack == value,
-        _ => status(route).eq_ignore_ascii_case(value),
+        _ => status(route, spec(route)).eq_ignore_ascii_case(value),
     };
     let mut batches = client.routes().list_routes(pb::ListRoutesRequest {}).await?.into_inner();
     let mut routes = Vec::new();
@@ -72,7 +101,8 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let rows = routes.into_iter().map(|route| {
         row([
             ("Route", format!("{}{}", route.host, route.path).into()),
-            ("Status", status(&route).into()),
+            ("Status", status(&route, spec(&route)).into()),
+            ("Options", text(spec(&route).map(options)).into()),
             ("Service", route.service_name.into()),
             ("Weight", text(route.weight).into()),
             ("Tasks", route.tasks.to_string().into()),
@@ -92,12 +122,22 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     list.print(args.format.as_deref(), args.quiet)
 }
 
-fn status(route: &pb::RouteStatus) -> &'static str {
-    match (route.errors.is_empty(), route.asleep) {
-        (false, _) => "Failing",
-        (true, true) => "Asleep",
-        (true, false) => "Ready",
+fn status(route: &pb::RouteStatus, spec: Option<&RouteSpec>) -> &'static str {
+    match spec {
+        _ if !route.errors.is_empty() => "Failing",
+        Some(spec) if spec.maintenance.is_some() => "Maintenance",
+        Some(spec) if spec.redirect_to.is_some() => "Ready",
+        _ if route.asleep => "Asleep",
+        _ => "Ready",
     }
+}
+
+fn options(spec: &RouteSpec) -> String {
+    if let Some(host) = &spec.redirect_to {
+        return format!("redirect to {host}");
+    }
+    let keys = spec.options().map(|key| if key == "protocol" { "h2c" } else { key });
+    Vec::from_iter(keys).join(",")
 }
 
 fn text(value: Option<impl ToString>) -> String {

@@ -374,7 +374,7 @@ async fn restart(client: &Client, names: &[String], waiting: Waiting) -> CliResu
 
 /// Reads a service, changes its spec and writes it back. Somebody else's write in between is no
 /// reason to bother the user: the change is made again on what they wrote.
-async fn change(
+pub(crate) async fn change(
     client: &Client,
     name: &str,
     resolve_image: &str,
