@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use rustix::fs::Advice;
 use skep_tests::{Daemon, Setup, free_port, http};
 
+pub(crate) mod apps;
 mod cluster;
 mod delta;
 pub(crate) mod edge;
@@ -16,6 +17,7 @@ mod network;
 pub(crate) mod peer;
 mod protection;
 pub(crate) mod routes;
+mod scale;
 pub(crate) mod stores;
 pub(crate) mod tenants;
 
@@ -45,10 +47,11 @@ struct Row {
     docker: &'static str,
 }
 
-/// Measures every headline figure: one node, then the comparisons, the fleet and the mesh.
+/// Measures every headline figure: one node, real apps, the comparisons, the fleet and the mesh.
 pub(crate) fn headlines() -> Result<()> {
     peer::require_wasmtime()?;
     run(Idle::Minute)?;
+    apps::run(&[])?;
     peer::run(&[])?;
     fleet()?;
     mesh::run()

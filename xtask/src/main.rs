@@ -32,8 +32,10 @@ cargo xtask TASK
   demo --check     start the demo, check its responses and stop it
   audit            report newer releases of wasmtime, SQLite, rustls and hyper
   dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full or worker
-  bench            one node's memory, times and size, then `bench peer`, `fleet` and `mesh`
+  bench            one node's memory, times and size, then `bench apps`, `peer`, `fleet` and `mesh`
   bench --quick    only the first of these, without idling for a minute
+  bench apps       waiting handlers, SQL, recompilation, request rates and size, with their goals;
+                   [--quick] [waiting] [sql] [python] [requests] [size] [scale]
   bench peer       requests, first start and guest loops, compared with wasmtime; memory per task
   bench core       cost of decisions with 10,000 nodes and 1,000,000 tasks
   bench sandbox    cost of tasks, and the effect of noisy neighbours on a service
@@ -73,6 +75,7 @@ fn main() -> ExitCode {
     let done = match args.as_slice() {
         ["guests"] => guests::build().map(|_| ()),
         ["dist", selection @ ..] => dist::run(selection),
+        ["bench", "apps", args @ ..] => bench::apps::run(args),
         ["bench", "peer", parts @ ..] => bench::peer::run(parts),
         ["audit"] => audit::run(),
         ["test"] => test::run(),

@@ -1,5 +1,6 @@
 //! `cargo xtask bench peer [PART...]`: the release binary from outside, in turns with wasmtime.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
@@ -16,9 +17,15 @@ const ROUNDS: usize = 5;
 const CONNECTIONS: usize = 32;
 /// Memory is read at these numbers of tasks.
 const TASKS: [usize; 4] = [1000, 2000, 3000, 4000];
-/// Pool settings of `wasmtime serve`; the fastest counts. The second is Skep's own, and the third
-/// covers the stack and data of a Rust component.
-pub(super) const KEEP_RESIDENT: [usize; 3] = [0, 256 << 10, 2 << 20];
+/// Pool settings of `wasmtime serve`; the fastest counts. 256 KiB is Skep's own, 2 MiB covers the
+/// stack and data of a Rust component, and 64 MiB all that a JavaScript component touches.
+pub(super) const POOLS: [Pool; 5] = [
+    Pool { resident: 0, pagemap_scan: false },
+    Pool { resident: 256 << 10, pagemap_scan: false },
+    Pool { resident: 2 << 20, pagemap_scan: false },
+    Pool { resident: 2 << 20, pagemap_scan: true },
+    Pool { resident: 64 << 20, pagemap_scan: true },
+];
 const LOOPS: [(&str, &str); 2] = [
     ("f64.floor", "(f64.store (local.get $at) (f64.floor (f64.load (local.get $at))))"),
     (
@@ -26,6 +33,20 @@ const LOOPS: [(&str, &str); 2] = [
         "(v128.store (local.get $at) (i8x16.swizzle (v128.load (local.get $at)) (v128.load (i32.const 32768))))",
     ),
 ];
+
+/// How `wasmtime serve` resets an instance's memory.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pool {
+    resident: usize,
+    pagemap_scan: bool,
+}
+
+impl fmt::Display for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scan = if self.pagemap_scan { "with" } else { "without" };
+        write!(f, "keeps {} KiB resident, {scan} pagemap_scan", self.resident >> 10)
+    }
+}
 
 pub(super) fn require_wasmtime() -> Result<()> {
     ensure!(found("wasmtime"), "the peer is missing: `cargo install --locked wasmtime-cli@^48`");
@@ -42,11 +63,11 @@ pub(crate) fn run(parts: &[&str]) -> Result<()> {
     parts.iter().try_for_each(|part| match *part {
         "requests" => {
             for wasm in [guest("hello-http")?, axum()?] {
-                requests(&binary, &wasm, false)?;
-                requests(&binary, &wasm, true)?;
+                requests(&binary, &wasm, false, "at least 1.3")?;
+                requests(&binary, &wasm, true, "at least 1.1")?;
             }
             // Its JavaScript engine handles one request per instance: reused, the peer fails.
-            requests(&binary, &hono()?, false)
+            requests(&binary, &hono()?, false, "at least 1.0")
         }
         "start" => first_start(&binary, &hono()?),
         "loops" => LOOPS.iter().try_for_each(|(name, step)| guest_loop(&binary, name, step)),
@@ -55,22 +76,34 @@ pub(crate) fn run(parts: &[&str]) -> Result<()> {
     })
 }
 
-fn requests(binary: &Path, wasm: &Path, reuse: bool) -> Result<()> {
+fn requests(binary: &Path, wasm: &Path, reuse: bool, goal: &str) -> Result<()> {
+    let (own, peer, _) = rates(binary, wasm, reuse, ROUNDS)?;
+    let mode = if reuse { "reused" } else { "fresh" };
+    let name = wasm.file_stem().unwrap_or_default().display();
+    report(&format!("{name}, {mode}, requests/s"), &own, &peer, goal);
+    Ok(())
+}
+
+/// The sorted request rates of Skep and of the fastest peer, and that peer's setting.
+pub(super) fn rates(
+    binary: &Path,
+    wasm: &Path,
+    reuse: bool,
+    rounds: usize,
+) -> Result<(Vec<f64>, Vec<f64>, Pool)> {
     let mut daemon = start(binary)?;
     let mut ports = vec![serve(&daemon, wasm, &format!("--label=skep.instance_reuse={reuse}"))?];
     // A reused instance is rarely reset, so the pool's settings make no difference.
-    let settings = if reuse { &KEEP_RESIDENT[..1] } else { &KEEP_RESIDENT };
-    let peers = settings.iter().map(|resident| Peer::start(wasm, reuse, *resident));
+    let pools = if reuse { &POOLS[..1] } else { &POOLS };
+    let peers = pools.iter().map(|pool| Peer::start(wasm, reuse, *pool));
     let peers = peers.collect::<Result<Vec<_>>>()?;
     ports.extend(peers.iter().map(|peer| peer.port));
     let rate = |index: usize| requests_per_second(ports[index], "/world", CONNECTIONS);
-    let mut rates = in_turns(ports.len(), ROUNDS, rate)?;
+    let mut rates = in_turns(ports.len(), rounds, rate)?;
     let own = rates.remove(0);
-    let best = rates.iter().max_by(|a, b| a[ROUNDS / 2].total_cmp(&b[ROUNDS / 2]));
-    let (mode, goal) = if reuse { ("reused", "at least 1.3") } else { ("fresh", "at least 1.5") };
-    let name = wasm.file_stem().unwrap_or_default().display();
-    report(&format!("{name}, {mode}, requests/s"), &own, best.context("no peer ran")?, goal);
-    daemon.kill()
+    let best = rates.into_iter().zip(pools).max_by(|a, b| middle(&a.0).total_cmp(&middle(&b.0)));
+    let (peer, pool) = best.context("no peer ran")?;
+    daemon.kill().map(|()| (own, peer, *pool))
 }
 
 fn first_start(binary: &Path, wasm: &Path) -> Result<()> {
@@ -134,27 +167,26 @@ fn task_memory(binary: &Path) -> Result<()> {
     daemon.kill()
 }
 
-fn start(binary: &Path) -> Result<Daemon> {
+pub(super) fn start(binary: &Path) -> Result<Daemon> {
     let daemon = Daemon::start_with(Setup { binary: Some(binary.into()), ..Setup::default() })?;
     daemon.init_swarm()?;
     Ok(daemon)
 }
 
-/// Loads and publishes a component, and returns its port once it responds.
+/// As [`publish`], with as much memory as the peer may take.
 fn serve(daemon: &Daemon, wasm: &Path, flag: &str) -> Result<u16> {
+    publish(daemon, wasm, &["--limit-memory=2g", flag])
+}
+
+/// Loads and publishes a component, and returns its port once it responds.
+pub(super) fn publish(daemon: &Daemon, wasm: &Path, flags: &[&str]) -> Result<u16> {
     let port = free_port()?;
-    daemon.skep(&["image", "load", &wasm.to_string_lossy(), "-t", "app:1"])?.ok()?;
-    // The peer has no memory limit.
-    let create = [
-        "service",
-        "create",
-        "-d",
-        "--limit-memory=2g",
-        flag,
-        "-p",
-        &format!("{port}:80"),
-        "app:1",
-    ];
+    let tag = format!("app:{port}");
+    daemon.skep(&["image", "load", &wasm.to_string_lossy(), "-t", &tag])?.ok()?;
+    let ports = format!("{port}:80");
+    let mut create = vec!["service", "create", "-d", "-p", &ports];
+    create.extend_from_slice(flags);
+    create.push(&tag);
     daemon.skep(&create)?.ok()?;
     wait_for_response(port).map(|()| port)
 }
@@ -172,11 +204,14 @@ pub(super) struct Peer {
 
 impl Peer {
     /// Starts `wasmtime serve`.
-    pub(super) fn start(wasm: &Path, reuse: bool, resident: usize) -> Result<Self> {
+    pub(super) fn start(wasm: &Path, reuse: bool, pool: Pool) -> Result<Self> {
+        let Pool { resident, pagemap_scan } = pool;
         let port = free_port()?;
         let mut serve = Command::new("wasmtime");
         serve.args(["serve", "-Scli", &format!("--addr=127.0.0.1:{port}")]);
-        serve.args(["--max-instance-reuse-count", if reuse { "1000" } else { "1" }]);
+        serve.args(["--max-instance-reuse-count", if reuse { "1000000" } else { "1" }]);
+        // `auto` leaves it off on a kernel before 6.7, which lacks it.
+        serve.arg(format!("-Opooling-pagemap-scan={}", if pagemap_scan { "auto" } else { "no" }));
         for (kind, most) in [("memory", resident), ("table", 64 << 10), ("async-stack", 32 << 10)] {
             serve.arg(format!("-Opooling-{kind}-keep-resident={}", resident.min(most)));
         }
@@ -206,7 +241,12 @@ pub(super) fn in_turns(
     Ok(samples)
 }
 
-fn milliseconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
+/// The median of sorted samples.
+pub(super) fn middle(samples: &[f64]) -> f64 {
+    samples[samples.len() / 2]
+}
+
+pub(super) fn milliseconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
     let start = Instant::now();
     work().map(|()| start.elapsed().as_secs_f64() * 1e3)
 }
@@ -233,7 +273,7 @@ fn axum() -> Result<PathBuf> {
     Ok(out.join("wasm32-wasip2/release/app-axum.wasm"))
 }
 
-fn hono() -> Result<PathBuf> {
+pub(super) fn hono() -> Result<PathBuf> {
     let out = repository().join("target/apps");
     if !out.join("hono.wasm").exists() {
         soak::apps::javascript(&repository().join("tests/apps"), &out)?;

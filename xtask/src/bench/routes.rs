@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use skep_tests::{Daemon, Setup, free_port, guest, wait_for};
 
-use super::peer::{KEEP_RESIDENT, Peer, in_turns};
+use super::peer::{POOLS, Peer, in_turns};
 use crate::command::found;
 use crate::{guests, install, release};
 
@@ -24,9 +24,9 @@ pub(crate) fn run(seconds: &str) -> Result<()> {
     let binary = release::build()?;
     let ((one, one_port), (_many, many_port)) = (node(&binary, 1)?, node(&binary, ROUTES)?);
     let (mut ports, mut peers) = (vec![one_port, many_port], Vec::new());
-    for resident in KEEP_RESIDENT {
-        let wasmtime = Peer::start(&guest("hello-http")?, false, resident)?;
-        let caddy = caddy(&one.folder().join(format!("caddy-{resident}")), wasmtime.port)?;
+    for (index, pool) in POOLS.into_iter().enumerate() {
+        let wasmtime = Peer::start(&guest("hello-http")?, false, pool)?;
+        let caddy = caddy(&one.folder().join(format!("caddy-{index}")), wasmtime.port)?;
         ports.push(caddy.port);
         peers.extend([caddy, wasmtime]);
     }

@@ -54,16 +54,17 @@ fn reads(setup: &Setup) -> Result<()> {
 }
 
 pub(super) fn requests_per_second(port: u16, path: &str, connections: usize) -> Result<f64> {
-    let mut wrk = Command::new("wrk");
-    wrk.args([
-        "-t1",
-        "-d2s",
-        &format!("-c{connections}"),
-        &format!("http://127.0.0.1:{port}{path}"),
-    ]);
-    let output = wrk.output().context("cannot start wrk: `apt-get install wrk`")?;
-    let report = String::from_utf8(output.stdout)?;
+    let report = wrk(port, path, connections, 2)?;
     ensure!(!report.contains("Non-2xx") && !report.contains("Socket errors"), "{report}");
     let rate = report.lines().find_map(|line| line.strip_prefix("Requests/sec:"));
     Ok(rate.with_context(|| format!("no rate in the report of wrk: {report}"))?.trim().parse()?)
+}
+
+/// Runs `wrk`, and returns its report.
+pub(super) fn wrk(port: u16, path: &str, connections: usize, seconds: u32) -> Result<String> {
+    let mut wrk = Command::new("wrk");
+    wrk.args(["-t1", &format!("-d{seconds}s"), &format!("-c{connections}")]);
+    wrk.arg(format!("http://127.0.0.1:{port}{path}"));
+    let output = wrk.output().context("cannot start wrk: `apt-get install wrk`")?;
+    Ok(String::from_utf8(output.stdout)?)
 }

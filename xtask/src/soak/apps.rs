@@ -1,7 +1,7 @@
 //! `cargo xtask soak apps`: builds `tests/apps` with the real SDKs and uses each app on a swarm.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -17,7 +17,6 @@ const RUST: [(&str, &str, &str); 5] = [
     ("wasmcloud", "wasm32-wasip2", "app_wasmcloud.wasm"),
     ("wstd", "wasm32-wasip2", "app-wstd.wasm"),
 ];
-const PYTHON: [&str; 2] = ["componentize-py==0.25.1", "spin-sdk==5.0.0"];
 const JAVASCRIPT: [&str; 3] =
     ["@bytecodealliance/componentize-js@0.23.0", "esbuild@0.28.2", "hono@5.0.3"];
 
@@ -33,7 +32,7 @@ pub(crate) fn run() -> Result<()> {
     );
     let (sources, out) = (repository().join("tests/apps"), repository().join("target/apps"));
     rust(&sources, &out)?;
-    python(&sources, &out)?;
+    python(&sources.join("python/app.py"), "python")?;
     javascript(&sources, &out)?;
     command::run(&mut crate::release::ignored_tests("process", "databases::")?)?;
     command::run(&mut crate::release::ignored_tests("process", "triggers::")?)?;
@@ -51,26 +50,29 @@ fn rust(sources: &Path, out: &Path) -> Result<()> {
     Ok(())
 }
 
-fn python(sources: &Path, out: &Path) -> Result<()> {
-    let (venv, app) = (out.join("venv"), out.join("python"));
-    command::run(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
-    command::run(Command::new(venv.join("bin/pip")).args(["install", "--quiet"]).args(PYTHON))?;
+/// Builds a Python handler into `target/apps/NAME.wasm`, unless that is up to date.
+pub(crate) fn python(source: &Path, name: &str) -> Result<PathBuf> {
+    install::python_packages()?;
+    let sdk = repository().join("target/sdk");
+    let directory = repository().join("target/apps").join(name);
+    let component = directory.with_extension("wasm");
+    let inputs = [fs::read(sdk.join("packages"))?, fs::read(source)?].concat();
+    let built_from = directory.join("inputs");
+    if component.exists() && fs::read(&built_from).is_ok_and(|earlier| earlier == inputs) {
+        return Ok(component);
+    }
     // The build writes `__pycache__` beside the source.
-    fs::create_dir_all(&app)?;
-    fs::copy(sources.join("python/app.py"), app.join("app.py"))?;
+    fs::create_dir_all(&directory)?;
+    fs::copy(source, directory.join("app.py"))?;
     command::run(
-        Command::new(venv.join("bin/componentize-py"))
-            .current_dir(app)
-            .env("VIRTUAL_ENV", venv)
-            .args([
-                "-w",
-                "spin:up/http-trigger@4.1.0",
-                "componentize",
-                "app",
-                "-o",
-                "../python.wasm",
-            ]),
-    )
+        Command::new(sdk.join("bin/componentize-py"))
+            .current_dir(directory)
+            .env("VIRTUAL_ENV", sdk)
+            .args(["-w", "spin:up/http-trigger@4.1.0", "componentize", "app", "-o"])
+            .arg(&component),
+    )?;
+    fs::write(built_from, inputs)?;
+    Ok(component)
 }
 
 /// Builds the Hono app into `out/hono.wasm`.
