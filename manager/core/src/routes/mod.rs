@@ -1,6 +1,7 @@
 //! HTTP routes: which ones may be written, and why one is failing.
 
 mod admit;
+mod bypass;
 pub(crate) mod passwords;
 mod status;
 #[cfg(test)]

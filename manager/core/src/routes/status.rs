@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_api::{Node, NodeState, RoutePorts, RouteSpec, Service, ServiceSpec, capability};
 
-use super::{conflict, passwords, protections_differ};
+use super::{bypass, conflict, passwords, protections_differ};
 use crate::admit::open_port;
 use crate::assign::routed_tasks;
 use crate::explain::name_some;
@@ -78,7 +78,8 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
     all
 }
 
-/// Warnings for a deploy of `spec` about nodes that will not serve its routes.
+/// Warnings for a deploy of `spec` about nodes that will not serve its routes, and about ways around
+/// their protection.
 pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let routes = RouteSpec::declared(&spec.labels);
     if routes.is_empty() {
@@ -94,6 +95,7 @@ pub fn route_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
     });
     if routes.iter().any(RouteSpec::has_options) {
         warnings.extend(outdated_nodes(view, routes.iter().any(RouteSpec::needs_options)));
+        warnings.extend(bypass::warning(spec, &routes));
     }
     warnings
 }
