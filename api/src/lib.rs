@@ -47,6 +47,7 @@ mod options;
 mod record;
 mod recovery;
 mod reference;
+mod rollout;
 mod route;
 mod schedule;
 mod secret;
@@ -123,6 +124,7 @@ pub use object::{
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
 pub use record::Record;
 pub use reference::Reference;
+pub use rollout::{Portion, RolloutStage};
 pub use route::{
     BasicAuth, ClientNetworks, Maintenance, PasswordFile, PasswordHash, PasswordScheme, RateLimit,
     RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,

@@ -22,7 +22,7 @@ pub struct ServiceOption {
     pub help: &'static str,
     /// How a change reaches running tasks.
     pub change: OptionChange,
-    /// Whether removing the option can widen access.
+    /// Whether removing the option can widen access, or the reach of an update.
     pub restricts: bool,
     pub(super) kind: Kind,
     /// Copies a valid value into [`ServiceOptions`], if the option has a field there.

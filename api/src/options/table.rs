@@ -199,6 +199,25 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "rollout",
+        kind: Kind::MixedList {
+            item: r#"{"type": ["integer", "string", "object"], "properties": {
+                "constraint": {"type": "string"},
+                "count": {"type": ["integer", "string"], "minimum": 1},
+                "percent": {"type": ["number", "string"], "maximum": 100},
+                "watch": {"type": "string"},
+                "max_failures": {"type": ["integer", "string"], "minimum": 0},
+                "manual": {"type": ["boolean", "string"]}}, "additionalProperties": false}"#,
+            check: crate::RolloutStage::check,
+        },
+        example: r#"[{"count": 1, "manual": true}, {"percent": 25, "watch": "1h"}]"#,
+        help: "Update in stages. Each has a `constraint`, a `count` or a `percent`, and optionally \
+               a time to `watch`, `max_failures` and `manual` promotion. Until its stage opens, a \
+               node or replica runs the previous version. See [Staged roll-outs](rollouts.md).",
+        restricts: true,
+        ..ROW
+    },
+    ServiceOption {
         name: "routes",
         kind: Kind::MixedList {
             item: r#"{"type": ["string", "object"], "required": ["host"], "properties": {

@@ -42,6 +42,7 @@ pub mod planted;
 pub mod replication;
 mod revise;
 mod rollback_workload;
+mod rollout;
 mod routes;
 mod standby;
 mod status;
@@ -68,7 +69,7 @@ pub use admit::{
     admit_workload, closed_ports, missing_imports_warning, note_action, note_deed,
     note_scoped_deed, refuse_predefined, rotation_warnings, unapplied_network_changes,
 };
-pub use admit::{check_exposure, may_expose_files};
+pub use admit::{admit_abort_rollout, check_exposure, may_expose_files};
 pub use assign::{
     Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
     mesh_places,
@@ -86,6 +87,10 @@ pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};
 pub use revise::REVISIONS_MAX;
 pub use rollback_workload::note_rollback_workloads;
+pub use rollout::{
+    Promotion, RolloutFailure, RolloutStatus, RolloutVersion, admit_promote_rollout, note_rollouts,
+    rollout_status,
+};
 pub use routes::{RouteStatus, admit_routes, route_statuses, route_warnings};
 pub use standby::record_standbys;
 pub use status::{ServiceStatus, service_status, service_status_of};

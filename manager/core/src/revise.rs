@@ -5,6 +5,7 @@ use std::sync::Arc;
 use skep_api::{Revision, Service, ServiceSpec, SpecVersion, Time};
 
 use crate::decide::gate;
+use crate::rollout;
 use crate::store::View;
 
 /// How many old specs a service keeps at most, whatever the task history limit says: all of them are
@@ -15,10 +16,11 @@ pub const REVISIONS_MAX: usize = 20;
 /// update status is cleared, as with every write of a spec (semantics part 4).
 ///
 /// A spec that still waits for its migration was never in effect, so no rollback may lead to it.
-/// The spec before it is recorded in its place.
+/// The spec before it is recorded in its place. Nor may one lead to a spec that has stages left.
 pub(crate) fn revise(view: &View, service: &Service, spec: Arc<ServiceSpec>) -> Service {
     let earlier = service.previous.as_ref().filter(|_| gate::holds_update(view, service));
     let in_effect = earlier.unwrap_or(&service.spec);
+    let previous = rollout::previous_after_write(view, service, &spec);
     let mut history = service.history.clone();
     // The store stamps when.
     let until = Time::ZERO;
@@ -31,7 +33,7 @@ pub(crate) fn revise(view: &View, service: &Service, spec: Arc<ServiceSpec>) -> 
     Service {
         spec,
         spec_version: SpecVersion(service.meta.version),
-        previous: Some(Arc::clone(in_effect)),
+        previous: previous.or_else(|| Some(Arc::clone(in_effect))),
         history,
         update_status: None,
         ..service.clone()

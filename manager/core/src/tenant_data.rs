@@ -40,7 +40,9 @@ impl View {
         let counts = |stack: &String| tenant.is_none_or(|tenant| tenant.stacks.contains(stack));
         let listed = self.images().filter(|image| counts(&image.meta.stack));
         let services = self.services().filter(|service| counts(&service.meta.stack));
-        let run = services.flat_map(|service| image_history(service).into_iter().take(2));
+        let run = services.flat_map(|service| {
+            image_history(service).into_iter().take(2).chain(previous_image(self, service))
+        });
         listed.map(|image| image.info.digest).chain(run).collect()
     }
 
@@ -121,6 +123,11 @@ pub(crate) fn image_history(service: &Service) -> Vec<Digest> {
     let mut seen = BTreeSet::new();
     let images = specs.filter_map(|spec| pinned_digest(&spec.task.component.image));
     images.filter(|image| seen.insert(*image)).collect()
+}
+
+/// The image that a service's update falls back to, which its history may no longer list.
+pub(crate) fn previous_image(view: &View, service: &Service) -> Option<Digest> {
+    pinned_digest(&crate::rollout::previous_spec(view, service)?.task.component.image)
 }
 
 /// The `STACK` of an image named `STACK/...`.

@@ -81,6 +81,7 @@ impl Inner {
             return Ok((changes, outcome));
         }
         admit_owner(&view, self.stack.as_deref(), &mut changes)?;
+        skep_manager_core::note_rollouts(&view, &mut changes);
         admit_tenant_limits(&view, &changes)?;
         skep_manager_core::admit_store_scopes(&view, &changes)?;
         skep_manager_core::replication::admit_replication(&view, &changes)?;

@@ -7,6 +7,7 @@ use skep_api::{Author, Deed, IdGen, Meta, Record};
 
 use crate::change::{Change, Key, Object};
 use crate::rollback_workload::RollbackWorkload;
+use crate::rollout::Rollout;
 use crate::store::View;
 use crate::triggers::ServiceTriggers;
 use crate::volumes::inventory::NodeVolumes;
@@ -104,7 +105,9 @@ fn describe(view: &View, change: &Change) -> Option<String> {
             && let Some((kind, key)) = name.split_once('/') =>
         {
             // These only accompany the change that the user asked for.
-            if [NodeVolumes::KIND, RollbackWorkload::KIND, ServiceTriggers::KIND].contains(&kind) {
+            if [NodeVolumes::KIND, RollbackWorkload::KIND, Rollout::KIND, ServiceTriggers::KIND]
+                .contains(&kind)
+            {
                 return None;
             }
             format!("{verb} {kind} {key}")

@@ -1,8 +1,8 @@
 //! Checks of service options, such as schedules and autoscaling, that need the whole spec or the swarm.
 
 use skep_api::{
-    Autoscale, Error, ErrorKind, FileExposure, LlmEndpoint, Mode, Result, Schedule, ServiceSpec,
-    TriggerGrant,
+    Autoscale, Error, ErrorKind, FileExposure, LlmEndpoint, Mode, Result, RolloutStage, Schedule,
+    ServiceSpec, TriggerGrant,
 };
 
 use super::REPLICAS_MAX;
@@ -17,6 +17,8 @@ const VOLUMES_LEVEL: u32 = 6;
 const LLM_LEVEL: u32 = 6;
 /// The feature level from which updates wait for migrations.
 const MIGRATIONS_LEVEL: u32 = 6;
+/// The feature level from which managers keep the previous version during an update.
+const ROLLOUTS_LEVEL: u32 = 6;
 const BEFORE_UPDATE: &str = "skep.before_update";
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
@@ -27,6 +29,11 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     if let Some(policy) = Autoscale::of(spec)? {
         check_level(view, Autoscale::LABEL, RECORDS_LEVEL)?;
         check_autoscale(spec, &policy)?;
+    }
+    let stages = RolloutStage::of(spec)?;
+    if !stages.is_empty() {
+        check_level(view, RolloutStage::LABEL, ROLLOUTS_LEVEL)?;
+        crate::rollout::check_stages(spec, &stages)?;
     }
     if spec.stays_on_disconnect() {
         check_level(view, "skep.stay_on_disconnect", RECORDS_LEVEL)?;

@@ -66,7 +66,8 @@ pub use self::port_limits::{SWARM_PORTS, admit_ports};
 pub use self::rotate::{admit_rotate_config, admit_rotate_secret};
 pub use self::secret::{admit_create_secret, admit_remove_secret, admit_update_secret};
 pub use self::service::{
-    ServiceWrite, admit_create_service, admit_remove_service, admit_update_service, admit_workload,
+    ServiceWrite, admit_abort_rollout, admit_create_service, admit_remove_service,
+    admit_update_service, admit_workload,
 };
 pub use self::settings::admit_update_settings;
 pub use self::spec::REPLICAS_MAX;

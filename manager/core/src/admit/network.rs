@@ -144,7 +144,11 @@ fn check_overlap(view: &View, subnet: Subnet) -> Result<()> {
 pub fn admit_remove_network(view: &View, id: Id<Network>) -> Result<Vec<Change>> {
     let network = view.network(id).ok_or_else(|| not_found("network", &id.to_string()))?;
     let refuse = |message: String| Err(Error::new(ErrorKind::FailedPrecondition, message));
-    if let Some(service) = view.services_on(id).next() {
+    let held = view.services().filter(|service| {
+        let spec = crate::rollout::held_spec(view, service);
+        spec.is_some_and(|spec| crate::store::networks(spec).any(|network| network == id))
+    });
+    if let Some(service) = view.services_on(id).chain(held).next() {
         return refuse(format!("network {id} is in use by service {}", service.id));
     }
     if network.spec.name == INGRESS_NETWORK {

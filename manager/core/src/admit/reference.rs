@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{ComponentSpec, Error, Id, Result, ServiceSpec};
+use skep_api::{ComponentSpec, Error, Id, Result, Service, ServiceSpec};
 
 use super::{INGRESS_NETWORK, refuse_predefined};
-use crate::path;
 use crate::store::View;
+use crate::{path, rollout};
 
 /// Fills in the ids of what the spec names, and checks that all of it is there.
 pub(super) fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
@@ -108,14 +108,16 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to remove what a service uses. Tasks of former specs do not count.
+/// Refuses to remove what a service uses. Former specs do not count, unless a paused update or one
+/// with stages still creates tasks from them.
 pub(super) fn refuse_if_used(
     kind: &str,
     name: &str,
     view: &View,
     uses: impl Fn(&ServiceSpec) -> bool,
 ) -> Result<()> {
-    let users = view.services().filter(|service| uses(&service.spec));
+    let held = |service: &Service| rollout::held_spec(view, service).is_some_and(|it| uses(it));
+    let users = view.services().filter(|service| uses(&service.spec) || held(service));
     let mut users: Vec<_> = users.map(|service| service.spec.name.as_str()).collect();
     users.sort_unstable();
     let plural = if users.len() > 1 { "services" } else { "service" };
@@ -125,6 +127,9 @@ pub(super) fn refuse_if_used(
             "{kind} '{name}' is in use by the following {plural}: {}",
             users.join(", ")
         ))
-        .hint(format!("first remove the service, or detach the {kind} from it"))),
+        .hint(match view.services().any(held) {
+            true => "an update keeps the previous version: complete or abort it first".to_owned(),
+            false => format!("first remove the service, or detach the {kind} from it"),
+        })),
     }
 }

@@ -14,6 +14,7 @@ use super::{
 use crate::change::{Change, Key, Object};
 use crate::decide::outdated_slots;
 use crate::revise::revise;
+use crate::rollout::{self, Rollout};
 use crate::store::{View, not_found};
 
 /// Refuses a service that asks of its component what that is not, as soon as it is known what it is.
@@ -97,6 +98,20 @@ pub fn admit_update_service(
     Ok(changes)
 }
 
+/// Admits a rollback to the last version of a service that was rolled out completely.
+pub fn admit_abort_rollout(view: &View, id: Id<Service>) -> Result<Vec<Change>> {
+    let service = view.service(id).ok_or_else(|| not_found("service", &id.to_string()))?;
+    let name = &service.spec.name;
+    let spec = rollout::spec_to_restore(view, service).ok_or_else(|| {
+        Error::new(ErrorKind::FailedPrecondition, format!("service {name} has no update to abort"))
+            .hint(format!("undo a completed update with `skep service rollback {name}`"))
+    })?;
+    if spec.endpoint != service.spec.endpoint {
+        port::check_conflicts(view, id, spec)?;
+    }
+    draft_rollback(view, service, spec)
+}
+
 /// Admits that a service goes. Its tasks are ended by the leader's loop.
 pub fn admit_remove_service(view: &View, id: Id<Service>) -> Result<Vec<Change>> {
     view.service(id).ok_or_else(|| not_found("service", &id.to_string()))?;
@@ -160,9 +175,11 @@ pub(super) fn draft_update(
 }
 
 /// What a write of the spec that a service has changes: an update that was paused goes on, and one
-/// that is over is spoken of no more (semantics part 4). One that is under way is left alone.
+/// that is over is spoken of no more (semantics part 4). One that is under way is left alone, and so
+/// is one whose stage has failed.
 fn resumed(view: &View, service: &Service) -> Option<Change> {
-    let status = service.update_status.as_ref()?;
+    let has_failed = Rollout::staged(view, service).is_some_and(|record| record.halted.is_some());
+    let status = service.update_status.as_ref().filter(|_| !has_failed)?;
     // For a service with migrations, a completed update shows that its spec got past them.
     let is_over = matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted);
     let update_status = (is_over && view.service_settings(service).has_migrations()).then(|| {

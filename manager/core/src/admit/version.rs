@@ -24,6 +24,7 @@ use skep_api::{
 };
 
 use crate::change::Key;
+use crate::rollout;
 use crate::store::View;
 
 /// The label that holds the name of a version's first version.
@@ -155,8 +156,8 @@ pub(super) fn kept<'a>(services: impl Iterator<Item = &'a ServiceSpec>) -> usize
     most.unwrap_or(ServiceOptions::KEEP_VERSIONS_DEFAULT)
 }
 
-/// The versions to remove. Keeps the one in use, the `kept` newest others, and any that a service or a
-/// still wanted task of `users` refers to. During an update such tasks have an older spec.
+/// The versions to remove. Keeps the one in use, the `kept` newest others, and any that a service, the
+/// previous version of an update or a still wanted task of `users` refers to.
 pub(super) fn surplus<'a>(
     view: &View,
     users: impl Iterator<Item = &'a Service>,
@@ -170,7 +171,13 @@ pub(super) fn surplus<'a>(
     }
     let tasks = users.flat_map(|service| view.tasks_of(service.id));
     let old = tasks.filter(|task| task.is_wanted()).filter_map(|task| view.spec_of(task));
-    let specs = view.services().map(|service| &service.spec).chain(old);
+    let previous = view.services().filter_map(|service| {
+        // The record of an update that this request begins is not written yet.
+        let begins =
+            service.update_status.is_none() && !view.service_settings(service).stages.is_empty();
+        rollout::previous_spec(view, service).or(service.previous.as_ref().filter(|_| begins))
+    });
+    let specs = view.services().map(|service| &service.spec).chain(old).chain(previous);
     let used: BTreeSet<Key> = specs.flat_map(|spec| references(&spec.task.component)).collect();
     former.into_iter().filter(|version| !used.contains(&version.key)).cloned().collect()
 }

@@ -9,9 +9,10 @@ use skep_api::{
 
 use super::{BackupSettings, LostNode};
 use crate::decide::constraint::Constraint;
+use crate::rollout::Rollout;
 use crate::store::View;
 use crate::tenancy::tasks::policy_allows;
-use crate::tenant_data::{image_history, pinned_digest};
+use crate::tenant_data::{image_history, pinned_digest, previous_image};
 use crate::volumes::inventory::NodeVolumes;
 
 /// A volume on one node that is backed up.
@@ -58,7 +59,9 @@ pub fn images(view: &View) -> BTreeMap<Digest, Option<String>> {
     let of_services = view.services().flat_map(|service| {
         let run = view.tasks_of(service.id).filter(|task| task.is_active());
         let run = run.filter_map(|task| pinned_digest(&view.spec_of(task)?.task.component.image));
-        let all = BTreeSet::from_iter(run.chain(image_history(service)));
+        let all = BTreeSet::from_iter(
+            run.chain(image_history(service)).chain(previous_image(view, service)),
+        );
         all.into_iter().map(move |digest| (digest, &service.meta.stack))
     });
     let mut images = BTreeMap::new();
@@ -92,6 +95,7 @@ pub fn state_inputs(view: &View) -> Vec<u64> {
     inputs.extend(records::<SwarmSettings>(view).chain(records::<TenantDefaults>(view)));
     inputs.extend(records::<BackupSettings>(view).chain(records::<LostNode>(view)));
     inputs.extend(records::<RouteCertificate>(view).chain(records::<NodeVolumes>(view)));
+    inputs.extend(records::<Rollout>(view));
     inputs
 }
 

@@ -147,7 +147,8 @@ impl BackupSettings {
             let secret = view.find_secret(&id.to_string())?;
             // A failed update rolls back without an admission.
             let user = view.services().find(|service| {
-                [&service.spec].into_iter().chain(&service.previous).any(|spec| uses(spec, id))
+                let specs = [&service.spec].into_iter().chain(&service.previous);
+                specs.chain(crate::rollout::previous_spec(view, service)).any(|spec| uses(spec, id))
             });
             let rival = match (user, secret.meta.stack.as_str()) {
                 (Some(service), _) => Some(format!("is used by service {}", service.spec.name)),

@@ -9,7 +9,7 @@
 //! | the load needs more tasks | that many, up to `max` |
 //! | the load would not fit after a step down | the count is confirmed, a few times per delay |
 //! | the count was not confirmed for `scale_down_delay` | a quarter fewer tasks, at least one, down to `min` |
-//! | ... but an update is under way, or nodes have not had time to report to a new leader | none |
+//! | ... but an update is under way and awaits no promotion, or nodes have not had time to report to a new leader | none |
 //! | the service is at its minimum | [`super::scale_to_zero`] may put it to sleep |
 
 use std::time::Duration;
@@ -18,6 +18,7 @@ use skep_api::{Autoscale, Id, LoadMetric, NanoCpus, Service, Time, UpdateState, 
 
 use super::scale_to_zero::{RECORDS_PER_PERIOD, reports_due_at, set_demand, silence_max};
 use crate::change::Change;
+use crate::rollout::Rollout;
 use crate::store::View;
 
 /// One step down removes one in this many tasks.
@@ -106,7 +107,8 @@ fn steps(view: &View) -> impl Iterator<Item = (Time, Change)> {
         let policy = view.service_settings(service).autoscale?;
         let tasks = view.replicas(service).filter(|tasks| *tasks > policy.floor())?;
         let update = service.update_status.as_ref().map(|status| status.state);
-        if update.is_some_and(UpdateState::is_in_progress) {
+        let awaits_promotion = Rollout::staged(view, service).is_some_and(|record| record.passed);
+        if update.is_some_and(UpdateState::is_in_progress) && !awaits_promotion {
             return None;
         }
         let confirmed = service.demand.unwrap_or_default().at.max(service.meta.updated_at);

@@ -45,5 +45,5 @@ pub(super) fn cut_short(view: &View, task: &Task, now: Time) -> Option<Change> {
 fn applies(view: &View, service: &Service, task: &Task) -> bool {
     view.compat() == Compat::Skep
         && view.service_settings(service).backs_off
-        && is_up_to_date(view, service, task)
+        && (is_up_to_date(view, service, task) || crate::rollout::is_previous(view, task))
 }

@@ -118,6 +118,11 @@ impl<'a> Constraint<'a> {
         }
     }
 
+    /// Whether the key names nothing that a node has.
+    pub(crate) fn has_unknown_key(&self) -> bool {
+        self.subject == Subject::Unknown
+    }
+
     fn compare(&self, actual: &str) -> bool {
         actual.eq_ignore_ascii_case(self.value) == (self.operator == Operator::Equal)
     }

@@ -82,6 +82,7 @@ pub(crate) fn allocate_tasks(view: &View) -> Allocation {
             .or_insert_with(|| plan(view, service).map(|_| service.endpoint.ports.clone()));
         let given = ports.clone().and_then(|ports| {
             budget.charge(view, task).map_err(Shortage::Tenant)?;
+            let ports = crate::rollout::own_ports(view, service, task).unwrap_or(ports);
             Ok(Given { ports, addresses: addresses(view, task, &mut chooser)? })
         });
         match given {

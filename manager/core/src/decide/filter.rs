@@ -15,6 +15,7 @@ use super::candidate::Seats;
 use super::constraint::Constraint;
 use super::prefetch;
 use crate::backup::Hold;
+use crate::rollout;
 use crate::store::{Room, View, host_ports};
 
 /// A reason to reject a node, in the order of the checks.
@@ -39,8 +40,8 @@ const BASIC_PLATFORMS: [&str; 2] = ["wasip1", "wasip2"];
 impl Filter {
     /// The capabilities that a task needs of its node.
     pub(crate) fn needs<'a>(view: &'a View, task: &Task) -> Vec<&'a str> {
-        let workload = view.service(task.service).and_then(|service| service.workload.as_ref());
-        let mut needs = workload.map(Workload::capabilities).unwrap_or_default();
+        let mut needs =
+            rollout::workload(view, task).map(Workload::capabilities).unwrap_or_default();
         let autoscale = view.task_settings(task).and_then(|settings| settings.autoscale);
         let scales_on_cpu = autoscale.is_some_and(|it| it.metric == LoadMetric::Cpu);
         let is_per_node = |store: &StoreSpec| store.scope == Some(StoreScope::Node);
@@ -85,6 +86,8 @@ impl Filter {
 pub(super) struct Want<'a> {
     pub(super) spec: &'a ServiceSpec,
     pub(super) constraints: Vec<Constraint<'a>>,
+    /// The constraints of a roll-out's open stages, if a node must meet one of them.
+    stages: Option<Vec<Constraint<'a>>>,
     /// The capabilities that a node must have.
     pub(super) needs: Vec<&'a str>,
     pub(super) ports: Vec<(Protocol, u16)>,
@@ -111,6 +114,7 @@ impl<'a> Want<'a> {
             needs: Filter::needs(view, task),
             // Admission refuses a constraint that does not parse.
             constraints: constraints.filter_map(|text| Constraint::parse(text).ok()).collect(),
+            stages: rollout::stage_nodes(view, task),
             ports: host_ports(ports).collect(),
             tenant: view.tenant_of_service(task.service),
             avoids_conditions: true,
@@ -139,7 +143,7 @@ impl<'a> Want<'a> {
             Some(Filter::Compiler)
         } else if !self.has_room(seats, seat) {
             Some(Filter::Resources)
-        } else if !self.constraints.iter().all(|one| one.holds(node)) {
+        } else if !self.constraints.iter().all(|one| one.holds(node)) || !self.is_in_stage(node) {
             Some(Filter::Constraints)
         } else if self.missing(node).next().is_some() {
             Some(Filter::Capabilities)
@@ -153,6 +157,9 @@ impl<'a> Want<'a> {
         // Not in `suits`, whose result is cached for all services with the same constraints.
         if self.hold.bars(&seats.room(seat).node) {
             return Some(Filter::Restore);
+        }
+        if !self.is_in_stage(&seats.room(seat).node) {
+            return Some(Filter::Constraints);
         }
         if self.avoids_conditions && seats.room(seat).has_condition {
             return Some(Filter::Ready);
@@ -172,6 +179,10 @@ impl<'a> Want<'a> {
             && self.is_allowed(node)
             && self.constraints.iter().all(|one| one.holds(node))
             && self.missing(node).next().is_none()
+    }
+
+    fn is_in_stage(&self, node: &Node) -> bool {
+        self.stages.as_ref().is_none_or(|stages| stages.iter().any(|one| one.holds(node)))
     }
 
     fn is_allowed(&self, node: &Node) -> bool {
@@ -267,7 +278,7 @@ impl<'a> Want<'a> {
 }
 
 /// Whether a node accepts new tasks.
-pub(super) fn is_ready(node: &Node) -> bool {
+pub(crate) fn is_ready(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
 }
 
@@ -287,4 +298,5 @@ pub(super) fn is_stranded(view: &View, task: &Task) -> bool {
     !task.status.err.is_empty()
         && view.compat() == Compat::Swarm
         && view.service(task.service).is_some_and(moved_on)
+        && view.service(task.service).is_some_and(|it| rollout::held_spec(view, it).is_none())
 }

@@ -27,6 +27,7 @@ use super::outdated::Outdated;
 use super::{job, migration};
 use crate::change::{Change, Object};
 use crate::draft::{Making, new_task};
+use crate::rollout;
 use crate::store::View;
 
 /// Caches each service's gate, so that it is evaluated once for all its held tasks.
@@ -43,7 +44,7 @@ impl Gates {
             is_closed(view, service).then(|| ran.map(|task| task.spec_version).collect())
         });
         match closed {
-            Some(ran) => !ran.contains(&task.spec_version),
+            Some(ran) => !ran.contains(&task.spec_version) && !rollout::is_previous(view, task),
             None => is_abandoned(view, service, task),
         }
     }
@@ -95,8 +96,9 @@ pub(super) fn successor(
         && holds_update(view, service)
     {
         task.spec_version = old.spec_version;
+        return change;
     }
-    change
+    rollout::or_previous(view, service, Some(old), change)
 }
 
 fn unmet_needs(view: &View, service: &Service) -> Vec<Dependency> {

@@ -7,6 +7,8 @@
 //! |---|---|
 //! | an open node has no live task, and its slot was not given up | a task, with the node as its slot |
 //! | ... and the node still stops one of its tasks | the new one is held until that ended |
+//! | ... and an update is paused, or has stages | the task may have the previous version: see [`crate::rollout`] |
+//! | only the new constraints of an update with stages exclude a node | it stays open until the update completes |
 //! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is made elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
 //! | a paused node | none: what fails there is not restarted until the node is active |
@@ -37,6 +39,7 @@ use super::restart::{self, shut};
 use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
+use crate::rollout;
 use crate::store::View;
 
 /// Whether a node may run a task of a global service or job.
@@ -78,17 +81,27 @@ pub(crate) fn on_node(view: &View, node: Id<Node>, now: Time, ids: &mut IdGen) -
 
 /// Whether `node` may run a task of `service`.
 pub(crate) fn eligibility(view: &View, service: &Service, node: &Node) -> Eligibility {
-    let tenant = view.tenant_of_stack(&service.meta.stack);
-    if tenant.is_some_and(|tenant| !crate::tenancy::tasks::allows_node(tenant, node)) {
-        return Eligibility::Closed;
-    }
-    let lost = node.status.state == NodeState::Down;
+    let fits =
+        || constraint::all_hold(&service.spec, node) || rollout::keeps_node(view, service, node);
     match node.spec.availability {
-        _ if lost || !constraint::all_hold(&service.spec, node) => Eligibility::Closed,
+        _ if node.status.state == NodeState::Down => Eligibility::Closed,
+        _ if !is_allowed(view, service, node) || !fits() => Eligibility::Closed,
         Availability::Drain => Eligibility::Closed,
         Availability::Pause => Eligibility::Paused,
         Availability::Active => Eligibility::Open,
     }
+}
+
+/// Whether `node` may run the current spec of `service` whenever it is online.
+pub(crate) fn is_meant_for(view: &View, service: &Service, node: &Node) -> bool {
+    node.spec.availability != Availability::Drain
+        && is_allowed(view, service, node)
+        && constraint::all_hold(&service.spec, node)
+}
+
+fn is_allowed(view: &View, service: &Service, node: &Node) -> bool {
+    let tenant = view.tenant_of_stack(&service.meta.stack);
+    tenant.is_none_or(|tenant| crate::tenancy::tasks::allows_node(tenant, node))
 }
 
 /// Whether a restart or an update may create a task in a slot now. A slot that is not bound to a
@@ -112,7 +125,9 @@ pub(crate) fn fill(
     } else {
         (service.goal(), None)
     };
-    new_task(ids.next(), service, Making { slot, origin: Origin::Fill, desired, start_after })
+    let making = Making { slot, origin: Origin::Fill, desired, start_after };
+    let last = view.newest_in(service.id, slot);
+    rollout::or_previous(view, service, last, new_task(ids.next(), service, making))
 }
 
 fn one_node(
@@ -136,7 +151,8 @@ fn one_node(
                 !restart::is_restarted(view, newest, now)
                     && !is_replaced(view, service, outdated, newest)
             });
-            if given_up { Vec::new() } else { vec![fill(view, service, slot, now, ids)] }
+            let stays_empty = given_up || rollout::has_no_version(view, service, node);
+            if stays_empty { Vec::new() } else { vec![fill(view, service, slot, now, ids)] }
         }
         Eligibility::Open => {
             let mut changes: Vec<_> = surplus(&wanted).into_iter().map(shut).collect();

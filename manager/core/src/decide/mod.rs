@@ -36,6 +36,8 @@ mod role;
 mod rotation;
 mod scale_to_zero;
 mod schedule;
+mod stage_survey;
+pub(crate) mod stages;
 mod subnet;
 #[cfg(test)]
 mod tests;
@@ -50,16 +52,17 @@ use skep_api::{Id, IdGen, Mode, Node, Service, Slot, Task, Time, UpdateState};
 pub use self::autoscale::cpu_demand;
 pub use self::dirty::Dirty;
 pub use self::disconnect::disconnected_nodes;
-pub(crate) use self::filter::Filter;
+pub(crate) use self::filter::{Filter, is_ready};
 pub use self::gate::unmet_dependencies;
 pub use self::outdated::is_up_to_date;
-pub(crate) use self::outdated::tasks_differ;
+pub(crate) use self::outdated::{Difference, Outdated, tasks_differ};
 pub(crate) use self::place::{is_forgotten, verdicts};
 pub use self::restart::start_at;
 pub use self::role::unseated;
 pub use self::rotation::{RotationProgress, renew_at, root_digest, rotation_progress};
 pub use self::scale_to_zero::{RETURN_PERIODS, demand};
 pub use self::schedule::schedule_status;
+pub(crate) use self::stage_survey::is_failure;
 pub(crate) use self::subnet::first_subnet;
 pub(crate) use self::update::outdated_slots;
 pub use self::update::{UpdateReason, UpdateWait, waits_for};
@@ -67,7 +70,7 @@ use crate::calendar::expiry;
 use crate::change::Change;
 use crate::draft::Draft;
 use crate::store::View;
-use crate::{rollback_workload, tenancy, volumes};
+use crate::{rollback_workload, rollout, tenancy, volumes};
 
 /// The changes after which a pass leaves the rest to the next one; it finishes the current step
 /// first. This is 50 Raft entries, so that a service of a million tasks neither fills the memory
@@ -220,14 +223,29 @@ impl Pass<'_> {
     }
 
     fn update(&mut self, id: Id<Service>) {
+        let is_held = |view: &View| {
+            view.service(id).map(|service| {
+                let state = service.update_status.as_ref().map(|update| update.state);
+                rollout::Rollout::holding(view, service).map(|_| state)
+            })
+        };
+        let was_held = is_held(&self.draft.view());
         let made = self.step(|view, now, ids| {
             view.service(id).map_or_else(Vec::new, |s| update::reconcile(view, s, now, ids))
         });
         if made >= update::STEP_SLOTS_MAX {
             self.left.updates.insert(id);
         }
+        if made == 0 {
+            return;
+        }
+        self.step(|view, _, _| Vec::from_iter(rollout::clean_up(view, id)));
         let view = self.draft.view();
-        let Some(service) = view.service(id).filter(|_| made > 0) else { return };
+        let Some(service) = view.service(id) else { return };
+        if is_held(&view) != was_held {
+            // Its slots and nodes may now get another version.
+            self.left.services.insert(id);
+        }
         self.left.nodes.extend(update::left_behind(&view, service, view.tasks_of(id)));
         let state = service.update_status.as_ref().map(|update| update.state);
         if state == Some(UpdateState::RollbackPaused) {
@@ -310,6 +328,7 @@ impl Pass<'_> {
             self.step(|view, now, _| {
                 view.service(id).map_or_else(Vec::new, |s| update::begin(view, s, now))
             });
+            self.step(|view, _, _| Vec::from_iter(rollout::clean_up(view, id)));
             self.update(id);
             self.dirty.slots.extend(restart::crowded(&self.draft.view(), id));
             self.dirty.slots.extend(disconnect::slots(&self.draft.view(), id));

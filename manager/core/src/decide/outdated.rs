@@ -36,7 +36,7 @@ pub(crate) struct Outdated<'a> {
 
 /// How an older spec differs from the current one, as far as it affects tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Difference {
+pub(crate) enum Difference {
     /// None of its tasks is out of date.
     Nothing,
     /// A task is out of date if its node does not meet the new constraints.
@@ -73,7 +73,7 @@ impl<'a> Outdated<'a> {
     }
 
     /// How this version of the service's spec differs from the current one.
-    pub(super) fn difference(&self, version: SpecVersion) -> Difference {
+    pub(crate) fn difference(&self, version: SpecVersion) -> Difference {
         if version == self.service.spec_version {
             return Difference::Nothing;
         }

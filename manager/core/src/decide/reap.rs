@@ -13,6 +13,7 @@
 //! - the newest task of a slot: it says that the slot was given up;
 //! - tasks that count as attempts of the slot's spec version, as many as there may be;
 //! - the task that the last update made: that one may be under way, and count its failures;
+//! - the last task with stages that failed, since a roll-out counts it;
 //! - what a job completed in the slot's latest iteration.
 //!
 //! A job's other tasks are trimmed like those of any service, since a task that fails for ever must
@@ -57,6 +58,10 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let Some(limit) = limit(view, newest).filter(|_| !is_busy) else { return changes };
     let surplus = number.saturating_sub(limit);
     let kept = Kept::new(view, newest);
+    let has_stages = |task: &Task| view.task_settings(task).is_some_and(|it| !it.stages.is_empty());
+    let mut latest_first = [newest].into_iter().chain(tasks.iter().rev().copied());
+    let failure = latest_first.find(|task| super::is_failure(view, task) && has_stages(task));
+    tasks.retain(|task| failure.is_none_or(|failure| failure.id != task.id));
     let mut counted = 0;
     // Newest first, so that the oldest counted attempts are removed first.
     let mut old: Vec<_> = tasks.into_iter().rev().collect();

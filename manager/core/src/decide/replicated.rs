@@ -9,6 +9,7 @@
 //! | fewer slots stand than replicas | tasks in the lowest numbers where no slot stands, to run at once |
 //! | ... and the service waits for others before its first start ([`super::gate`]) | the same, held |
 //! | ... or the slot's previous task still uses its named volumes | the same, held until that stops |
+//! | ... and an update is paused, or has stages | the same, with the previous version: see [`crate::rollout`] |
 //! | more slots stand than replicas | every task of the surplus slots, idle ones first: desired REMOVE (part 3.3) |
 //! | ... and the service has named volumes | the highest slots are the surplus, so that the rest keep their data |
 //! | a dead slot that gets no new task | its tasks: desired REMOVE |
@@ -28,6 +29,7 @@ use skep_api::{Compat, Id, IdGen, Origin, Service, Slot, Task, TaskState, Time};
 use super::{IsBusy, PASS_CHANGES_MAX, gate, restart};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
+use crate::rollout;
 use crate::store::View;
 use crate::volumes::mounts::has_volumes;
 
@@ -70,7 +72,8 @@ pub(crate) fn reconcile(
         let desired = if held || is_used { TaskState::Ready } else { TaskState::Running };
         let start_after = is_used.then_some(now);
         let making = Making { slot, origin: Origin::Fill, desired, start_after };
-        changes.push(new_task(ids.next(), service, making));
+        let task = new_task(ids.next(), service, making);
+        changes.push(rollout::or_previous(view, service, None, task));
     }
     if missing < PASS_CHANGES_MAX {
         changes.extend(dead.into_values().flatten().copied().filter_map(removed));

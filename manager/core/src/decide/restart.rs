@@ -45,6 +45,7 @@ use super::gate::{self, Gates};
 use super::{SlotKey, backoff, disconnect, drain, global, nodes, outdated::Outdated, prefetch};
 use crate::change::Change;
 use crate::draft::Making;
+use crate::rollout::{self, Rollout};
 use crate::store::{View, held_until};
 
 /// How long a new task waits for the one before it to stop, as in Swarm.
@@ -204,9 +205,13 @@ pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
         RestartCondition::Any => !spec.mode.is_job() || !complete,
     };
     // What follows is of the service's present spec, which may have been tried in vain beside this task.
-    let present = view.service(task.service).map(|service| (service.spec_version, &service.spec));
-    let present = present.filter(|(version, _)| *version != task.spec_version);
     let may_try = || {
+        let present = view.service(task.service).and_then(|service| {
+            let version = rollout::fallback(view, service, task.slot, Some(task));
+            let version = version.unwrap_or(service.spec_version);
+            Some((version, view.spec(service.id, version)?))
+        });
+        let present = present.filter(|(version, _)| *version != task.spec_version);
         let mut specs = present.into_iter().chain([(task.spec_version, spec)]);
         specs.all(|(version, spec)| has_tries(view, task, (version, spec), now))
     };
@@ -337,7 +342,9 @@ fn is_drained(view: &View, node: Id<Node>) -> bool {
 fn has_successor(view: &View, service: &Service, lost: &Task, live: &[&Task]) -> bool {
     let stays = |task: &&&Task| !task.node.is_some_and(|node| is_drained(view, node));
     live.iter().filter(stays).any(|other| {
-        other.spec_version >= lost.spec_version || !Outdated::new(view, service).is_outdated(other)
+        other.spec_version >= lost.spec_version
+            || !Outdated::new(view, service).is_outdated(other)
+            || rollout::fallback(view, service, lost.slot, Some(lost)).is_some()
     })
 }
 
@@ -356,8 +363,13 @@ fn succeeded<'a>(
     let runs = runs.chain(lost.iter().filter(|task| is_finished(view, task)));
     let runs = runs.filter(|task| several.is_some() && !is_old(task));
     let heir = runs.max_by_key(|task| age(task)).map(|task| age(task));
+    // A slot that an update holds back may never get a task that is up to date.
+    let is_held = several.is_some() && heir.is_none() && Rollout::holding(view, service).is_some();
+    let running = live.iter().filter(|task| is_held && task.status.state == TaskState::Running);
+    let newest = running.map(|task| age(task)).max();
     let over = live.iter().filter(|task| {
         heir.is_some_and(|heir| age(task) < heir || (age(task) > heir && is_old(task)))
+            || newest.is_some_and(|newest| age(task) < newest)
     });
     over.copied().collect::<Vec<_>>().into_iter()
 }

@@ -6,6 +6,7 @@
 //! | a spec was written and slots are out of date | UPDATING, with how many they are |
 //! | the service waits for others ([`super::gate`]) | nothing until then |
 //! | ... and its migration failed ([`super::migration`]) | back to the spec before |
+//! | the service has stages | see [`super::stages`] |
 //! | a slot is out of date, and fewer are in flight than may be | a new task in it |
 //! | ... stop-first | the old tasks are told to stop, the new one is held until they did, or for a minute |
 //! | ... stop-first, to another image | the same once the image is fetched: see [`super::prefetch`] |
@@ -39,11 +40,14 @@ use skep_api::{
 
 use super::outdated::{Difference, Outdated};
 use super::update_progress::{Flights, Pace};
-use super::{disconnect, gate, global, migration, order_fallback, prefetch, replicated, restart};
+use super::{
+    disconnect, gate, global, migration, order_fallback, prefetch, replicated, restart, stages,
+};
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
 use crate::revise::revise;
 use crate::rollback_workload;
+use crate::rollout::{self, Rollout};
 use crate::store::View;
 
 /// How many slots one step takes at most, if parallelism does not bound it: a pass stays short, and
@@ -65,15 +69,16 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
         return Vec::new();
     }
     let slots = outdated_slots(view, service);
+    let staged = Rollout::staged(view, service).map(|it| stages::message(view, service, it));
+    let is_due = slots > 0 || migrates || staged.is_some();
     let status = UpdateStatus {
         state: UpdateState::Updating,
         started_at: now,
         completed_at: None,
-        message: "update in progress".to_owned(),
+        message: staged.unwrap_or_else(|| "update in progress".to_owned()),
         slots,
     };
-    let begun = (slots > 0 || migrates).then(|| with_status(service, status));
-    begun.into_iter().collect()
+    is_due.then(|| with_status(service, status)).into_iter().collect()
 }
 
 /// Takes the update or rollback of a service that is under way one step further.
@@ -92,6 +97,21 @@ pub(crate) fn reconcile(view: &View, service: &Service, now: Time, ids: &mut IdG
         Next::Stop(task, action) => {
             let because = format!("due to failure or early termination of task {task}");
             stop(view, service, status, because, action)
+        }
+        Next::Record(record) => {
+            let message = stages::message(view, service, &record);
+            let is_new = message != status.message;
+            let shown = is_new.then(|| UpdateStatus { message, ..status.clone() });
+            let shown = shown.map(|status| with_status(service, status));
+            [record.put(view, service)].into_iter().chain(shown).collect()
+        }
+        Next::Halt(because, action) => {
+            let record = Rollout::staged(view, service).filter(|record| record.halted.is_none());
+            let halted = record.cloned().map(|mut record| {
+                record.halted = Some(because.clone());
+                record.put(view, service)
+            });
+            halted.into_iter().chain(stop(view, service, status, because, action)).collect()
         }
         Next::Abandon(migration) => abandon(view, service, status, &migration, now),
         Next::Complete => {
@@ -122,6 +142,8 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         Next::Replace(..)
         | Next::FallBack(_)
         | Next::Stop(..)
+        | Next::Record(_)
+        | Next::Halt(..)
         | Next::Abandon(_)
         | Next::Complete => Some(view.time()),
     });
@@ -188,7 +210,7 @@ pub(crate) fn outdated_slots(view: &View, service: &Service) -> u64 {
 }
 
 /// What an update does next.
-enum Next {
+pub(super) enum Next {
     /// It is not under way, or waits for another service.
     Nothing,
     /// These slots get new tasks, in that order of new and old.
@@ -197,6 +219,10 @@ enum Next {
     FallBack(Vec<Id<Task>>),
     /// Too many tasks failed, this one last.
     Stop(Id<Task>, UpdateFailureAction),
+    /// Its stage has made progress.
+    Record(Box<Rollout>),
+    /// Its stage has failed, for this reason.
+    Halt(String, UpdateFailureAction),
     /// The migration of this name failed.
     Abandon(String),
     /// It is over.
@@ -211,6 +237,9 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
     let Some(pace) = Pace::of(view, service) else { return Next::Nothing };
     if gate::is_closed(view, service) {
         return behind_gate(view, service);
+    }
+    if let Some(record) = Rollout::staged(view, service) {
+        return stages::next(view, service, record, now);
     }
     let flights = Flights::of(view, service, &pace, now);
     if let Some(task) = flights.failed(&pace, now) {
@@ -268,7 +297,11 @@ fn behind_gate(view: &View, service: &Service) -> Next {
 }
 
 /// The out-of-date replicas that an update cannot reach. A global service catches up by itself.
-fn disconnected(view: &View, service: &Service, outdated: &Outdated<'_>) -> Option<UpdateReason> {
+pub(super) fn disconnected(
+    view: &View,
+    service: &Service,
+    outdated: &Outdated<'_>,
+) -> Option<UpdateReason> {
     view.replicas(service)?;
     let mut tasks = disconnect::staying(view, service).filter(|task| outdated.is_outdated(task));
     Some(UpdateReason::Tasks { first: tasks.next()?.id, more: tasks.count() })
@@ -466,8 +499,9 @@ fn stop(
         let mut back = revise(view, service, Arc::clone(previous));
         // There is nothing to go back to from here: doing it again would be an update.
         back.previous = None;
-        back.workload =
-            rollback_workload::restored(view, &back).or_else(|| service.workload.clone());
+        back.workload = rollout::restored_workload(view, service, previous)
+            .or_else(|| rollback_workload::restored(view, &back))
+            .or_else(|| service.workload.clone());
         back.update_status = Some(UpdateStatus {
             state: UpdateState::RollbackStarted,
             message: format!("update rolled back {because}"),

@@ -55,12 +55,17 @@ impl Pace {
             UpdateState::RollbackStarted => service.spec.rollback.as_ref(),
             _ => return None,
         };
+        Some(Self::new(view, service, stated))
+    }
+
+    /// The pace under the `stated` config.
+    pub(super) fn new(view: &View, service: &Service, stated: Option<&UpdateConfig>) -> Self {
         let compat = view.compat();
         let config = stated.cloned().unwrap_or_default();
         let options = view.service_settings(service).options;
         let deadline = options.start_deadline;
         let order = service.update_order(stated, compat);
-        Some(Self {
+        Self {
             parallelism: match config.parallelism {
                 0 => usize::MAX,
                 some => usize::try_from(some).unwrap_or(usize::MAX),
@@ -72,8 +77,13 @@ impl Pace {
             action: config.failure_action,
             deadline: (compat == Compat::Skep && !deadline.is_zero()).then_some(deadline),
             ratio: config.max_failure_ratio,
-            slots: status.slots.max(1),
-        })
+            slots: service.update_status.as_ref().map_or(1, |status| status.slots.max(1)),
+        }
+    }
+
+    /// When a new task that does not run counts as failed, if ever.
+    pub(super) fn gives_up(&self, view: &View, task: &Task) -> Option<Time> {
+        self.deadline.map(|deadline| begin(view, task).max(progressed(task)).after(deadline))
     }
 
     /// Whether so many failures are more than the config allows.
@@ -127,12 +137,7 @@ impl<'a> Flights<'a> {
     pub(super) fn of(view: &'a View, service: &Service, pace: &Pace, now: Time) -> Self {
         let (id, version) = (service.id, service.spec_version);
         let started = view.made(id, version, Progress::Starts, Time::ZERO).map(|(_, task)| task);
-        let start = |task: &'a Task| Start {
-            task,
-            gives_up: pace
-                .deadline
-                .map(|deadline| begin(view, task).max(progressed(task)).after(deadline)),
-        };
+        let start = |task: &'a Task| Start { task, gives_up: pace.gives_up(view, task) };
         let starting = started.filter(|task| task.is_wanted()).map(start);
         let overtaken = match view.compat() {
             Compat::Skep => view.made_before(id, version, Progress::Starts),

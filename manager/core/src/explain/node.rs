@@ -102,7 +102,10 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
             let texts = spec.task.placement.constraints.iter();
             let mut failing =
                 texts.filter(|text| Constraint::parse(text).is_ok_and(|one| !one.holds(node)));
-            format!("does not meet {}", failing.next().map_or("a constraint", String::as_str))
+            match failing.next() {
+                Some(text) => format!("does not meet {text}"),
+                None => "is not in an open stage of the roll-out".to_owned(),
+            }
         }
         Filter::Restore => {
             "lacks the service's data until `skep backup restore` is complete".into()

@@ -5,7 +5,8 @@ use std::time::Duration;
 use skep_api::{Id, Service, Task, Time, UpdateState, format_duration};
 
 use super::task::left;
-use crate::decide::{UpdateReason, UpdateWait, disconnect, gate, waits_for};
+use crate::decide::{UpdateReason, UpdateWait, disconnect, gate, stages, waits_for};
+use crate::rollout::Rollout;
 use crate::store::View;
 
 /// What is under way, what stopped; nothing if there is no update, or it is done.
@@ -17,11 +18,19 @@ pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
             if !needs.is_empty() {
                 return vec![format!("waits for {}", needs.join(", and for "))];
             }
+            let staged = Rollout::staged(view, service);
+            if let Some((_, line)) = staged.and_then(|it| stages::describe(view, service, it, now))
+            {
+                return vec![line];
+            }
             return waits_for(view, service, now)
                 .map(|wait| waits(view, service, wait, now))
                 .unwrap_or_default();
         }
         UpdateState::Completed | UpdateState::RollbackCompleted => return Vec::new(),
+        UpdateState::Paused if Rollout::staged(view, service).is_some() => {
+            "deploy a corrected version, or see `skep service rollout --help`"
+        }
         UpdateState::Paused => {
             "update the service again to resume, or revert it with `skep service rollback`"
         }

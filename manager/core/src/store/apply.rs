@@ -440,12 +440,10 @@ impl Tables {
     /// Drops a reference to a spec, and removes the spec with the last one.
     pub(super) fn release_spec(&mut self, service: Id<Service>, version: SpecVersion) {
         let key = (service, version);
-        match self.specs.get(&key).cloned() {
-            Some(shared) if shared.users > 1 => {
-                self.specs.insert(key, SharedSpec { users: shared.users - 1, ..shared });
-            }
-            _ => drop(self.specs.remove(&key)),
+        if let Some(shared) = self.specs.get_mut(&key) {
+            shared.users = shared.users.saturating_sub(1);
         }
+        self.drop_if_unused(Some(key));
     }
 }
 

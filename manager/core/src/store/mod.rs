@@ -84,7 +84,7 @@ pub(crate) struct Tables {
     fields: Fields,
 }
 
-/// A spec, while its service or a task refers to it.
+/// A spec, while its service, a task or a roll-out refers to it.
 #[derive(Clone, Debug, PartialEq)]
 struct SharedSpec {
     spec: Arc<ServiceSpec>,

@@ -19,7 +19,9 @@ mod tests;
 use std::sync::{Arc, LazyLock};
 
 use sha2::{Digest, Sha256};
-use skep_api::{Config, ConfigSpec, Id, Meta, Record, Service, StoreGroup, SwarmSettings, excerpt};
+use skep_api::{
+    Config, ConfigSpec, Id, Meta, Record, Service, SpecVersion, StoreGroup, SwarmSettings, excerpt,
+};
 
 pub(crate) use self::kinds::Recompute;
 pub(super) use self::kinds::{Decoded, RecordTables};
@@ -28,6 +30,7 @@ pub use self::shell::{PrunedService, ReadmissionApproval};
 use super::{Tables, View};
 use crate::calendar::Calendar;
 use crate::change::{Change, Key, Object};
+use crate::rollout::Rollout;
 
 /// The feature level from which a swarm stores records and its nodes read extensions.
 pub const RECORDS_LEVEL: u32 = 4;
@@ -169,6 +172,7 @@ impl Tables {
             self.configs.put(config);
             return;
         }
+        let pinned = self.spec_pinned_by(&config);
         if let Some(before) = self.records.put(Arc::clone(&config)) {
             self.remove_decoded(&before);
         }
@@ -181,13 +185,16 @@ impl Tables {
             }
             self.decoded.insert(key, decoded);
         }
+        self.drop_if_unused(pinned);
     }
 
     /// Removes a config or a record, and returns it.
     pub(super) fn remove_config(&mut self, id: Id<Config>) -> Option<Arc<Config>> {
         self.configs.remove(id).or_else(|| {
             let removed = self.records.remove(id)?;
+            let pinned = self.spec_pinned_by(&removed);
             self.remove_decoded(&removed);
+            self.drop_if_unused(pinned);
             Some(removed)
         })
     }
@@ -201,6 +208,28 @@ impl Tables {
     /// The table that `config` belongs in.
     pub(super) fn config_table(&self, config: &Config) -> &super::Table<Config> {
         if is_record(config) { &self.records } else { &self.configs }
+    }
+
+    /// The spec version of `service` that a roll-out keeps, although no task may refer to it.
+    pub(super) fn pinned_spec(&self, service: Id<Service>) -> Option<SpecVersion> {
+        Rollout::all(&self.decoded).next()?;
+        Some(Rollout::get(&self.decoded, &service.to_string())?.previous())
+    }
+
+    /// Removes a spec that no service, task or roll-out refers to.
+    pub(super) fn drop_if_unused(&mut self, spec: Option<(Id<Service>, SpecVersion)>) {
+        if let Some(key) = spec
+            && self.specs.get(&key).is_some_and(|shared| shared.users == 0)
+            && self.pinned_spec(key.0) != Some(key.1)
+        {
+            self.specs.remove(&key);
+        }
+    }
+
+    /// The spec that the stored version of `record` keeps.
+    fn spec_pinned_by(&self, record: &Config) -> Option<(Id<Service>, SpecVersion)> {
+        let service = key_of::<Rollout>(record)?.parse().ok()?;
+        Some((service, self.pinned_spec(service)?))
     }
 
     fn remove_decoded(&mut self, record: &Config) {

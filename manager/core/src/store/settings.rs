@@ -10,9 +10,10 @@ use std::net::IpAddr;
 
 use skep_api::{
     Autoscale, Bytes, Dependency, DependencyCondition, Destination, EXTRA_HOSTS_LABEL,
-    FileExposure, FileSource, Id, LlmEndpoint, Mount, MountKind, OptionChange, STACK_LABEL,
-    ScaleToZero, Schedule, Service, ServiceOption, ServiceOptions, ServiceSpec, SpecVersion,
-    StoreSpec, TEMPLATE_DRIVER_LABEL, Task, TriggerGrant, VOLUME_SIZE_LABEL, parse_extra_hosts,
+    FileExposure, FileSource, Id, LlmEndpoint, Mount, MountKind, OptionChange, RolloutStage,
+    STACK_LABEL, ScaleToZero, Schedule, Service, ServiceOption, ServiceOptions, ServiceSpec,
+    SpecVersion, StoreSpec, TEMPLATE_DRIVER_LABEL, Task, TriggerGrant, VOLUME_SIZE_LABEL,
+    parse_extra_hosts,
 };
 
 use super::{Tables, View};
@@ -55,6 +56,8 @@ pub(crate) struct ServiceSettings {
     pub(crate) message_attempts: u32,
     /// Whether it runs again before each update of a service that waits for it to complete.
     pub(crate) runs_before_update: bool,
+    /// The stages of an update; empty if it has none.
+    pub(crate) stages: Vec<RolloutStage>,
     /// The values of the options that a running task cannot change.
     task_options: Vec<Option<String>>,
 }
@@ -97,6 +100,7 @@ impl ServiceSettings {
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(TriggerGrant::ATTEMPTS_DEFAULT),
             runs_before_update: spec.runs_before_update(),
+            stages: RolloutStage::of(spec).unwrap_or_default(),
             task_options: task_options.map(|o| o.value(labels).map(str::to_owned)).collect(),
         }
     }

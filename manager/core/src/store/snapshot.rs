@@ -18,7 +18,7 @@ pub struct Snapshot {
     pub time: Time,
     /// The swarm's feature level. Zero means 1.
     pub level: u32,
-    /// Earlier specs that tasks still refer to.
+    /// Earlier specs that tasks or roll-outs still refer to.
     pub specs: Vec<KeptSpec>,
     /// All objects, ordered by kind and then by ID.
     pub objects: Vec<Object>,
@@ -69,7 +69,7 @@ impl View {
             .chain(tasks.iter().map(|o| Object::Task(o.as_ref().clone())))
     }
 
-    /// The specs that only tasks still refer to, by service and version.
+    /// The specs that only tasks or roll-outs still refer to, by service and version.
     pub fn kept_specs(&self) -> impl Iterator<Item = KeptSpec> {
         let specs = self.tables().specs.iter();
         specs.filter_map(|(&(service, version), shared)| {
@@ -106,7 +106,7 @@ impl Store {
         // No later change would release a spec that nothing refers to.
         let unused = tables.specs.iter().filter(|(_, shared)| shared.users == 0);
         for key in unused.map(|(key, _)| *key).collect::<Vec<_>>() {
-            tables.specs.remove(&key);
+            tables.drop_if_unused(Some(key));
         }
         Ok(Self { tables: Arc::new(tables) })
     }

@@ -46,6 +46,9 @@ impl View {
         for service in self.services().filter(|service| is_own(&service.meta)) {
             part.copy_spec(all, (service.id, service.spec_version));
             part.put_service(service.clone());
+            if let Some(version) = part.pinned_spec(service.id) {
+                part.copy_spec(all, (service.id, version));
+            }
             for task in self.tasks_of(service.id) {
                 part.copy_spec(all, (task.service, task.spec_version));
                 let added = part.add_task(task.clone());

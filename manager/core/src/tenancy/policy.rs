@@ -52,8 +52,9 @@ pub(super) fn check_task(view: &View, tenant: &Tenant, task: &Task) -> Result<()
     let Some((service, spec)) = view.service(task.service).zip(view.spec_of(task)) else {
         return Ok(());
     };
+    let own = crate::rollout::own_ports(view, service, task);
     let ports = match task.status.state {
-        TaskState::New => &service.endpoint.ports,
+        TaskState::New => own.as_ref().unwrap_or(&service.endpoint.ports),
         _ => &task.ports,
     };
     Check { view, tenant, spec }.resources(ports, view.routes_of(service.id))

@@ -33,9 +33,9 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use skep_api::{
-    Authority, Availability, Cluster as Swarm, ClusterSpec, Compat, Generic, Id, IdGen, Meta,
-    Network, NetworkSpec, Node, NodeDescription, NodeRole, NodeState, RaftSeat, RootCa,
-    SecretBytes, ServiceSpec, Slot, SpecVersion, Task, TaskState, TaskStatus, Time, UpdateStatus,
+    Authority, Availability, Cluster as Swarm, ClusterSpec, Compat, Id, IdGen, Meta, Network,
+    NetworkSpec, Node, NodeDescription, NodeRole, NodeState, RaftSeat, RootCa, SecretBytes,
+    ServiceSpec, Slot, SpecVersion, Task, TaskState, TaskStatus, Time, UpdateStatus,
 };
 
 pub(crate) use self::lint::{lint, lint_cuts};
@@ -144,6 +144,12 @@ impl Cluster {
         }
         self.now = self.now.max(self.view().time());
         self.entries.push(entry);
+    }
+
+    /// Applies what a user's request was admitted with.
+    pub(crate) fn write(&mut self, mut changes: Vec<Change>) {
+        crate::note_rollouts(&self.view(), &mut changes);
+        self.apply(changes);
     }
 
     pub(crate) fn run(&mut self, script: &str) {
@@ -350,7 +356,7 @@ impl Cluster {
 
     fn admitted(&mut self, admitted: skep_api::Result<Vec<Change>>) {
         match admitted {
-            Ok(changes) => self.apply(changes),
+            Ok(changes) => self.write(changes),
             Err(error) => {
                 let kind = error.kind.rpc_name();
                 writeln!(self.out, "{kind}: {}", self.with_names(&error.message))
@@ -414,7 +420,7 @@ impl Cluster {
                             node.spec.labels.insert(label.to_owned(), value.to_owned());
                         }
                         None if key == "generic" => {
-                            generic(&mut node.description.generic, value);
+                            spec::generic(&mut node.description.generic, value);
                         }
                         None if key == "memory" => {
                             node.description.memory = value.parse().expect(value)
@@ -450,7 +456,7 @@ impl Cluster {
         for word in rest {
             match word.split_once('=') {
                 Some(("desired", state)) => task.desired = spec::state(state),
-                Some(("given", value)) => generic(&mut task.generic, value),
+                Some(("given", value)) => spec::generic(&mut task.generic, value),
                 Some(("ago", seconds)) => ago = seconds.parse().expect(seconds),
                 Some(("after", seconds)) => {
                     let by = std::time::Duration::from_secs(seconds.parse().expect(seconds));
@@ -570,17 +576,6 @@ impl Cluster {
             writeln!(self.out, "{line}").expect("a String");
         }
         self.out.push_str("--\n");
-    }
-}
-
-/// `gpu:2`, or `gpu:a,b` by name; `gpu:` for none.
-fn generic(all: &mut BTreeMap<String, Generic>, text: &str) {
-    let (kind, value) = text.split_once(':').expect(text);
-    let names = || value.split(',').map(str::to_owned).collect();
-    match value.parse() {
-        _ if value.is_empty() => drop(all.remove(kind)),
-        Ok(count) => drop(all.insert(kind.to_owned(), Generic::Count(count))),
-        Err(_) => drop(all.insert(kind.to_owned(), Generic::Names(names()))),
     }
 }
 

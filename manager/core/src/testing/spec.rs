@@ -1,11 +1,12 @@
 //! Specs as words: `replicas=2 image=web:2 port=80:8080/udp restart=none`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use skep_api::{
-    ConfigRef, ConfigSpec, EndpointMode, FileTarget, Id, LogDriver, Mode, Mount, MountKind,
-    NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode,
+    ConfigRef, ConfigSpec, EndpointMode, FileTarget, Generic, Id, LogDriver, Mode, Mount,
+    MountKind, NetworkAttachment, NetworkSpec, PortConfig, Preference, Protocol, PublishMode,
     RestartCondition, SecretBytes, SecretRef, SecretSpec, ServiceSpec, TaskState, UpdateConfig,
     UpdateFailureAction, UpdateOrder,
 };
@@ -181,4 +182,15 @@ pub(crate) fn config_spec(name: &str, data: &str) -> ConfigSpec {
 
 pub(crate) fn state(name: &str) -> TaskState {
     TaskState::ALL.into_iter().find(|state| state.name() == name).expect(name)
+}
+
+/// `gpu:2`, or `gpu:a,b` by name; `gpu:` for none.
+pub(super) fn generic(all: &mut BTreeMap<String, Generic>, text: &str) {
+    let (kind, value) = text.split_once(':').expect(text);
+    let names = || value.split(',').map(str::to_owned).collect();
+    match value.parse() {
+        _ if value.is_empty() => drop(all.remove(kind)),
+        Ok(count) => drop(all.insert(kind.to_owned(), Generic::Count(count))),
+        Err(_) => drop(all.insert(kind.to_owned(), Generic::Names(names()))),
+    }
 }

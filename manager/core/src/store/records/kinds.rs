@@ -15,6 +15,7 @@ use crate::calendar::{Calendar, Expired};
 use crate::certificates::{AcmeAccount, LocalCa, Renewal, Retired};
 use crate::replication::AwaitingReplication;
 use crate::rollback_workload::RollbackWorkload;
+use crate::rollout::Rollout;
 use crate::standby::Standby;
 use crate::store::Map;
 use crate::stores::{StoreCopy, StoreDisk, StoreSurvey};
@@ -151,6 +152,7 @@ record_kinds! {
     renewals: Renewal => Nothing, Nothing, 4;
     retired_certificates: Retired => Nothing, Nothing, 4;
     rollback_workloads: RollbackWorkload => Nothing, Nothing, 6;
+    rollouts: Rollout => Nothing, Nothing, 6;
     schedules: ScheduleStatus => KeyedService, Nothing, 4;
     settings: SwarmSettings => TenantRoutes, Everything, 4;
     standbys: Standby => Nothing, Standbys, 6;

@@ -1,0 +1,183 @@
+//! What users' writes do to a roll-out.
+//!
+//! | the write | the roll-out |
+//! |---|---|
+//! | replaces the tasks of a service that has run | begins |
+//! | replaces them again | begins again, and keeps its previous version |
+//! | returns to the previous version | ends, so no stage delays the way back |
+//! | changes the stages | returns to the first stage; slots that have the new version keep it |
+//! | changes the placement or registry credentials | is judged again if its stage had failed |
+//! | changes anything else, or nothing | continues, or stays paused |
+
+use std::sync::Arc;
+
+use skep_api::{
+    Error, ErrorKind, Id, Origin, Result, RolloutStage, Service, ServiceOption, ServiceSpec,
+    SpecVersion, Time, UpdateFailureAction, UpdateState, UpdateStatus,
+};
+
+use super::{KeptWorkload, Rollout, previous_spec};
+use crate::change::{Change, Object};
+use crate::decide::constraint::Constraint;
+use crate::decide::{stages, tasks_differ};
+use crate::store::{View, not_found};
+
+/// Which stages a promotion may leave.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Promotion {
+    /// Only one that has passed.
+    AfterPass,
+    /// Any, also one that has failed.
+    Forced,
+}
+
+/// Adds the records that the services in `changes` need.
+pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
+    for index in (0..changes.len()).rev() {
+        let Change::Update(Object::Service(next)) = &changes[index] else { continue };
+        let Some(stored) = view.service(next.id) else { continue };
+        let key = next.id.to_string();
+        let is_stored = |record: &Rollout| {
+            view.get::<Rollout>(&key) == Some(record)
+                && view.record_meta::<Rollout>(&key).is_some_and(|it| it.stack == next.meta.stack)
+        };
+        // A large request spans several entries, and no cut may leave an update without its record.
+        let (at, change) = match record(view, stored, next) {
+            Some(record) if is_stored(&record) => continue,
+            Some(record) => (index, Some(record.put(view, next))),
+            None => (index + 1, view.remove_record::<Rollout>(&key)),
+        };
+        if let Some(change) = change.filter(|change| view.can_store(change)) {
+            changes.insert(at, change);
+        }
+    }
+}
+
+/// Admits opening the next stage. In the last stage, a forced promotion accepts the failures.
+pub fn admit_promote_rollout(
+    view: &View,
+    id: Id<Service>,
+    promotion: Promotion,
+) -> Result<Vec<Change>> {
+    let service = view.service(id).ok_or_else(|| not_found("service", &id.to_string()))?;
+    let name = &service.spec.name;
+    let refused = |message: String| Error::new(ErrorKind::FailedPrecondition, message);
+    let (Some(record), Some(status)) = (Rollout::staged(view, service), &service.update_status)
+    else {
+        return Err(refused(format!("service {name} has no roll-out with stages in progress"))
+            .hint(format!("see `skep service rollout status {name}`")));
+    };
+    let last = view.service_settings(service).stages.len() - 1;
+    let is_halted = record.halted.is_some() || status.state == UpdateState::Paused;
+    if record.stage >= last && !is_halted {
+        return Err(refused(format!("the last stage of service {name} is already open"))
+            .hint("it completes by itself"));
+    }
+    if promotion == Promotion::AfterPass && (is_halted || !record.passed) {
+        let (stage, how) = (record.stage + 1, if is_halted { "failed" } else { "not passed" });
+        return Err(refused(format!("stage {stage} of service {name} has {how}")).hint(format!(
+            "see `skep service rollout status {name}`, or continue anyway with --force"
+        )));
+    }
+    let now = Time::from_nanos(view.time().as_nanos() + 1);
+    let failed = stages::failed(view, service, record, now);
+    let next = record.opening(last.min(record.stage + 1), now, &failed);
+    let message = stages::message(view, service, &next);
+    let update_status =
+        Some(UpdateStatus { state: UpdateState::Updating, message, ..status.clone() });
+    // A new spec version gives the slots that returned to the previous version another turn.
+    let spec_version =
+        if is_halted { SpecVersion(service.meta.version) } else { service.spec_version };
+    let resumed = Service { spec_version, update_status, ..service.clone() };
+    Ok(vec![next.put(view, service), Change::Update(Object::Service(resumed))])
+}
+
+/// Refuses stages that the rest of the spec contradicts.
+pub(crate) fn check_stages(spec: &ServiceSpec, stages: &[RolloutStage]) -> Result<()> {
+    let invalid = |what: String| Error::invalid(format!("label {}: {what}", RolloutStage::LABEL));
+    if spec.mode.is_job() {
+        return Err(invalid(format!("a {} has no rolling updates", spec.mode.name()))
+            .hint("remove the option, or set the mode to `replicated` or `global`"));
+    }
+    if spec.update.as_ref().is_some_and(|it| it.failure_action == UpdateFailureAction::Continue) {
+        return Err(invalid("the update's failure action `continue` would ignore stages".into())
+            .hint("use `pause` or `rollback`, and tolerate failures with `max_failures`"));
+    }
+    for text in stages.iter().filter_map(|stage| stage.constraint.as_deref()) {
+        let shown = skep_api::excerpt(text);
+        let constraint =
+            Constraint::parse(text).map_err(|why| invalid(format!("`{shown}`: {why}")))?;
+        if constraint.has_unknown_key() {
+            return Err(invalid(format!("`{shown}` matches no node, because its key is unknown"))
+                .hint("write a node label like `node.labels.ring == canary`"));
+        }
+    }
+    Ok(())
+}
+
+/// The spec to which an abort returns: the previous version, as it was last scaled.
+pub(crate) fn spec_to_restore<'a>(
+    view: &'a View,
+    service: &'a Service,
+) -> Option<&'a Arc<ServiceSpec>> {
+    let kept = previous_spec(view, service)?;
+    Some(service.previous.as_ref().filter(|spec| !replaces_tasks(kept, spec)).unwrap_or(kept))
+}
+
+/// What a rollback returns to after `next` is written, if that is during a roll-out with stages. A
+/// rollback has no stages, so it must not lead to a version that has not passed them.
+pub(crate) fn previous_after_write(
+    view: &View,
+    service: &Service,
+    next: &ServiceSpec,
+) -> Option<Arc<ServiceSpec>> {
+    let has_stages = |spec: &ServiceSpec| RolloutStage::of(spec).is_ok_and(|all| !all.is_empty());
+    let spec = spec_to_restore(view, service)?;
+    let mut spec = (has_stages(&service.spec) || has_stages(next)).then(|| Arc::clone(spec))?;
+    if next.mode != service.spec.mode && next.task == service.spec.task {
+        Arc::make_mut(&mut spec).mode = next.mode;
+    }
+    Some(spec)
+}
+
+/// The record that `stored` needs once it is `next`.
+fn record(view: &View, stored: &Service, next: &Service) -> Option<Rollout> {
+    let first = next.spec_version.0;
+    let is_replaced = replaces_tasks(&stored.spec, &next.spec);
+    let Some((record, previous)) = Rollout::of(view, stored).zip(previous_spec(view, stored))
+    else {
+        return (is_replaced && !next.spec.mode.is_job() && has_run(view, stored)).then(|| {
+            let workload = stored.workload.clone().map(KeptWorkload);
+            Rollout { previous: stored.spec_version.0, workload, first, ..Rollout::default() }
+        });
+    };
+    if !replaces_tasks(previous, &next.spec) {
+        return None;
+    }
+    let Rollout { previous, workload, .. } = record.clone();
+    Some(if is_replaced || record.is_ahead_of(stored) {
+        Rollout { previous, workload, first, ..Rollout::default() }
+    } else if view.service_settings(stored).stages != view.service_settings(next).stages {
+        record.opening(0, Time::ZERO, &[])
+    } else if stored.spec.task != next.spec.task {
+        Rollout { halted: None, ..record.clone() }
+    } else {
+        record.clone()
+    })
+}
+
+fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    tasks_differ(old, new) || ServiceOption::replaces_tasks(&old.labels, &new.labels)
+}
+
+/// A service that has never run has no version to fall back to.
+fn has_run(view: &View, service: &Service) -> bool {
+    let mut tasks = view.tasks_of(service.id);
+    view.is_asleep(service)
+        || tasks.any(|task| {
+            task.status.started_at.is_some()
+                || task.status.exit.is_some()
+                || task.origin == Origin::Restart
+        })
+}

@@ -1,0 +1,326 @@
+//! Keeps a service's previous version available until an update is over.
+//!
+//! A write that replaces a service's tasks also writes a [`Rollout`] record, which names the last
+//! version that was rolled out completely. The store keeps that spec as long as the record.
+//!
+//! | the update | a task that fills a slot, or follows another, has |
+//! |---|---|
+//! | has no stages and is in progress | the new version, as in Swarm |
+//! | has stages or is paused, and has not reached the slot | the previous version |
+//! | ... and has reached the slot | the new version |
+//! | is paused, and the slot lost its node before the new version ran well | the previous version |
+//! | may only use the nodes of its stages, and none of those can take a replica | the previous version |
+//! | has opened its last stage, and the slot is a new replica | the new version |
+//!
+//! [`crate::decide::stages`] decides which slots an update with stages reaches.
+
+mod admit;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use skep_api::{
+    Compat, Id, Need, Node, Origin, PortConfig, PublishMode, Record, Service, ServiceSpec, Slot,
+    SpecVersion, Task, Time, UpdateState, Workload, WorkloadKind,
+};
+
+pub use self::admit::{Promotion, admit_promote_rollout, note_rollouts};
+pub(crate) use self::admit::{check_stages, previous_after_write, spec_to_restore};
+pub use self::status::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
+use crate::change::{Change, Object};
+use crate::decide::constraint::{Constraint, all_hold};
+use crate::decide::restart::{Fate, fate};
+use crate::decide::{Difference, Outdated, is_ready};
+use crate::store::{View, networks};
+
+/// The failed slots that later stages disregard. Each adds 30 bytes to the record.
+const ACCEPTED_MAX: usize = 2_000;
+
+/// An update that is not over, stored under its service's ID.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Rollout {
+    /// The last spec version that was rolled out completely.
+    previous: u64,
+    /// What the image of that version is.
+    workload: Option<KeptWorkload>,
+    /// The first spec version with the new tasks. Scaling, for example, adds later ones.
+    first: u64,
+    /// The index of the open stage.
+    pub(crate) stage: usize,
+    pub(crate) opened_at: Time,
+    /// When the stage had updated all that it could reach.
+    pub(crate) watched_since: Option<Time>,
+    /// Whether the stage has passed, and waits for its promotion.
+    pub(crate) passed: bool,
+    /// Why the stage failed. Unlike the service's status, this outlasts a write of the spec.
+    pub(crate) halted: Option<String>,
+    /// The slots whose failures an earlier stage or a forced promotion tolerated.
+    accepted: BTreeSet<String>,
+}
+
+impl Record for Rollout {
+    const KIND: &'static str = "rollout";
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredWorkload", into = "StoredWorkload")]
+struct KeptWorkload(Workload);
+
+#[derive(Serialize, Deserialize)]
+struct StoredWorkload {
+    is_http: bool,
+    platform: String,
+    /// The [interface](Need::interface) of each need.
+    needs: Vec<String>,
+}
+
+impl From<StoredWorkload> for KeptWorkload {
+    fn from(StoredWorkload { is_http, platform, needs }: StoredWorkload) -> Self {
+        let kind = if is_http { WorkloadKind::Http } else { WorkloadKind::Command };
+        Self(Workload { kind, platform, needs: Need::of(&needs) })
+    }
+}
+
+impl From<KeptWorkload> for StoredWorkload {
+    fn from(KeptWorkload(Workload { kind, platform, needs }): KeptWorkload) -> Self {
+        let needs = needs.iter().map(|need| need.interface().to_owned()).collect();
+        Self { is_http: kind.takes_requests(), platform, needs }
+    }
+}
+
+impl Rollout {
+    /// The record of a service's update, unless that is over.
+    pub(crate) fn of<'a>(view: &'a View, service: &Service) -> Option<&'a Self> {
+        let is_over =
+            matches!(state(service), Some(UpdateState::Completed | UpdateState::RollbackCompleted));
+        Self::stored(view, service.id).filter(|record| {
+            !is_over
+                && record.previous() != service.spec_version
+                && view.spec(service.id, record.previous()).is_some()
+        })
+    }
+
+    /// The record of an update that goes by stages. A rollback does not.
+    pub(crate) fn staged<'a>(view: &'a View, service: &Service) -> Option<&'a Self> {
+        let goes_forward =
+            matches!(state(service), None | Some(UpdateState::Updating | UpdateState::Paused));
+        Self::of(view, service)
+            .filter(|_| goes_forward && !view.service_settings(service).stages.is_empty())
+    }
+
+    /// The record of an update that keeps slots on the previous version.
+    pub(crate) fn holding<'a>(view: &'a View, service: &Service) -> Option<&'a Self> {
+        if !is_paused(service) {
+            return Self::staged(view, service);
+        }
+        Self::staged(view, service).or_else(|| {
+            let record = Self::of(view, service).filter(|_| view.compat() == Compat::Skep)?;
+            // As in Swarm, these could be removed while the update was in progress.
+            let spec = view.spec(service.id, record.previous())?;
+            let component = &spec.task.component;
+            let is_whole = component.secrets.iter().all(|it| view.secret(it.id).is_some())
+                && component.configs.iter().all(|it| view.config(it.id).is_some())
+                && networks(spec).all(|id| view.network(id).is_some());
+            is_whole.then_some(record)
+        })
+    }
+
+    fn stored(view: &View, service: Id<Service>) -> Option<&Self> {
+        // Most swarms have none, and then need not format the key.
+        view.all::<Self>().next()?;
+        view.get(&service.to_string())
+    }
+
+    /// The spec version that the store keeps for this record.
+    pub(crate) const fn previous(&self) -> SpecVersion {
+        SpecVersion(self.previous)
+    }
+
+    /// Whether the write of the service has yet to follow: a large request spans several entries.
+    pub(crate) const fn is_ahead_of(&self, service: &Service) -> bool {
+        self.first > service.spec_version.0
+    }
+
+    /// Whether a task has the new version. The ended tasks of an earlier attempt do not count.
+    pub(crate) fn is_new(&self, outdated: &Outdated<'_>, task: &Task) -> bool {
+        (task.spec_version.0 >= self.first || task.is_wanted()) && !outdated.is_outdated(task)
+    }
+
+    pub(crate) fn accepts_failure_of(&self, slot: Slot) -> bool {
+        !self.accepted.is_empty() && self.accepted.contains(&slot.to_string())
+    }
+
+    /// The record with `stage` open since `now`, and the `failed` slots accepted.
+    pub(crate) fn opening(&self, stage: usize, now: Time, failed: &[&Task]) -> Self {
+        let mut accepted = self.accepted.clone();
+        let room = ACCEPTED_MAX.saturating_sub(accepted.len());
+        accepted.extend(failed.iter().take(room).map(|task| task.slot.to_string()));
+        Self {
+            stage,
+            opened_at: now,
+            watched_since: None,
+            passed: false,
+            halted: None,
+            accepted,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn put(&self, view: &View, service: &Service) -> Change {
+        view.put_record(&service.id.to_string(), &service.meta.stack, self)
+    }
+}
+
+/// The previous version, if a new task in `slot` must have it. `last` is the task before it.
+pub(crate) fn fallback(
+    view: &View,
+    service: &Service,
+    slot: Slot,
+    last: Option<&Task>,
+) -> Option<SpecVersion> {
+    let record = Rollout::holding(view, service)?;
+    let is_halted = is_paused(service) || record.halted.is_some();
+    let is_replica = slot.node().is_none();
+    let outdated = Outdated::new(view, service);
+    let falls_back = match last.filter(|task| record.is_new(&outdated, task)) {
+        None => {
+            let is_last_stage = record.stage + 1 == view.service_settings(service).stages.len();
+            is_halted || !is_replica || !is_last_stage || last.is_some()
+        }
+        Some(last) if fate(last) != Fate::Moved => false,
+        Some(last) => {
+            let ran_well = last.status.started_at.is_some()
+                && last.status.failures == 0
+                && last.origin != Origin::Restart;
+            let has_no_node = |stages: Vec<Constraint<'_>>| {
+                let mut nodes = view.nodes().filter(|node| is_ready(node));
+                !nodes.any(|node| stages.iter().any(|stage| stage.holds(node)))
+            };
+            (is_halted && !ran_well)
+                || (is_replica && stage_nodes(view, last).is_some_and(has_no_node))
+        }
+    };
+    falls_back.then(|| record.previous())
+}
+
+/// Gives the task that `change` creates the previous version, if it must have it.
+pub(crate) fn or_previous(
+    view: &View,
+    service: &Service,
+    last: Option<&Task>,
+    mut change: Change,
+) -> Change {
+    if let Change::Create(Object::Task(task)) = &mut change
+        && let Some(version) = fallback(view, service, task.slot, last)
+    {
+        task.spec_version = version;
+    }
+    change
+}
+
+/// The previous spec of a service whose update is not over. Its image must stay available.
+pub(crate) fn previous_spec<'a>(view: &'a View, service: &Service) -> Option<&'a Arc<ServiceSpec>> {
+    view.spec(service.id, Rollout::of(view, service)?.previous())
+}
+
+/// The previous spec, while new tasks are created from it.
+pub(crate) fn held_spec<'a>(view: &'a View, service: &Service) -> Option<&'a Arc<ServiceSpec>> {
+    view.spec(service.id, Rollout::holding(view, service)?.previous())
+}
+
+/// Whether a node of a global service would get the previous version, whose constraints exclude it.
+pub(crate) fn has_no_version(view: &View, service: &Service, node: &Node) -> bool {
+    let slot = Slot::Node(node.id);
+    held_spec(view, service).is_some_and(|spec| !all_hold(spec, node))
+        && fallback(view, service, slot, view.newest_in(service.id, slot)).is_some()
+}
+
+/// Whether only the new constraints exclude a node, and the update has stages left.
+pub(crate) fn keeps_node(view: &View, service: &Service, node: &Node) -> bool {
+    let record = Rollout::staged(view, service);
+    let spec = record.and_then(|record| view.spec(service.id, record.previous()));
+    spec.is_some_and(|spec| all_hold(spec, node))
+}
+
+/// The record of the update whose previous version `task` has.
+fn of_previous<'a>(view: &'a View, task: &Task) -> Option<&'a Rollout> {
+    let record = Rollout::of(view, view.service(task.service)?)?;
+    (record.previous() == task.spec_version).then_some(record)
+}
+
+/// Whether `task` has the previous version of an update that is not over.
+pub(crate) fn is_previous(view: &View, task: &Task) -> bool {
+    of_previous(view, task).is_some()
+}
+
+/// What the image of `task` is, as far as managers know.
+pub(crate) fn workload<'a>(view: &'a View, task: &Task) -> Option<&'a Workload> {
+    match of_previous(view, task) {
+        Some(record) => record.workload.as_ref().map(|kept| &kept.0),
+        None => view.service(task.service)?.workload.as_ref(),
+    }
+}
+
+/// What the image of `spec` is, if that is the previous version's image.
+pub(crate) fn restored_workload(
+    view: &View,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Option<Workload> {
+    let is_same = previous_spec(view, service)?.task.component.image == spec.task.component.image;
+    Some(Rollout::of(view, service)?.workload.clone().filter(|_| is_same)?.0)
+}
+
+/// The ports of a new task, if they are not its service's: the previous version has its own host
+/// ports, and those ingress ports that still exist.
+pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<Vec<PortConfig>> {
+    let is_older = task.spec_version != service.spec_version;
+    let spec = view.spec_of(task).filter(|it| is_older && it.endpoint != service.spec.endpoint)?;
+    let given = |port: &PortConfig| match port.mode {
+        PublishMode::Host => Some(port.clone()),
+        PublishMode::Ingress => {
+            let mut current = service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
+            current.find(|(stated, _)| *stated == port).map(|(_, given)| given.clone())
+        }
+    };
+    is_previous(view, task).then(|| spec.endpoint.ports.iter().filter_map(given).collect())
+}
+
+/// The constraints of which the node of a replica with the new version must meet one. `None` once
+/// a stage with a size is open, which may use any node.
+pub(crate) fn stage_nodes<'a>(view: &'a View, task: &Task) -> Option<Vec<Constraint<'a>>> {
+    let service = view.service(task.service).filter(|_| task.slot.node().is_none())?;
+    let record = Rollout::staged(view, service).filter(|it| task.spec_version.0 >= it.first)?;
+    let open = view.spec_settings(service.id, service.spec_version)?.stages.get(..=record.stage)?;
+    open.iter().map(|stage| Constraint::parse(stage.constraint.as_deref()?).ok()).collect()
+}
+
+/// Removes the record of an update that is over, or that replaces no task. An update that is due
+/// must have begun.
+pub(crate) fn clean_up(view: &View, id: Id<Service>) -> Option<Change> {
+    let record = Rollout::stored(view, id)?;
+    let is_needed = view.service(id).is_some_and(|service| {
+        record.is_ahead_of(service)
+            || (state(service).is_some()
+                && Rollout::of(view, service).is_some()
+                && Outdated::new(view, service).difference(record.previous()) == Difference::Task)
+    });
+    if is_needed { None } else { view.remove_record::<Rollout>(&id.to_string()) }
+}
+
+/// The services that have a record, including removed ones.
+pub(crate) fn recorded(view: &View) -> impl Iterator<Item = Id<Service>> {
+    view.all::<Rollout>().filter_map(|(key, _)| key.parse().ok())
+}
+
+fn state(service: &Service) -> Option<UpdateState> {
+    service.update_status.as_ref().map(|status| status.state)
+}
+
+fn is_paused(service: &Service) -> bool {
+    matches!(state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
+}
