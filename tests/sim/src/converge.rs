@@ -1,7 +1,8 @@
 //! Whether a cluster without faults has come to what every service wants.
 //!
 //! A service may also stay short of it if somebody who looks is told why: a task waits for a place
-//! and says for which, the policy gave a slot up, the image can't be had, an update is paused.
+//! and says for which, the policy gave a slot up, the image can't be had, an update is paused, a
+//! stage has nothing to observe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use skep_api::{
     Availability, Id, LoadMetric, Mode, Node, NodeState, RestartCondition, Service, Slot, Task,
     TaskState, Time, UpdateState,
 };
-use skep_manager_core::{View, is_up_to_date};
+use skep_manager_core::{View, is_up_to_date, rollout_status};
 
 use crate::agent::Agent;
 use crate::clients::NANO_CPUS_PER_REQUEST;
@@ -217,6 +218,7 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
         && view.tasks_of(service.id).any(|task| waits(task) || is_unavailable(view, task));
     paused
         || blocked
+        || (updating && rollout_status(view, service, view.time()).state == "blocked")
         || view.tasks_in(service.id, slot).any(|task| waits(task) || is_unavailable(view, task))
         || gave_up(view, service, slot)
 }

@@ -36,4 +36,4 @@ pub use invariants::Violation;
 #[cfg(feature = "planted-bugs")]
 pub use skep_manager_core::planted;
 pub use trace::Trace;
-pub use world::{Report, Setting, run};
+pub use world::{Report, Setting, run, run_fleet};

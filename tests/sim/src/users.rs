@@ -52,7 +52,8 @@ pub(crate) fn command(
     ids: &mut IdGen,
 ) -> Option<Command> {
     let command = draw(features, view, chance, ids)?;
-    let changes = command.changes.and_then(|changes| {
+    let changes = command.changes.and_then(|mut changes| {
+        skep_manager_core::note_rollouts(view, &mut changes);
         admit_tenant_limits(view, &changes)?;
         admit_routes(view, view, &changes)?;
         Ok(changes)

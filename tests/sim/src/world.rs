@@ -3,6 +3,7 @@
 mod bugs;
 mod clocks;
 mod faults;
+mod fleet;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use skep_api::{ClusterSpec, Id, IdGen, NanoCpus, Node, Time};
 use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, cpu_demand, demand};
 
+pub use self::fleet::run_fleet;
 use crate::agent::Agent;
 use crate::chance::Chance;
 use crate::clients::NANO_CPUS_PER_REQUEST;

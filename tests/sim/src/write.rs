@@ -96,7 +96,7 @@ fn route(service: &str, chance: &mut Chance) -> String {
     format!("{host}.{DOMAIN}/{service}")
 }
 
-/// Adds a schedule, autoscaling or `stay_on_disconnect`.
+/// Adds a schedule, autoscaling, stages or `stay_on_disconnect`.
 fn automate(habits: &Habits, spec: &mut ServiceSpec, chance: &mut Chance) {
     if spec.mode.is_job() && habits.schedules == Use::Often {
         let cron = chance.pick(&["*/10 * * * * *", "*/30 * * * * *", "*/2 * * * *"]);
@@ -112,6 +112,13 @@ fn automate(habits: &Habits, spec: &mut ServiceSpec, chance: &mut Chance) {
         let (min, delay) = (chance.between(1, 2), chance.pick(&[1, 10, 30]));
         let policy = format!("min={min},{target},scale_down_delay={delay}s{max}");
         spec.labels.insert("skep.autoscale".to_owned(), policy);
+    }
+    // This draws nothing, so that the seeds of other runs keep their meaning.
+    let update = spec.update.as_ref().filter(|update| update.monitor > Duration::from_secs(5));
+    if let Some(update) = update.filter(|it| it.failure_action != UpdateFailureAction::Continue) {
+        let stages = ["1", "1,50%", "node.labels.zone == a", "node.labels.zone != a,3"];
+        let stages = stages[update.parallelism as usize % stages.len()];
+        spec.labels.insert("skep.rollout".to_owned(), stages.to_owned());
     }
     if habits.staying.now(chance) {
         spec.labels.insert("skep.stay_on_disconnect".to_owned(), "true".to_owned());

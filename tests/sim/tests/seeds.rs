@@ -1,6 +1,6 @@
 //! A few runs with every test, and that they repeat. Many more: `cargo run --release -p sim`.
 
-use sim::{Setting, run};
+use sim::{Setting, run, run_fleet};
 
 /// Few enough for a build without optimisation.
 const SEEDS: u64 = 20;
@@ -25,5 +25,23 @@ fn two_runs_of_one_seed_are_byte_equal() {
         assert_eq!(first.trace.digest(), again.trace.digest(), "seed {seed}");
         assert_eq!(first.trace.to_string(), again.trace.to_string(), "seed {seed}");
         assert_ne!(first.trace.digest(), run(seed + 100, &Setting::default()).trace.digest());
+    }
+}
+
+#[test]
+fn a_bad_version_stays_in_its_first_stage_and_a_good_one_reaches_a_small_fleet() {
+    expect_fleet(1, 45);
+}
+
+#[test]
+#[ignore = "takes minutes without optimisation; `cargo xtask soak sim` runs it"]
+fn a_bad_version_stays_in_its_first_stage_and_a_good_one_reaches_a_thousand_nodes() {
+    expect_fleet(1, 1_000);
+}
+
+fn expect_fleet(seed: u64, nodes: u64) {
+    let report = run_fleet(seed, nodes);
+    if let Some(violation) = report.violation {
+        panic!("{}\nseed {seed}, {nodes} nodes: {violation}", report.trace);
     }
 }

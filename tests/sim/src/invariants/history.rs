@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Compat, Id, Service, Slot, Task, TaskState};
+use skep_api::{Compat, Id, RolloutStage, Service, Slot, Task, TaskState};
 use skep_manager_core::View;
 
 use super::{Checked, place};
@@ -45,7 +45,12 @@ pub(super) fn at_rest(view: &View) -> Checked {
             spec.map_or(0, |spec| spec.task.restart.max_attempts as i64 + 1)
         };
         let counted = view.tasks_in(*service, *slot).map(|task| attempts(&task)).max();
-        let most = limit.max(counted.unwrap_or_default()) + BESIDE;
+        let has_stages = |task: &&Task| {
+            view.spec_of(task).is_some_and(|spec| spec.labels.contains_key(RolloutStage::LABEL))
+        };
+        // A roll-out counts the last failure.
+        let failure = i64::from(ended.iter().any(has_stages));
+        let most = limit.max(counted.unwrap_or_default()) + BESIDE + failure;
         // In the middle of something nothing is forgotten.
         let live = |task: &&Task| task.is_wanted() && !task.status.state.is_terminal();
         let is_busy = view.tasks_in(*service, *slot).filter(live).count() > 1;
