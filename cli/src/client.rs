@@ -19,6 +19,7 @@ use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::rebuild_client::RebuildClient;
+use skep_wire::pb::rollouts_client::RolloutsClient;
 use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::stacks_client::StacksClient;
 use skep_wire::pb::store_catalog_client::StoreCatalogClient;
@@ -202,6 +203,10 @@ impl Client {
 
     pub(crate) fn web_ui(&self) -> WebUiClient<Way> {
         WebUiClient::new(self.way())
+    }
+
+    pub(crate) fn rollouts(&self) -> RolloutsClient<Way> {
+        RolloutsClient::new(self.way())
     }
 
     pub(crate) fn routes(&self) -> RoutesClient<Way> {

@@ -10,6 +10,7 @@
 //! the update is paused | `service update paused: ...`, badly
 //! the rollback is paused | `service rollback paused: ...`, badly
 //! an update was rolled back, and that converged | `service rolled back: ...`, badly
+//! a stage waits for its promotion ([`stages`]) | a note with the command, well
 //! the service cannot converge ([`stall`]) | its cause ([`cause`]), badly
 //! `--timeout` expires | what is still waited for, with exit code 124
 //! Ctrl-C | the work goes on, well
@@ -25,6 +26,7 @@ mod job;
 mod observe;
 mod screen;
 mod slots;
+mod stages;
 mod stall;
 #[cfg(test)]
 mod tests;

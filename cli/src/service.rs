@@ -1,6 +1,7 @@
 //! `skep service`.
 
 mod history;
+mod rollout;
 mod scale;
 
 use console::Term;
@@ -41,6 +42,7 @@ pub(crate) async fn run(client: &Client, verb: args::Service) -> CliResult<()> {
         args::Service::Rollback { to, waiting, service } => {
             history::rollback(client, &service, to, waiting).await
         }
+        args::Service::Rollout(verb) => Box::pin(rollout::run(client, verb)).await,
         args::Service::History { list, service } => history::run(client, &list, &service).await,
         args::Service::Rm(names) => rm(client, &names.names).await,
     }

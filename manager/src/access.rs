@@ -68,6 +68,7 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.Dispatcher/", &[Manager, Worker]),
     rule("/skep.v1.NodeReports/", &[Manager, Worker]),
     rule("/skep.v1.LogBroker/", &[Manager, Worker]),
+    rule("/skep.v1.Rollouts/", &[User]),
     rule("/skep.v1.Routes/", &[User]),
     rule("/skep.v1.Certificates/", &[User]),
     rule("/skep.v1.Stores/", &[User]),
@@ -136,6 +137,8 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     // Renewals count against the rate limits of the whole swarm.
     (Operator, Scope::Swarm, "/skep.v1.Certificates/", &["RenewCertificate"]),
     (Viewer, Scope::Stack, "/skep.v1.Logs/", &["Read"]),
+    (Viewer, Scope::Stack, "/skep.v1.Rollouts/", &["GetRollout"]),
+    (Operator, Scope::Stack, "/skep.v1.Rollouts/", &["PromoteRollout", "AbortRollout"]),
     (Viewer, Scope::Stack, "/skep.v1.Routes/", &["ListRoutes"]),
     (Viewer, Scope::Stack, "/skep.v1.Stores/", &["ListStores", "InspectStore"]),
     // An operator could deploy a service that reads and writes the same data.

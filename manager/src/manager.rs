@@ -236,6 +236,7 @@ impl Manager {
             ))
             .add_service(stores.clone().data_server())
             .add_service(stores.broker_server())
+            .add_service(pb::rollouts_server::RolloutsServer::new(self.control.clone()))
             .add_service(pb::routes_server::RoutesServer::new(self.control.clone()))
             .add_service(pb::calendar_server::CalendarServer::new(self.control.clone()))
             .add_service(pb::backups_server::BackupsServer::new(backups))

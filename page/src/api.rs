@@ -6,6 +6,7 @@ use skep_wire::pb::control_client::ControlClient;
 use skep_wire::pb::invitations_client::InvitationsClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
+use skep_wire::pb::rollouts_client::RolloutsClient;
 use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::shared_images_client::SharedImagesClient;
 use skep_wire::pb::stack_expiries_client::StackExpiriesClient;
@@ -35,6 +36,10 @@ impl Api {
     /// This node's service.
     pub(crate) fn node(&self) -> NodeControlClient<Channel> {
         NodeControlClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn rollouts(&self) -> RolloutsClient<Channel> {
+        RolloutsClient::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     pub(crate) fn routes(&self) -> RoutesClient<Channel> {

@@ -22,6 +22,7 @@ mod live;
 mod logs;
 mod removal;
 mod resources;
+mod rollout;
 mod rotate;
 mod routes;
 mod rows;

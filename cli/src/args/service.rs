@@ -61,6 +61,9 @@ pub(crate) enum Service {
         /// Service name or ID
         service: String,
     },
+    /// Show, promote or abort the update of a service
+    #[command(subcommand)]
+    Rollout(ServiceRollout),
     /// List the versions of a service
     History {
         #[command(flatten)]
@@ -71,6 +74,35 @@ pub(crate) enum Service {
     /// Remove services
     #[command(visible_alias = "remove")]
     Rm(Names),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServiceRollout {
+    /// Show the stages, how many nodes or replicas run each version, and which failed
+    Status {
+        /// Format the output as `json`, `yaml` or a Go template
+        #[arg(long)]
+        format: Option<String>,
+        /// Service name or ID
+        service: String,
+    },
+    /// Open the next stage
+    Promote {
+        /// Also leave a stage that has not passed, and accept its failures
+        #[arg(short, long)]
+        force: bool,
+        #[command(flatten)]
+        waiting: Waiting,
+        /// Service name or ID
+        service: String,
+    },
+    /// Return to the last version that was rolled out completely
+    Abort {
+        #[command(flatten)]
+        waiting: Waiting,
+        /// Service name or ID
+        service: String,
+    },
 }
 
 /// What `create` and `update` both set, a value each.

@@ -7,6 +7,7 @@ use skep_api::{Service, Task, TaskState};
 use skep_wire::pb;
 
 use super::screen::{Line, Screen};
+use super::stages::{Progress, Stages};
 use super::stall::{Obstacle, Stall, Surroundings, is_retry, is_under_way};
 use super::{After, CODE_TIMEOUT, End, Waiter, cause, observe};
 use crate::args::Waiting;
@@ -66,6 +67,7 @@ struct Member<'a> {
     name: &'a str,
     waiter: Waiter<'a>,
     stall: Stall,
+    stages: Stages,
     is_starting: bool,
     explained_at: Instant,
     waits: Waits,
@@ -136,7 +138,23 @@ impl Group<'_> {
             return Ok(true);
         }
         let reason = member.explain(self.client, &service, &tasks).await?;
-        if self.layout == Layout::Services || at == 0 {
+        let stage = Box::pin(member.stages.look(self.client, &service)).await?;
+        let has_stages = stage.is_some();
+        match stage {
+            Some(Progress::Held(text)) => {
+                out::note(&format!("{}: {text}", service.spec.name));
+                return Ok(true);
+            }
+            Some(Progress::Blocked(error)) if self.waiting.timeout.is_none() => {
+                return Err(self.failed(&service, error).await);
+            }
+            Some(Progress::Going(text)) if self.layout == Layout::Services || at == 0 => {
+                let lines = vec![Line::told("overall progress", text)];
+                screen.show(&self.layout.lines(member.name, lines, reason.clone()))?;
+            }
+            _ => {}
+        }
+        if !has_stages && (self.layout == Layout::Services || at == 0) {
             let (lines, end) = member.waiter.look(&service, &tasks, Instant::now());
             screen.show(&self.layout.lines(member.name, lines, reason))?;
             if end.is_some() {
@@ -157,6 +175,9 @@ impl Group<'_> {
             }
         }
         let obstacle = member.stall.look(&service, &tasks, around, Instant::now());
+        // A stage may tolerate failures.
+        let obstacle = obstacle
+            .filter(|o| !has_stages || matches!(o, Obstacle::NoNode | Obstacle::Dependency));
         // An explicit timeout replaces every estimate. A task without a successor is a fact.
         match obstacle.filter(|o| self.waiting.timeout.is_none() || *o == Obstacle::NotRestarted) {
             None => Ok(false),
@@ -243,6 +264,7 @@ impl<'a> Member<'a> {
             name,
             waiter: Waiter::new(name, after),
             stall: Stall::default(),
+            stages: Stages::default(),
             is_starting: false,
             explained_at: Instant::now(),
             waits: Waits::default(),

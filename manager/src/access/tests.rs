@@ -92,7 +92,7 @@ fn each_method_admits_exactly_its_callers() {
             ("BackupBroker", _) => &[Manager, Worker],
             ("BackupPeers", _) => &[Manager],
             ("Relay", _) => &[Manager, Worker],
-            ("Routes", _) => &[User],
+            ("Rollouts" | "Routes", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),
         };
         for (classes, caller) in callers {

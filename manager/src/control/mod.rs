@@ -19,6 +19,7 @@ mod membership;
 mod names;
 mod pruned;
 mod readmission;
+mod rollouts;
 mod routes;
 mod schedule;
 mod stacks;

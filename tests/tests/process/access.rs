@@ -32,6 +32,8 @@ const CALLS: &[(Role, &str, &[&str])] = &[
     (Operator, "Archives", &["Stat", "Export", "Import"]),
     (Viewer, "Stacks", &["ListPrunedServices"]),
     (Operator, "Stacks", &["RollbackStack"]),
+    (Viewer, "Rollouts", &["GetRollout"]),
+    (Operator, "Rollouts", &["PromoteRollout", "AbortRollout"]),
     (Viewer, "Logs", &["Read"]),
     (Viewer, "NodeControl", &[
         "Info", "OpenPage", "ListTasksHere", "ReadLogsHere", "ListImages", "GetImage", "ListVolumes", "GetVolume",

@@ -41,6 +41,7 @@ mod registry;
 mod released;
 mod remote;
 mod restart;
+mod rollouts;
 mod routes;
 mod running;
 mod samples;

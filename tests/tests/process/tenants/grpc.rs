@@ -62,6 +62,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Readmission", "ReadmitNode Reissue"),
     (Closed, "Rebuild", "RebuildSwarm"),
     (Closed, "Relay", "Listen CallBack Tunnel"),
+    (Owned, "Rollouts", "GetRollout PromoteRollout AbortRollout"),
     (Filtered, "Routes", "ListRoutes"),
     (Owned, "Stacks", "RollbackStack"),
     (Filtered, "Stacks", "ListPrunedServices"),

@@ -47,6 +47,7 @@ const REFUSED: &str = r#"
     POST /api/act {"act":"scale","service":"@","replicas":0}
     POST /api/act {"act":"image","service":"@","image":"ann/app:1"}
     POST /api/act {"act":"rollback","service":"@"}
+    GET /api/rollout?service=@ | POST /api/rollout {"act":"abort","service":"@"}
     GET /api/settings?service=@ | POST /api/secrets?name=@ x | GET /api/tenants/templates
     POST /api/tenants {"name":"neighbour","suspended":true} | POST /api/tenants {"name":"new","create":true}
     POST /api/act {"act":"restart","service":"@"}

@@ -1,0 +1,96 @@
+//! Shows, promotes and aborts the roll-outs of services.
+
+use skep_api::{Id, Mode, Result, Service};
+use skep_manager_core::{Promotion, admit_abort_rollout, admit_promote_rollout, rollout_status};
+use skep_wire::pb;
+use tonic::Request;
+
+use super::image::Found;
+use super::{Control, Inner};
+use crate::response::{Answer, answer};
+
+#[tonic::async_trait]
+impl pb::rollouts_server::Rollouts for Control {
+    async fn get_rollout(&self, request: Request<pb::GetRolloutRequest>) -> Answer<pb::Rollout> {
+        let control = self.current_for_caller(request.extensions(), "GetRollout").await?;
+        answer(control.0.rollout(&request.get_ref().service))
+    }
+
+    async fn promote_rollout(
+        &self,
+        request: Request<pb::PromoteRolloutRequest>,
+    ) -> Answer<pb::Rollout> {
+        let control = self.current_for_caller(request.extensions(), "PromoteRollout").await?;
+        answer(control.0.promote_rollout(request.into_inner()).await)
+    }
+
+    async fn abort_rollout(
+        &self,
+        request: Request<pb::AbortRolloutRequest>,
+    ) -> Answer<pb::Rollout> {
+        let control = self.current_for_caller(request.extensions(), "AbortRollout").await?;
+        answer(control.0.abort_rollout(&request.get_ref().service).await)
+    }
+}
+
+impl Inner {
+    async fn promote_rollout(&self, request: pb::PromoteRolloutRequest) -> Result<pb::Rollout> {
+        let id = self.service_id(&request.service)?;
+        let promotion = if request.force { Promotion::Forced } else { Promotion::AfterPass };
+        self.write(|view, _| Ok((admit_promote_rollout(view, id, promotion)?, ()))).await?;
+        self.rollout(&id.to_string())
+    }
+
+    async fn abort_rollout(&self, name: &str) -> Result<pb::Rollout> {
+        let id = self.service_id(name)?;
+        let restored = admit_abort_rollout(&self.view(), id)?;
+        self.check_restored_images(restored).await?;
+        self.write(|view, ids| {
+            let mut changes = admit_abort_rollout(view, id)?;
+            Found::default().complete(view, &*self.images, ids, &mut changes)?;
+            Ok((changes, ()))
+        })
+        .await?;
+        self.rollout(&id.to_string())
+    }
+
+    fn service_id(&self, name: &str) -> Result<Id<Service>> {
+        Ok(self.view().find_service(name)?.id)
+    }
+
+    fn rollout(&self, name: &str) -> Result<pb::Rollout> {
+        let id = self.service_id(name)?;
+        // The caller's view lacks the tenant, whose policy decides which nodes count.
+        let reader = self.group.reader();
+        let view = reader.view();
+        let service = view.find_service(&id.to_string())?;
+        let status = rollout_status(&view, service, reader.clock.now());
+        let versions = status.versions.into_iter().map(|it| pb::RolloutVersion {
+            version: it.version,
+            image: it.image,
+            role: it.role.to_owned(),
+            running: it.running,
+            not_running: it.not_running,
+            offline: it.offline,
+        });
+        let failures = status.failures.into_iter().map(|it| pb::RolloutFailure {
+            task_id: it.task.to_string(),
+            node: it.node,
+            slot: it.slot,
+            reason: it.reason,
+        });
+        Ok(pb::Rollout {
+            service_id: id.to_string(),
+            service_name: service.spec.name.clone(),
+            global: matches!(service.spec.mode, Mode::Global | Mode::GlobalJob),
+            state: status.state.to_owned(),
+            message: status.message,
+            stages: status.stages,
+            stage: status.stage.map_or(0, |index| index as u32 + 1),
+            can_abort: status.can_abort,
+            versions: versions.collect(),
+            failures: failures.collect(),
+            failed: status.failed,
+        })
+    }
+}
