@@ -26,8 +26,8 @@ pub struct ServiceOptions {
     /// `skep.max_concurrency`: how many requests one of its http tasks answers at once; more wait.
     /// Zero if it is not stated: what nodes find right.
     pub max_concurrency: u32,
-    /// `skep.instance_reuse`: whether one instance of its component serves several requests, one after the
-    /// other, and keeps its memory between them. None if it is not stated: what suits the component.
+    /// `skep.instance_reuse`: whether one instance of its component serves several requests (those of
+    /// WASI 0.3 at once) and keeps its memory between them. If `None`, only WASI 0.3 is reused.
     pub instance_reuse: Option<bool>,
     /// `skep.open_stdin`: whether a task's standard input stays open until the task is to end, so
     /// that a program which reads it is told by its end.

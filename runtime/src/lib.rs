@@ -8,7 +8,7 @@
 //!
 //! Components use WASI 0.2, or 0.3 with the feature `wasi-0-3`. A *trigger* invokes them. A *command*
 //! runs until it returns or is stopped; a WASI preview1 module with a `_start` function is one
-//! too. An *HTTP handler* gets an instance for each request, or for several in sequence, on the
+//! too. An *HTTP handler* gets an instance for each request, or for several, on the
 //! connections that are passed to [`Sandbox::serve`].
 //!
 //! Guests run on their own threads, one per core. Each task gets CPU time by its weight and within its

@@ -84,7 +84,9 @@ pub(super) const TABLE: &[ServiceOption] = &[
         example: "true",
         help: "Let one instance of an HTTP component serve many requests and keep its memory \
                between them, instead of creating an instance per request. Without this option, \
-               only WASI 0.3 components are reused.",
+               only WASI 0.3 components are reused. Their instances also \
+               [serve many requests at once](task-resources.md#shared-instances); `false` isolates \
+               each request.",
         change: OptionChange::ReplacesTasks,
         store: |options, value| options.instance_reuse = Some(value == "true"),
         ..ROW
@@ -120,7 +122,8 @@ pub(super) const TABLE: &[ServiceOption] = &[
         kind: Kind::Integer { min: 1, max: Some(ServiceOptions::CONCURRENCY_MAX as u64) },
         example: "8",
         help: "How many requests one HTTP task handles at once. Further requests wait. Without \
-               this option, the limit is 128. A task also gets no more than a fair share of its \
+               this option, the limit is 128, or 512 for a task whose WASI 0.3 instances are \
+               reused. A task also gets no more than a fair share of its \
                node's request slots. The option also applies to each \
                [Redis, MQTT or cron trigger](triggers.md#order-and-concurrency).",
         change: OptionChange::ReplacesTasks,

@@ -6,6 +6,7 @@ use wasmtime::component::{ComponentNamedList, Lift, Lower, Resource, ResourceTyp
 use wasmtime::{Result, StoreContextMut};
 
 use super::Definitions;
+use crate::host::http::enter_caller;
 use crate::host::state::State;
 use crate::host::task::Task;
 use crate::limits::memory::Charge;
@@ -52,6 +53,7 @@ impl Convention for Blocking {
     ) -> Result<()> {
         to.func_wrap_async(name, move |mut store, parameters: P| {
             Box::new(async move {
+                enter_caller(&mut store);
                 let value = start(store.data_mut(), parameters)?.await;
                 Ok((finish(store, value)?,))
             })

@@ -122,6 +122,7 @@ pub(crate) fn store(engine: &Engine, task: &Arc<Task>) -> Store<State> {
         #[cfg(feature = "wasi-0-3")]
         {
             let max = state.task.limits.handles;
+            crate::host::http::note_yield(&mut store);
             crate::host::p3::check_handles(store, max)?;
         }
         // Yields to the executor, which picks the next job.
@@ -148,7 +149,10 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
     sockets::udp_create_socket::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;
     sockets::ip_name_lookup::add_to_linker::<State, HasSockets>(&mut linker, State::sockets)?;
     #[cfg(feature = "wasi-0-3")]
-    crate::host::p3::add_to_linker(&mut linker)?;
+    {
+        crate::host::p3::add_to_linker(&mut linker)?;
+        crate::host::http::add_senders_to_linker(&mut linker)?;
+    }
     Ok(linker)
 }
 

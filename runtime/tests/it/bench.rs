@@ -42,16 +42,19 @@ impl Bench {
         self.runtime.start(&self.component(guest).await, plan).unwrap()
     }
 
-    /// Starts a guest whose memory begins as large as with Rust's default stack.
     pub(crate) async fn start_with_large_memory(&self, guest: &str, plan: Plan) -> Sandbox {
+        self.runtime.start(&self.with_memory(guest, 17).await, plan).unwrap()
+    }
+
+    /// A guest whose memory begins with that many pages. Rust's default stack makes it 17.
+    pub(crate) async fn with_memory(&self, guest: &str, pages: u8) -> Component {
         let mut bytes = std::fs::read(guest_file(guest).1).unwrap();
         // A memory section with one memory and no maximum, followed by the global section.
         let section = bytes.windows(6).position(|bytes| matches!(bytes, [5, 3, 1, 0, _, 6]));
-        bytes[section.expect("a memory section") + 4] = 17;
+        bytes[section.expect("a memory section") + 4] = pages;
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, &bytes).unwrap();
-        let component = self.runtime.prepare(digest(&bytes), file.path()).await.unwrap();
-        self.runtime.start(&component, plan).unwrap()
+        self.runtime.prepare(digest(&bytes), file.path()).await.unwrap()
     }
 
     /// Runs a command to its end, and says how it ended and what it wrote.

@@ -22,6 +22,8 @@ mod preview1;
 mod preview1_calls;
 mod proposals;
 mod reuse;
+#[cfg(feature = "wasi-0-3")]
+mod sharing;
 mod sockets;
 mod third_party;
 mod triggers;

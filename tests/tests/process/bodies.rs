@@ -1,6 +1,6 @@
 //! Bodies whose sender traps, through ingress and a tenant's process.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
@@ -54,6 +54,21 @@ fn a_broken_body_stays_broken_between_services_and_through_ingress() -> Result<(
     check_uploads(&daemon, &ports)
 }
 
+/// Keeps more requests open than a tenant's process has instances for one task.
+fn check_shared_instances(port: u16) -> Result<()> {
+    let mut clients = Vec::new();
+    for _ in 0..140 {
+        let mut client = TcpStream::connect(("127.0.0.1", port))?;
+        client.write_all(b"POST /hold HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n")?;
+        client.set_read_timeout(Some(LIMIT))?;
+        let mut status = [0; 12];
+        client.read_exact(&mut status)?;
+        ensure!(&status == b"HTTP/1.1 200", "{}", status.escape_ascii());
+        clients.push(client);
+    }
+    Ok(())
+}
+
 #[test]
 fn a_broken_body_stays_broken_into_and_out_of_a_tenants_process() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
@@ -77,5 +92,6 @@ fn a_broken_body_stays_broken_into_and_out_of_a_tenants_process() -> Result<()> 
         ensure!(log.contains("/receive/client: broken"), "{guest}: {log}");
         ports.push(port);
     }
-    check_uploads(&daemon, &ports)
+    check_uploads(&daemon, &ports)?;
+    check_shared_instances(ports[1])
 }

@@ -26,7 +26,7 @@ use crate::change::Change;
 use crate::store::View;
 
 /// The open connections and requests per task above which another task is needed, unless the
-/// service sets `max_concurrency`. It equals that option's default.
+/// service sets `max_concurrency`. It is the lower of that option's defaults.
 const OPEN_DEFAULT: u32 = 128;
 /// How often demand is recorded per idle time: often enough that a busy service never sleeps, and
 /// rarely enough to cost few writes.

@@ -70,55 +70,78 @@ pub(crate) trait AppHandler: Send + Sync {
 /// Sends a guest's requests.
 pub(crate) struct Client {
     task: Arc<Task>,
-    /// The trace headers of the request that the guest is handling.
-    trace: HeaderMap,
-    /// The `traceparent` of each span that the guest has open, the innermost last.
-    spans: Vec<HeaderValue>,
+    /// That of the request that the guest is handling.
+    pub(crate) trace: Trace,
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) callers: super::callers::Callers,
     /// The bodies of its requests and responses.
     pub(crate) bodies: OutgoingBodies,
 }
 
-impl Client {
-    pub(crate) fn new(task: Arc<Task>) -> Self {
-        Self { task, trace: HeaderMap::new(), spans: Vec::new(), bodies: OutgoingBodies::default() }
+/// The trace of one incoming request.
+#[derive(Default)]
+pub(crate) struct Trace {
+    /// The request's trace headers.
+    headers: HeaderMap,
+    /// The `traceparent` of each span that the guest has open, the innermost last.
+    spans: Vec<HeaderValue>,
+}
+
+impl Trace {
+    /// The trace of the request with these headers.
+    pub(crate) fn of(request: &HeaderMap) -> Self {
+        let mut trace = Self::default();
+        for name in [TRACEPARENT, TRACESTATE] {
+            if let Some(value) = request.get(&name) {
+                trace.headers.insert(name, value.clone());
+            }
+        }
+        trace
     }
 
-    /// Makes later requests part of the trace of the request with these headers.
-    pub(crate) fn join_trace(&mut self, headers: &HeaderMap) {
-        self.trace.clear();
-        self.spans.clear();
-        for name in [TRACEPARENT, TRACESTATE] {
-            if let Some(value) = headers.get(&name) {
-                self.trace.insert(name, value.clone());
-            }
+    pub(super) fn is_empty(&self) -> bool {
+        self.headers.is_empty() && self.spans.is_empty()
+    }
+}
+
+impl Client {
+    pub(crate) fn new(task: Arc<Task>) -> Self {
+        Self {
+            task,
+            trace: Trace::default(),
+            #[cfg(feature = "wasi-0-3")]
+            callers: Default::default(),
+            bodies: OutgoingBodies::default(),
         }
     }
 
     /// The `traceparent` and `tracestate` of the request that the guest is handling, or empty text.
     pub(crate) fn outer_trace(&self) -> (&str, &str) {
-        let text = |name: HeaderName| self.trace.get(name).and_then(|value| value.to_str().ok());
+        let headers = &self.trace.headers;
+        let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         (text(TRACEPARENT).unwrap_or_default(), text(TRACESTATE).unwrap_or_default())
     }
 
     /// Makes one of the guest's own spans the parent of its requests, until it leaves that span.
     pub(crate) fn enter_span(&mut self, traceparent: &str) {
-        if self.spans.len() == OPEN_SPANS_MAX {
-            self.spans.remove(0);
+        let spans = &mut self.trace.spans;
+        if spans.len() == OPEN_SPANS_MAX {
+            spans.remove(0);
         }
-        self.spans.extend(HeaderValue::from_str(traceparent).ok());
+        spans.extend(HeaderValue::from_str(traceparent).ok());
     }
 
     pub(crate) fn leave_span(&mut self, traceparent: &str) {
-        self.spans.retain(|open| open != traceparent);
+        self.trace.spans.retain(|open| open != traceparent);
     }
 
     /// Makes a request part of the guest's trace, unless it names its own.
     pub(crate) fn add_trace(&self, headers: &mut HeaderMap) {
-        if (self.trace.is_empty() && self.spans.is_empty()) || headers.contains_key(TRACEPARENT) {
+        if self.trace.is_empty() || headers.contains_key(TRACEPARENT) {
             return;
         }
-        headers.extend(self.trace.clone());
-        if let Some(innermost) = self.spans.last() {
+        headers.extend(self.trace.headers.clone());
+        if let Some(innermost) = self.trace.spans.last() {
             headers.insert(TRACEPARENT, innermost.clone());
         }
     }

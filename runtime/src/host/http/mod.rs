@@ -1,6 +1,8 @@
 //! The host side of `wasi:http`: outgoing requests, and bodies that a guest writes.
 
 mod buffer;
+#[cfg(feature = "wasi-0-3")]
+mod callers;
 mod client;
 mod early_body;
 mod fetch;
@@ -8,7 +10,9 @@ mod outgoing_bodies;
 mod tls;
 
 pub(crate) use buffer::{Buffer, ReceiveError, whole_body};
-pub(crate) use client::{AppHandler, Client};
+#[cfg(feature = "wasi-0-3")]
+pub(crate) use callers::{LastYield, add_senders_to_linker, enter_caller, note_yield};
+pub(crate) use client::{AppHandler, Client, Trace};
 pub(crate) use early_body::EarlyBody;
 pub(crate) use fetch::fetch;
 pub(crate) use outgoing_bodies::{Message, OutgoingBodies, SettleOnDrop};
@@ -16,3 +20,7 @@ pub(crate) use outgoing_bodies::{Message, OutgoingBodies, SettleOnDrop};
 pub use wasmtime_wasi_http::Error as HttpError;
 /// The body of a request for a handler, or of its response.
 pub use wasmtime_wasi_http::WasiBody as HttpBody;
+
+/// Without WASI 0.3, an instance has one request at a time.
+#[cfg(not(feature = "wasi-0-3"))]
+pub(crate) fn enter_caller(_: &mut wasmtime::StoreContextMut<'_, super::state::State>) {}

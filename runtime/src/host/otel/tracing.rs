@@ -10,6 +10,7 @@ use wasmtime_wasi::p2::bindings::clocks::wall_clock::Datetime;
 use super::message::Message;
 use super::{Attribute, Resource, Scope, TelemetrySignal, export, parse_id};
 use crate::host::Definitions;
+use crate::host::http::enter_caller;
 
 flags! {
     TraceFlags {
@@ -108,12 +109,14 @@ enum Status {
 pub(super) fn define(to: &mut Definitions<'_>) -> Result<()> {
     to.func_wrap("on-start", |mut store, (context,): (Context,)| {
         if let Some(traceparent) = context.traceparent() {
+            enter_caller(&mut store);
             store.data_mut().client.enter_span(&traceparent);
         }
         Ok(())
     })?;
     to.func_wrap("on-end", |mut store, (span,): (Span,)| {
         let Some(traceparent) = span.context.traceparent() else { return Ok(()) };
+        enter_caller(&mut store);
         let state = store.data_mut();
         state.client.leave_span(&traceparent);
         if span.context.flags.contains(TraceFlags::SAMPLED) {
@@ -122,7 +125,8 @@ pub(super) fn define(to: &mut Definitions<'_>) -> Result<()> {
         }
         Ok(())
     })?;
-    to.func_wrap("outer-span-context", |store, (): ()| {
+    to.func_wrap("outer-span-context", |mut store, (): ()| {
+        enter_caller(&mut store);
         let (traceparent, tracestate) = store.data().client.outer_trace();
         Ok((Context::of_headers(traceparent, tracestate).unwrap_or_else(Context::none),))
     })

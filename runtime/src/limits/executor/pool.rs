@@ -27,6 +27,8 @@ const PREEMPT_PERIOD_MIN: Nanos = 100_000;
 pub(crate) struct Executor {
     pool: Arc<Pool>,
     io: Option<Runtime>,
+    #[cfg(feature = "wasi-0-3")]
+    threads: usize,
 }
 
 /// The CPU account of one task.
@@ -86,7 +88,12 @@ impl Executor {
             work: Condvar::new(),
         });
         // Created before its threads, so that a failed spawn stops those that have started.
-        let executor = Self { pool: pool.clone(), io: Some(io) };
+        let executor = Self {
+            pool: pool.clone(),
+            io: Some(io),
+            #[cfg(feature = "wasi-0-3")]
+            threads: threads.max(1),
+        };
         for number in 0..threads.max(1) {
             let (pool, io) = (pool.clone(), executor.io());
             let thread = std::thread::Builder::new().name(format!("skep-guest-{number}"));
@@ -97,6 +104,12 @@ impl Executor {
         }
         pool.ticker.start()?;
         Ok(executor)
+    }
+
+    /// How many guests run at once.
+    #[cfg(feature = "wasi-0-3")]
+    pub(crate) fn threads(&self) -> usize {
+        self.threads
     }
 
     /// An account for one task.

@@ -47,6 +47,12 @@ impl MemoryMeter {
         self.overhead.resize(size)
     }
 
+    /// The size of its memories and tables, and [`INSTANCE_COST`].
+    #[cfg(feature = "wasi-0-3")]
+    pub(crate) fn size(&self) -> u64 {
+        self.guest.size
+    }
+
     /// The limit that this instance ran into.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         self.refusal

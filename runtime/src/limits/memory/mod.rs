@@ -148,6 +148,16 @@ impl MemoryBudget {
         Bytes(self.node.ledger.lock().used_by(self.account))
     }
 
+    /// How much more the task can take without an eviction, and the limit that it would then reach.
+    pub(crate) fn free(&self) -> (u64, Refusal) {
+        let ledger = self.node.ledger.lock();
+        let of_task = self.limit.0 - ledger.used_by(self.account);
+        match self.node.limit.0 - ledger.used() {
+            of_node if of_node < of_task => (of_node, Refusal::All(self.node.limit)),
+            _ => (of_task, Refusal::Task(self.limit)),
+        }
+    }
+
     /// The outcome of the task, if it was evicted.
     pub(crate) fn eviction(&self) -> Option<Outcome> {
         let is_evicted = self.node.ledger.lock().is_evicted(self.account);

@@ -9,7 +9,7 @@ const DISCONNECT_GRACE_MAX: Duration = Duration::from_secs(10);
 /// How long a client may send nothing of its request's body, or read nothing of the response's.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(60);
 /// How often a running handler is checked. Counting checks spares each frame a clock read.
-const CHECK_PERIOD: Duration = Duration::from_secs(1);
+pub(super) const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// How far a response has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -42,7 +42,13 @@ impl Delivery {
         }
     }
 
-    fn advance(&self, elapsed: Duration) -> Option<String> {
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.lock().0 == Phase::Abandoned
+    }
+
+    /// Counts time in the current phase, and returns the reason if that has lasted too long.
+    pub(super) fn advance(&self, elapsed: Duration) -> Option<String> {
         let mut state = self.lock();
         state.1 += elapsed;
         let (limit, event) = match state.0 {

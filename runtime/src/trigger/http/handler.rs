@@ -1,6 +1,7 @@
-//! Handles a task's requests, each in a new instance unless the service reuses instances.
+//! Handles a task's requests, each in a new instance unless the service reuses instances. A reused
+//! instance of WASI 0.3 is shared: it serves several requests at once.
 //!
-//! At most [`REQUESTS_MAX`] requests of a task run at once and [`REQUESTS_QUEUED_MAX`] wait.
+//! A limited number of a task's requests run at once, and [`REQUESTS_QUEUED_MAX`] wait.
 //! Further ones are refused with 503. A failed request gets a 500, is logged on the task's standard
 //! error and is counted, and the task keeps running.
 
@@ -26,7 +27,9 @@ use super::delivery::{Delivery, Phase};
 use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
 use super::request_log::{RequestName, Stopwatch};
-use super::routes::Routes;
+use super::routes::{Routes, Target};
+#[cfg(feature = "wasi-0-3")]
+use super::shared::{SHARED_REQUESTS_MAX, SharedComponent};
 use super::upload::UploadWatch;
 use crate::host::engine::Engines;
 use crate::host::http::AppHandler;
@@ -38,7 +41,7 @@ use crate::os::panic::{PANICKED, contain_async};
 use crate::trigger::Running;
 use crate::{Outcome, Output, RequestCounts};
 
-/// The default limit of a task's concurrent requests. Each holds an instance with its own memory.
+/// The default limit of a task's concurrent requests, if each holds an instance with its own memory.
 pub const REQUESTS_MAX: usize = 128;
 /// How many more can be queued.
 pub const REQUESTS_QUEUED_MAX: usize = 1024;
@@ -76,12 +79,15 @@ pub enum ServeError {
 
 /// Handles the requests of one task.
 pub(crate) struct Handler {
-    engines: Arc<Engines>,
+    pub(super) engines: Arc<Engines>,
     pub(super) routes: Routes,
-    task: Arc<Task>,
+    /// Whether any component's instances are shared. The node's slots are then taken by instances,
+    /// and not at admission.
+    shares_instances: bool,
+    pub(super) task: Arc<Task>,
     pub(super) stops: StopSignals,
     /// The permits and guests that have not finished.
-    open: TaskTracker,
+    pub(super) open: TaskTracker,
     /// The responses whose bodies have not been read to the end.
     responses: TaskTracker,
     /// Has no permits until the trial instance has succeeded.
@@ -89,7 +95,7 @@ pub(crate) struct Handler {
     check_slots: Arc<Semaphore>,
     node_slots: Arc<SlotShare>,
     queued: AtomicUsize,
-    instances: Instances,
+    pub(super) instances: Instances,
     served: AtomicU64,
     failed: AtomicU64,
     refused: AtomicU64,
@@ -140,6 +146,7 @@ impl Handler {
             instances: Instances::new(engines.warm_slots()),
             node_slots: engines.request_slots.share(),
             engines,
+            shares_instances: routes.targets().iter().any(Target::is_shared),
             routes,
             stops: task.stops.clone(),
             task,
@@ -169,6 +176,8 @@ impl Handler {
         };
         self.check_slots.add_permits(HEALTH_CHECKS_MAX);
         self.slots.add_permits(match self.task.limits.requests {
+            #[cfg(feature = "wasi-0-3")]
+            0 if self.shares_instances => SHARED_REQUESTS_MAX,
             0 => REQUESTS_MAX,
             stated => stated as usize,
         });
@@ -255,17 +264,18 @@ impl Handler {
     /// cannot run or is killed.
     async fn admit(&self, lane: Lane) -> Option<Admission> {
         let slots = async {
-            let (_of_task, _of_node) = match lane {
-                Lane::Traffic => {
-                    let _queued = Queued::enter(&self.queued)?;
-                    let of_task = self.slots.clone().acquire_owned().await.ok()?;
-                    (Some(of_task), self.node_slots.acquire().await)
-                }
-                Lane::HealthCheck => {
-                    let of_task = self.check_slots.clone().acquire_owned().await.ok()?;
-                    (Some(of_task), self.priority_slot().await)
-                }
-                Lane::Internal => (None, self.node_slots.try_acquire()?),
+            let (_queued, of_task) = match lane {
+                Lane::Traffic => (Some(Queued::enter(&self.queued)?), Some(&self.slots)),
+                Lane::HealthCheck => (None, Some(&self.check_slots)),
+                Lane::Internal => (None, None),
+            };
+            let _of_task = match of_task {
+                Some(slots) => Some(slots.clone().acquire_owned().await.ok()?),
+                None => None,
+            };
+            let _of_node = match self.shares_instances {
+                true => None,
+                false => Some(self.node_slot(lane).await?),
             };
             Some(Admission { lane, _of_task, _of_node })
         };
@@ -274,6 +284,15 @@ impl Handler {
             admission = slots => admission,
             // The end of a killed task waits for all its requests.
             () = self.stops.killed.cancelled() => None,
+        }
+    }
+
+    /// The node's slot for one instance. A request between components does not wait for it.
+    pub(super) async fn node_slot(&self, lane: Lane) -> Option<Slot> {
+        match lane {
+            Lane::Traffic => Some(self.node_slots.acquire().await),
+            Lane::HealthCheck => Some(self.priority_slot().await),
+            Lane::Internal => self.node_slots.try_acquire(),
         }
     }
 
@@ -328,31 +347,19 @@ impl Handler {
     ) -> Option<HttpResponse> {
         let (sender, head) = oneshot::channel();
         let (flag, failed) = FailureFlag::new();
-        let (delivery, lane) = (Arc::<Delivery>::default(), admission.lane);
-        let (handler, watched, open) = (self.clone(), delivery.clone(), self.open.token());
-        let own_name = name.clone();
-        let guest = async move {
-            let name = &own_name;
-            let _held = (open, admission);
-            // Allocated and freed on the guest's thread, and never copied between threads.
-            let run = pin!(Box::pin(handler.run_guest(lane, target, request, name, sender, flag)));
-            tokio::select! {
-                // In this order, a request that never waits sets no timer.
-                biased;
-                ended = contain_async(run) => ended.unwrap_or_else(|| handler.fail(name, PANICKED)),
-                () = handler.stops.killed.cancelled() => {}
-                reason = watched.overdue() => handler.fail(name, &reason),
-            }
-        };
-        let job = self.engines.executor().ok()?.spawn(&self.task.account, guest);
-        let check = (lane == Lane::HealthCheck).then(|| job.aborter());
-        let mut waiting = WaitingClient { delivery: Some(delivery), check };
+        let delivery = Arc::<Delivery>::default();
+        let lane = admission.lane;
+        let sender = Some(sender);
+        let client =
+            Client { name: name.clone(), delivery: delivery.clone(), flag, sender, admission };
+        let started = self.start(target, Call { request, client })?;
+        let mut waiting = WaitingClient { delivery: Some(delivery), lane, started };
         let response = match head.await {
             Ok(Ok(response)) => response,
             // A guest that failed has already been logged.
             Err(_) if failed.load(Ordering::Acquire) => return None,
             other => {
-                job.aborter().abort();
+                waiting.started.abort();
                 let reason = match other {
                     Ok(Err(error)) => format!("the handler returned an error: {error}"),
                     _ => "the handler returned without a response".to_owned(),
@@ -370,6 +377,33 @@ impl Handler {
         Some(Response::from_parts(parts, body.boxed_unsync()))
     }
 
+    fn start(self: &Arc<Self>, target: usize, call: Call) -> Option<Started> {
+        #[cfg(feature = "wasi-0-3")]
+        if self.routes.targets()[target].is_shared() {
+            return Some(Started::Shared(SharedComponent::submit(self, target, call)));
+        }
+        let handler = self.clone();
+        let open = self.open.token();
+        let guest = async move {
+            let _open = open;
+            let Call { request, client } = call;
+            let Client { admission, name, delivery, sender, flag } = client;
+            let Some(sender) = sender else { return };
+            let lane = admission.lane;
+            // Allocated and freed on the guest's thread, and never copied between threads.
+            let run = pin!(Box::pin(handler.run_guest(lane, target, request, &name, sender, flag)));
+            tokio::select! {
+                // In this order, a request that never waits sets no timer.
+                biased;
+                ended = contain_async(run) => ended.unwrap_or_else(|| handler.fail(&name, PANICKED)),
+                () = handler.stops.killed.cancelled() => {}
+                reason = delivery.overdue() => handler.fail(&name, &reason),
+            }
+        };
+        let job = self.engines.executor().ok()?.spawn(&self.task.account, guest);
+        Some(Started::Job(job.aborter()))
+    }
+
     async fn run_guest(
         &self,
         lane: Lane,
@@ -380,11 +414,11 @@ impl Handler {
         flag: FailureFlag,
     ) {
         let target = &self.routes.targets()[index];
-        let (_holder, instance) = match lane {
-            Lane::Traffic => self.instances.for_traffic(index, target).await,
-            Lane::HealthCheck => self.instances.for_health_check(index, target).await,
-            Lane::Internal => self.instances.for_internal(index, target).await,
-        };
+        let slot = if self.shares_instances { self.node_slot(lane).await } else { None };
+        if self.shares_instances && slot.is_none() {
+            return self.fail(name, &no_slot().to_string());
+        }
+        let (_holder, instance) = self.instances.provide(lane, index, target).await;
         let mut instance = match instance {
             Ok(instance) => instance,
             Err(outcome) => return self.fail(name, &outcome.to_string()),
@@ -411,10 +445,15 @@ impl Handler {
         }
     }
 
-    fn fail(&self, name: &RequestName, reason: &str) {
+    pub(super) fn fail(&self, name: &RequestName, reason: &str) {
         self.failed.fetch_add(1, Ordering::Relaxed);
         name.log_failure(&*self.task.output, reason);
     }
+}
+
+/// Why a request between components got no instance.
+pub(super) fn no_slot() -> Outcome {
+    Outcome::Failed("it holds its whole share of the node's request slots".to_owned())
 }
 
 fn failure() -> HttpResponse {
@@ -428,11 +467,47 @@ pub(crate) fn plain(status: StatusCode, text: &'static str) -> HttpResponse {
     response
 }
 
+/// A request on its way to an instance.
+pub(super) struct Call {
+    pub(super) request: Request<WasiBody>,
+    pub(super) client: Client,
+}
+
+/// The sender of a request, as its instance sees it. Dropping it fails the request without a line in
+/// the log.
+pub(super) struct Client {
+    pub(super) name: RequestName,
+    pub(super) delivery: Arc<Delivery>,
+    /// Declared before the sender, so that it is dropped first.
+    pub(super) flag: FailureFlag,
+    /// Taken with the response.
+    pub(super) sender: Option<oneshot::Sender<GuestResult>>,
+    pub(super) admission: Admission,
+}
+
 /// The right to run one request.
-struct Admission {
-    lane: Lane,
-    _of_task: Option<OwnedSemaphorePermit>,
-    _of_node: Slot,
+pub(super) struct Admission {
+    pub(super) lane: Lane,
+    pub(super) _of_task: Option<OwnedSemaphorePermit>,
+    pub(super) _of_node: Option<Slot>,
+}
+
+/// Where a request runs.
+enum Started {
+    Job(Abort),
+    #[cfg(feature = "wasi-0-3")]
+    Shared(SharedComponent),
+}
+
+impl Started {
+    /// Ends the request, unless it is in an instance that may have others.
+    fn abort(&self) {
+        match self {
+            Self::Job(job) => job.abort(),
+            #[cfg(feature = "wasi-0-3")]
+            Self::Shared(_) => {}
+        }
+    }
 }
 
 /// A place in the queue.
@@ -456,15 +531,21 @@ impl Drop for Queued<'_> {
 struct WaitingClient {
     /// Taken when the head arrives.
     delivery: Option<Arc<Delivery>>,
-    /// A health check gets no grace period: it would hold up the next one.
-    check: Option<Abort>,
+    lane: Lane,
+    started: Started,
 }
 
 impl Drop for WaitingClient {
     fn drop(&mut self) {
         if let Some(delivery) = &self.delivery {
             delivery.enter(Phase::Abandoned);
-            self.check.iter().for_each(Abort::abort);
+            match &self.started {
+                // A health check gets no grace period: it would hold up the next one.
+                Started::Job(job) if self.lane == Lane::HealthCheck => job.abort(),
+                Started::Job(_) => {}
+                #[cfg(feature = "wasi-0-3")]
+                Started::Shared(component) => component.drop_abandoned(),
+            }
         }
     }
 }

@@ -18,8 +18,10 @@ use super::handler::GuestResult;
 use super::inbound;
 #[cfg(feature = "wasi-0-3")]
 use super::p3;
+#[cfg(feature = "wasi-0-3")]
+use super::shared::Usage;
 use super::wagi::Wagi;
-use crate::host::http::{EarlyBody, SettleOnDrop};
+use crate::host::http::{EarlyBody, SettleOnDrop, Trace};
 use crate::host::state::State;
 use crate::host::wasi_2023;
 use crate::limits::executor::defer;
@@ -30,7 +32,7 @@ use crate::trigger::{command, trap};
 use crate::{Outcome, PrepareError};
 
 /// How many requests one instance serves, because a guest's leaks add up.
-const SERVED_MAX: u32 = 1000;
+pub(super) const SERVED_MAX: u32 = 1000;
 
 /// A component's handler, linked with the host.
 #[derive(Clone)]
@@ -86,9 +88,8 @@ impl Export {
         }
     }
 
-    /// Whether its instances serve several requests by default. Those of WASI 0.3 are designed for
-    /// that.
-    pub(super) fn expects_reuse(&self) -> bool {
+    /// Whether an instance can serve several requests at once, as those of WASI 0.3 are designed to.
+    pub(super) fn is_concurrent(&self) -> bool {
         !matches!(self, Self::V2(_) | Self::Candidate(_) | Self::Inbound(_) | Self::Wagi(_))
     }
 }
@@ -100,6 +101,8 @@ pub(super) struct Instance {
     store: Store<State>,
     guest: Guest,
     served: u32,
+    #[cfg(feature = "wasi-0-3")]
+    usage: Usage,
     /// The sender of a response that is still missing. It is dropped with the instance, by which
     /// time the guest's failure has been recorded.
     responder: Option<oneshot::Sender<GuestResult>>,
@@ -124,15 +127,35 @@ impl Instance {
             }
         };
         match guest {
-            Ok(guest) => {
-                Ok(Self { _bodies: bodies, store, guest, served: 0, responder: None, _slot: None })
-            }
+            Ok(guest) => Ok(Self {
+                _bodies: bodies,
+                #[cfg(feature = "wasi-0-3")]
+                usage: Usage::new(store.data()),
+                store,
+                guest,
+                served: 0,
+                responder: None,
+                _slot: None,
+            }),
             Err(error) => Err(trap::outcome(store.data(), &error)),
         }
     }
 
     pub(super) fn holding(self, slot: Option<OwnedSemaphorePermit>) -> Self {
         Self { _slot: slot, ..self }
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        self.served == 0
+    }
+
+    /// Its store, its handler, the count of its requests and their memory, if it is of WASI 0.3.
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) fn for_sharing(
+        &mut self,
+    ) -> Option<(&mut Store<State>, p3::Handle, &mut u32, &mut Usage)> {
+        let Guest::V3(handle) = &self.guest else { return None };
+        Some((&mut self.store, *handle, &mut self.served, &mut self.usage))
     }
 
     pub(super) fn early_body(&self) -> EarlyBody {
@@ -148,7 +171,7 @@ impl Instance {
         self.served += 1;
         // The epoch has advanced while the instance was idle, so it would yield at once.
         self.store.set_epoch_deadline(1);
-        self.store.data_mut().client.join_trace(request.headers());
+        self.store.data_mut().client.trace = Trace::of(request.headers());
         self.handle(request, sender).await?;
         self.store.data().client.bodies.release_responses();
         Ok(())
@@ -223,7 +246,7 @@ fn exchange(
     Ok((request, out))
 }
 
-fn send(responder: &mut Option<oneshot::Sender<GuestResult>>, response: GuestResult) {
+pub(super) fn send(responder: &mut Option<oneshot::Sender<GuestResult>>, response: GuestResult) {
     if let Some(sender) = responder.take() {
         // The receiver is gone if the client disconnected.
         let _ = sender.send(response);

@@ -5,9 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 
+use super::handler::Lane;
 use super::holders::{Holder, Holders};
 use super::instance::Instance;
+use super::memory_waits::MemoryWaits;
 use super::routes::Target;
 use super::warm::Warm;
 use crate::Outcome;
@@ -19,14 +22,26 @@ const CHECK_RETRY_PERIOD: Duration = Duration::from_millis(10);
 /// How long a request between components waits for memory, which its own callers may hold.
 const INTERNAL_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// How long a request waits for the existing shared instances before it uses the [`Reserve`].
+const RESERVE_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// An instance with its place among the holders of the task's memory, which must outlive it.
 type Provided<'a> = (Holder<'a>, Result<Instance, Outcome>);
+
+/// Whether a new instance must leave a quarter of the task's memory free. Shared instances grow with
+/// their requests, and a failed allocation traps them all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reserve {
+    Kept,
+    Waived,
+}
 
 /// The instances of one task.
 pub(super) struct Instances {
     /// Idle instances, each with the index of its target.
     pub(super) warm: Warm<(usize, Instance)>,
     holders: Holders,
+    waits: MemoryWaits,
     /// The memory of the largest new instance.
     initial_size: AtomicU64,
     /// The memory that concurrent requests leave free for a health check.
@@ -38,6 +53,7 @@ impl Instances {
         Self {
             warm: Warm::new(warm_slots),
             holders: Holders::default(),
+            waits: MemoryWaits::default(),
             initial_size: 0.into(),
             headroom: 0.into(),
         }
@@ -52,31 +68,68 @@ impl Instances {
         Ok(())
     }
 
-    /// Waits, in order of arrival, while the task's other requests hold what this one needs.
-    pub(super) async fn for_traffic(&self, index: usize, target: &Target) -> Provided<'_> {
-        let fits = |created: &_| !is_shortage(created) && self.has_headroom(target);
-        if !self.holders.has_queue() {
-            let holder = self.holders.enter();
-            let created = self.reuse_or_create(index, target).await;
-            if fits(&created) {
-                return (holder, created);
-            }
-        }
-        let turn = self.holders.turn().await;
-        loop {
-            let snapshot = self.holders.snapshot();
-            let created = self.reuse_or_create(index, target).await;
-            if fits(&created) || self.holders.had_none_since(snapshot) {
-                return (self.holders.enter(), created);
-            }
-            drop(created);
-            turn.one_left().await;
+    pub(super) async fn provide(&self, lane: Lane, index: usize, target: &Target) -> Provided<'_> {
+        match lane {
+            Lane::Traffic => self.for_traffic(index, target).await,
+            Lane::HealthCheck => Box::pin(self.for_health_check(index, target)).await,
+            Lane::Internal => Box::pin(self.for_internal(index, target)).await,
         }
     }
 
-    pub(super) async fn for_health_check(&self, index: usize, target: &Target) -> Provided<'_> {
+    /// Makes traffic leave memory for a health check.
+    pub(super) fn expect_health_checks(&self) {
         // Twice an instance: the check and the last request admitted both grow as they run.
         self.headroom.store(2 * self.initial_size.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// The targets whose requests have waited for memory for a noticeable time.
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) fn waiting_for_memory(&self) -> Vec<usize> {
+        self.waits.targets()
+    }
+
+    /// Waits, in order of arrival, while the task's other requests hold what this one needs.
+    async fn for_traffic(&self, index: usize, target: &Target) -> Provided<'_> {
+        let reserve = if target.is_shared() { Reserve::Kept } else { Reserve::Waived };
+        if !self.holders.has_queue() {
+            let holder = self.holders.enter();
+            let created = self.reuse_or_create(index, target).await;
+            if self.fits(&created, target, reserve) {
+                return (holder, created);
+            }
+        }
+        tokio::select! {
+            biased;
+            provided = Box::pin(self.wait_for_memory(index, target, reserve)) => provided,
+            never = Box::pin(self.waits.report(index, &*target.task.output)) => match never {},
+        }
+    }
+
+    async fn wait_for_memory(
+        &self,
+        index: usize,
+        target: &Target,
+        mut reserve: Reserve,
+    ) -> Provided<'_> {
+        let turn = self.holders.turn().await;
+        let reserved_until = Instant::now() + RESERVE_WAIT_MAX;
+        loop {
+            let snapshot = self.holders.snapshot();
+            let created = self.reuse_or_create(index, target).await;
+            if self.fits(&created, target, reserve) || self.holders.had_none_since(snapshot) {
+                return (self.holders.enter(), created);
+            }
+            drop(created);
+            if reserve == Reserve::Waived {
+                turn.one_left().await;
+            } else if timeout_at(reserved_until, turn.one_left()).await.is_err() {
+                reserve = Reserve::Waived;
+            }
+        }
+    }
+
+    async fn for_health_check(&self, index: usize, target: &Target) -> Provided<'_> {
+        self.expect_health_checks();
         // Entered first, so that requests wait for this instance instead of failing because of it.
         let holder = self.holders.enter();
         loop {
@@ -89,7 +142,7 @@ impl Instances {
     }
 
     /// Skips the queue as a health check does, but not for ever.
-    pub(super) async fn for_internal(&self, index: usize, target: &Target) -> Provided<'_> {
+    async fn for_internal(&self, index: usize, target: &Target) -> Provided<'_> {
         match tokio::time::timeout(INTERNAL_WAIT_MAX, self.for_health_check(index, target)).await {
             Ok(provided) => provided,
             Err(_) => (self.holders.enter(), self.reuse_or_create(index, target).await),
@@ -103,10 +156,26 @@ impl Instances {
         }
     }
 
-    /// An idle instance is as good as free memory: a check reuses it or drops it.
-    fn has_headroom(&self, target: &Target) -> bool {
-        let (memory, headroom) = (&target.task.memory, self.headroom.load(Ordering::Relaxed));
-        headroom == 0 || memory.used().0 + headroom <= memory.limit().0 || !self.warm.is_empty()
+    /// Whether traffic may use the instance. If not, notes the limit for the log.
+    fn fits(&self, created: &Result<Instance, Outcome>, target: &Target, reserve: Reserve) -> bool {
+        let memory = &target.task.memory;
+        let headroom = self.headroom.load(Ordering::Relaxed);
+        let keeps_reserve =
+            reserve == Reserve::Kept && created.as_ref().is_ok_and(Instance::is_new);
+        let cause = match created {
+            Err(outcome) if is_shortage(created) => outcome.clone(),
+            // An idle instance is as good as free memory: a check reuses it or drops it.
+            _ if (headroom == 0 && !keeps_reserve) || !self.warm.is_empty() => return true,
+            _ if memory.used().0 + headroom > memory.limit().0 => {
+                Outcome::OutOfMemory { limit: memory.limit() }
+            }
+            _ => match memory.free() {
+                (free, limit) if keeps_reserve && free < memory.used().0 / 3 => limit.into(),
+                _ => return true,
+            },
+        };
+        self.waits.set_cause(cause);
+        false
     }
 
     async fn reuse_or_create(&self, index: usize, target: &Target) -> Result<Instance, Outcome> {

@@ -10,6 +10,7 @@ mod holders;
 mod inbound;
 mod instance;
 mod instances;
+mod memory_waits;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod permit;
@@ -17,6 +18,8 @@ mod request_log;
 mod router;
 mod routes;
 mod serve;
+#[cfg(feature = "wasi-0-3")]
+mod shared;
 mod upload;
 mod wagi;
 mod warm;

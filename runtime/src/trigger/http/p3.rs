@@ -3,28 +3,100 @@
 use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 
 use http::Request;
 use http::header::HOST;
 use http::uri::Scheme;
 use http_body_util::BodyExt;
 use tokio::sync::oneshot;
-use wasmtime::Store;
-use wasmtime::component::{Resource, TypedFunc};
+use wasmtime::component::{Accessor, GuestTaskId, Resource, TypedFunc, TypedFuncCallConcurrent};
+use wasmtime::{AsContextMut, Store, StoreContextMut};
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::{self, Response};
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView};
 
 use super::handler::GuestResult;
-use crate::host::http::Message;
+use crate::host::http::{Message, OutgoingBodies};
 use crate::host::state::State;
 
 /// The guest's `handle` function.
-pub(super) type Handle =
-    TypedFunc<(Resource<p3::Request>,), (Result<Resource<Response>, ErrorCode>,)>;
+pub(super) type Handle = TypedFunc<Parameters, Results>;
+
+/// wasmtime drops the `Arc` when it enters the guest, which is the only sign that a call has begun.
+type Parameters = (Arc<Resource<p3::Request>>,);
+type Results = (Result<Resource<Response>, ErrorCode>,);
+
+/// Has a strong count of zero once the guest has received its request.
+pub(super) type Undelivered = Weak<Resource<p3::Request>>;
 
 /// Resolves when the request has been received completely, or has failed.
 type Received = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
+
+/// A call of the guest's handler, which the store's event loop runs.
+pub(super) struct Invocation {
+    handle: Handle,
+    call: TypedFuncCallConcurrent<State, Parameters, Results>,
+    received: Received,
+    pub(super) undelivered: Undelivered,
+}
+
+impl Invocation {
+    pub(super) fn start(
+        mut store: StoreContextMut<'_, State>,
+        handle: Handle,
+        request: Request<WasiBody>,
+    ) -> wasmtime::Result<Self> {
+        let hooks = store.data_mut().http().hooks;
+        let host = request.headers().get(HOST).and_then(|host| host.as_bytes().try_into().ok());
+        let is_https = super::headers::is_https(request.headers());
+        let (mut request, received) = p3::Request::from_http(hooks, request);
+        let received = Box::pin(received) as Received;
+        // An HTTP/1.1 request line has neither, and SDKs build the URL from them.
+        request.scheme = Some(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
+        request.authority = request.authority.or(host);
+        let request = Arc::new(store.data_mut().table().push(request)?);
+        let undelivered = Arc::downgrade(&request);
+        let call = handle.start_call_concurrent(store, (request,))?;
+        Ok(Self { handle, call, received, undelivered })
+    }
+
+    pub(super) fn task(&self) -> GuestTaskId {
+        self.call.task()
+    }
+
+    /// Passes the guest's response to `respond`, and waits until its body has been dropped. The
+    /// guest's writes are forwarded only while the event loop runs.
+    pub(super) async fn finish(
+        self,
+        store: &Accessor<State>,
+        bodies: OutgoingBodies,
+        respond: impl FnOnce(GuestResult),
+    ) -> wasmtime::Result<()> {
+        let Self { handle, call, received, .. } = self;
+        let (taking, taken) = oneshot::channel::<()>();
+        match handle.finish_call_concurrent(store, call).await?.0 {
+            Ok(response) => {
+                let response = store.with(|mut store| store.data_mut().table().delete(response))?;
+                let response =
+                    store.with(|store| Response::into_http(response, store, received))?;
+                let response = response.map(|body| bodies.track(Message::Response, body));
+                // Dropped with the body.
+                let tied = move |error| {
+                    let _taking = &taking;
+                    error
+                };
+                respond(Ok(response.map(|body| body.map_err(tied).boxed_unsync())));
+            }
+            Err(code) => {
+                respond(Err(format!("{code:?}")));
+                return Ok(());
+            }
+        }
+        let _ = taken.await;
+        Ok(())
+    }
+}
 
 /// Has the guest handle a request, and waits until it has finished and its response has been read.
 /// If the guest fails first, the response's sender stays in `responder`.
@@ -36,41 +108,10 @@ pub(super) async fn handle(
 ) -> wasmtime::Result<()> {
     let bodies = store.data().client.bodies.clone();
     let done = store.run_concurrent(async |store| {
-        let (request, received) = store.with(|mut store| {
-            let hooks = store.data_mut().http().hooks;
-            let host = request.headers().get(HOST).and_then(|host| host.as_bytes().try_into().ok());
-            let is_https = super::headers::is_https(request.headers());
-            let (mut request, received) = p3::Request::from_http(hooks, request);
-            let received = Box::pin(received) as Received;
-            // An HTTP/1.1 request line has neither, and SDKs build the URL from them.
-            request.scheme = Some(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
-            request.authority = request.authority.or(host);
-            (store.data_mut().table().push(request), received)
-        });
-        let (result, taken) = match service.call_concurrent(store, (request?,)).await?.0 {
-            Ok(response) => {
-                let response = store.with(|mut store| store.data_mut().table().delete(response))?;
-                let response =
-                    store.with(|store| Response::into_http(response, store, received))?;
-                let response = response.map(|body| bodies.track(Message::Response, body));
-                let (taking, taken) = oneshot::channel::<()>();
-                // Dropped with the body.
-                let tied = move |error| {
-                    let _taking = &taking;
-                    error
-                };
-                (Ok(response.map(|body| body.map_err(tied).boxed_unsync())), Some(taken))
-            }
-            Err(code) => (Err(format!("{code:?}")), None),
-        };
-        if let Some(sender) = responder.take() {
-            // The receiver is gone if the client disconnected.
-            let _ = sender.send(result);
-        }
-        // The guest's writes are forwarded only while this future runs.
-        if let Some(taken) = taken {
-            let _ = taken.await;
-        }
+        let invocation =
+            store.with(|mut store| Invocation::start(store.as_context_mut(), service, request))?;
+        let respond = |response: GuestResult| super::instance::send(responder, response);
+        invocation.finish(store, bodies, respond).await?;
         poll_fn(|cx| store.poll_no_interesting_tasks(cx)).await;
         Ok(())
     });

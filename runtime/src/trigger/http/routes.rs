@@ -36,6 +36,9 @@ pub(super) struct Target {
     pub(super) resident: Option<(Export, Arc<Semaphore>)>,
     /// Whether an instance serves further requests.
     pub(super) reuses: bool,
+    /// Stays empty unless its instances are shared.
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) queue: super::shared::CallQueue,
     pub(super) task: Arc<Task>,
     pub(super) instance_overhead: u64,
 }
@@ -45,11 +48,24 @@ impl Target {
         let pooled: &Pooled<Export> = component.linked();
         let memory_limit = task.memory.limit();
         let linked = pooled.for_limit(memory_limit).clone();
-        let reuses = task.instance_reuse.unwrap_or_else(|| linked.expects_reuse());
+        let reuses = task.instance_reuse.unwrap_or_else(|| linked.is_concurrent());
         // An idle instance would hold one of the few slots.
         let resident = pooled.resident(memory_limit).filter(|_| !reuses);
         let instance_overhead = pooled.instance_overhead;
-        Self { linked, resident, reuses, task: task.clone(), instance_overhead }
+        Self {
+            linked,
+            resident,
+            reuses,
+            #[cfg(feature = "wasi-0-3")]
+            queue: Default::default(),
+            task: task.clone(),
+            instance_overhead,
+        }
+    }
+
+    /// Whether an instance serves several requests at once.
+    pub(super) fn is_shared(&self) -> bool {
+        self.reuses && self.linked.is_concurrent()
     }
 
     /// A command runs once, so its instances are never reused.
@@ -59,6 +75,8 @@ impl Target {
             linked: Export::Wagi(Arc::new(wagi)),
             resident: None,
             reuses: false,
+            #[cfg(feature = "wasi-0-3")]
+            queue: Default::default(),
             task: task.clone(),
             instance_overhead: GUEST_STACK_MAX + POOL_METADATA_MAX,
         }

@@ -2,7 +2,10 @@
 //!
 //! - `/headers`: the headers that tell who asks; `/echo`: the body, piece by piece as it comes;
 //! - `/served`: how many requests this instance has had;
-//! - `/get/AUTHORITY/PATH`: what another server answers;
+//! - `/get/AUTHORITY/PATH`: what another server answers; `/later/AUTHORITY/PATH`: the same, once the
+//!   request's body has ended; `/trace`: the `traceparent`;
+//! - `/hold`: how many such requests this instance has open. The response ends with the request's body;
+//! - `/wait` (never responds), `/block` (blocks the instance for an hour);
 //! - `/receive`, `/upload/ENDING/AUTHORITY` and `/respond/ENDING`: as in `rt-http`, without `drop` and `leak`.
 //!   The trailers are provided first, so only the stream shows that a body is unfinished;
 //! - `/error` (answers with an error), `/trap`, `/cut` (traps in the middle of its answer), `/late` (answers,
@@ -19,6 +22,9 @@ use wasip3::{wit_future, wit_stream};
 /// The requests that this instance has had.
 static SERVED: AtomicU32 = AtomicU32::new(0);
 
+/// The requests for `/hold` that are open.
+static HELD: AtomicU32 = AtomicU32::new(0);
+
 struct Acts;
 
 wasip3::http::service::export!(Acts);
@@ -31,6 +37,18 @@ impl wasip3::exports::http::handler::Guest for Acts {
             "/served" => answer(served.to_string().into_bytes()),
             "/headers" => answer(headers(&request).into_bytes()),
             "/echo" => echo(request),
+            "/hold" => hold(request),
+            "/trace" => answer(request.get_headers().get("traceparent").concat()),
+            "/wait" => {
+                println!("waiting");
+                wait_for(3_600_000_000_000).await;
+                answer(Vec::new())
+            }
+            "/block" => {
+                println!("blocking");
+                std::thread::sleep(std::time::Duration::from_secs(3600));
+                answer(Vec::new())
+            }
             "/error" => return Err(ErrorCode::InternalError(Some("on purpose".to_owned()))),
             "/trap" => panic!("trapped on purpose"),
             "/cut" => begin(async |mut body| {
@@ -42,9 +60,12 @@ impl wasip3::exports::http::handler::Guest for Acts {
                 drop(body);
                 std::fs::write("/tmp/late", "done").expect("/tmp can be written to");
             }),
-            "/spin" => loop {
-                std::hint::black_box(1);
-            },
+            "/spin" => {
+                println!("spinning");
+                loop {
+                    std::hint::black_box(1);
+                }
+            }
             "/streams" => {
                 let mut held = Vec::new();
                 loop {
@@ -52,6 +73,14 @@ impl wasip3::exports::http::handler::Guest for Acts {
                 }
             }
             _ if path.starts_with("/receive") => receive(path.clone(), request),
+            path if path.starts_with("/later/") => {
+                let rest = path["/later/".len()..].to_owned();
+                let input = body(request);
+                begin(async move |mut body| {
+                    input.collect().await;
+                    body.write_all(get(&rest).await).await;
+                })
+            }
             path if path.starts_with("/upload/") => {
                 upload(&path["/upload/".len()..]).await;
                 answer(Vec::new())
@@ -77,6 +106,16 @@ fn begin(write: impl AsyncFnOnce(StreamWriter<u8>) + 'static) -> Response {
 fn answer(bytes: Vec<u8>) -> Response {
     begin(async move |mut body| {
         body.write_all(bytes).await;
+    })
+}
+
+fn hold(request: Request) -> Response {
+    let held = HELD.fetch_add(1, Ordering::Relaxed) + 1;
+    let input = body(request);
+    begin(async move |mut body| {
+        body.write_all(held.to_string().into_bytes()).await;
+        input.collect().await;
+        HELD.fetch_sub(1, Ordering::Relaxed);
     })
 }
 

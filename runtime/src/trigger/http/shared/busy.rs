@@ -1,0 +1,330 @@
+//! Runs the event loop of one instance, and offers it requests while it has nothing else to do.
+//!
+//! The loop stands still while the guest computes or makes a blocking call. Whatever must happen even
+//! then, such as a cancellation, is polled outside it.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use wasmtime::component::{Accessor, GuestTaskId};
+use wasmtime::{AsContextMut, Store, StoreContextMut};
+
+use super::Registration;
+use super::members::{Members, Observed};
+use super::queue::Status;
+use crate::Outcome;
+use crate::host::http::{LastYield, OutgoingBodies, Trace};
+use crate::host::state::State;
+use crate::limits::executor::defer;
+use crate::limits::memory::Charge;
+use crate::os::panic::{PANICKED, contain_async};
+use crate::trigger::http::delivery::CHECK_PERIOD;
+use crate::trigger::http::handler::{Call, GuestResult, Lane};
+use crate::trigger::http::instance::Instance;
+use crate::trigger::http::p3::{Handle, Invocation, Undelivered};
+use crate::trigger::http::request_log::RequestName;
+use crate::trigger::trap;
+
+/// What the host keeps for each request after an instance's first: mainly a chunk of its response.
+const REQUEST_COST: u64 = 64 << 10;
+/// How many time slices in a row may end before an instance counts as busy computing. The first can
+/// end at once.
+const YIELDS_MAX: u32 = 2;
+
+/// How an instance's memory has grown with its requests.
+#[derive(Clone, Copy)]
+pub(in crate::trigger::http) struct Usage {
+    initial_size: u64,
+    /// The most requests that it has had at once.
+    peak: usize,
+}
+
+impl Usage {
+    pub(in crate::trigger::http) fn new(state: &State) -> Self {
+        Self { initial_size: state.memory.size(), peak: 1 }
+    }
+
+    /// The memory that must be free before one more request joins `active` others. A failed
+    /// allocation would trap them all.
+    fn needed(self, size: u64, active: usize) -> u64 {
+        let per_request = size.saturating_sub(self.initial_size) / self.peak as u64;
+        if active < self.peak { 0 } else { 2 * per_request }
+    }
+}
+
+/// An instance that has requests, or work after their responses.
+struct Busy<'a> {
+    registration: &'a Registration,
+    handle: Handle,
+    /// An instance that was started for a health check has a slot that traffic may not use.
+    is_exclusive: bool,
+    last_yield: LastYield,
+    /// Only this job locks it, inside and outside the event loop.
+    progress: Mutex<Progress>,
+}
+
+struct Progress {
+    members: Members<GuestTaskId>,
+    usage: Usage,
+    /// How often the event loop has run between the guest's steps.
+    turns: u64,
+    offer: Offer,
+    /// The request that was added last. It cannot begin while another holds the instance's lock.
+    newest: Undelivered,
+    /// The task whose time slice ended the last poll.
+    computing: Option<GuestTaskId>,
+    /// How many polls in a row have ended that way.
+    yields: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Offer {
+    None,
+    /// The next turn may take a request.
+    Made,
+    Declined,
+}
+
+/// Serves `first` and further requests until the guest has nothing left to do. Returns whether the
+/// instance is still intact.
+pub(super) async fn serve(
+    registration: &Registration,
+    instance: &mut Instance,
+    first: Call,
+) -> bool {
+    let Some((store, handle, served, usage)) = instance.for_sharing() else { return false };
+    let busy = Busy {
+        registration,
+        handle,
+        is_exclusive: first.client.admission.lane == Lane::HealthCheck,
+        last_yield: Arc::default(),
+        progress: Mutex::new(Progress {
+            members: Members::new(*served),
+            usage: *usage,
+            turns: 0,
+            offer: Offer::None,
+            newest: Undelivered::new(),
+            computing: None,
+            yields: 0,
+        }),
+    };
+    store.data_mut().share_among_requests(busy.last_yield.clone());
+    // The epoch has advanced while the instance was idle, so it would yield at once.
+    store.set_epoch_deadline(1);
+    let ended = {
+        let run = pin!(busy.run(store, first));
+        tokio::select! {
+            // In this order, a request that never waits sets no timer.
+            biased;
+            ended = contain_async(run) => ended,
+            () = busy.watch() => return false,
+        }
+    };
+    let progress = busy.progress.lock();
+    *served = progress.members.served;
+    *usage = progress.usage;
+    let reason = match ended.map(|ended| ended.map_err(|error| trap::outcome(store.data(), &error)))
+    {
+        Some(Ok(())) => return true,
+        Some(Err(Outcome::Exited(0))) if progress.members.active() == 0 => return false,
+        Some(Err(Outcome::Exited(0))) => "the handler exited".to_owned(),
+        Some(Err(outcome)) => outcome.to_string(),
+        None => PANICKED.to_owned(),
+    };
+    busy.fail(&progress.members.failures(&reason));
+    false
+}
+
+impl Busy<'_> {
+    /// Polls the event loop, and tells the queue after each poll whether it can take a request.
+    async fn run(&self, store: &mut Store<State>, first: Call) -> wasmtime::Result<()> {
+        let mut event_loop: BoxFuture<'_, wasmtime::Result<()>> = Box::pin(async move {
+            store.run_concurrent(async |store| self.serve_calls(store, first).await).await?
+        });
+        let Registration { component, id, .. } = self.registration;
+        let queue = &component.target().queue;
+        let mut is_open = false;
+        poll_fn(|cx| {
+            if is_open {
+                queue.lock().set(*id, Status::Running);
+            }
+            let mut status = match self.step(event_loop.as_mut(), cx, Offer::None) {
+                Ok(status) => status,
+                Err(ended) => return Poll::Ready(ended),
+            };
+            if matches!(status, Status::Open(_)) && !queue.lock().is_empty() {
+                status = match self.step(event_loop.as_mut(), cx, Offer::Made) {
+                    Ok(status) => status,
+                    Err(ended) => return Poll::Ready(ended),
+                };
+            }
+            is_open = matches!(status, Status::Open(_));
+            // If more requests are queued, this wakes the job again, which lets others run first.
+            component.change(|queue| queue.set(*id, status));
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Polls the event loop once. `Err` is its result, if it has ended.
+    fn step(
+        &self,
+        event_loop: Pin<&mut (dyn Future<Output = wasmtime::Result<()>> + Send + '_)>,
+        cx: &mut Context<'_>,
+        offer: Offer,
+    ) -> Result<Status, wasmtime::Result<()>> {
+        let turns = {
+            let mut progress = self.progress.lock();
+            progress.offer = offer;
+            progress.turns
+        };
+        if let Poll::Ready(ended) = event_loop.poll(cx) {
+            return Err(ended);
+        }
+        let mut progress = self.progress.lock();
+        progress.computing = self.last_yield.lock().take();
+        progress.yields = progress.computing.map_or(0, |_| progress.yields.saturating_add(1));
+        let has_room =
+            progress.offer != Offer::Declined && progress.members.has_room() && !self.is_exclusive;
+        let is_blocked = progress.turns == turns || progress.newest.strong_count() > 0;
+        Ok(match progress.yields {
+            0 if has_room && !is_blocked => Status::Open(cx.waker().clone()),
+            1..=YIELDS_MAX if has_room => Status::Running,
+            _ => Status::Unavailable,
+        })
+    }
+
+    /// The future that the event loop polls at each turn.
+    async fn serve_calls(&self, store: &Accessor<State>, first: Call) -> wasmtime::Result<()> {
+        let mut calls = FuturesUnordered::new();
+        calls.push(self.begin(store, first, None)?);
+        poll_fn(|cx| {
+            let is_offered = {
+                let mut progress = self.progress.lock();
+                progress.turns += 1;
+                progress.offer == Offer::Made
+            };
+            if is_offered && let Some((call, charge)) = self.accept(store, cx) {
+                calls.push(self.begin(store, call, charge)?);
+            }
+            while let Poll::Ready(Some(finished)) = calls.poll_next_unpin(cx) {
+                finished?;
+            }
+            if calls.is_empty() {
+                store.poll_no_interesting_tasks(cx).map(Ok)
+            } else {
+                Poll::Pending
+            }
+        })
+        .await
+    }
+
+    /// Takes the next request, if the guest and the task's memory have room for it.
+    fn accept(
+        &self,
+        store: &Accessor<State>,
+        cx: &mut Context<'_>,
+    ) -> Option<(Call, Option<Charge>)> {
+        let mut progress = self.progress.lock();
+        progress.offer = Offer::Declined;
+        if store.poll_ready_for_concurrent_call(*self.handle.func(), cx).is_pending() {
+            return None;
+        }
+        let active = progress.members.active();
+        let usage = progress.usage;
+        if !store.with(|mut store| has_room(store.as_context_mut(), usage, active)) {
+            return None;
+        }
+        let target = self.registration.component.target();
+        let charge = (active > 0).then(|| target.task.memory.charge(REQUEST_COST));
+        let charge = charge.transpose().ok()?;
+        progress.offer = Offer::None;
+        drop(progress);
+        // The rest of the queue need not wait until this request has had its first step.
+        let call = self.registration.component.change(|queue| queue.take_if(|_| true))?;
+        Some((call, charge))
+    }
+
+    /// Queues the call in the guest. The future ends when its response has been read.
+    fn begin<'a>(
+        &'a self,
+        store: &'a Accessor<State>,
+        Call { request, client }: Call,
+        charge: Option<Charge>,
+    ) -> wasmtime::Result<BoxFuture<'a, wasmtime::Result<()>>> {
+        let bodies = OutgoingBodies::default();
+        let trace = Trace::of(request.headers());
+        let mut progress = self.progress.lock();
+        let id = progress.members.add(client, bodies.settle_on_drop(), charge);
+        progress.usage.peak = progress.usage.peak.max(progress.members.active());
+        let invocation = store.with(|mut store| {
+            let invocation = Invocation::start(store.as_context_mut(), self.handle, request)?;
+            store.data_mut().switch_to(invocation.task());
+            store.data_mut().client.trace = trace;
+            wasmtime::error::Ok(invocation)
+        })?;
+        progress.members.set_task(id, invocation.task());
+        progress.newest = invocation.undelivered.clone();
+        drop(progress);
+        let respond = move |response: GuestResult| {
+            if let Some(sender) = self.progress.lock().members.take_sender(id) {
+                // The receiver is gone if the client disconnected.
+                defer(Box::new(move || drop(sender.send(response))));
+            }
+        };
+        Ok(Box::pin(async move {
+            invocation.finish(store, bodies, respond).await?;
+            self.progress.lock().members.finish(id);
+            Ok(())
+        }))
+    }
+
+    /// Fails overdue requests, and ends when the instance must be dropped.
+    async fn watch(&self) {
+        let component = &self.registration.component;
+        let mut last_front = None;
+        let mut last_turns = 0;
+        loop {
+            tokio::time::sleep(CHECK_PERIOD).await;
+            let front = component.target().queue.lock().front();
+            let starves_another = component.starves_another();
+            let verdict = {
+                let mut progress = self.progress.lock();
+                let is_stuck = std::mem::replace(&mut last_turns, progress.turns) == progress.turns;
+                let computing = progress.computing.filter(|_| is_stuck);
+                let is_queue_stuck = front.is_some() && front == last_front;
+                progress.members.check(Observed { computing, is_queue_stuck, starves_another })
+            };
+            last_front = front;
+            self.fail(&verdict.failed);
+            if verdict.drops_instance {
+                return;
+            }
+            // The event loop must be polled again, to see whether it can take requests now.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn fail(&self, failed: &[(RequestName, String)]) {
+        let handler = &self.registration.component.handler;
+        failed.iter().for_each(|(name, reason)| handler.fail(name, reason));
+    }
+}
+
+/// Whether one more request can join `active` others without risking a trap.
+fn has_room(mut store: StoreContextMut<'_, State>, usage: Usage, active: usize) -> bool {
+    let handles = store.concurrent_state_table_size();
+    let state = store.data();
+    let task = state.task();
+    let needed = usage.needed(state.memory.size(), active);
+    // Work after responses is bounded only by the handles that it holds.
+    handles <= task.limits.handles as usize / 2
+        && state.memory.refusal().is_none()
+        && (needed == 0 || needed <= task.memory.free().0)
+}

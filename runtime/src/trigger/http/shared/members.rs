@@ -1,0 +1,227 @@
+//! The requests of one instance, and what the end of one means for the others.
+//!
+//! wasmtime cannot cancel one call, nor tell when the work of one call has ended. A request is
+//! therefore *overdue* where an instance of its own would be dropped: some time after its client has
+//! left or stopped reading.
+//!
+//! | event | result |
+//! |---|---|
+//! | the guest traps or exits | all its requests fail |
+//! | a request is overdue | it fails and frees its slot; the instance *drains*: it takes no requests |
+//! | only overdue requests are left | the instance is dropped, once the others' work has had its time |
+//! | an overdue request keeps the instance computing | the instance is dropped; all its requests fail |
+//! | it has served [`SERVED_MAX`] requests, or another component needs its memory | it drains |
+//! | it drains, and no other instance takes the queued requests | it takes requests again |
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use crate::host::http::SettleOnDrop;
+use crate::limits::memory::Charge;
+use crate::trigger::http::delivery::{CHECK_PERIOD, Delivery};
+use crate::trigger::http::handler::{Admission, Client, GuestResult, Lane};
+use crate::trigger::http::instance::SERVED_MAX;
+use crate::trigger::http::request_log::RequestName;
+
+/// How many requests one instance has at once, and so how many one trap can fail.
+const REQUESTS_PER_INSTANCE_MAX: usize = 128;
+/// How long the work after a response may go on in an instance that is to be dropped.
+const BACKGROUND_GRACE_MAX: Duration = Duration::from_secs(60);
+
+/// The requests of one instance. `T` identifies the guest's task for a request.
+pub(super) struct Members<T> {
+    all: Vec<Member<T>>,
+    /// The request that ended last. It keeps its slot while only work after responses is left.
+    last: Option<(RequestName, Option<Admission>)>,
+    pub(super) served: u32,
+    added: u64,
+    is_draining: bool,
+    /// What is left of [`BACKGROUND_GRACE_MAX`].
+    grace: Duration,
+}
+
+struct Member<T> {
+    id: u64,
+    task: Option<T>,
+    name: RequestName,
+    stage: Stage,
+}
+
+enum Stage {
+    /// Its response is missing, or has not been read.
+    Active(Box<Active>),
+    /// It has returned, but its client left, so it may be waiting in vain. One such request stands
+    /// for all, and holds no slot.
+    Abandoned(Arc<Delivery>),
+    /// With the reason, if that has not been logged.
+    Overdue(Option<String>),
+}
+
+struct Active {
+    /// Fails the response's body if the guest has not finished it.
+    _body: SettleOnDrop,
+    _charge: Option<Charge>,
+    client: Client,
+}
+
+/// What the instance's surroundings were like since the last check.
+#[derive(Clone, Copy)]
+pub(super) struct Observed<T> {
+    /// The task that has kept the event loop from running all the time.
+    pub(super) computing: Option<T>,
+    /// Whether requests were queued, and none was taken.
+    pub(super) is_queue_stuck: bool,
+    pub(super) starves_another: bool,
+}
+
+/// The result of a periodic check.
+#[derive(Default)]
+pub(super) struct Verdict {
+    pub(super) failed: Vec<(RequestName, String)>,
+    pub(super) drops_instance: bool,
+}
+
+impl<T: Copy + PartialEq> Members<T> {
+    pub(super) fn new(served: u32) -> Self {
+        let grace = Duration::ZERO;
+        Self { all: Vec::new(), last: None, served, added: 0, is_draining: false, grace }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_draining && self.all.len() < REQUESTS_PER_INSTANCE_MAX
+    }
+
+    pub(super) fn active(&self) -> usize {
+        self.all.iter().filter(|member| matches!(member.stage, Stage::Active(_))).count()
+    }
+
+    /// Returns the request's ID.
+    pub(super) fn add(
+        &mut self,
+        client: Client,
+        body: SettleOnDrop,
+        charge: Option<Charge>,
+    ) -> u64 {
+        self.added += 1;
+        self.served += 1;
+        self.is_draining |= self.served >= SERVED_MAX;
+        self.last = None;
+        let name = client.name.clone();
+        let stage = Stage::Active(Box::new(Active { _body: body, _charge: charge, client }));
+        self.all.push(Member { id: self.added, task: None, name, stage });
+        self.added
+    }
+
+    pub(super) fn set_task(&mut self, id: u64, task: T) {
+        for member in &mut self.all {
+            // The guest reuses the IDs of tasks that have ended.
+            member.task =
+                if member.id == id { Some(task) } else { member.task.filter(|of| *of != task) };
+        }
+    }
+
+    /// The sender of a request's response, unless the request has failed.
+    pub(super) fn take_sender(&mut self, id: u64) -> Option<oneshot::Sender<GuestResult>> {
+        match &mut self.all.iter_mut().find(|member| member.id == id)?.stage {
+            Stage::Active(active) => active.client.sender.take(),
+            Stage::Abandoned(_) | Stage::Overdue(_) => None,
+        }
+    }
+
+    /// The request has returned, and its response has been read or dropped.
+    pub(super) fn finish(&mut self, id: u64) {
+        let is_it =
+            |member: &Member<T>| member.id == id && matches!(member.stage, Stage::Active(_));
+        let Some(index) = self.all.iter().position(is_it) else { return };
+        let Member { task, name, stage, .. } = self.all.remove(index);
+        let Stage::Active(active) = stage else { return };
+        let Client { delivery, admission, .. } = active.client;
+        let has_only_active = self.active() == self.all.len();
+        if delivery.is_abandoned() && has_only_active && admission.lane != Lane::HealthCheck {
+            let stage = Stage::Abandoned(delivery);
+            self.all.push(Member { id, task, name: name.clone(), stage });
+        } else {
+            self.grace = BACKGROUND_GRACE_MAX;
+        }
+        self.last = Some((name, (self.active() == 0).then_some(admission)));
+    }
+
+    /// The requests that fail if the instance ends now, each with its line for the log.
+    pub(super) fn failures(&self, reason: &str) -> Vec<(RequestName, String)> {
+        let reason = match self.active() {
+            0 => {
+                return Vec::from_iter(
+                    self.last.iter().map(|(name, _)| (name.clone(), reason.into())),
+                );
+            }
+            1 => reason.to_owned(),
+            count => format!("{reason}; its instance was serving {count} requests"),
+        };
+        let active = self.all.iter().filter(|member| matches!(member.stage, Stage::Active(_)));
+        active.map(|member| (member.name.clone(), reason.clone())).collect()
+    }
+
+    /// Call it once in each [`CHECK_PERIOD`].
+    pub(super) fn check(&mut self, observed: Observed<T>) -> Verdict {
+        self.grace = self.grace.saturating_sub(CHECK_PERIOD);
+        if observed.starves_another {
+            self.is_draining = true;
+        } else if self.is_draining && observed.is_queue_stuck {
+            // Streams can keep it for ever, and there is no room for its successor.
+            self.is_draining = false;
+            self.served = 0;
+        }
+        let mut failed = Vec::new();
+        for member in &mut self.all {
+            self.is_draining |= member.becomes_overdue(&mut failed);
+        }
+        let overdue = || self.all.iter().filter(|member| matches!(member.stage, Stage::Overdue(_)));
+        let hog =
+            overdue().find(|member| member.task.is_some() && member.task == observed.computing);
+        let is_useless = !self.all.is_empty() && overdue().count() == self.all.len();
+        let drops_instance = hog.is_some() || (is_useless && self.grace.is_zero());
+        if let Some(hog) = hog.filter(|_| self.active() > 0) {
+            let reason = format!("its instance was stopped, because {} kept computing", hog.name);
+            failed.extend(self.failures(&reason));
+        }
+        for member in overdue().filter(|_| drops_instance) {
+            if let Stage::Overdue(Some(reason)) = &member.stage {
+                failed.push((member.name.clone(), reason.clone()));
+            }
+        }
+        Verdict { failed, drops_instance }
+    }
+}
+
+impl<T> Member<T> {
+    fn becomes_overdue(&mut self, failed: &mut Vec<(RequestName, String)>) -> bool {
+        self.stage = match &self.stage {
+            // A health check gets no grace period, and reports its own result.
+            Stage::Active(active)
+                if active.client.admission.lane == Lane::HealthCheck
+                    && active.client.delivery.is_abandoned() =>
+            {
+                Stage::Overdue(None)
+            }
+            Stage::Active(active) => {
+                let Some(reason) = active.client.delivery.advance(CHECK_PERIOD) else {
+                    return false;
+                };
+                failed.push((self.name.clone(), reason));
+                Stage::Overdue(None)
+            }
+            // It has probably ended, so it counts as failed only if the instance has to be dropped.
+            Stage::Abandoned(delivery) => match delivery.advance(CHECK_PERIOD) {
+                Some(reason) => Stage::Overdue(Some(reason)),
+                None => return false,
+            },
+            Stage::Overdue(_) => return false,
+        };
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests;
