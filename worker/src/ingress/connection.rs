@@ -19,6 +19,7 @@ use rustls::server::Acceptor;
 use skep_api::TrustedProxies;
 use skep_runtime::{HttpError, http_server};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
@@ -31,6 +32,7 @@ use super::http::{AnswerBody, Requests, own_response};
 use super::response::Held;
 use super::routes::Router;
 use super::socket::ClientSocket;
+use super::threads::spawning_on;
 use super::websocket::{self, Handshake, Tunnel};
 use crate::sockets;
 use crate::tasks::engine::Stream;
@@ -51,6 +53,8 @@ pub(super) struct Server {
     pub(super) clients: Arc<Clients>,
     pub(super) proxies: watch::Receiver<TrustedProxies>,
     pub(super) closed: CancellationToken,
+    /// The node's own threads.
+    pub(super) node: Handle,
 }
 
 struct Connection {
@@ -193,7 +197,9 @@ impl Connection {
         let source = peer.resolve(&mut head, &self.server.proxies.borrow());
         let request = Request::from_parts(head, body.map_err(HttpError::from).boxed_unsync());
         let response = match &self.server.destination {
-            Destination::Service(requests) => requests.respond(request, source).await,
+            Destination::Service(requests) => {
+                spawning_on(&self.server.node, pin!(requests.respond(request, source))).await
+            }
             Destination::Routes(router, _) => router.respond(request, source).await,
         };
         if !response.status().is_informational() {

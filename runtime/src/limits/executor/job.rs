@@ -29,6 +29,8 @@ pub(super) struct Job {
     pool: Arc<Pool>,
     state: AtomicU8,
     is_aborted: AtomicBool,
+    /// Whether it has never been polled.
+    pub(super) is_new: AtomicBool,
     work: Mutex<Option<Box<dyn Work>>>,
 }
 
@@ -125,8 +127,12 @@ impl<T> Future for JobHandle<T> {
     }
 }
 
-/// A new job, which has not been queued yet.
-pub(super) fn new<F>(pool: Arc<Pool>, account: Arc<Account>, future: F) -> JobHandle<F::Output>
+/// A new job, which the caller must queue or run.
+pub(super) fn new<F>(
+    pool: Arc<Pool>,
+    account: Arc<Account>,
+    future: F,
+) -> (Arc<Job>, JobHandle<F::Output>)
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
@@ -138,11 +144,11 @@ where
         pool,
         state: AtomicU8::new(QUEUED),
         is_aborted: AtomicBool::new(false),
+        is_new: AtomicBool::new(true),
         work: Mutex::new(Some(Box::new(work))),
     };
     let job = Arc::new(job);
-    job.pool.clone().push(job.clone());
-    JobHandle { job, result }
+    (job.clone(), JobHandle { job, result })
 }
 
 impl Job {
