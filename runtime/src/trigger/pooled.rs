@@ -1,17 +1,19 @@
 //! Links a component whose instances are short-lived, so that they come from a pool.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use skep_api::Bytes;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime::component::InstancePre;
 
 use super::component::Loaded;
 use crate::PrepareError;
 use crate::code::target::OWN;
-use crate::host::engine::POOL_METADATA_MAX;
+use crate::host::engine::{POOL_METADATA_MAX, SCANNED_INSTANCE_MAX};
 use crate::host::state::State;
 use crate::limits::instance::{GUEST_STACK_MAX, INSTANCE_METADATA_MAX};
+use crate::limits::memory::MemoryMeter;
 
 const PAGE_BYTES: usize = 64 << 10;
 
@@ -21,11 +23,33 @@ pub(super) struct Pooled<E> {
     export: E,
     /// The same outside the pool, where a pooled memory can be smaller than a task's limit.
     unpooled: Option<E>,
-    /// The same in the resident pool, with that pool's free slots.
-    resident: Option<(E, Arc<Semaphore>)>,
+    resident: Option<Resident<E>>,
     is_pooled: bool,
     /// The most that the stack and metadata of one instance can take.
     pub(super) instance_overhead: u64,
+}
+
+/// The same export in the resident pool.
+#[derive(Clone)]
+pub(super) struct Resident<E> {
+    pub(super) export: E,
+    slots: Arc<Semaphore>,
+    /// Set when an instance outgrows [`SCANNED_INSTANCE_MAX`]. The component then uses the main pool.
+    is_too_large: Arc<AtomicBool>,
+}
+
+impl<E> Resident<E> {
+    /// A slot for one instance, whose meter must be [watched](Self::watch).
+    pub(super) fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
+        if self.is_too_large.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.slots.clone().try_acquire_owned().ok()
+    }
+
+    pub(super) fn watch(&self, meter: &mut MemoryMeter) {
+        meter.flag_above(SCANNED_INSTANCE_MAX as u64, self.is_too_large.clone());
+    }
 }
 
 impl<E: Clone> Pooled<E> {
@@ -67,7 +91,7 @@ impl<E: Clone> Pooled<E> {
     }
 
     /// The export in the resident pool, if that suits it and a task with this memory limit.
-    pub(super) fn resident(&self, memory_limit: Bytes) -> Option<(E, Arc<Semaphore>)> {
+    pub(super) fn resident(&self, memory_limit: Bytes) -> Option<Resident<E>> {
         self.resident.clone().filter(|_| self.unpooled.is_none() || OWN.fits_pool(memory_limit.0))
     }
 }
@@ -75,9 +99,10 @@ impl<E: Clone> Pooled<E> {
 fn link_resident<E>(
     loaded: &mut Loaded<'_>,
     bind: impl Fn(InstancePre<State>) -> wasmtime::Result<E>,
-) -> Option<(E, Arc<Semaphore>)> {
+) -> Option<Resident<E>> {
     let pages = usize::try_from(loaded.code.resources_required()?.max_initial_memory_size?).ok()?;
     let (host, slots) = loaded.engines.resident(pages.checked_mul(PAGE_BYTES)?)?;
     let code = loaded.reload(host)?;
-    Some((loaded.link_in(host, &code, bind).ok()?, slots.clone()))
+    let export = loaded.link_in(host, &code, bind).ok()?;
+    Some(Resident { export, slots: slots.clone(), is_too_large: Arc::default() })
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use skep_api::{Bytes, Durations};
 use tokio::sync::Semaphore;
 use wasmtime::component::Linker;
-use wasmtime::{Config, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
+use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
 use self::capacity::{MEMORY_SLOTS, ProcessLimits, has_room_for_pool, pool_divisor};
 use crate::code::settings::config;
@@ -56,6 +56,12 @@ const POOL_TABLE_RESIDENT: usize = 16 << 10;
 /// in the main pool such a handler faults on every page that it uses. A slot's pages outlive its
 /// task's charge, which is why only a few slots keep this much.
 const RESIDENT_POOL_MEMORY: usize = 2 << 20;
+/// What it keeps instead if the kernel can list the pages that were written (`PAGEMAP_SCAN`, since
+/// Linux 6.7), wherever they are: enough for a request to a JavaScript engine.
+const SCANNED_POOL_MEMORY: usize = 4 << 20;
+/// The largest instance of such a pool. A scan ends with the instance's memory, so what a larger
+/// predecessor left beyond that stays resident.
+pub(crate) const SCANNED_INSTANCE_MAX: usize = 32 << 20;
 /// The resident pool has one slot for this much guest memory, up to [`POOL_WARM_SLOTS_MAX`].
 const GUEST_MEMORY_PER_RESIDENT_SLOT: Bytes = Bytes::mib(256);
 
@@ -134,7 +140,7 @@ impl Engines {
             if !has_room_for_pool() {
                 return Err("process limits are too low for an instance pool".to_owned());
             }
-            self.make(pool(POOL_INSTANCES_MAX / pool_divisor(), POOL_MEMORY_RESIDENT))
+            self.make(pool(POOL_INSTANCES_MAX / pool_divisor(), POOL_MEMORY_RESIDENT, Enabled::No))
                 .inspect_err(|error| tracing::warn!(error, "requests are served without a pool"))
         });
         created.as_ref().map_err(Clone::clone)
@@ -143,16 +149,23 @@ impl Engines {
     /// The resident pool and its slots, if it is faster than the main pool for a component whose
     /// memory starts at this size. A small address space and a tenant's process have none.
     pub(crate) fn resident(&self, initial_memory: usize) -> Option<&(Host, Arc<Semaphore>)> {
-        if !(POOL_MEMORY_RESIDENT + 1..RESIDENT_POOL_MEMORY).contains(&initial_memory) {
+        if initial_memory <= POOL_MEMORY_RESIDENT || pool_divisor() > 1 {
+            return None;
+        }
+        let (initial_max, kept, scan) = match PoolingAllocationConfig::is_pagemap_scan_available() {
+            true => (SCANNED_INSTANCE_MAX, SCANNED_POOL_MEMORY, Enabled::Auto),
+            false => (RESIDENT_POOL_MEMORY, RESIDENT_POOL_MEMORY, Enabled::No),
+        };
+        if initial_memory >= initial_max {
             return None;
         }
         let make = || {
             let slots = self.resources.guest_memory.0 / GUEST_MEMORY_PER_RESIDENT_SLOT.0;
             let slots = slots.min(POOL_WARM_SLOTS_MAX.into()) as u32;
-            if slots == 0 || pool_divisor() > 1 {
+            if slots == 0 {
                 return None;
             }
-            let host = self.make(pool(slots, RESIDENT_POOL_MEMORY)).ok()?;
+            let host = self.make(pool(slots, kept, scan)).ok()?;
             Some((host, Arc::new(Semaphore::new(slots as usize))))
         };
         self.resident.get_or_init(make).as_ref()
@@ -200,12 +213,12 @@ impl Engines {
 }
 
 /// The settings of an engine with a pool, whose slots each keep `resident` bytes of their memory.
-fn pool(instances: u32, resident: usize) -> Config {
+fn pool(instances: u32, resident: usize, scan: Enabled) -> Config {
     let mut pool = PoolingAllocationConfig::new();
-    // `pagemap_scan` stays off, although it makes a request a quarter cheaper: a page that is
-    // swapped out or migrating during the scan keeps the previous guest's data (wasmtime's pull
-    // request 14357).
-    pool.total_component_instances(instances)
+    // In wasmtime 48.0.8, a scan missed pages that were swapped out or migrating, which then kept
+    // the previous guest's data. 48.0.12, the oldest release that the manifest accepts, finds them.
+    pool.pagemap_scan(scan)
+        .total_component_instances(instances)
         .max_core_instances_per_component(POOL_MODULES_PER_INSTANCE)
         .total_core_instances(instances * POOL_MODULES_PER_INSTANCE)
         .max_component_instance_size(POOL_METADATA_MAX as usize)
@@ -260,6 +273,7 @@ mod tests {
         // A 39-bit address space has no resident pool.
         let expected = [None, Some(3), Some(16)].map(|slots| slots.filter(|_| pool_divisor() == 1));
         assert_eq!([255, 768, 1 << 20].map(|mib| slots(mib, 1088)), expected);
-        assert_eq!([256, 2048].map(|kib| slots(4096, kib)), [None, None]);
+        let scanned = expected[2].filter(|_| PoolingAllocationConfig::is_pagemap_scan_available());
+        assert_eq!([256, 2048, 32 << 10].map(|kib| slots(4096, kib)), [None, scanned, None]);
     }
 }

@@ -5,6 +5,7 @@
 //! maximum, the only failure that a guest can expect, is refused here before it is charged.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use wasmtime::ResourceLimiter;
 
@@ -30,6 +31,8 @@ pub(crate) struct MemoryMeter {
     nested_stacks: Charge,
     memories: Vec<Slot>,
     refusal: Option<Refusal>,
+    /// A size, and the flag to set when the instance exceeds it.
+    alarm: Option<(u64, Arc<AtomicBool>)>,
 }
 
 impl MemoryMeter {
@@ -39,7 +42,12 @@ impl MemoryMeter {
         let (handles, overhead) =
             (budget.empty_charge(Scope::Task), budget.empty_charge(Scope::Node));
         let nested_stacks = budget.empty_charge(Scope::Node);
-        Self { guest, handles, overhead, nested_stacks, memories: Vec::new(), refusal }
+        Self { guest, handles, overhead, nested_stacks, memories: Vec::new(), refusal, alarm: None }
+    }
+
+    /// Sets `flag` if the instance grows beyond `size`.
+    pub(crate) fn flag_above(&mut self, size: u64, flag: Arc<AtomicBool>) {
+        self.alarm = Some((size, flag));
     }
 
     /// Charges the node for the instance's stack and metadata, which concurrent requests multiply.
@@ -71,6 +79,9 @@ impl MemoryMeter {
             return false;
         }
         let charged = self.guest.grow(size);
+        if let Some((_, flag)) = self.alarm.take_if(|(size, _)| self.guest.size > *size) {
+            flag.store(true, Ordering::Relaxed);
+        }
         self.note(charged)
     }
 
@@ -164,6 +175,17 @@ mod tests {
         assert!(!second.table_growing(0, 100_000, None).unwrap());
         drop(second);
         assert_eq!(budget.used(), Bytes(0));
+    }
+
+    #[test]
+    fn an_instance_that_outgrows_its_pool_sets_the_flag() {
+        let mut meter = MemoryMeter::new(MemoryBudget::standalone(Bytes::mib(8)));
+        let flag = Arc::<AtomicBool>::default();
+        meter.flag_above(COST + 100, flag.clone());
+        for (current, desired, expected) in [(0, 100, false), (100, 101, true)] {
+            assert!(meter.memory_growing(current, desired, None).unwrap());
+            assert_eq!(flag.load(Ordering::Relaxed), expected);
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::routes::Target;
 use super::warm::Warm;
 use crate::Outcome;
 use crate::host::state::store;
+use crate::trigger::pooled::Resident;
 
 /// How soon a health check tries again if it found no memory. It does not join the queue.
 const CHECK_RETRY_PERIOD: Duration = Duration::from_millis(10);
@@ -193,11 +194,13 @@ impl Instances {
 }
 
 async fn create(target: &Target) -> Result<Instance, Outcome> {
-    let resident = target.resident.as_ref();
-    let (linked, slot) = resident
-        .and_then(|(linked, slots)| Some((linked, Some(slots.clone().try_acquire_owned().ok()?))))
-        .unwrap_or((&target.linked, None));
+    let slot = target.resident.as_ref().and_then(Resident::try_acquire);
+    let resident = target.resident.as_ref().filter(|_| slot.is_some());
+    let linked = resident.map_or(&target.linked, |resident| &resident.export);
     let mut store = store(linked.engine(), &target.task);
+    if let Some(resident) = resident {
+        resident.watch(&mut store.data_mut().memory);
+    }
     store.data_mut().memory.charge_overhead(target.instance_overhead)?;
     Ok(Instance::new(linked, store).await?.holding(slot))
 }

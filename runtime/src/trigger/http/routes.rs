@@ -9,7 +9,6 @@ use http::header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use skep_api::{App, Error, RouteCaptures};
-use tokio::sync::Semaphore;
 
 use super::handler::{Handler, HttpResponse, Lane, plain};
 use super::instance::Export;
@@ -21,7 +20,7 @@ use crate::host::scope::Internal;
 use crate::host::task::Task;
 use crate::limits::instance::GUEST_STACK_MAX;
 use crate::trigger::Part;
-use crate::trigger::pooled::Pooled;
+use crate::trigger::pooled::{Pooled, Resident};
 use crate::{Answerer, HttpBody};
 
 /// The paths that Spin reserves. No route matches them.
@@ -32,8 +31,8 @@ pub(super) const PARAMETER_PREFIX: &str = "spin-path-match-";
 /// A component and its view of the task.
 pub(super) struct Target {
     pub(super) linked: Export,
-    /// The same in the resident pool, which is tried first, and that pool's free slots.
-    pub(super) resident: Option<(Export, Arc<Semaphore>)>,
+    /// The same in the resident pool, which is tried first.
+    pub(super) resident: Option<Resident<Export>>,
     /// Whether an instance serves further requests.
     pub(super) reuses: bool,
     /// Stays empty unless its instances are shared.
