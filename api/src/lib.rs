@@ -88,7 +88,7 @@ pub use caller::{Caller, Peer, Remote};
 pub use certificate::{
     AcmeSettings, CertificateSource, CertificateStatus, KeyText, RouteCertificate,
 };
-pub use codec::ItemDecoder;
+pub use codec::{ItemDecoder, Provisioner};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};
 pub use condition::{NodeCondition, NodeConditions, RaisedCondition};
 pub use demand::{Demand, ScaleToZero};

@@ -85,6 +85,13 @@ pub struct RateLimit {
     pub period: Duration,
 }
 
+impl RateLimit {
+    /// Parses `REQUESTS/PERIOD`, such as `300/m` or `5/10s`.
+    pub fn parse(text: &str) -> Option<Self> {
+        parse::rate(text)
+    }
+}
+
 /// The source of a host's certificate. The routes of one host that name a source must agree.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -39,6 +39,15 @@ pub struct Tenant {
     /// left on nodes are not the tenant's. Needs feature level 5.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub fresh_stacks: BTreeSet<String>,
+    /// The template that it was created from; empty for none. Needs feature level 6.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub template: String,
+    /// How long after its expiry it is deleted, if at all. Needs feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delete_after_ms: Option<u64>,
+    /// The swarm time at which that delay or the expiry last changed, if there is a delay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiry_set_at_ns: Option<u64>,
 }
 
 impl Record for Tenant {
@@ -113,6 +122,16 @@ pub struct TenantGrant {
 }
 
 impl Tenant {
+    /// Stands for the tenant's name in a starter stack.
+    pub const NAME_PLACEHOLDER: &'static str = "skep-starter-tenant";
+    /// Stands for the tenant's host in a starter stack.
+    pub const HOST_PLACEHOLDER: &'static str = "skep-starter-tenant.invalid";
+
+    /// The default host of the tenant `name`, if the swarm has a tenant domain.
+    pub fn default_host(name: &str, tenant_domain: &str) -> Option<String> {
+        (!tenant_domain.is_empty()).then(|| format!("{}.{tenant_domain}", name.replace('_', "-")))
+    }
+
     /// A tenant with the built-in quotas and policy.
     pub fn new(id: String, name: &str) -> Self {
         Self { id, name: name.to_owned(), stacks: [name.to_owned()].into(), ..Self::default() }
@@ -130,8 +149,7 @@ impl Tenant {
 
     /// The domains of its routes: `NAME.DOMAIN` for the swarm's tenant domain, then its policy's.
     pub fn domains(&self, tenant_domain: &str) -> Vec<String> {
-        let own = format!("{}.{tenant_domain}", self.name.replace('_', "-"));
-        let own = (!tenant_domain.is_empty()).then_some(own);
+        let own = Self::default_host(&self.name, tenant_domain);
         own.into_iter().chain(self.policy.domains.iter().cloned()).collect()
     }
 

@@ -58,7 +58,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 /// The tables of `src/request_limits.rs`.
 fn schema(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
     let index = |message: &MessageDescriptor| pool.all_messages().position(|m| m == *message);
-    let mut text = String::from("const MESSAGES: &[&[(u32, usize)]] = &[\n");
+    let mut text = String::from("pub(crate) const MESSAGES: &[&[(u32, usize)]] = &[\n");
     for message in pool.all_messages() {
         let nested: Vec<_> = message
             .fields()

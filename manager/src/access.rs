@@ -5,7 +5,8 @@
 //! touch.
 
 use skep_api::{
-    Access, AccessSpec, Caller, Digest, Error, ErrorKind, NodeRole, Peer, Result, Role, Time,
+    Access, AccessSpec, Caller, Digest, Error, ErrorKind, NodeRole, Peer, Provisioner, Result,
+    Role, Time,
 };
 use skep_manager_core::View;
 
@@ -78,6 +79,13 @@ const RULES: &[Rule] = &[
     rule("/skep.v1.StoreReplication/", &[User]),
     rule("/skep.v1.StoreGroupReports/", &[Manager, Worker]),
     rule("/skep.v1.Tenants/", &[User]),
+    rule("/skep.v1.TenantTemplates/", &[User]),
+    rule("/skep.v1.SharedImages/", &[User]),
+    rule("/skep.v1.StackExpiries/", &[User]),
+    // The request carries the invitation's token.
+    rule("/skep.v1.Invitations/PreviewInvitation", &[User, Anonymous]),
+    rule("/skep.v1.Invitations/AcceptInvitation", &[User, Anonymous]),
+    rule("/skep.v1.Invitations/", &[User]),
     rule("/skep.v1.StoreBroker/", &[Manager, Worker]),
     rule("/skep.v1.Backups/", &[User]),
     rule("/skep.v1.BackupBroker/", &[Manager, Worker]),
@@ -131,6 +139,10 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
     ]),
     (Operator, Scope::Tenant, "/skep.v1.Control/", &["PutImage", "RemoveImage"]),
     (Viewer, Scope::Stack, "/skep.v1.Tenants/", &["ListTenants", "GetTenantUsage"]),
+    (Viewer, Scope::Stack, "/skep.v1.Invitations/", &["PreviewInvitation", "AcceptInvitation"]),
+    (Viewer, Scope::Stack, "/skep.v1.SharedImages/", &["ListSharedImages"]),
+    (Viewer, Scope::Stack, "/skep.v1.StackExpiries/", &["ListStackExpiries"]),
+    (Operator, Scope::Stack, "/skep.v1.StackExpiries/", &["DeployExpiringStack"]),
     (Viewer, Scope::Stack, "/skep.v1.Stacks/", &["ListPrunedServices"]),
     (Operator, Scope::Stack, "/skep.v1.Stacks/", &["RollbackStack"]),
     (Viewer, Scope::Stack, "/skep.v1.Certificates/", &["GetLocalCa"]),
@@ -165,6 +177,15 @@ const USER_METHODS: &[(Role, Scope, &str, &[&str])] = &[
         "PruneImages", "CreateVolume", "PruneVolumes", "PutFile", "GetFile",
     ]),
     (Operator, Scope::Swarm, "/skep.v1.Archives/", &["Stat", "Export", "Import"]),
+];
+
+/// All that a provisioner may call. The services limit it to its templates and their tenants.
+const PROVISIONER_METHODS: &[&str] = &[
+    "/skep.v1.NodeControl/Info",
+    "/skep.v1.TenantTemplates/ListTenantTemplates",
+    "/skep.v1.Tenants/ListTenants",
+    "/skep.v1.Tenants/PutTenants",
+    "/skep.v1.Tenants/RemoveTenant",
 ];
 
 /// The minimum role and the scope that a method requires.
@@ -270,6 +291,13 @@ fn authorize_user(
 ) -> Result<()> {
     if !rule.user {
         return Err(denied(format!("{path} is available only to nodes")));
+    }
+    if stack.and_then(Provisioner::of).is_some() {
+        return match PROVISIONER_METHODS.contains(&path) {
+            true => Ok(()),
+            false => Err(denied(format!("{path} is not available to a provisioner"))
+                .hint("it can only create, list, suspend and remove tenants")),
+        };
     }
     let (minimum, scope) = needed(path);
     if role < minimum {

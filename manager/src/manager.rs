@@ -183,6 +183,7 @@ impl Manager {
         tasks.spawn(abort_on_panic(timekeeper::run(group.clone(), stop.clone())));
         let stores = StoreService { control: control.clone(), jobs: logs.store_jobs() };
         tasks.spawn(abort_on_panic(stores.replicate(begun.clone(), stop.clone())));
+        tasks.spawn(abort_on_panic(control.clone().delete_expired(begun.clone(), stop.clone())));
         let applied = lock.watch();
         tasks.spawn(abort_on_panic(lock.run(group.clone(), stop.clone())));
         let (tasks, closed) = (Mutex::new(tasks), Mutex::new(Some(closed)));
@@ -257,6 +258,7 @@ impl Manager {
             .add_service(pb::raft_membership_server::RaftMembershipServer::new(membership))
             .into_axum_router()
             .merge(self.dispatcher.assign_route())
+            .merge(self.control.hosting_routes())
             .layer(from_fn(crate::request_limits::enforce))
             .merge(web_ui.pages())
             .layer(from_fn_with_state(state.clone(), forward));

@@ -15,6 +15,7 @@
 //! | A node's route ports and their error | Engine labels | `fields` |
 //! | A port's host address | The suffix `@ADDRESS` of its name | `fields` |
 //! | A restart delay without back-off | One more nanosecond | `fields` |
+//! | A provisioner's rights | The stack of a viewer's credential | `provisioner` |
 //!
 //! These forms are also stored, in the replicated state and in each worker's assignment cache, so
 //! none of them may change. The public API consists of methods on the types concerned.
@@ -25,7 +26,9 @@ mod decoder;
 mod engine;
 mod fields;
 mod items;
+mod provisioner;
 mod released;
 mod routes;
 
 pub use self::decoder::ItemDecoder;
+pub use self::provisioner::Provisioner;

@@ -37,9 +37,15 @@ impl ServiceOption {
             "$schema": "http://json-schema.org/draft-07/schema#",
             "title": "Skep's service options in a compose file",
             "type": "object",
-            "properties": {"services": {"additionalProperties": {"properties": {
-                "x-skep": {"$ref": "#/definitions/x-skep"},
-            }}}},
+            "properties": {
+                "services": {"additionalProperties": {"properties": {
+                    "x-skep": {"$ref": "#/definitions/x-skep"},
+                }}},
+                "x-skep": {"properties": {"expires": {
+                    "description": "Remove the stack after a duration or at a time, or `never`.",
+                    "type": ["string", "null"],
+                }}},
+            },
             "definitions": {
                 "variable": {"type": "string", "pattern": "\\$[{A-Za-z_]"},
                 "x-skep": {

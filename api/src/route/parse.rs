@@ -211,7 +211,7 @@ fn path(text: &str) -> Result<String> {
     Ok(normalize_url_path(prefix).into_owned())
 }
 
-fn rate(text: &str) -> Option<RateLimit> {
+pub(super) fn rate(text: &str) -> Option<RateLimit> {
     let (requests, period) = text.split_once('/').unwrap_or((text, "s"));
     let period = match period.trim() {
         unit @ ("s" | "m" | "h") => parse_duration(&format!("1{unit}")),

@@ -50,7 +50,10 @@ impl Tenant {
                 let quotas = Quota::ALL.iter().map(|quota| quota.name());
                 let known: Vec<_> = quotas.chain(policy.into_keys()).collect();
                 return Err(Error::invalid(format!("`{}` is not a tenant setting", excerpt(name)))
-                    .hint(format!("the settings are stacks, expires, {}", known.join(", "))));
+                    .hint(format!(
+                        "the settings are template, stacks, expires, delete-after, {}",
+                        known.join(", ")
+                    )));
             }
         }
         Ok(())

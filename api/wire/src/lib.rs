@@ -20,6 +20,7 @@ mod object;
 mod packed;
 mod redact;
 mod request_limits;
+mod rewrite;
 mod secrecy;
 mod service;
 mod spec;

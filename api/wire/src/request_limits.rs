@@ -19,7 +19,7 @@ const DEPTH_MAX: usize = 32;
 
 /// The structure of a method's request.
 #[derive(Debug, Clone, Copy)]
-pub struct RequestSchema(usize);
+pub struct RequestSchema(pub(crate) usize);
 
 impl RequestSchema {
     /// The schema for a gRPC path, unless the method is unknown or takes a stream.

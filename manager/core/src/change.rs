@@ -111,6 +111,16 @@ impl Change {
     pub fn level(&self) -> u32 {
         match self {
             Self::Level(level) => *level,
+            Self::Create(Object::Access(o))
+                if o.spec.stack.as_deref().and_then(skep_api::Provisioner::of).is_some() =>
+            {
+                crate::hosting::LEVEL
+            }
+            Self::Create(Object::Config(o)) | Self::Update(Object::Config(o))
+                if crate::hosting::needs_level(o) =>
+            {
+                crate::hosting::LEVEL
+            }
             Self::Create(Object::Access(_) | Object::Deed(_))
             | Self::Update(Object::Access(_) | Object::Deed(_))
             | Self::Remove(Key::Access(_) | Key::Deed(_)) => 2,

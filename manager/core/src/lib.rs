@@ -36,6 +36,7 @@ mod draft;
 mod events;
 mod expand;
 mod explain;
+pub mod hosting;
 mod path;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
@@ -104,7 +105,7 @@ pub use stores::{
 };
 pub use tenancy::{
     QuotaUse, TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
-    admit_tenant_limits, conceal_names, find_tenant, quota_use, tenant_warnings,
+    admit_tenant_limits, conceal_names, find_tenant, quota_use, tenant_not_found, tenant_warnings,
 };
 pub use tenant_data::{admit_tenant_image, pinned_digest};
 pub use triggers::note_triggers;

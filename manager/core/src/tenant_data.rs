@@ -156,7 +156,7 @@ pub(crate) fn tombstone(view: &View, tenant: &Tenant) -> Change {
 }
 
 /// A reference as the swarm lists it: with a tag and without a digest.
-fn tagged(reference: &str) -> String {
+pub(crate) fn tagged(reference: &str) -> String {
     let name = reference.split('@').next().unwrap_or_default();
     match Reference::parse(name).and_then(|parsed| parsed.tag) {
         Some(_) => name.to_owned(),

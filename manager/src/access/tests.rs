@@ -78,6 +78,8 @@ fn each_method_admits_exactly_its_callers() {
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
             ("NodeReports", _) => &[Manager, Worker],
             ("Stores" | "Tenants", _) => &[User],
+            ("Invitations", "PreviewInvitation" | "AcceptInvitation") => &[User, Anonymous],
+            ("Invitations" | "SharedImages" | "StackExpiries" | "TenantTemplates", _) => &[User],
             ("Transfers", "GetLoaded") => &[Manager],
             ("Transfers", _) => &[Manager, Worker],
             ("Calendar" | "Certificates", _) => &[User],
@@ -116,6 +118,27 @@ fn the_role_table_lists_only_existing_methods() {
             assert!(calls.contains(&format!("{service}{method}")), "{service}{method}");
         }
     }
+}
+
+#[test]
+fn a_provisioner_calls_only_the_methods_for_tenants() {
+    let spec = AccessSpec {
+        name: "portal".to_owned(),
+        role: Viewer,
+        stack: Some(Provisioner::new(Vec::new()).stack()),
+        proof: proof_of(b"a token"),
+        expires_at: None,
+    };
+    let caller = Caller::User(spec.proof);
+    let access = Access { id: Id::from_u128(5), meta: Meta::default(), spec };
+    let view = with(vec![Object::Access(access)]);
+    let mut allowed = calls();
+    allowed.retain(|(service, method)| {
+        authorize(&view, NOW, caller, &format!("/skep.v1.{service}/{method}")).is_ok()
+    });
+    let mut methods = Vec::from_iter(allowed.into_iter().map(|(_, method)| method));
+    methods.sort_unstable();
+    assert_eq!(methods.join(" "), "Info ListTenantTemplates ListTenants PutTenants RemoveTenant");
 }
 
 #[test]

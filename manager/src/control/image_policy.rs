@@ -2,7 +2,7 @@
 //!
 //! | service | rule |
 //! |---|---|
-//! | of a tenant | The tenant loaded the image or runs it already, or an allowed registry serves it to the service's own login. A cached copy proves nothing. |
+//! | of a tenant | The image is shared, the tenant loaded it or runs it already, or an allowed registry serves it to the service's own login. A cached copy proves nothing. |
 //! | under signing keys | The pinned digest has a signature: one for the swarm's keys, and one for the tenant's. |
 
 use skep_api::{
@@ -111,7 +111,7 @@ impl Inner {
         deployed: Option<&str>,
     ) -> Result<String> {
         let view = self.group.reader().view();
-        if let Some(own) = view.image_of(tenant, image) {
+        if let Some(own) = view.image_for(tenant, image) {
             return Ok(format!("{}@{}", own.name, own.info.digest));
         }
         if pinned_digest(image).is_some_and(|d| view.images_needed(Some(tenant)).contains(&d)) {
@@ -124,13 +124,23 @@ impl Inner {
     async fn check_signatures(
         &self,
         stack: &str,
+        image: (&str, &str),
+        login: Option<&SecretBytes>,
+    ) -> Result<()> {
+        let view = self.group.reader().view();
+        self.check_signatures_for(view.tenant_of_stack(stack), image, login).await
+    }
+
+    pub(super) async fn check_signatures_for(
+        &self,
+        tenant: Option<&Tenant>,
         (requested, pinned): (&str, &str),
         login: Option<&SecretBytes>,
     ) -> Result<()> {
         let view = self.group.reader().view();
         let mut policies = vec![("the swarm".to_owned(), view.settings().signing_keys)];
         let mut store = self.store.clone();
-        if let Some(tenant) = view.tenant_of_stack(stack) {
+        if let Some(tenant) = tenant {
             policies.push((format!("tenant {}", tenant.name), tenant.policy.signing_keys.clone()));
             store = store.for_tenant(&tenant.storage());
         }

@@ -12,6 +12,7 @@ mod continuous_backup;
 mod dates;
 mod events;
 mod exposure;
+mod hosting;
 mod image;
 mod image_policy;
 mod list;
@@ -80,6 +81,7 @@ struct Inner {
     caller: Option<skep_api::Caller>,
     /// Held from admission to commit in a swarm with tenants, so that quotas count every write.
     write_lock: Arc<tokio::sync::Mutex<()>>,
+    accept_rates: Arc<hosting::AcceptRates>,
 }
 
 impl Control {
@@ -102,6 +104,7 @@ impl Control {
             by: Author::default(),
             caller: None,
             write_lock: Arc::default(),
+            accept_rates: Arc::default(),
         }))
     }
 
@@ -512,7 +515,7 @@ impl pb::control_server::Control for Control {
         &self,
         request: Request<pb::DeployStackRequest>,
     ) -> Answer<pb::DeployStackResponse> {
-        answer(self.0.deploy(request.into_inner()).await)
+        answer(self.0.deploy(request.into_inner(), None).await)
     }
 
     async fn remove_stack(

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use skep_api::{Digest, Error, ErrorKind, IdGen, Quota, Result, Tenant, Time};
+use skep_api::{Error, ErrorKind, IdGen, Quota, Result, Tenant, Time, format_duration};
+use skep_manager_core::hosting::check_provisioner_request;
 use skep_manager_core::{
     TenantRequest, View, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults,
-    find_tenant, quota_use,
+    conceal_names, find_tenant, quota_use, tenant_not_found,
 };
 use skep_wire::{from_status, pb, to_status};
 use tonic::{Request, Status};
 
-use super::{Control, Inner};
+use super::{Control, Inner, hosting};
 use crate::logs::Logs;
 use crate::response::{Answer, answer};
 
@@ -71,13 +72,46 @@ impl TenantService {
 }
 
 impl Inner {
+    /// The service that reads and writes tenants for the caller. A provisioner's credential covers no
+    /// stack, so it gets the whole state, and [`Self::manages`] limits it instead.
+    fn for_tenants(&self) -> Self {
+        let stack = self.stack.clone().filter(|_| self.provisioner().is_none());
+        Self { stack, ..self.clone() }
+    }
+
+    fn manages(&self, tenant: &Tenant) -> bool {
+        self.provisioner().is_none_or(|rights| rights.allows(&tenant.template))
+    }
+
+    fn find_tenant<'a>(&self, view: &'a View, name: &str) -> Result<&'a Tenant> {
+        let found = find_tenant(view, name)?;
+        if self.manages(found) { Ok(found) } else { Err(tenant_not_found(name)) }
+    }
+
     fn list_tenants(&self, names: &[String]) -> Result<pb::ListTenantsResponse> {
-        let view = self.view();
-        let named = names.iter().map(|name| Ok(&find_tenant(&view, name)?.name));
+        let view = self.for_tenants().view();
+        let named = names.iter().map(|name| Ok(&self.find_tenant(&view, name)?.name));
         let named = named.collect::<Result<Vec<_>>>()?;
         let now = self.group.reader().clock.now();
-        let tenants = describe(&view, now, |of| named.is_empty() || named.contains(&&of.name));
-        Ok(pb::ListTenantsResponse { tenants, warnings: Vec::new() })
+        let is_named = |of: &Tenant| named.is_empty() || named.contains(&&of.name);
+        let tenants = describe(&view, now, |of| self.manages(of) && is_named(of));
+        let warnings = match self.stack {
+            None => hosting::blocked_deletions(&view, now, |deletion| deletion.scope().is_none()),
+            Some(_) => Vec::new(),
+        };
+        Ok(pb::ListTenantsResponse { tenants, warnings })
+    }
+
+    async fn remove_tenant(&self, name: &str) -> Result<pb::Removed> {
+        let admit = |view: &View, _: &mut IdGen| {
+            let tenant = self.find_tenant(view, name)?;
+            let changes = admit_remove_tenant(view, tenant).map_err(|error| match self.stack {
+                None => error,
+                Some(_) => conceal_names(view, &tenant.name, error),
+            })?;
+            Ok((changes, pb::Removed { id: tenant.id.clone(), name: tenant.name.clone() }))
+        };
+        self.for_tenants().write(admit).await
     }
 
     async fn put_tenants(&self, put: pb::PutTenantsRequest) -> Result<pb::PutTenantsResponse> {
@@ -86,7 +120,12 @@ impl Inner {
         let admit = |view: &View, ids: &mut IdGen| {
             let requests = put.tenants.iter().map(|change| request(view, &put, change));
             let requests = requests.collect::<Result<Vec<_>>>()?;
-            let (changes, after, warnings) = admit_put_tenants(view, &requests, now, ids)?;
+            if let Some(rights) = self.provisioner() {
+                requests.iter().try_for_each(|it| check_provisioner_request(view, &rights, it))?;
+            }
+            let (changes, after, mut warnings) = admit_put_tenants(view, &requests, now, ids)?;
+            // They name other owners' routes.
+            warnings.retain(|_| self.stack.is_none());
             let tenants = describe(&after, now, |of| requests.iter().any(|r| r.name == of.name));
             let names = requests.into_iter().map(|request| request.name);
             let changed = names.filter(|name| view.tenant(name) != after.tenant(name));
@@ -94,7 +133,7 @@ impl Inner {
             let response = pb::PutTenantsResponse { tenants, created, updated, warnings };
             Ok((if put.dry_run { Vec::new() } else { changes }, response))
         };
-        self.write(admit).await
+        self.for_tenants().write(admit).await
     }
 }
 
@@ -117,15 +156,18 @@ fn request(
         Err(error) => return Err(error),
     };
     if !change.proof.is_empty() {
-        let proof = change.proof.as_slice().try_into();
-        request.proof = Some(Digest(proof.map_err(|_| Error::invalid("a proof has 32 bytes"))?));
+        request.proof = Some(hosting::proof(&change.proof)?);
     }
     request.settings.clone_from(&change.settings);
     request.suspended = change.suspended;
     Ok(request)
 }
 
-fn describe(view: &View, now: Time, select: impl Fn(&Tenant) -> bool) -> Vec<pb::Tenant> {
+pub(super) fn describe(
+    view: &View,
+    now: Time,
+    select: impl Fn(&Tenant) -> bool,
+) -> Vec<pb::Tenant> {
     let tenant_domain = view.settings().tenant_domain;
     let described = quota_use(view, select).into_iter().map(|(tenant, used)| {
         let quotas = Quota::ALL.iter().map(|quota| pb::QuotaUse {
@@ -147,12 +189,20 @@ fn describe(view: &View, now: Time, select: impl Fn(&Tenant) -> bool) -> Vec<pb:
             created_at_ns: meta.map_or(0, |meta| view.date_of_past(meta.created_at).as_nanos()),
             expires_at_ns: tenant.expires_at_ns,
             quotas: quotas.collect(),
-            policy: tenant.policy_values().into_iter().map(|(k, v)| (k.to_owned(), v)).collect(),
+            policy: policy(tenant),
             domains: tenant.domains(&tenant_domain),
             usage: None,
         }
     });
     described.collect()
+}
+
+fn policy(tenant: &Tenant) -> BTreeMap<String, String> {
+    let mut values = tenant.policy_values();
+    let delay = tenant.delete_after_ms.map(Duration::from_millis);
+    values.extend(delay.map(|delay| ("delete-after", format_duration(delay))));
+    values.extend((!tenant.template.is_empty()).then(|| ("template", tenant.template.clone())));
+    values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// Sums the usage over `nodes`. A quota that applies per node shows the node that uses most. The disk
@@ -215,12 +265,7 @@ impl pb::tenants_server::Tenants for TenantService {
 
     async fn remove_tenant(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
         let control = self.called(request.extensions(), "RemoveTenant").await?;
-        let removed = control.0.write(|view, _| {
-            let tenant = find_tenant(view, &request.get_ref().name)?;
-            let removed = pb::Removed { id: tenant.id.clone(), name: tenant.name.clone() };
-            Ok((admit_remove_tenant(view, tenant)?, removed))
-        });
-        answer(removed.await)
+        answer(control.0.remove_tenant(&request.get_ref().name).await)
     }
 
     async fn update_tenant_defaults(

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use rustix::process::{Resource, getrlimit};
 use skep_api::{
-    DescriptorShares, Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion,
+    DescriptorShares, Error, Id, IdGen, ImageInfo, Result, Service, ServiceSpec, SpecVersion, Time,
 };
+use skep_manager_core::hosting::admit_stack_expiry;
 use skep_manager_core::{
     Action, Admitted, Change, Content, Key, Object, Prune, RollbackStep, ServiceWrite,
     StackRequest, Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
@@ -80,21 +81,7 @@ impl Inner {
         if changes.is_empty() {
             return Ok((changes, outcome));
         }
-        admit_owner(&view, self.stack.as_deref(), &mut changes)?;
-        skep_manager_core::note_rollouts(&view, &mut changes);
-        admit_tenant_limits(&view, &changes)?;
-        skep_manager_core::admit_store_scopes(&view, &changes)?;
-        skep_manager_core::replication::admit_replication(&view, &changes)?;
-        admit_ports(&view, self.stack.as_deref(), &changes, published_ports_max())?;
-        admit_routes(&view, &self.view(), &changes)?;
-        backup::admit(&view, &changes)?;
-        crate::certificates::admit(
-            &view,
-            self.stack.as_deref(),
-            &changes,
-            self.group.reader().date(),
-        )?;
-        check_imports(&view, &*self.images, self.stack.as_deref(), &changes)?;
+        self.check_changes(&view, self.stack.as_deref(), &mut changes)?;
         let on_behalf_of = match (self.caller, &changes[0]) {
             // A node creates a store because a task asks for it.
             (Some(skep_api::Caller::Node(_)), Change::Create(store)) => {
@@ -110,6 +97,26 @@ impl Inner {
             &mut changes,
         );
         Ok((changes, outcome))
+    }
+
+    /// Records the owners of `changes`, and checks them for a caller that is limited to `stack`.
+    pub(super) fn check_changes(
+        &self,
+        view: &View,
+        stack: Option<&str>,
+        changes: &mut Vec<Change>,
+    ) -> Result<()> {
+        admit_owner(view, stack, changes)?;
+        skep_manager_core::note_rollouts(view, changes);
+        admit_tenant_limits(view, changes)?;
+        skep_manager_core::admit_store_scopes(view, changes)?;
+        skep_manager_core::replication::admit_replication(view, changes)?;
+        admit_ports(view, stack, changes, published_ports_max())?;
+        let visible = stack.map_or_else(|| view.clone(), |stack| view.of_stack(stack));
+        admit_routes(view, &visible, changes)?;
+        backup::admit(view, changes)?;
+        crate::certificates::admit(view, stack, changes, self.group.reader().date())?;
+        check_imports(view, &*self.images, stack, changes)
     }
 
     /// Refuses a stack outside the caller's scope, in the same words whether or not it exists.
@@ -270,22 +277,16 @@ impl Inner {
     }
 
     /// Deploys a stack. The whole request is admitted first, then written, in one entry if it fits.
+    /// Without `expires`, the stack keeps any expiry that it has.
     pub(super) async fn deploy(
         &self,
         request: pb::DeployStackRequest,
+        expires: Option<&str>,
     ) -> Result<pb::DeployStackResponse> {
         let lookup = Lookup::parse(&request.resolve_image)?;
         self.expect_own_stack(&request.stack)?;
-        let mut stack = StackRequest {
-            stack: request.stack,
-            networks: all(request.networks)?,
-            secrets: all(request.secrets)?,
-            configs: all(request.configs)?,
-            services: all(request.services)?,
-            external_networks: request.external_networks,
-            prune: if request.prune { Prune::Remove } else { Prune::Keep },
-            content: if request.fixed_content { Content::Fixed } else { Content::Rotates },
-        };
+        let is_dry_run = request.dry_run;
+        let mut stack = stack_request(request)?;
         let view = self.view();
         admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
         let mut found = Found::default();
@@ -293,18 +294,22 @@ impl Inner {
             self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
         }
         found.warnings.extend(unapplied_network_changes(&view, &stack.stack, &stack.networks));
+        let now = self.group.reader().clock.now();
         let admit = |view: &View, ids: &mut IdGen| -> Result<_> {
             let (mut changes, actions) = admit_stack(view, stack.clone(), ids)?;
             found.complete(view, &*self.images, ids, &mut changes)?;
             pruned::record(&self.view(), &stack.stack, &mut changes);
+            if let Some(expires) = expires {
+                changes.extend(admit_stack_expiry(view, &stack.stack, expires, now)?);
+            }
             Ok((changes, actions))
         };
         let (changes, mut actions) = self.admitted(&admit)?;
-        if request.dry_run {
+        if is_dry_run {
             mark_new_runs(&self.view(), &changes, &mut actions);
         }
         self.group.check_proposal(changes)?;
-        if !request.dry_run {
+        if !is_dry_run {
             found.hold(&self.group, &self.store).await?;
             actions = self.write(admit).await?;
             let view = self.view();
@@ -312,6 +317,7 @@ impl Inner {
             let warnings: BTreeSet<_> =
                 deployed.flat_map(|service| rotation_warnings(&view, service.id)).collect();
             found.warnings.extend(warnings);
+            found.warnings.extend(expiry_notice(&view, &stack.stack));
         }
         let actions = actions.iter().map(action).collect();
         Ok(pb::DeployStackResponse { actions, warnings: found.warnings })
@@ -380,6 +386,7 @@ impl Inner {
         let actions = self.write(|view, _| {
             let (mut changes, actions) = admit_remove_stack(view, stack)?;
             changes.extend(pruned::forget(&self.view(), stack));
+            changes.extend(admit_stack_expiry(view, stack, "never", view.time())?);
             Ok((changes, actions))
         });
         let actions = actions.await?;
@@ -407,6 +414,13 @@ fn mark_new_runs(view: &View, changes: &[Change], actions: &mut [Action]) {
     }
 }
 
+fn expiry_notice(view: &View, stack: &str) -> Option<String> {
+    let date = Time::from_secs(view.stack_expiry(stack)?.since(Time::ZERO).as_secs());
+    Some(format!(
+        "stack {stack} will be removed at {date}; to keep it, deploy with `--expires never`"
+    ))
+}
+
 /// The warning that a stack's next deploy may override a manual change.
 fn file_has_it(view: &View, made: &Action) -> Option<String> {
     let stack = view.stack_of(made.key).filter(|stack| !stack.is_empty())?;
@@ -415,6 +429,19 @@ fn file_has_it(view: &View, made: &Action) -> Option<String> {
         "if the compose file of {stack} has this {kind}, change it there too: the next deploy \
          overrides this change"
     ))
+}
+
+pub(super) fn stack_request(request: pb::DeployStackRequest) -> Result<StackRequest> {
+    Ok(StackRequest {
+        stack: request.stack,
+        networks: all(request.networks)?,
+        secrets: all(request.secrets)?,
+        configs: all(request.configs)?,
+        services: all(request.services)?,
+        external_networks: request.external_networks,
+        prune: if request.prune { Prune::Remove } else { Prune::Keep },
+        content: if request.fixed_content { Content::Fixed } else { Content::Rotates },
+    })
 }
 
 fn service_spec(spec: Option<pb::ServiceSpec>) -> Result<ServiceSpec> {

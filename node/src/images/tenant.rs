@@ -55,7 +55,7 @@ impl TenantCall<'_> {
 
     pub(crate) fn images(&self) -> Vec<ImageInfo> {
         let mut images = BTreeMap::new();
-        for Image { name, info, .. } in self.view.images_of(&self.tenant) {
+        for Image { name, info, .. } in self.visible() {
             let image = images.entry(info.digest).or_insert_with(|| info.clone());
             image.tags.push(name.clone());
             image.tags.sort();
@@ -93,7 +93,13 @@ impl TenantCall<'_> {
 
     /// Removes a name, and returns it.
     pub(crate) async fn remove_image(&self, name: &str) -> Result<String> {
-        let name = self.find(name)?.name.clone();
+        let Image { name, meta, .. } = self.find(name)?;
+        if !self.tenant.stacks.contains(&meta.stack) {
+            let message = format!("Permission denied: image {name} is shared by an administrator");
+            return Err(Error::new(ErrorKind::PermissionDenied, message)
+                .hint("it does not count against your quota"));
+        }
+        let name = name.clone();
         self.swarm.unlist_image(&name, self.caller).await?;
         // Other managers follow the list. Here, the quota must be free for the next command.
         let view = self.swarm.manager_view().await.unwrap_or_else(|| self.view.clone());
@@ -103,7 +109,7 @@ impl TenantCall<'_> {
 
     /// The pinned name and the digest of one of the tenant's images, or of one at a registry.
     pub(crate) async fn resolve(&self, name: &str, auth: &Auth) -> Result<Resolved> {
-        if let Some(Image { name, info, .. }) = self.view.image_of(&self.tenant, name) {
+        if let Some(Image { name, info, .. }) = self.view.image_for(&self.tenant, name) {
             return Ok(Resolved {
                 pinned: format!("{name}@{}", info.digest),
                 digest: info.digest,
@@ -115,11 +121,16 @@ impl TenantCall<'_> {
         Ok(Resolved { pinned, digest, workload: None })
     }
 
+    /// The tenant's own images, then the shared ones.
+    fn visible(&self) -> impl Iterator<Item = &Image> {
+        self.view.images_of(&self.tenant).chain(self.view.shared_images())
+    }
+
     /// By name, digest or short ID.
     fn find(&self, name: &str) -> Result<&Image> {
         let has_id = |image: &&Image| name.len() >= 12 && image.info.digest.hex().starts_with(name);
-        let by_id = || self.view.images_of(&self.tenant).find(has_id);
-        self.view.image_of(&self.tenant, name).or_else(by_id).ok_or_else(|| missing(name))
+        let by_id = || self.visible().find(has_id);
+        self.view.image_for(&self.tenant, name).or_else(by_id).ok_or_else(|| missing(name))
     }
 }
 

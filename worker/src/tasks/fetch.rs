@@ -73,7 +73,7 @@ impl Fetcher {
         if let Some(previous) = previous(grant).find(|previous| self.images.holds(previous)) {
             self.images.keep_for_rollback(image, previous);
         }
-        if grant.tenant.is_some() {
+        if grant.tenant.is_some() && !grant.is_image_shared {
             self.store(grant).claim(image).await?;
         }
         Ok(())

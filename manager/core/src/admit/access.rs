@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use skep_api::{
-    Access, AccessSpec, Error, ErrorKind, Id, IdGen, Meta, Result, Role, STACK_LABEL, Time,
+    Access, AccessSpec, Error, ErrorKind, Id, IdGen, Meta, Provisioner, Result, Role, STACK_LABEL,
+    Time,
 };
 
 use super::{Admitted, name};
@@ -22,7 +23,12 @@ pub fn admit_create_access(
     ids: &mut IdGen,
 ) -> Result<Admitted<Access>> {
     name::check_file(&spec.name)?;
-    if let Some(stack) = &spec.stack {
+    let provisioner = spec.stack.as_deref().and_then(Provisioner::of);
+    let stack = spec.stack.as_ref().filter(|_| provisioner.is_none());
+    if let Some(provisioner) = &provisioner {
+        crate::hosting::check_provisioner(view, provisioner, spec.role)?;
+    }
+    if let Some(stack) = stack {
         name::check_dns(stack)?;
         if spec.role == Role::Admin {
             return Err(Error::invalid("the admin role cannot be limited to a stack")
@@ -51,7 +57,7 @@ pub fn admit_create_access(
         return Err(Error::new(ErrorKind::FailedPrecondition, message)
             .hint("remove some with `skep access rm`"));
     }
-    changes.extend(spec.stack.iter().flat_map(|stack| adopted(view, stack)));
+    changes.extend(stack.into_iter().flat_map(|stack| adopted(view, stack)));
     let id = ids.next();
     changes.push(Change::Create(Object::Access(Access { id, meta: Meta::default(), spec })));
     Ok(Admitted { id, changes })

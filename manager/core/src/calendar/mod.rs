@@ -185,6 +185,15 @@ impl View {
         self.time_of(until).max(self.lifetime_end(since, until))
     }
 
+    /// [`Self::deletable_at`], postponed until the calendar is no longer in doubt. This is never
+    /// before [`Self::deletion_cutoff`] reaches `until`, and tells a timer how long to wait.
+    pub(crate) fn deletion_time(&self, since: Time, until: Time) -> Time {
+        let calendar = self.calendar();
+        let settled = calendar.stepped_at.map(|at| at.after(SETTLE_TIME));
+        let caught_up = calendar.set_back_from.map(|date| self.time_of(date));
+        self.deletable_at(since, until).max(settled.max(caught_up).unwrap_or_default())
+    }
+
     fn lifetime_end(&self, since: Time, until: Time) -> Time {
         let shown = self.calendar().shown_at(since);
         match until > shown {

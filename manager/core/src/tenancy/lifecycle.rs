@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use skep_api::{
-    AccessSpec, Digest, Error, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults, Time,
-    excerpt, parse_duration,
+    AccessSpec, Digest, Error, ErrorKind, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults,
+    Time, excerpt, parse_duration,
 };
 
 use super::names::{Existing, NAMES_LEVEL, claim_domains, claim_stack, foreign_objects, refused};
@@ -15,10 +15,11 @@ use crate::admit::access::admit_create_access;
 use crate::change::{Change, Key};
 use crate::decide::constraint::Constraint;
 use crate::draft::Draft;
+use crate::hosting::{TenantTemplate, check_level};
 use crate::store::{View, networks};
 
 /// Each tenant has a credential, and a swarm keeps as many of those.
-const TENANTS_MAX: usize = 1000;
+pub(crate) const TENANTS_MAX: usize = 1000;
 /// Leaves room for `NAME_SERVICE` in the 63 characters of a service name.
 const NAME_BYTES_MAX: usize = 40;
 /// Where default ports come from: below the dynamic ports and the kernel's ephemeral ones.
@@ -27,6 +28,10 @@ const DEFAULT_PORTS: Range<u16> = 20_000..30_000;
 const PORTS_EACH: u16 = 5;
 /// The setting that lists the stacks to hand over. It applies to one request and is not stored.
 const ADOPT: &str = "adopt";
+/// The setting that names a new tenant's template; empty for none.
+pub(crate) const TEMPLATE: &str = "template";
+/// The setting for the time from a tenant's expiry to its deletion.
+pub(crate) const DELETE_AFTER: &str = "delete-after";
 
 /// A tenant to create or change.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +39,8 @@ const ADOPT: &str = "adopt";
 pub struct TenantRequest {
     /// Its name.
     pub name: String,
-    /// The settings to change: `expires`, `adopt`, and those of [`Tenant::set`].
+    /// The settings to change: `template`, `expires`, `delete-after`, `adopt`, and those of
+    /// [`Tenant::set`].
     pub settings: BTreeMap<String, String>,
     /// The digest of its first token, if it is new.
     pub proof: Option<Digest>,
@@ -45,10 +51,13 @@ pub struct TenantRequest {
 /// The tenant with this name or ID.
 pub fn find_tenant<'a>(view: &'a View, name: &str) -> Result<&'a Tenant> {
     let found = view.tenant(name).or_else(|| view.tenants().find(|tenant| tenant.id == name));
-    found.ok_or_else(|| {
-        Error::not_found(format!("tenant {} not found", excerpt(name)))
-            .hint("`skep tenant ls` lists the tenants")
-    })
+    found.ok_or_else(|| tenant_not_found(name))
+}
+
+/// The error for a tenant that does not exist, or that the caller may not see.
+pub fn tenant_not_found(name: &str) -> Error {
+    Error::not_found(format!("tenant {} not found", excerpt(name)))
+        .hint("`skep tenant ls` lists the tenants")
 }
 
 /// Admits all requests or none. Returns the changes, the state after them, and warnings.
@@ -86,14 +95,26 @@ pub fn admit_tenant_defaults(
     if settings.is_empty() {
         return Ok((Vec::new(), defaults));
     }
+    defaults.0.extend(settings.clone());
+    defaults.0.retain(|_, value| !value.is_empty());
+    check_shared_settings(&defaults.0, view.date(now))?;
+    if defaults.0.contains_key(DELETE_AFTER) {
+        check_level(view, DELETE_AFTER)?;
+    }
+    Ok((vec![view.put_record(TenantDefaults::KEY, "", &defaults)], defaults))
+}
+
+/// Checks settings that many new tenants will get.
+pub(crate) fn check_shared_settings(settings: &BTreeMap<String, String>, date: Time) -> Result<()> {
     if let Some(name) = ["stacks", ADOPT].into_iter().find(|name| settings.contains_key(*name)) {
         let message = format!("{name} cannot have a default, because each stack has one owner");
         return Err(Error::invalid(message));
     }
-    defaults.0.extend(settings.clone());
-    defaults.0.retain(|_, value| !value.is_empty());
-    configure(Tenant::default(), &defaults.0, view.date(now))?;
-    Ok((vec![view.put_record(TenantDefaults::KEY, "", &defaults)], defaults))
+    if settings.contains_key(TEMPLATE) {
+        return Err(Error::invalid("template cannot be part of other settings")
+            .hint("pass `--template` to `skep tenant create` or `skep invite create`"));
+    }
+    configure(Tenant::default(), settings, date).map(drop)
 }
 
 /// Admits the removal of a tenant with everything that it owns.
@@ -132,6 +153,17 @@ fn put(
         Some(old) => configure(old.clone(), &request.settings, date)?,
         None => create(&view, request, date, ids)?,
     };
+    if request.settings.get(TEMPLATE).is_some_and(|template| *template != tenant.template) {
+        return Err(refused("a template applies only when a tenant is created".to_owned())
+            .hint("change its settings one by one, or remove it and create it again"));
+    }
+    let lifetime = |of: &Tenant| (of.expires_at_ns, of.delete_after_ms);
+    if tenant.delete_after_ms.is_none() {
+        tenant.expiry_set_at_ns = None;
+    } else if old.map(lifetime) != Some(lifetime(&tenant)) {
+        check_level(&view, DELETE_AFTER)?;
+        tenant.expiry_set_at_ns = Some(now.as_nanos());
+    }
     if request.suspended == Some(false) && tenant.is_expired(date) {
         return Err(refused("it has expired".to_owned())
             .hint(format!("set a new time or `never`: skep tenant resume --expires 1d {name}")));
@@ -207,8 +239,12 @@ fn create(view: &View, request: &TenantRequest, date: Time, ids: &mut IdGen) -> 
         return Err(refused(format!("a swarm has at most {TENANTS_MAX} tenants"))
             .hint("remove some with `skep tenant rm`"));
     }
-    let tenant = Tenant::new(ids.next::<Tenant>().to_string(), &request.name);
+    let mut tenant = Tenant::new(ids.next::<Tenant>().to_string(), &request.name);
     let TenantDefaults(mut settings) = view.get(TenantDefaults::KEY).cloned().unwrap_or_default();
+    if let Some(template) = request.settings.get(TEMPLATE).filter(|name| !name.is_empty()) {
+        settings.extend(TenantTemplate::find(view, template)?.settings.clone());
+        tenant.template.clone_from(template);
+    }
     settings.extend(request.settings.clone());
     let mut tenant = configure(tenant, &settings, date)?;
     if !settings.contains_key("ports") {
@@ -220,8 +256,24 @@ fn create(view: &View, request: &TenantRequest, date: Time, ids: &mut IdGen) -> 
     Ok(tenant)
 }
 
-/// The name becomes part of image references and of a host name.
-fn check_name(view: &View, name: &str) -> Result<()> {
+/// Checks that a new tenant could have `name`, without saying what stands in its way.
+pub(crate) fn check_name_is_free(view: &View, name: &str) -> Result<()> {
+    check_spelling(name)?;
+    let tenant = Tenant::new(String::new(), name);
+    let is_free = find_tenant(view, name).is_err()
+        && check_name(view, name).is_ok()
+        && claim_stack(view, &tenant, name, Existing::Refuse, &mut Vec::new()).is_ok()
+        && claim_domains(view, view.swarm_settings(), &tenant, &[], Existing::Refuse).is_ok();
+    if is_free { Ok(()) } else { Err(name_unavailable(name)) }
+}
+
+pub(crate) fn name_unavailable(name: &str) -> Error {
+    Error::new(ErrorKind::AlreadyExists, format!("the name {name} is reserved or taken"))
+        .hint("choose another name")
+}
+
+/// Checks the name of a tenant, template or invitation. Each becomes part of image references.
+pub(crate) fn check_spelling(name: &str) -> Result<()> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(is_plain);
     if name.len() > NAME_BYTES_MAX || !name.split(['-', '_']).all(is_word) {
@@ -230,6 +282,12 @@ fn check_name(view: &View, name: &str) -> Result<()> {
              `_` between them"
         )));
     }
+    Ok(())
+}
+
+/// The name also becomes part of a host name.
+fn check_name(view: &View, name: &str) -> Result<()> {
+    check_spelling(name)?;
     if ["library", "localhost"].contains(&name) {
         return Err(Error::invalid("the name is reserved in image references"));
     }
@@ -245,7 +303,11 @@ fn configure(
     settings: &BTreeMap<String, String>,
     date: Time,
 ) -> Result<Tenant> {
-    for (name, value) in settings.iter().filter(|(name, _)| *name != ADOPT) {
+    for (name, value) in settings.iter().filter(|(name, _)| *name != ADOPT && *name != TEMPLATE) {
+        if name == DELETE_AFTER {
+            tenant.delete_after_ms = deletion_delay_ms(value)?;
+            continue;
+        }
         if name != "expires" {
             tenant.set(name, value)?;
             continue;
@@ -265,14 +327,30 @@ fn configure(
     Ok(tenant)
 }
 
+fn deletion_delay_ms(text: &str) -> Result<Option<u64>> {
+    match duration(text) {
+        Some(delay) => Ok(Some(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))),
+        None if text == "never" => Ok(None),
+        None => {
+            Err(Error::invalid(format!("{DELETE_AFTER}: `{}` is not a duration", excerpt(text)))
+                .hint("for example `0s`, `1h`, `7d` or `never`"))
+        }
+    }
+}
+
+/// Parses a number of days, such as `30d`, or a duration.
+fn duration(text: &str) -> Option<Duration> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
+    let days = days.map(|days| Duration::from_secs(u64::from(days) * 24 * 3600));
+    days.or_else(|| parse_duration(text).ok())
+}
+
 /// Parses `never`, a duration, an RFC 3339 time, or a date, which means its start in UTC.
-fn expiry(text: &str, date: Time) -> Result<Option<Time>> {
+pub(crate) fn expiry(text: &str, date: Time) -> Result<Option<Time>> {
     if text == "never" {
         return Ok(None);
     }
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    let days = days.map(|days| Duration::from_secs(u64::from(days) * 24 * 3600));
-    let relative = days.or_else(|| parse_duration(text).ok()).map(|time| date.after(time));
+    let relative = duration(text).map(|time| date.after(time));
     let absolute = |text: &str| {
         let nanos = text.parse::<jiff::Timestamp>().ok()?.as_nanosecond();
         u64::try_from(nanos).ok().map(Time::from_nanos)

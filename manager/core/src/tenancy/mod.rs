@@ -5,7 +5,7 @@
 
 mod conceal;
 pub(crate) mod grant;
-mod lifecycle;
+pub(crate) mod lifecycle;
 pub(crate) mod names;
 pub(crate) mod policy;
 mod quota;
@@ -20,6 +20,7 @@ use skep_api::{Error, Result, ServiceSpec, Tenant};
 pub use self::conceal::conceal_names;
 pub use self::lifecycle::{
     TenantRequest, admit_put_tenants, admit_remove_tenant, admit_tenant_defaults, find_tenant,
+    tenant_not_found,
 };
 pub use self::names::tenant_warnings;
 pub use self::quota::{QuotaUse, quota_use};

@@ -26,6 +26,7 @@ use crate::admit::access::adopted;
 use crate::admit::name::check_dns;
 use crate::change::{Change, Key, Object};
 use crate::explain::name_some;
+use crate::hosting::StackExpiry;
 use crate::store::{View, networks};
 use crate::stores::StoreCopy;
 use crate::tenant_data::namespace;
@@ -263,6 +264,8 @@ fn contents(view: &View, stack: &str, adoption: &[Change]) -> Vec<String> {
         match (key, name.split_once('/')) {
             // Certificates outlive their routes for a while, and no API returns their keys.
             (Key::Config(_), Some((kind, _))) if kind.contains("certificate") => None,
+            // It applies only to objects that exist.
+            (Key::Config(_), Some((StackExpiry::KIND, _))) => None,
             // An unclaimed copy goes to no tenant that got the stack without a hand-over.
             (Key::Config(_), Some((StoreCopy::KIND, _))) => None,
             (Key::Config(_), Some((kind, name))) => Some(format!("{kind} {name}")),
@@ -344,6 +347,6 @@ fn taken(message: String) -> Error {
     Error::new(ErrorKind::AlreadyExists, message)
 }
 
-pub(super) fn refused(message: String) -> Error {
+pub(crate) fn refused(message: String) -> Error {
     Error::new(ErrorKind::FailedPrecondition, message)
 }

@@ -13,6 +13,7 @@ use super::{PrunedService, ReadmissionApproval, RecordError, decode, kind_and_ke
 use crate::backup::{BackupSettings, LostNode, Rebuild};
 use crate::calendar::{Calendar, Expired};
 use crate::certificates::{AcmeAccount, LocalCa, Renewal, Retired};
+use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTemplate};
 use crate::replication::AwaitingReplication;
 use crate::rollback_workload::RollbackWorkload;
 use crate::rollout::Rollout;
@@ -144,6 +145,7 @@ record_kinds! {
     backups: BackupSettings => Nothing, NodeParts, 6;
     certificates: RouteCertificate => Nothing, SwarmPart, 4;
     expired: Expired => Nothing, Nothing, 6;
+    invitations: Invitation => Nothing, Nothing, 6;
     local_cas: LocalCa => Nothing, Nothing, 4;
     node_volumes: NodeVolumes => Nothing, Nothing, 6;
     lost_nodes: LostNode => Nothing, Nothing, 6;
@@ -155,7 +157,10 @@ record_kinds! {
     rollouts: Rollout => Nothing, Nothing, 6;
     schedules: ScheduleStatus => KeyedService, Nothing, 4;
     settings: SwarmSettings => TenantRoutes, Everything, 4;
+    shared_images: SharedImages => Nothing, Everything, 6;
+    stack_expiries: StackExpiry => Nothing, Nothing, 6;
     standbys: Standby => Nothing, Standbys, 6;
+    starters: Starter => Nothing, Nothing, 6;
     store_copies: StoreCopy => Nothing, Nothing, 6;
     store_disks: StoreDisk => Nothing, Nothing, 6;
     store_surveys: StoreSurvey => Nothing, NodeParts, 6;
@@ -163,6 +168,7 @@ record_kinds! {
     stores_awaiting: AwaitingReplication => Nothing, Nothing, 6;
     stores: StoreRecord => Nothing, NodeParts, 4;
     tenant_defaults: TenantDefaults => Nothing, Nothing, 4;
+    tenant_templates: TenantTemplate => Nothing, Nothing, 6;
     tenants: Tenant => TenantServices, Everything, 4;
     tombstones: Tombstones => Nothing, SwarmPart, 4;
     triggers: ServiceTriggers => Nothing, Triggers, 6;

@@ -1,0 +1,180 @@
+//! The services for templates, shared images and the expiry of stacks, and those of the submodules.
+
+mod accept;
+mod deletions;
+mod invitations;
+mod rates;
+mod starter;
+
+use skep_api::{Digest, Error, Provisioner, Result, excerpt};
+use skep_manager_core::admit_put_image;
+use skep_manager_core::hosting::{Deletion, TenantTemplate, admit_share_image};
+use skep_wire::{MESSAGE_BYTES_MAX, pb};
+use tonic::Request;
+use tonic::service::Routes;
+
+pub(super) use self::deletions::blocked_deletions;
+pub(super) use self::rates::AcceptRates;
+use super::{Control, Inner};
+use crate::images::hold_by_most;
+use crate::response::{Answer, answer};
+
+impl Control {
+    /// The services of this module, without a fallback.
+    pub(crate) fn hosting_routes(&self) -> axum::Router {
+        let expiries = pb::stack_expiries_server::StackExpiriesServer::new(self.clone());
+        Routes::new(pb::invitations_server::InvitationsServer::new(self.clone()))
+            .add_service(pb::tenant_templates_server::TenantTemplatesServer::new(self.clone()))
+            .add_service(pb::shared_images_server::SharedImagesServer::new(self.clone()))
+            .add_service(expiries.max_decoding_message_size(MESSAGE_BYTES_MAX))
+            .into_axum_router()
+            .reset_fallback()
+    }
+}
+
+impl Inner {
+    /// The caller's rights, if it is a provisioner.
+    pub(super) fn provisioner(&self) -> Option<Provisioner> {
+        Provisioner::of(self.stack.as_deref()?)
+    }
+
+    async fn put_template(&self, put: pb::PutTenantTemplateRequest) -> Result<pb::TenantTemplate> {
+        let name = &put.name;
+        let now = self.group.reader().clock.now();
+        let written = self.write(|view, _| {
+            let mut settings = match (TenantTemplate::find(view, name), put.update) {
+                (found, true) => found?.settings.clone(),
+                (Err(_), false) => Default::default(),
+                (Ok(_), false) => {
+                    let message = format!("template {name} already exists");
+                    return Err(Error::new(skep_api::ErrorKind::AlreadyExists, message)
+                        .hint(format!("change it with `skep tenant template update {name}`")));
+                }
+            };
+            if let Some(absent) = put.unset.iter().find(|key| !settings.contains_key(*key)) {
+                let absent = excerpt(absent);
+                return Err(Error::invalid(format!("template {name} does not set `{absent}`"))
+                    .hint("`skep tenant template ls` shows its settings"));
+            }
+            settings.retain(|key, _| !put.unset.contains(key));
+            settings.extend(put.settings.clone());
+            let change = TenantTemplate::admit(view, name, settings.clone(), now)?;
+            Ok((vec![change], pb::TenantTemplate { name: name.clone(), settings }))
+        });
+        written.await
+    }
+
+    async fn share_image(&self, request: pb::ShareImageRequest) -> Result<()> {
+        let pb::ShareImageRequest { name, shared } = request;
+        // `image tag` creates a name only on its own node.
+        if let Some((name, info)) = self.images.loaded(&name)
+            && shared
+            && self.view().image_named(&name).is_none()
+        {
+            let own = self.group.member.addr();
+            hold_by_most(&self.group, &self.store, info.digest, &name, &own).await?;
+            self.write(|view, ids| Ok((admit_put_image(view, &name, info.clone(), ids)?, ())))
+                .await?;
+        }
+        let written = self.write(|view, _| {
+            let change = admit_share_image(view, &[view.shareable_image(&name)?], shared)?;
+            Ok((Vec::from_iter(change), ()))
+        });
+        written.await
+    }
+
+    fn shared_images(&self) -> pb::ListSharedImagesResponse {
+        let view = self.group.reader().view();
+        let names = view.shared_images().map(|image| image.name.clone()).collect();
+        pb::ListSharedImagesResponse { names }
+    }
+}
+
+/// Decodes the digest of a token.
+pub(super) fn proof(bytes: &[u8]) -> Result<Digest> {
+    bytes.try_into().map(Digest).map_err(|_| Error::invalid("a proof has 32 bytes"))
+}
+
+#[tonic::async_trait]
+impl pb::tenant_templates_server::TenantTemplates for Control {
+    async fn put_tenant_template(
+        &self,
+        request: Request<pb::PutTenantTemplateRequest>,
+    ) -> Answer<pb::TenantTemplate> {
+        let control = self.current_for_caller(request.extensions(), "PutTenantTemplate").await?;
+        answer(control.0.put_template(request.into_inner()).await)
+    }
+
+    async fn list_tenant_templates(
+        &self,
+        request: Request<pb::ListTenantTemplatesRequest>,
+    ) -> Answer<pb::ListTenantTemplatesResponse> {
+        let control = self.current_for_caller(request.extensions(), "ListTenantTemplates").await?;
+        let provisioner = control.0.provisioner();
+        let view = self.0.group.reader().view();
+        let templates = view
+            .all::<TenantTemplate>()
+            .filter(|(name, _)| provisioner.as_ref().is_none_or(|rights| rights.allows(name)))
+            .map(|(name, template)| pb::TenantTemplate {
+                name: name.to_owned(),
+                settings: template.settings.clone(),
+            });
+        answer(Ok(pb::ListTenantTemplatesResponse { templates: templates.collect() }))
+    }
+
+    async fn remove_tenant_template(&self, request: Request<pb::ByName>) -> Answer<pb::Removed> {
+        let control = self.current_for_caller(request.extensions(), "RemoveTenantTemplate").await?;
+        let name = request.into_inner().name;
+        let removed =
+            control.0.write(|view, _| Ok((TenantTemplate::admit_removal(view, &name)?, ()))).await;
+        answer(removed.map(|()| pb::Removed { id: name.clone(), name }))
+    }
+}
+
+#[tonic::async_trait]
+impl pb::shared_images_server::SharedImages for Control {
+    async fn share_image(
+        &self,
+        request: Request<pb::ShareImageRequest>,
+    ) -> Answer<pb::ListSharedImagesResponse> {
+        let control = self.current_for_caller(request.extensions(), "ShareImage").await?;
+        let shared = Box::pin(control.0.share_image(request.into_inner())).await;
+        answer(shared.map(|()| control.0.shared_images()))
+    }
+
+    async fn list_shared_images(
+        &self,
+        request: Request<pb::ListSharedImagesRequest>,
+    ) -> Answer<pb::ListSharedImagesResponse> {
+        let control = self.current_for_caller(request.extensions(), "ListSharedImages").await?;
+        answer(Ok(control.0.shared_images()))
+    }
+}
+
+#[tonic::async_trait]
+impl pb::stack_expiries_server::StackExpiries for Control {
+    async fn deploy_expiring_stack(
+        &self,
+        request: Request<pb::DeployExpiringStackRequest>,
+    ) -> Answer<pb::DeployStackResponse> {
+        let control = self.current_for_caller(request.extensions(), "DeployStack").await?;
+        let pb::DeployExpiringStackRequest { deploy, expires } = request.into_inner();
+        crate::timekeeper::catch_up(&self.0.group).await;
+        answer(control.0.deploy(deploy.unwrap_or_default(), Some(&expires)).await)
+    }
+
+    async fn list_stack_expiries(
+        &self,
+        request: Request<pb::ListStackExpiriesRequest>,
+    ) -> Answer<pb::ListStackExpiriesResponse> {
+        let control = self.current_for_caller(request.extensions(), "ListStackExpiries").await?;
+        let view = control.view();
+        let dates = Deletion::all(&view).filter_map(|(_, deletion)| {
+            let stack = deletion.scope()?;
+            Some((stack.to_owned(), view.stack_expiry(stack)?.as_nanos()))
+        });
+        let now = self.0.group.reader().clock.now();
+        let warnings = blocked_deletions(&view, now, |deletion| deletion.scope().is_some());
+        answer(Ok(pb::ListStackExpiriesResponse { expires_at_ns: dates.collect(), warnings }))
+    }
+}
