@@ -133,8 +133,9 @@ fn misplaced_options(project: &Project) -> Vec<Warning> {
     }
     // At the top level, the key may hold an anchor for services.
     let is_used = project.services.values().any(|s| s.extensions.0.contains_key("x-skep"));
-    if project.extensions.0.contains_key("x-skep") && !is_used {
-        notices.push("`x-skep` has no effect at the top level; move it into a service".to_owned());
+    if project.has_other_stack_options() && !is_used {
+        let notice = "`x-skep` has no effect at the top level, except for `expires`; move its other keys into a service";
+        notices.push(notice.to_owned());
     }
     notices.into_iter().map(Warning::Notice).collect()
 }

@@ -54,6 +54,7 @@ mod schema;
 mod shell;
 mod short;
 mod spec;
+mod stack_options;
 mod volume;
 
 pub use advice::advise;
@@ -73,3 +74,4 @@ pub use model::{
 pub use print::{print, print_spec};
 pub use recover::recover;
 pub use shell::split as split_command;
+pub use stack_options::tenant_variables;

@@ -16,8 +16,9 @@ use crate::model::{Project, Service};
 use crate::{ComposeError, Dialect, host_ip};
 
 /// Puts `over` over `base`. The version is the same in both; `x-` keys of the top level are those
-/// of the first file.
+/// of the first file, except for the stack's expiry.
 pub(crate) fn merge(mut base: Project, over: Project) -> Result<Project, ComposeError> {
+    base.override_expiry(&over);
     for (name, service) in over.services {
         let merged = match base.services.remove(&name) {
             Some(earlier) => merge_service(&name, &earlier, &service)?,

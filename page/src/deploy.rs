@@ -7,7 +7,7 @@ use std::io;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use skep_api::{Error, Result};
+use skep_api::{Error, Result, Tenant};
 use skep_compose::{Conversion, Options, ReadFile, SourceFile};
 use skep_wire::{from_status, pb};
 
@@ -64,10 +64,14 @@ pub(crate) async fn deploy(
     State(api): State<Api>,
     Json(deploy): Json<Deploy>,
 ) -> std::result::Result<Json<Deployed>, Failure> {
-    let (request, mut warnings) = request(deploy)?;
-    let stack = request.stack.clone();
-    let answer =
-        api.control().deploy_stack(request).await.map_err(|status| from_status(&status))?;
+    let (request, mut warnings) = request(deploy, tenant_variables(&api).await)?;
+    let deploy = request.deploy.clone().unwrap_or_default();
+    let stack = deploy.stack.clone();
+    let answer = match request.expires.as_str() {
+        "" => api.control().deploy_stack(deploy).await,
+        _ => api.stack_expiries().deploy_expiring_stack(request).await,
+    };
+    let answer = answer.map_err(|status| from_status(&status))?;
     let pb::DeployStackResponse { actions, warnings: further } = answer.into_inner();
     warnings.extend(further);
     let action = |action: pb::Action| {
@@ -77,13 +81,28 @@ pub(crate) async fn deploy(
     Ok(Json(Deployed { stack, warnings, actions: actions.into_iter().map(action).collect() }))
 }
 
+/// The variables of the caller's tenant. A released leader cannot name it.
+async fn tenant_variables(api: &Api) -> BTreeMap<String, String> {
+    let caller = api.web_ui().get_caller(pb::GetCallerRequest {}).await;
+    match caller.map(|caller| caller.into_inner()) {
+        Ok(pb::GetCallerResponse { tenant, tenant_domain, .. }) if !tenant.is_empty() => {
+            let host = Tenant::default_host(&tenant, &tenant_domain);
+            skep_compose::tenant_variables(&tenant, host.as_deref())
+        }
+        _ => BTreeMap::new(),
+    }
+}
+
 /// What managers are asked, and what the file says without effect. The manager's own environment and
 /// files are none of a stack's business.
-fn request(deploy: Deploy) -> Result<(pb::DeployStackRequest, Vec<String>)> {
+fn request(
+    deploy: Deploy,
+    env: BTreeMap<String, String>,
+) -> Result<(pb::DeployExpiringStackRequest, Vec<String>)> {
     let Deploy { stack, compose, files, then } = deploy;
     let files = Files(files);
     let source = SourceFile { name: "compose.yml", text: &compose };
-    let options = Options { working_dir: FOLDER.to_owned(), ..Options::default() };
+    let options = Options { env, working_dir: FOLDER.to_owned(), ..Options::default() };
     let mut loaded = skep_compose::load(&[source], &options, &files)?;
     skep_compose::advise(&mut loaded, &[source], &options, &files);
     let stack = match stack.trim() {
@@ -95,7 +114,7 @@ fn request(deploy: Deploy) -> Result<(pb::DeployStackRequest, Vec<String>)> {
             Error::invalid("the stack has no name").hint("enter one, or set `name:` in the file")
         );
     }
-    let conversion = Conversion { env: BTreeMap::new(), compat: options.compat };
+    let conversion = Conversion { env: options.env.clone(), compat: options.compat };
     let spec =
         skep_compose::convert_files(&stack, &loaded.project, &conversion, &files, &[source])?;
     let request = pb::DeployStackRequest {
@@ -109,7 +128,8 @@ fn request(deploy: Deploy) -> Result<(pb::DeployStackRequest, Vec<String>)> {
         ..Default::default()
     };
     let warnings = loaded.warnings.iter().map(|warning| warning.to_string().trim().to_owned());
-    Ok((request, warnings.collect()))
+    let expires = loaded.project.expires()?.unwrap_or_default().to_owned();
+    Ok((pb::DeployExpiringStackRequest { deploy: Some(request), expires }, warnings.collect()))
 }
 
 #[cfg(test)]
@@ -127,7 +147,7 @@ mod tests {
             files: files.collect(),
             then: Then::Tell,
         };
-        request(deploy).map(|(request, _)| request)
+        request(deploy, BTreeMap::new()).map(|(request, _)| request.deploy.unwrap_or_default())
     }
 
     #[test]
