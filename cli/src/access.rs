@@ -9,12 +9,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
-use skep_api::{Role, Time, parse_duration};
+use skep_api::{Provisioner, Role, Time, parse_duration};
 use skep_wire::pb;
 
 use self::certificate::Certificate;
 use crate::ago::ago;
-use crate::args::{self, AccessCreate, ListArgs};
+use crate::args::{self, AccessCreate, AccessRole, ListArgs};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
@@ -63,24 +63,45 @@ async fn make(client: &Client, args: AccessCreate) -> CliResult<()> {
     out::line(&token)
 }
 
-/// Has managers let in who shows that; answers with whose it is, and their role.
-async fn create(client: &Client, args: AccessCreate, shown: &[u8]) -> CliResult<(String, Role)> {
+/// Registers a token or certificate, and returns the credential's name and role.
+async fn create(
+    client: &Client,
+    args: AccessCreate,
+    shown: &[u8],
+) -> CliResult<(String, &'static str)> {
+    let (role, role_name, stack) = match (args.role, args.stack) {
+        (AccessRole::Plain(role), stack) if args.templates.is_empty() => (role, role.name(), stack),
+        (AccessRole::Plain(_), _) => {
+            return Err(CliError::new("--template applies only to `--role provisioner`"));
+        }
+        (AccessRole::Provisioner, None) => {
+            (Role::Viewer, Provisioner::ROLE, Some(Provisioner::new(args.templates).stack()))
+        }
+        (AccessRole::Provisioner, Some(_)) => {
+            return Err(CliError::new("a provisioner cannot be limited to a stack")
+                .hint("limit it with `--template`"));
+        }
+    };
     let request = pb::CreateAccessRequest {
         name: args.name.unwrap_or_default(),
-        role: pb::Role::from(args.role).into(),
+        role: pb::Role::from(role).into(),
         proof: Sha256::digest(shown).to_vec(),
-        stack: args.stack,
+        stack,
         lifetime_ns: args.expires.as_deref().map(lifetime).transpose()?,
     };
     let made = client.control().create_access(request).await?.into_inner();
-    Ok((made.name, args.role))
+    Ok((made.name, role_name))
 }
 
 pub(crate) fn token() -> CliResult<String> {
-    let mut random = [0; 32];
+    Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random_bytes::<32>()?)))
+}
+
+pub(crate) fn random_bytes<const N: usize>() -> CliResult<[u8; N]> {
+    let mut random = [0; N];
     getrandom::fill(&mut random)
         .map_err(|error| CliError::new(format!("cannot generate random bytes: {error}")))?;
-    Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random)))
+    Ok(random)
 }
 
 /// Reads `30d`, or what Go takes for a duration, in nanoseconds.
@@ -106,13 +127,19 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     accesses.sort_by(|a, b| a.name.cmp(&b.name));
     let shown = accesses.into_iter().map(|access| {
         let role = pb::Role::try_from(access.role).map_or("", |role| Role::from(role).name());
+        let stack = access.stack.unwrap_or_default();
+        let (role, stack) = match Provisioner::of(&stack).map(|rights| rights.templates) {
+            None => (role, stack),
+            Some(all) if all.is_empty() => (Provisioner::ROLE, String::new()),
+            Some(templates) => (Provisioner::ROLE, format!("templates {}", templates.join(","))),
+        };
         let end = access.expires_at.map(|at| Time::from_nanos(at).to_string());
         let made = Time::from_nanos(access.meta.unwrap_or_default().created_at);
         row([
             ("ID", access.id.into()),
             ("Name", access.name.into()),
             ("Role", role.into()),
-            ("Stack", access.stack.unwrap_or_default().into()),
+            ("Stack", stack.into()),
             ("ExpiresAt", end.unwrap_or_else(|| "never".to_owned()).into()),
             ("CreatedAt", ago(made).into()),
         ])

@@ -8,6 +8,7 @@ mod backup;
 mod context;
 mod daemon;
 mod dropped;
+mod invite;
 mod join;
 mod local;
 #[cfg(test)]
@@ -30,10 +31,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use access::{Access, AccessCreate};
+pub(crate) use access::{Access, AccessCreate, AccessRole};
 pub(crate) use backup::{BackupEnable, BackupExportVolume, BackupRestore, Backups};
 pub(crate) use context::{Context, ContextSettings};
 pub(crate) use daemon::{Connect, Daemon, FormatOnly};
+pub(crate) use invite::{Invite, InviteCreate};
 pub(crate) use join::{JoinFlags, Place, SwarmJoin};
 pub(crate) use local::{Build, Cp, Language, New, Run};
 pub(crate) use network::{Network, NetworkCreate};
@@ -48,7 +50,7 @@ pub(crate) use stack::{ComposeFiles, Dialect, NameFiles, Stack, StackDeploy, Sta
 pub(crate) use store::{RestoreStore, Store, StoreSet, StoreSql};
 pub(crate) use swarm::{Backup, Ca, Settings, Swarm, SwarmInit, SwarmUpdate};
 pub(crate) use system::{Events, InspectAny, System, Task};
-pub(crate) use tenant::{Tenant, TenantApply, TenantSettings};
+pub(crate) use tenant::{Tenant, TenantApply, TenantSettings, TenantTemplate};
 #[cfg(feature = "node")]
 pub(crate) use up::NodeFlags;
 pub(crate) use up::{Down, Up};
@@ -94,6 +96,9 @@ pub(crate) enum Verb {
     /// Manage tenants and their quotas
     #[command(subcommand, arg_required_else_help = true)]
     Tenant(Tenant),
+    /// Manage links with which visitors get their own tenants
+    #[command(subcommand, arg_required_else_help = true)]
+    Invite(Invite),
     /// Manage contexts (named daemon addresses)
     #[command(subcommand, arg_required_else_help = true)]
     Context(Context),
@@ -385,6 +390,14 @@ pub(crate) enum Image {
         /// Image name
         image: String,
     },
+    /// Let every tenant run loaded images, or list those that are shared
+    Share {
+        /// Image names (default: list the shared images)
+        #[arg(value_name = "IMAGE")]
+        images: Vec<String>,
+    },
+    /// Stop sharing images; services keep those that they run
+    Unshare(Names),
     /// List images
     #[command(visible_alias = "list")]
     Ls(ListArgs),

@@ -14,6 +14,7 @@ use skep_wire::pb::backups_client::BackupsClient;
 use skep_wire::pb::calendar_client::CalendarClient;
 use skep_wire::pb::certificates_client::CertificatesClient;
 use skep_wire::pb::control_client::ControlClient;
+use skep_wire::pb::invitations_client::InvitationsClient;
 use skep_wire::pb::local_stores_client::LocalStoresClient;
 use skep_wire::pb::logs_client::LogsClient;
 use skep_wire::pb::node_control_client::NodeControlClient;
@@ -21,11 +22,14 @@ use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::rebuild_client::RebuildClient;
 use skep_wire::pb::rollouts_client::RolloutsClient;
 use skep_wire::pb::routes_client::RoutesClient;
+use skep_wire::pb::shared_images_client::SharedImagesClient;
+use skep_wire::pb::stack_expiries_client::StackExpiriesClient;
 use skep_wire::pb::stacks_client::StacksClient;
 use skep_wire::pb::store_catalog_client::StoreCatalogClient;
 use skep_wire::pb::store_data_client::StoreDataClient;
 use skep_wire::pb::store_replication_client::StoreReplicationClient;
 use skep_wire::pb::stores_client::StoresClient;
+use skep_wire::pb::tenant_templates_client::TenantTemplatesClient;
 use skep_wire::pb::tenants_client::TenantsClient;
 use skep_wire::pb::web_ui_client::WebUiClient;
 use tokio::net::{TcpStream, UnixStream};
@@ -223,6 +227,27 @@ impl Client {
 
     pub(crate) fn tenants(&self) -> TenantsClient<Way> {
         TenantsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn tenant_templates(&self) -> TenantTemplatesClient<Way> {
+        TenantTemplatesClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn invitations(&self) -> InvitationsClient<Way> {
+        InvitationsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    pub(crate) fn shared_images(&self) -> SharedImagesClient<Way> {
+        SharedImagesClient::new(self.way())
+    }
+
+    pub(crate) fn stack_expiries(&self) -> StackExpiriesClient<Way> {
+        StackExpiriesClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// Whether it presents a token or uses TLS. Otherwise its user is an administrator.
+    pub(crate) fn has_credential(&self) -> bool {
+        self.token.0.is_some() || self.tls.is_some()
     }
 
     pub(crate) fn address(&self) -> &Address {

@@ -56,6 +56,13 @@ pub(crate) async fn run(client: &Client, verb: args::Image) -> CliResult<()> {
             let digest = pushed.map(|image| image.digest).unwrap_or_default();
             if quiet { out::line(&image) } else { out::line(&format!("{image}: digest: {digest}")) }
         }
+        args::Image::Share { images } if images.is_empty() => {
+            let request = pb::ListSharedImagesRequest {};
+            let shared = client.shared_images().list_shared_images(request).await?.into_inner();
+            shared.names.iter().try_for_each(|name| out::line(name))
+        }
+        args::Image::Share { images } => share(client, &images, true).await,
+        args::Image::Unshare(names) => share(client, &names.names, false).await,
         args::Image::Ls(list) => ls(client, &list).await,
         args::Image::Inspect(args) => {
             let not_found =
@@ -64,6 +71,13 @@ pub(crate) async fn run(client: &Client, verb: args::Image) -> CliResult<()> {
         }
         args::Image::Rm { force, names } => rm(client, force, &names.names).await,
     }
+}
+
+async fn share(client: &Client, names: &[String], shared: bool) -> CliResult<()> {
+    out::for_each_name(names, async |name| {
+        client.shared_images().share_image(pb::ShareImageRequest { name, shared }).await
+    })
+    .await
 }
 
 fn auth(image: &str) -> CliResult<Option<Vec<u8>>> {

@@ -28,6 +28,7 @@ mod habits;
 mod image;
 mod info;
 mod inspect;
+mod invite;
 mod local_tasks;
 mod logs;
 mod membership;
@@ -185,11 +186,12 @@ fn needs_daemon(verb: &Verb) -> bool {
 async fn ask(client: &Client, verb: Verb) -> CliResult<()> {
     match verb {
         Verb::Run(args) => Box::pin(run::run(client, *args)).await,
-        Verb::Build(args) => stack::build::run(client, &args).await,
+        Verb::Build(args) => Box::pin(stack::build::run(client, &args)).await,
         Verb::Cp(args) => cp::run(client, &args).await,
         Verb::Swarm(verb) => swarm::run(client, *verb).await,
         Verb::Access(verb) => access::run(client, verb).await,
         Verb::Tenant(verb) => Box::pin(tenant::run(client, verb)).await,
+        Verb::Invite(verb) => Box::pin(invite::run(client, verb)).await,
         Verb::Node(verb) => node::run(client, verb).await,
         Verb::Service(verb) => Box::pin(service::run(client, *verb)).await,
         Verb::Stack(verb) => Box::pin(stack::run(client, verb)).await,

@@ -8,6 +8,7 @@ mod remove;
 mod revisions;
 mod rollback;
 mod running;
+pub(crate) mod starter;
 #[cfg(feature = "node")]
 pub(crate) mod up;
 
@@ -24,6 +25,9 @@ use crate::out::{self, Column, List, row};
 use crate::{context, filter, habits, logs, service, tasks};
 
 pub(crate) async fn run(client: &Client, verb: args::Stack) -> CliResult<()> {
+    if !matches!(verb, args::Stack::Config { .. } | args::Stack::Ls(_)) {
+        files::detect_tenant(client).await;
+    }
     match verb {
         args::Stack::Deploy(args) => deploy::run(client, &args).await,
         args::Stack::Config { stack: Some(stack), .. } => running::config(client, &stack).await,
@@ -147,14 +151,24 @@ async fn ls(client: &Client, format: &FormatOnly) -> CliResult<()> {
     }
     let mut stacks: Vec<_> = stacks.into_iter().collect();
     stacks.sort_by_cached_key(|(name, _)| tasks::natural(name));
-    let rows = stacks
-        .into_iter()
-        .map(|(name, services)| {
-            row([("Name", name.into()), ("Services", services.to_string().into())])
-        })
-        .collect();
-    const COLUMNS: &[Column] = &[("Name", "NAME"), ("Services", "SERVICES")];
-    let list = List { columns: COLUMNS, further: &[], quiet_key: "Name", rows };
+    let request = pb::ListStackExpiriesRequest {};
+    let expiries = match client.stack_expiries().list_stack_expiries(request).await {
+        Err(status) if crate::store::is_unknown_call(&status) => Default::default(),
+        listed => listed?.into_inner(),
+    };
+    expiries.warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
+    let dates = expiries.expires_at_ns;
+    // The list is the same as Docker's unless a stack expires.
+    let rows = stacks.into_iter().map(|(name, services)| {
+        let expires = dates.get(&name).map_or("never".to_owned(), |at| crate::tenant::time(*at));
+        let mut row = row([("Name", name.into()), ("Services", services.to_string().into())]);
+        row.extend((!dates.is_empty()).then(|| ("ExpiresAt".to_owned(), expires.into())));
+        row
+    });
+    const COLUMNS: &[Column] =
+        &[("Name", "NAME"), ("Services", "SERVICES"), ("ExpiresAt", "EXPIRES")];
+    let columns = if dates.is_empty() { &COLUMNS[..2] } else { COLUMNS };
+    let list = List { columns, further: &[], quiet_key: "Name", rows: rows.collect() };
     list.print(format.format.as_deref(), false)
 }
 

@@ -238,7 +238,7 @@ fn state_name(state: State) -> &'static str {
 }
 
 /// Whether a manager or node of an earlier release has refused a call that it does not know.
-fn is_unknown_call(status: &tonic::Status) -> bool {
+pub(crate) fn is_unknown_call(status: &tonic::Status) -> bool {
     status.code() == tonic::Code::Unimplemented || status.message().contains("unknown method")
 }
 

@@ -3,6 +3,7 @@
 mod connect;
 mod file;
 mod show;
+mod template;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,6 +12,9 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 use skep_wire::pb;
 
+pub(crate) use self::connect::tls_address;
+pub(crate) use self::show::time;
+pub(crate) use self::template::settings_text;
 use crate::args::{Tenant, TenantApply, TenantSettings};
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -22,8 +26,10 @@ type Settings = BTreeMap<String, String>;
 pub(super) async fn run(client: &Client, verb: Tenant) -> CliResult<()> {
     let here = Path::new("");
     match verb {
-        Tenant::Create { name, quiet, settings } => {
-            let (tenant, token) = create(client, name, resolve(settings, here)?).await?;
+        Tenant::Create { name, quiet, template, settings } => {
+            let mut settings = resolve(settings, here)?;
+            settings.extend(template.map(|template| ("template".to_owned(), template)));
+            let (tenant, token) = create(client, name, settings).await?;
             if quiet { out::line(&token) } else { connect::print(client, &tenant, &token).await }
         }
         Tenant::Apply(args) => apply(client, args).await,
@@ -39,6 +45,7 @@ pub(super) async fn run(client: &Client, verb: Tenant) -> CliResult<()> {
                 client.tenants().update_tenant_defaults(request).await?.into_inner().values;
             values.iter().try_for_each(|(name, value)| out::line(&format!("{name}: {value}")))
         }
+        Tenant::Template(verb) => template::run(client, verb).await,
         Tenant::Suspend(names) => update(client, names.names, Settings::new(), Some(true)).await,
         Tenant::Resume { expires, names } => {
             let settings = Settings::from_iter(expires.map(|at| ("expires".to_owned(), at)));
@@ -167,7 +174,7 @@ fn with_token(name: String, settings: Settings) -> CliResult<(pb::TenantChange, 
 }
 
 /// Joins lists, and reads the key files that they name relative to `directory`.
-fn resolve(mut settings: TenantSettings, directory: &Path) -> CliResult<Settings> {
+pub(crate) fn resolve(mut settings: TenantSettings, directory: &Path) -> CliResult<Settings> {
     for key in settings.0.get_mut("signing-keys").into_iter().flatten() {
         if !key.is_empty() && !key.starts_with("-----BEGIN") {
             let path = directory.join(&key);
@@ -182,7 +189,7 @@ fn resolve(mut settings: TenantSettings, directory: &Path) -> CliResult<Settings
     Ok(settings.0.into_iter().map(|(name, values)| (name, values.join(","))).collect())
 }
 
-fn read(path: &Path) -> CliResult<String> {
+pub(crate) fn read(path: &Path) -> CliResult<String> {
     let bytes = match path.as_os_str() == "-" {
         true => user_file::read_bounded(std::io::stdin()),
         false => File::open(path).and_then(user_file::read_bounded),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use skep_api::Role;
+use skep_api::{Provisioner, Role, excerpt};
 
 use super::{ListArgs, Names};
 
@@ -22,9 +22,13 @@ pub(crate) enum Access {
 #[derive(Debug, Args)]
 pub(crate) struct AccessCreate {
     /// Role: viewer (read-only), config (also configs and secrets), operator (also services and
-    /// their resources) or admin (everything)
-    #[arg(long, value_name = "ROLE")]
-    pub(crate) role: Role,
+    /// their resources), admin (everything) or provisioner (only creates, suspends and removes
+    /// tenants from templates)
+    #[arg(long, value_name = "ROLE", value_parser = role)]
+    pub(crate) role: AccessRole,
+    /// Restrict a provisioner to these tenant templates (default: all)
+    #[arg(long = "template", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) templates: Vec<String>,
     /// Restrict access to one stack (default: the whole swarm)
     #[arg(long, value_name = "STACK")]
     pub(crate) stack: Option<String>,
@@ -37,4 +41,21 @@ pub(crate) struct AccessCreate {
     pub(crate) cert: Option<PathBuf>,
     /// Credential name (default: random)
     pub(crate) name: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AccessRole {
+    Plain(Role),
+    Provisioner,
+}
+
+fn role(text: &str) -> Result<AccessRole, String> {
+    match text.parse() {
+        Ok(role) => Ok(AccessRole::Plain(role)),
+        Err(_) if text == Provisioner::ROLE => Ok(AccessRole::Provisioner),
+        Err(_) => Err(format!(
+            "the role must be viewer, config, operator, admin or provisioner, got `{}`",
+            excerpt(text)
+        )),
+    }
 }

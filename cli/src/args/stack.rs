@@ -146,6 +146,9 @@ pub(crate) struct StackDeploy {
     /// Remove services that are no longer in the files
     #[arg(long)]
     pub(crate) prune: bool,
+    /// Remove the stack after a duration (2h, 7d) or at a time; `never` cancels that
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) expires: Option<String>,
     /// When to resolve tags to digests: always, changed or never
     #[arg(long, default_value = "always", value_name = "WHEN")]
     pub(crate) resolve_image: String,

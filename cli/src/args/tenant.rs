@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use skep_api::{Quota, Quotas};
 
-use super::{Inspect, ListArgs, Names};
+use super::{FormatOnly, Inspect, ListArgs, Names};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Tenant {
@@ -17,6 +17,9 @@ pub(crate) enum Tenant {
         /// Print only the token
         #[arg(short, long)]
         quiet: bool,
+        /// Template to start from; flags override its settings
+        #[arg(long, value_name = "NAME")]
+        template: Option<String>,
         #[command(flatten)]
         settings: TenantSettings,
     },
@@ -39,6 +42,9 @@ pub(crate) enum Tenant {
         #[command(flatten)]
         settings: TenantSettings,
     },
+    /// Manage named settings for new tenants
+    #[command(subcommand, arg_required_else_help = true)]
+    Template(TenantTemplate),
     /// Stop the tasks of tenants and refuse their credentials, keeping their data
     Suspend(Names),
     /// Resume suspended or expired tenants
@@ -67,6 +73,33 @@ pub(crate) enum Tenant {
         #[arg(value_name = "NAME")]
         names: Vec<String>,
     },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TenantTemplate {
+    /// Create a template
+    Create {
+        /// Template name
+        name: String,
+        #[command(flatten)]
+        settings: TenantSettings,
+    },
+    /// Change a template; existing tenants keep their settings
+    Update {
+        /// Template name
+        name: String,
+        /// Settings to remove from the template
+        #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+        unset: Vec<String>,
+        #[command(flatten)]
+        settings: TenantSettings,
+    },
+    /// List templates
+    #[command(visible_alias = "list")]
+    Ls(FormatOnly),
+    /// Remove templates; their tenants stay
+    #[command(visible_alias = "remove")]
+    Rm(Names),
 }
 
 #[derive(Debug, Args)]
@@ -113,6 +146,9 @@ fn flags() -> impl Iterator<Item = Arg> {
     let expires = flag("expires")
         .value_name("WHEN")
         .help("Suspend it after a duration (8h, 30d), at an RFC 3339 time or date, or `never`");
+    let delete_after = flag("delete-after")
+        .value_name("DURATION")
+        .help("Delete it and its data this long after it expires (0s, 1h, 7d), or `never`");
     let host_ports = flag("host-ports")
         .value_name("BOOL")
         .num_args(0..=1)
@@ -130,7 +166,7 @@ fn flags() -> impl Iterator<Item = Arg> {
             .value_name("LIMIT")
             .help(format!("{} (default {default})", quota.help()))
     });
-    [expires, host_ports].into_iter().chain(lists).chain(quotas)
+    [expires, delete_after, host_ports].into_iter().chain(lists).chain(quotas)
 }
 
 impl Args for TenantSettings {

@@ -36,8 +36,9 @@ pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
             unchanged,
             is_quiet: false,
         };
-        return load(client, tag, job.run().await?, unchanged).await;
+        return out::line(&load(client, tag, job.run().await?, unchanged).await?);
     }
+    files::detect_tenant(client).await;
     let (mut compose, mut selected) = (args.files.clone(), args.names.as_slice());
     // A single name may be the directory of a compose file instead of a service.
     if let ([directory], []) = (selected, compose.files.as_slice()) {
@@ -73,7 +74,7 @@ pub(crate) async fn run(client: &Client, args: &args::Build) -> CliResult<()> {
     }
     let stack = found.project_name(None)?;
     prepare(&mut found, &stack)?;
-    build_all(client, &mut found, unchanged, &[]).await
+    build_all(client, &mut found, unchanged, &[], out::line).await
 }
 
 /// Builds and loads every service with `build:`, and names the image if the service does not.
@@ -85,9 +86,20 @@ pub(super) async fn services(
     stack: &str,
     edited: &[PathBuf],
 ) -> CliResult<()> {
+    services_reported(client, found, stack, edited, out::line).await
+}
+
+/// Like [`services`], with each loaded image passed to `report` instead of standard output.
+pub(super) async fn services_reported(
+    client: &Client,
+    found: &mut Found,
+    stack: &str,
+    edited: &[PathBuf],
+    report: fn(&str) -> CliResult<()>,
+) -> CliResult<()> {
     prepare(found, stack)?;
     found.check(stack, &all_contexts(found))?;
-    build_all(client, found, Unchanged::Skip, edited).await
+    build_all(client, found, Unchanged::Skip, edited, report).await
 }
 
 /// Names the images that have no name, and checks the `build:` of every service.
@@ -124,6 +136,7 @@ async fn build_all(
     found: &mut Found,
     unchanged: Unchanged,
     edited: &[PathBuf],
+    report: fn(&str) -> CliResult<()>,
 ) -> CliResult<()> {
     found.loaded.warnings.retain_mut(|warning| {
         let Warning::Unsupported(keys) = warning else { return true };
@@ -151,7 +164,7 @@ async fn build_all(
         images.insert(service.image.clone(), job.run().await?);
     }
     for (tag, artifact) in images {
-        load(client, &tag, artifact, unchanged).await?;
+        report(&load(client, &tag, artifact, unchanged).await?)?;
     }
     Ok(())
 }
@@ -187,20 +200,21 @@ fn warn_of_docker_options(service: &str, build: &Build) {
     }
 }
 
+/// Returns a line for the user.
 async fn load(
     client: &Client,
     tag: &str,
     artifact: Artifact,
     unchanged: Unchanged,
-) -> CliResult<()> {
+) -> CliResult<String> {
     if unchanged == Unchanged::Skip && Box::pin(is_loaded(client, tag, &artifact)).await {
-        return out::line(&format!("Image is up to date: {tag}"));
+        return Ok(format!("Image is up to date: {tag}"));
     }
     match artifact {
         Artifact::Component(wasm) => _ = Box::pin(image::upload(client, tag, source(wasm))).await?,
         Artifact::App(app) => Box::pin(load_app(client, tag, &app)).await?,
     }
-    out::line(&format!("Loaded image: {tag}"))
+    Ok(format!("Loaded image: {tag}"))
 }
 
 /// Whether the node has this content under that name. The upload reports any error.

@@ -30,6 +30,8 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     }
     let mut found = files::load(&args.files, Interpolation::On)?;
     let stack = name(args, &found)?;
+    let in_file = found.loaded.project.expires().map_err(skep_api::Error::from)?;
+    let expires = args.expires.as_deref().or(in_file).map(str::to_owned);
     let mut services = found.loaded.project.services.values();
     if args.build {
         // Fails before the build if the node is not a manager.
@@ -46,7 +48,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
     for warning in &found.loaded.warnings {
         out::note(warning.to_string().trim_end_matches('\n'));
     }
-    let done = client.control().deploy_stack(request(args, &found, &stack)?).await;
+    let done = Box::pin(send(client, request(args, &found, &stack)?, expires)).await;
     let done = done.map_err(|status| found.refusal(&stack, &status))?.into_inner();
     for warning in &done.warnings {
         out::note(warning);
@@ -66,6 +68,22 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         }
         waited => waited,
     }
+}
+
+async fn send(
+    client: &Client,
+    request: pb::DeployStackRequest,
+    expires: Option<String>,
+) -> Result<tonic::Response<pb::DeployStackResponse>, tonic::Status> {
+    let Some(expires) = expires else { return client.control().deploy_stack(request).await };
+    let request = pb::DeployExpiringStackRequest { deploy: Some(request), expires };
+    let done = client.stack_expiries().deploy_expiring_stack(request).await;
+    done.map_err(|status| match crate::store::is_unknown_call(&status) {
+        true => tonic::Status::failed_precondition(
+            "the expiry of a stack needs feature level 6; upgrade every manager",
+        ),
+        false => status,
+    })
 }
 
 /// A stack's name that is a file is one that was meant to be read.

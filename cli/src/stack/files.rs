@@ -3,18 +3,23 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
-use skep_api::SecretBytes;
+use skep_api::{SecretBytes, Tenant};
 use skep_compose::{
     Compat, Conversion, Interpolation, Loaded, Options, ReadFile, SourceFile, StackSpec, discover,
 };
 use skep_wire::pb;
 
 use crate::args::{ComposeFiles, Dialect};
+use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::toolchain::spin;
 use crate::user_file::{decode, read_bounded};
 use crate::{flags, out};
+
+/// Part of the environment: the variables of the tenant for whom this process reads compose files.
+static TENANT_VARIABLES: OnceLock<BTreeMap<String, String>> = OnceLock::new();
 
 /// Reads the files that compose files name.
 pub(super) struct Files;
@@ -204,10 +209,27 @@ pub(super) fn spin_manifest(directory: &str) -> Option<String> {
     Path::new(directory).join(spin::MANIFEST).is_file().then(|| spin::MANIFEST.to_owned())
 }
 
+/// Sets the tenant variables if the client's credential belongs to a tenant.
+pub(super) async fn detect_tenant(client: &Client) {
+    // Released managers lack the call, and the command itself reports any other failure.
+    if client.has_credential()
+        && let Ok(caller) = client.web_ui().get_caller(pb::GetCallerRequest {}).await
+        && let pb::GetCallerResponse { tenant, tenant_domain, .. } = caller.into_inner()
+        && !tenant.is_empty()
+    {
+        set_tenant(&tenant, Tenant::default_host(&tenant, &tenant_domain).as_deref());
+    }
+}
+
+pub(super) fn set_tenant(name: &str, host: Option<&str>) {
+    TENANT_VARIABLES.get_or_init(|| skep_compose::tenant_variables(name, host));
+}
+
 /// The variables that are text.
 pub(super) fn environment() -> BTreeMap<String, String> {
     let all = std::env::vars_os();
     all.filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+        .chain(TENANT_VARIABLES.get().cloned().unwrap_or_default())
         .collect()
 }
 

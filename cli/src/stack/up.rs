@@ -199,6 +199,9 @@ impl Deployer<'_> {
         for warning in &found.loaded.warnings {
             out::note(warning.to_string().trim_end_matches('\n'));
         }
+        if !matches!(found.loaded.project.expires(), Ok(None)) {
+            out::note("Ignoring x-skep.expires: the stack runs until you stop it");
+        }
         let request = pb::DeployStackRequest {
             prune: true,
             resolve_image: "always".to_owned(),

@@ -48,7 +48,7 @@ pub(super) async fn environment(client: &Client) -> String {
 }
 
 /// The first listener that requires credentials, with the node's address in place of a wildcard.
-fn tls_address(info: &pb::InfoResponse) -> Option<SocketAddr> {
+pub(crate) fn tls_address(info: &pb::InfoResponse) -> Option<SocketAddr> {
     let mut listeners = info.listening.iter().filter(|text| text.contains(" or tokens)"));
     let mut address: SocketAddr =
         listeners.find_map(|text| text.strip_prefix("tcp://")?.split(' ').next()?.parse().ok())?;

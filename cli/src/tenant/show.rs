@@ -55,7 +55,9 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
             }
         }
     }
-    let mut tenants = list(client, Vec::new()).await?;
+    let listed = client.tenants().list_tenants(pb::ListTenantsRequest::default()).await?;
+    let pb::ListTenantsResponse { mut tenants, warnings } = listed.into_inner();
+    warnings.iter().for_each(|warning| out::note(&format!("WARNING: {warning}")));
     tenants.retain(|of| names.is_empty() || names.iter().any(|name| of.name.starts_with(name)));
     tenants.retain(|of| states.is_empty() || states.contains(&of.state.as_str()));
     let rows = tenants.iter().map(|tenant| {
@@ -132,7 +134,7 @@ fn against_limit(tenant: &pb::Tenant, quota: Quota) -> Value {
     text.into()
 }
 
-fn time(nanos: u64) -> String {
+pub(crate) fn time(nanos: u64) -> String {
     Time::from_secs(nanos / 1_000_000_000).to_string()
 }
 

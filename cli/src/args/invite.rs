@@ -1,0 +1,55 @@
+//! The flags of `skep invite`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::{ListArgs, Names};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Invite {
+    /// Create a link with which visitors get their own tenants (shown once)
+    ///
+    /// Unless a template or --set says otherwise, these tenants have no egress, require Landlock and
+    /// seccomp, expire after 8 hours and are deleted a day later.
+    Create(Box<InviteCreate>),
+    /// List invitations
+    #[command(visible_alias = "list")]
+    Ls(ListArgs),
+    /// Withdraw invitations; their tenants stay
+    #[command(visible_alias = "remove")]
+    Rm(Names),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InviteCreate {
+    /// Number of tenants that the link can create
+    #[arg(long, default_value_t = 30, value_name = "COUNT")]
+    pub(crate) uses: u32,
+    /// When the link stops working: a duration, an RFC 3339 time or date, or `never`
+    #[arg(long, default_value = "1d", value_name = "WHEN")]
+    pub(crate) expires: String,
+    /// Template for the tenants, from `skep tenant template create`
+    #[arg(long, value_name = "NAME")]
+    pub(crate) template: Option<String>,
+    /// Tenant setting that overrides the template, named as in `skep tenant create` (repeatable)
+    #[arg(long = "set", value_name = "SETTING=VALUE")]
+    pub(crate) settings: Vec<String>,
+    /// Compose file or project directory to deploy for each tenant; its images are built and shared
+    #[arg(long, value_name = "PATH")]
+    pub(crate) starter: Option<PathBuf>,
+    /// Limit for new tenants from this link, such as `10/s`, or `unlimited`
+    #[arg(long, default_value = "300/m", value_name = "RATE")]
+    pub(crate) rate: String,
+    /// Limit for each client address, such as `3/h`; a classroom may share one address
+    #[arg(long, default_value = "unlimited", value_name = "RATE")]
+    pub(crate) address_rate: String,
+    /// API address for the visitors' CLI, as `tcp://HOST:PORT` (default: the daemon's TLS address)
+    #[arg(long, value_name = "HOST")]
+    pub(crate) api_host: Option<String>,
+    /// CA certificate of that address, which visitors are given
+    #[arg(long, value_name = "FILE", env = "SKEP_TLS_CA_CERT")]
+    pub(crate) api_ca: Option<PathBuf>,
+    /// Invitation name (default: random)
+    pub(crate) name: Option<String>,
+}

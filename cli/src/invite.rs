@@ -1,0 +1,185 @@
+//! `skep invite`. The link's token is generated here, and managers store only its digest.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use skep_api::{Digest, excerpt};
+use skep_wire::pb;
+
+use crate::args::{Invite, InviteCreate, ListArgs, TenantSettings};
+use crate::client::{Address, Client};
+use crate::error::{CliError, CliResult};
+use crate::out::{self, Column, List, row};
+use crate::{access, stack, tenant};
+
+const COLUMNS: &[Column] = &[
+    ("Name", "NAME"),
+    ("State", "STATE"),
+    ("Uses", "USES"),
+    ("Template", "TEMPLATE"),
+    ("Starter", "STARTER"),
+    ("ExpiresAt", "EXPIRES"),
+];
+const FURTHER: &[Column] = &[
+    ("Rate", "RATE"),
+    ("AddressRate", "ADDRESS RATE"),
+    ("Settings", "SETTINGS"),
+    ("Problem", "PROBLEM"),
+    ("CreatedAt", "CREATED"),
+];
+
+pub(crate) async fn run(client: &Client, verb: Invite) -> CliResult<()> {
+    match verb {
+        Invite::Create(args) => Box::pin(create(client, *args)).await,
+        Invite::Ls(args) => ls(client, &args).await,
+        Invite::Rm(names) => {
+            let remove =
+                async |name| client.invitations().remove_invitation(pb::ByName { name }).await;
+            out::for_each_name(&names.names, remove).await
+        }
+    }
+}
+
+async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
+    let random = access::random_bytes::<28>()?;
+    let token = URL_SAFE_NO_PAD.encode(&random[4..]);
+    let suffix: String = random[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+    let name = args.name.clone().unwrap_or_else(|| format!("invite-{suffix}"));
+    // Before the build, which would replace the images of that invitation's starter.
+    if list(client).await?.iter().any(|other| other.name == name) {
+        return Err(CliError::new(format!("invitation {name} already exists"))
+            .hint(format!("choose another name, or remove it: skep invite rm {name}")));
+    }
+    let info = client.node().info(pb::InfoRequest {}).await?.into_inner();
+    let api_host = match (args.api_host, client.address(), tenant::tls_address(&info)) {
+        (Some(host), ..) => host,
+        (None, own @ Address::Tcp(_), Some(_)) => own.to_string(),
+        (None, _, tls) => tls.map(|address| format!("tcp://{address}")).unwrap_or_default(),
+    };
+    let api_ca = args.api_ca.as_deref().map(tenant::read).transpose()?.unwrap_or_default();
+    if api_ca.contains("PRIVATE KEY") {
+        return Err(CliError::new("--api-ca contains a private key, and visitors get this file")
+            .hint("pass a file with only the certificate"));
+    }
+    let api_warning = api_warning(&api_host, &api_ca);
+    let mut request = pb::CreateInvitationRequest {
+        name,
+        proof: Digest::of(token.as_bytes()).0.to_vec(),
+        uses: args.uses,
+        expires: args.expires,
+        template: args.template.unwrap_or_default(),
+        settings: tenant::resolve(settings(&args.settings)?, "".as_ref())?,
+        starter: None,
+        rate: args.rate,
+        address_rate: args.address_rate,
+        api_host,
+        api_ca,
+    };
+    if let Some(path) = &args.starter {
+        request.starter = Some(stack::starter::build(client, path, &request.name).await?);
+    }
+    let created = client.invitations().create_invitation(request).await?.into_inner();
+    let invitation = created.invitation.unwrap_or_default();
+    let warnings = created.warnings.into_iter().chain(api_warning);
+    for warning in warnings.chain(confinement_warning(&invitation, &info)) {
+        out::note(&format!("WARNING: {warning}"));
+    }
+    let base = match created.web_ui_url.as_str() {
+        "" => own_web_ui(client).await,
+        url => url.to_owned(),
+    };
+    out::note(&summary(&invitation));
+    out::line(&format!("{base}/invite#{token}"))
+}
+
+fn settings(pairs: &[String]) -> CliResult<TenantSettings> {
+    let mut settings = TenantSettings::default();
+    for pair in pairs {
+        let (name, value) = pair.split_once('=').ok_or_else(|| {
+            CliError::flag("--set", &excerpt(pair), &"expected SETTING=VALUE")
+                .hint("for example `--set expires=2h`")
+        })?;
+        settings.0.entry(name.to_owned()).or_default().extend(value.split(',').map(Into::into));
+    }
+    Ok(settings)
+}
+
+/// The address of this manager's web UI. It never fails, because the token must still be shown.
+async fn own_web_ui(client: &Client) -> String {
+    out::note(
+        "WARNING: the web UI has no host name, so the link leads to this manager's own address; set \
+         one with `skep swarm update --ui-host HOST`",
+    );
+    let opened = client.node().open_page(pb::OpenPageRequest {}).await;
+    opened.map_or_else(|_| "https://HOST".to_owned(), |opened| opened.into_inner().url)
+}
+
+fn api_warning(host: &str, ca: &str) -> Option<String> {
+    let warning = match (host, ca) {
+        ("", _) => "visitors cannot use the CLI, because the daemon has no TLS address",
+        (_, "") => "visitors need the daemon's CA certificate for the CLI; pass it with --api-ca",
+        _ => return None,
+    };
+    Some(warning.to_owned())
+}
+
+/// Managers do not know what other nodes' kernels provide.
+fn confinement_warning(invitation: &pb::Invitation, info: &pb::InfoResponse) -> Option<String> {
+    let has = |name: &str| info.confinement.iter().any(|it| it.to_lowercase().contains(name));
+    let mut required = invitation.settings.get("require")?.split(',').map(str::trim);
+    let missing = required.find(|name| !name.is_empty() && !has(name))?;
+    Some(format!("node {} lacks {missing}, so it rejects the visitors' tasks", info.node_name))
+}
+
+fn summary(invitation: &pb::Invitation) -> String {
+    let pb::Invitation { name, uses, settings, starter_images, .. } = invitation;
+    let setting = |name: &str| settings.get(name).map_or("never", String::as_str);
+    let mut lines = vec![
+        format!("Created invitation {name}. Its link is shown only once."),
+        format!("  Link:    uses {uses}, expires {}", expiry(invitation)),
+        format!(
+            "  Tenants: expires {}, delete-after {}",
+            setting("expires"),
+            setting("delete-after")
+        ),
+    ];
+    if !starter_images.is_empty() {
+        lines.push(format!("  Shared with all tenants: {}", starter_images.join(", ")));
+    }
+    lines.join("\n")
+}
+
+fn expiry(invitation: &pb::Invitation) -> String {
+    invitation.expires_at_ns.map_or("never".to_owned(), tenant::time)
+}
+
+async fn list(client: &Client) -> CliResult<Vec<pb::Invitation>> {
+    let listed = client.invitations().list_invitations(pb::ListInvitationsRequest {}).await?;
+    Ok(listed.into_inner().invitations)
+}
+
+async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
+    if let Some(filter) = args.filters.first() {
+        return Err(CliError::new(format!("invalid filter '{filter}'"))
+            .hint("`invite ls` does not support filters; pipe the list through grep"));
+    }
+    let rows = list(client).await?.into_iter().map(|it| {
+        if !it.problem.is_empty() {
+            out::note(&format!("WARNING: invitation {}: {}", it.name, it.problem));
+        }
+        row([
+            ("ExpiresAt", expiry(&it).into()),
+            ("CreatedAt", tenant::time(it.created_at_ns).into()),
+            ("Name", it.name.into()),
+            ("State", it.state.into()),
+            ("Uses", format!("{}/{}", it.used, it.uses).into()),
+            ("Template", it.template.into()),
+            ("Starter", it.starter_images.join(",").into()),
+            ("Rate", it.rate.into()),
+            ("AddressRate", it.address_rate.into()),
+            ("Settings", tenant::settings_text(&it.settings).into()),
+            ("Problem", it.problem.into()),
+        ])
+    });
+    List { columns: COLUMNS, further: FURTHER, quiet_key: "Name", rows: rows.collect() }
+        .print(args.format.as_deref(), args.quiet)
+}

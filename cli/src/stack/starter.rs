@@ -1,0 +1,65 @@
+//! Builds the starter stack of an invitation.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use skep_api::Tenant;
+use skep_compose::{Build, Interpolation, discover};
+use skep_wire::pb;
+
+use super::files::{self, Files};
+use crate::args::ComposeFiles;
+use crate::client::Client;
+use crate::error::{CliError, CliResult};
+use crate::out;
+
+/// Loads the images that the compose file or project at `path` builds, and returns its stack with
+/// placeholders for the tenant.
+pub(crate) async fn build(
+    client: &Client,
+    path: &Path,
+    invitation: &str,
+) -> CliResult<pb::DeployStackRequest> {
+    files::set_tenant(Tenant::NAME_PLACEHOLDER, Some(Tenant::HOST_PLACEHOLDER));
+    let compose = ComposeFiles { files: compose_files(path)?, ..ComposeFiles::default() };
+    let mut found = files::load(&compose, Interpolation::On)?;
+    let project = &mut found.loaded.project;
+    if project.expires().map_err(skep_api::Error::from)?.is_some() {
+        return Err(CliError::new("a starter cannot have `x-skep.expires`")
+            .hint("it ends with its tenant; use `--set expires=2h`"));
+    }
+    // Each invitation gets images of its own, which replace none of the administrator's.
+    for (name, service) in &mut project.services {
+        if service.build != Build::default() {
+            service.image = format!("starter/{invitation}/{name}:latest").to_lowercase();
+        }
+    }
+    // Standard output is for the link alone.
+    let report = |line: &str| {
+        out::note(line);
+        Ok(())
+    };
+    let stack = Tenant::NAME_PLACEHOLDER;
+    Box::pin(super::build::services_reported(client, &mut found, stack, &[], report)).await?;
+    for warning in &found.loaded.warnings {
+        out::note(warning.to_string().trim_end_matches('\n'));
+    }
+    found.request(stack, |_| Ok(None))
+}
+
+fn compose_files(path: &Path) -> CliResult<Vec<String>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_string_lossy().into_owned()]);
+    }
+    let directory = std::path::absolute(path)?.to_string_lossy().into_owned();
+    let found = discover::files(&directory, &BTreeMap::new(), &Files);
+    let mut found = found.map_err(skep_api::Error::from)?;
+    if found.is_empty() {
+        found.extend(files::spin_manifest(&directory));
+    }
+    if found.is_empty() {
+        return Err(CliError::new(format!("{} has no compose file", path.display()))
+            .hint("create a project with `skep new`, or name the file"));
+    }
+    Ok(found.iter().map(|file| Path::new(&directory).join(file).display().to_string()).collect())
+}
