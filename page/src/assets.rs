@@ -20,7 +20,6 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const ASSETS: &[Asset] = &[
     ("/", HTML, INDEX),
     ("/invite", HTML, INDEX),
-    ("/invite/{token}", HTML, INDEX),
     ("/style.css", "text/css; charset=utf-8", include_str!("../web/style.css")),
     ("/skep.svg", "image/svg+xml", include_str!("../web/skep.svg")),
     ("/main.js", SCRIPT, include_str!("../web/main.js")),

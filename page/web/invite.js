@@ -20,11 +20,11 @@ import { keepVisit, visit } from "./visitor.js";
 const ATTEMPTS_MAX = 40;
 const RETRY_MS = 2000;
 
-const token = /^\/invite\/?(.*)$/.exec(location.pathname)?.[1] || location.hash.slice(1);
+const token = location.hash.slice(1);
 const state = { preview: /** @type {Preview | null} */ (null), name: "", step: "", error: "", isRequested: false };
 
 /** Whether the address is an invitation's. */
-export const isInvitation = () => location.pathname.startsWith("/invite");
+export const isInvitation = () => location.pathname === "/invite";
 
 /**
  * Posts to the invitation's API, and waits while it is unavailable. Repeating a request is safe.

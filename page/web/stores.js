@@ -43,7 +43,7 @@ export function stores(id, changed) {
   if (one) return [`Store ${one.name}`, [alert, details(one, changed)]];
   return ["Stores", [
     alert,
-    value?.length === 0 && h("p", { class: "soft" }, "No stores yet. A service gets one with ", h("code", null, "x-skep: {stores: [default]}"), "."),
+    value?.length === 0 && h("p", { class: "soft" }, "No stores yet. One is created when a service first uses key-value or SQLite storage."),
     h("ul", { class: "things rows" }, value?.map((store) => h("li", { key: store.id },
       h("p", { class: "heading" }, h("strong", null, h("a", { href: `#/stores/${store.id}` }, store.name)), badge(store)),
       summary(store)))),

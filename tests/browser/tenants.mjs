@@ -1,42 +1,12 @@
 // Tenants and routes in the web UI. `tests/tests/process/page.rs` starts it beside a swarm.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { get } from "node:http";
-import { createRequire } from "node:module";
-import { setTimeout as pause } from "node:timers/promises";
 
-const { PACKAGES, SHOTS, SKEP, COMPONENT, PORT } = process.env;
-const require = createRequire(`${PACKAGES}/`);
-const { chromium } = require("playwright-core");
-const axe = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
+import { inspect, launch, open, skep, until, upload } from "./harness.mjs";
 
-const skep = (line) => execFileSync(SKEP, line.split(" "), { encoding: "utf8" }).trim();
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox", "--no-proxy-server"] });
-
-async function open(url, viewport) {
-  const context = await browser.newContext({ reducedMotion: "reduce", viewport });
-  context.setDefaultTimeout(120_000);
-  const page = await context.newPage();
-  page.on("pageerror", assert.ifError);
-  await page.goto(url);
-  return page;
-}
-
-/** Saves a screenshot and checks accessibility. */
-async function inspect(page, name) {
-  await page.screenshot({ path: `${SHOTS}/${name}.png` });
-  await page.evaluate(axe);
-  const { violations } = await page.evaluate(() => globalThis.axe.run());
-  assert.deepEqual(violations.map(({ help, nodes }) => `${help}: ${nodes[0].html}`), []);
-}
-
-async function upload(page, name, file) {
-  await page.getByLabel("Component (.wasm)").setInputFiles(file);
-  await page.getByLabel("Service name").fill(name);
-  await page.getByRole("button", { name: "Upload and" }).click();
-}
+const { COMPONENT, PORT } = process.env;
+const browser = await launch();
 
 /** The status of a request outside the browser, where a failed navigation can interrupt the next. */
 function status({ host, port }) {
@@ -49,8 +19,7 @@ function status({ host, port }) {
 async function visit(page, name) {
   const url = new URL(await page.getByRole("link", { name }).getAttribute("href"));
   // The node may open the port a moment after the managers list it.
-  const deadline = Date.now() + 120_000;
-  for (let last; (last = await status(url)) !== 200; await pause(20)) assert.ok(Date.now() < deadline, `${url}: ${last}`);
+  await until(() => status(url), /^200$/);
   const opened = page.context().waitForEvent("page");
   await page.getByRole("link", { name }).click();
   const site = await opened;
@@ -60,11 +29,11 @@ async function visit(page, name) {
 
 const token = skep(`tenant create -q ann --ports ${PORT} --services 2`);
 const bobsToken = skep("tenant create -q bob");
-const admin = await open(skep("ui"), { width: 1400, height: 800 });
+const admin = await open(browser, skep("ui"), { viewport: { width: 1400, height: 800 } });
 const { origin } = new URL(admin.url());
 
 console.log("a tenant signs in with its token, uploads a component and opens it");
-const ann = await open(origin, { width: 390, height: 800 });
+const ann = await open(browser, origin, { viewport: { width: 390, height: 800 } });
 await ann.getByLabel("Code or token").fill(`${token}x`);
 await ann.keyboard.press("Enter");
 await ann.getByRole("alert").waitFor();

@@ -4,16 +4,28 @@
 //! It keeps pictures of what it saw in `target/page`. With `SKEP_PICTURES=renew` those of the manual, in
 //! `docs/page`, become what they are now.
 
+use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use skep_tests::todo::{IMAGES, file};
-use skep_tests::{Daemon, Setup, binary, free_port, http, repository};
+use skep_tests::{
+    Daemon, Setup, binary, files_below, free_port, guest, http, repository, wait_for,
+};
 
 /// A minute on an idle machine.
 const LIMIT: Duration = Duration::from_secs(600);
+const STARTER: &str = "
+services:
+  web:
+    image: starter:1
+    environment: {TASK: the starter}
+    volumes: ['data:/data']
+    deploy: {update_config: {monitor: 0s}}
+volumes: {data: {}}
+";
 
 #[test]
 fn a_swarm_is_run_in_a_browser() -> Result<()> {
@@ -32,7 +44,7 @@ fn a_swarm_is_run_in_a_browser() -> Result<()> {
     let args = ["--node-name", "other"].map(str::to_owned).to_vec();
     let other = Daemon::start_with(Setup { ingress, args, ..Setup::default() })?;
     let pictures = repository().join("target/page");
-    std::fs::create_dir_all(&pictures)?;
+    fs::create_dir_all(&pictures)?;
     let mut browser = Command::new("node");
     browser
         .arg(repository().join("tests/browser/page.mjs"))
@@ -49,12 +61,74 @@ fn a_swarm_is_run_in_a_browser() -> Result<()> {
         .env("SKEP", binary()?)
         .env("SKEP_HOST", daemon.host());
     daemon.run_within(&mut browser, LIMIT)?.ok()?;
+    renew_pictures(&["logs", "phone", "trouble"])
+}
+
+fn renew_pictures(names: &[&str]) -> Result<()> {
     if std::env::var_os("SKEP_PICTURES").is_some_and(|what| what == "renew") {
-        for manual in skep_tests::files_below(&repository().join("docs/page"))? {
-            std::fs::copy(pictures.join(manual.file_name().context("a name")?), manual)?;
+        for name in names {
+            let path = |directory| repository().join(format!("{directory}/page/{name}.png"));
+            fs::copy(path("target"), path("docs"))?;
         }
     }
     Ok(())
+}
+
+/// The browser talks only to a worker, which passes the web UI's requests to the manager.
+#[test]
+fn an_invitation_is_used_in_a_browser_and_leaves_nothing() -> Result<()> {
+    const MARKER: &str = "only-the-visitor-has-this";
+    let ports = format!("--http-port={} --https-port={}", free_port()?, free_port()?);
+    let start = |name: &str, ip: Ipv4Addr| {
+        let args = format!("--node-name={name} {ports}").split(' ').map(str::to_owned).collect();
+        Daemon::start_with(Setup { args, ingress: Some(ip.into()), ..Setup::default() })
+    };
+    let worker_ip = Ipv4Addr::new(127, 0, 0, 2);
+    let manager = start("manager", Ipv4Addr::LOCALHOST)?;
+    let worker = start("worker", worker_ip)?;
+    let skep = |line: &str| manager.run(manager.client().args(line.split(' ')))?.ok();
+    manager.init_swarm()?;
+    let join = skep_tests::swarm::printed_join(&skep("swarm join-token worker")?)?;
+    let listen = format!("--listen-addr=127.0.0.1:{}", free_port()?);
+    worker.run(worker.client().args(join).args(["--advertise-addr=127.0.0.1", &listen]))?.ok()?;
+    skep("swarm update --tenant-domain demo.test --ui-host console.demo.test")?;
+    manager.load("hello-http", "starter:1")?;
+    let starter = manager.folder().join("compose.yml");
+    fs::write(&starter, STARTER)?;
+    // Not every machine has Landlock.
+    let policy = "--set require=seccomp --set constraints=node.role==worker --set delete-after=0s";
+    let link = skep(&format!("invite create {policy} --starter {}", starter.display()))?;
+
+    let pictures = repository().join("target/page");
+    fs::create_dir_all(&pictures)?;
+    let mut browser = Command::new("node");
+    browser
+        .arg(repository().join("tests/browser/invitation.mjs"))
+        .env("PACKAGES", repository().join("target/browser"))
+        .env("SHOTS", pictures)
+        .env("LINK", link.trim())
+        .env("WORKER", worker_ip.to_string())
+        .env("HANDLER", guest("hello-http")?)
+        .env("COMMAND", guest("exit-code")?)
+        .env("MARKER", MARKER)
+        .env("SKEP", binary()?)
+        .env("SKEP_HOST", manager.host());
+    manager.run_within(&mut browser, LIMIT)?.ok()?;
+
+    for list in ["tenant", "service", "secret", "store", "access"] {
+        wait_for(list, || skep(&format!("{list} ls -q")), |names| names.is_empty())?;
+    }
+    let remains = || {
+        let mut files = [files_below(&manager.data())?, files_below(&worker.data())?].concat();
+        files.retain(|file| {
+            let content = fs::read(file).unwrap_or_default();
+            file.to_string_lossy().contains("/ann_")
+                || String::from_utf8_lossy(&content).contains(MARKER)
+        });
+        Ok(files)
+    };
+    wait_for("the tenant's files to be deleted", remains, Vec::is_empty)?;
+    renew_pictures(&["welcome"])
 }
 
 #[test]
@@ -68,7 +142,7 @@ fn tenants_and_routes_are_used_in_a_browser() -> Result<()> {
         .arg(repository().join("tests/browser/tenants.mjs"))
         .env("PACKAGES", repository().join("target/browser"))
         .env("SHOTS", repository().join("target/page"))
-        .env("COMPONENT", skep_tests::guest("hello-http")?)
+        .env("COMPONENT", guest("hello-http")?)
         .env("PORT", free_port()?.to_string())
         .env("SKEP", binary()?)
         .env("SKEP_HOST", daemon.host());

@@ -298,3 +298,34 @@ fn a_hand_over_names_the_objects_that_its_services_use_outside_the_stack() {
     check(script, "tenant lab adopt=lab", "warning: still uses secret tok of another owner");
     check("as lab secret lab_tok; as lab svc lab_web secret=lab_tok", "tenant lab adopt=lab", "ok");
 }
+
+#[test]
+fn the_web_ui_shares_its_host_with_no_route_or_tenant() {
+    let set = "set ui-host=ui.t.example";
+    check("", set, "error: ui-host needs feature level 6");
+    for (script, command, expected) in [
+        ("", "set ui-host=ann.t.example", "in use by tenant ann"),
+        ("", "set ui-host=x--ann.t.example", "in use by tenant ann"),
+        ("", "set ui-host=a.test ui-secret=pem", "no secret `pem`"),
+        ("svc web label=skep.routes:ui.t.example", set, "in use by route ui.t.example"),
+        (
+            "as lab svc lab_web label=skep.routes:*.a.test",
+            "set ui-host=ui.a.test",
+            "in use by route",
+        ),
+        (set, "tenant ui", "reserved"),
+        (set, "svc web label=skep.routes:ui.t.example/x", "serves the web UI"),
+        ("set ui-host=ann.u.example", "set tenant-domain=u.example", "reserved"),
+        (
+            "set ui-host=ui.a.test; tenant bob domains=a.test",
+            "as bob svc bob_web label=skep.routes:*.a.test",
+            "a route for *.a.test",
+        ),
+    ] {
+        let mut swarm = swarm("");
+        swarm.apply(vec![Change::Level(6)]);
+        run(&mut swarm, script).unwrap();
+        let error = run(&mut swarm, command).unwrap_err().message;
+        assert!(error.contains(expected), "{script}; {command}: {error}");
+    }
+}
