@@ -34,5 +34,5 @@ pub use process::{Finished, free_port, memory_kb, run};
 pub use registry::{Access, PASSWORD, Registry, USER};
 pub use sample::Sample;
 pub use tenant::Tenant;
-pub use visitor::Visitor;
+pub use visitor::{Invitation, Visitor};
 pub use wait::{LIMIT, wait_for, wait_for_within};

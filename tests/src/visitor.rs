@@ -1,10 +1,12 @@
 //! Somebody at the page, without a browser.
 
 use anyhow::{Context, Result, ensure};
+use serde_json::json;
 
 use crate::http::{self, Answer, Following};
 
 /// Who came in by the page's door.
+#[derive(Clone)]
 pub struct Visitor {
     port: u16,
     address: String,
@@ -34,5 +36,35 @@ impl Visitor {
     /// Opens a stream of the page: its status, and what comes.
     pub fn follow(&self, path: &str) -> Result<(u16, Following)> {
         http::follow(self.port, path, &[("cookie", &self.cookie)])
+    }
+}
+
+/// An invitation's link at the web UI's own address.
+#[derive(Clone)]
+pub struct Invitation {
+    page: Visitor,
+    token: String,
+}
+
+impl Invitation {
+    /// Parses what `skep invite create` printed.
+    pub fn at(link: &str) -> Result<Self> {
+        let (address, token) = link.trim().split_once("/invite#").context("an invitation")?;
+        let port = address.rsplit(':').next().context("a port")?.parse()?;
+        let page = Visitor { port, address: address.to_owned(), cookie: String::new() };
+        Ok(Self { page, token: token.to_owned() })
+    }
+
+    /// Opens the link, and returns the token that the visitor's tenant would get.
+    pub fn credential(&self) -> Result<String> {
+        let body = json!({"token": self.token}).to_string();
+        let preview = self.page.ask("POST", "/api/invite/preview", &body)?.json()?;
+        Ok(preview["credential"].as_str().with_context(|| preview.to_string())?.to_owned())
+    }
+
+    /// Confirms with a name, which may be empty.
+    pub fn accept(&self, name: &str, credential: &str) -> Result<Answer> {
+        let body = json!({"token": self.token, "name": name, "credential": credential});
+        self.page.ask("POST", "/api/invite/accept", &body.to_string())
     }
 }

@@ -171,16 +171,39 @@ fn a_workshop_participant_deploys_with_openssl_and_curl() -> Result<()> {
     let mut daemon = Daemon::start_with(Setup { ingress, ..Setup::default() })?;
     let (api, ui, guide) = (loopback()?, loopback()?, "workshop.md");
     run(&daemon, guide, &["openssl req"], &[("192.0.2.1", "127.0.0.1")])?;
-    restart_as(&mut daemon, guide, &[("192.0.2.1:2376", &api), ("192.0.2.1:2378", &ui)])?;
+    let (http, https) = (free_port()?.to_string(), free_port()?.to_string());
+    let addresses =
+        [("192.0.2.1:2376", &*api), ("192.0.2.1:2378", &ui), ("8080", &http), ("8443", &https)];
+    restart_as(&mut daemon, guide, &addresses)?;
     daemon.init_swarm()?;
-    let token = new_token(&daemon, "tenant create ann")?;
+    // The starter and the participant's project are one directory here, which saves a build.
+    let steps = ["--wasi-0-3", "--tenant-domain", "skep new", "invite create"];
+    let output = run(&daemon, guide, &steps, &[("demo", "first")])?;
+    let link = format!("https://console.lab.example.com:{https}/invite#");
+    let (_, invitation) = output.trim().split_once(&link).with_context(|| output.clone())?;
+    let curl = |host: &str, path: &str, flags: &[&str]| {
+        let url = format!("https://{host}.lab.example.com:{https}");
+        let mut curl = Command::new("curl");
+        curl.args(["-fsSk", "--noproxy", "*", "--connect-to", "::127.0.0.77:"]).args(flags);
+        daemon.run(curl.args(["-H", &format!("origin: {url}"), &format!("{url}{path}")]))?.ok()
+    };
+    let body = format!(r#"{{"token":"{invitation}","name":"ann"}}"#);
+    let flags = ["-H", "content-type: application/json", "-d", &body];
+    wait_for("the web UI", || curl("console", "/invite", &[]), |_| true)?;
+    let accepted: serde_json::Value =
+        serde_json::from_str(&curl("console", "/api/invite/accept", &flags)?)?;
+    assert_eq!(accepted["urls"][0], format!("https://ann.lab.example.com:{https}/"));
+    wait_for("the starter", || curl("ann", "/", &[]), |body| body.contains("Hello"))?;
+
+    let text = |key: &str| accepted[key].as_str().unwrap_or_default();
+    let connect = format!("{}\nexport SKEP_TOKEN={}\ncd first", text("setup"), text("token"));
     let values = [
-        ("192.0.2.1:2376", api.as_str()),
-        ("skep_...", &token),
+        ("cd first", connect.as_str()),
         ("curl http://192.0.2.1", "curl --noproxy '*' http://127.0.0.77"),
     ];
-    let steps = ["SKEP_TOKEN", "skep new", "skep build", "service create", "curl", "service logs"];
+    let steps = ["cd first", "echo", "stack deploy", "stack services", "curl", "stack logs"];
     let output = run(&daemon, guide, &steps, &values)?;
-    ensure!(output.contains("Hello"), "{output}");
+    ensure!(output.contains("Updating service ann_web") && output.contains("Hello"), "{output}");
+    wait_for("the project", || curl("ann", "/", &[]), |body| body.contains("Hello"))?;
     Ok(())
 }

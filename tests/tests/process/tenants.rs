@@ -1,6 +1,7 @@
 //! Tenants on a real daemon: lifecycle, quotas, and isolation on every API.
 
 mod grpc;
+mod hosting;
 mod names;
 mod revocation;
 mod routes;
@@ -17,6 +18,7 @@ use skep_tests::{Daemon, Finished, Setup, free_port, guest, http, wait_for};
 struct Class {
     daemon: Daemon,
     api_port: u16,
+    http_port: u16,
     token: String,
     /// The daemon's HTTP proxy, and an address that the policy denies. Nothing may connect to it.
     outside: TcpListener,
@@ -36,7 +38,7 @@ impl Class {
         let daemon = Daemon::start_with(Setup { args, env, ..Setup::default() })?;
         daemon.init_swarm()?;
         fs::copy(guest("store-client")?, daemon.folder().join("app.wasm"))?;
-        let mut class = Self { daemon, api_port, token: String::new(), outside };
+        let mut class = Self { daemon, api_port, http_port: http, token: String::new(), outside };
         class.token = class.admin(&format!("tenant create -q ann {flags}"))?;
         Ok(class)
     }
@@ -95,6 +97,11 @@ impl Neighbour {
             ))?,
         ];
         class.daemon.wait_running(x, 1)?;
+        class.write(
+            "stack.yaml",
+            &format!("services: {{y: {{image: '{image}', deploy: {{replicas: 0}}}}}}"),
+        )?;
+        run("stack deploy -d --expires 1d -c stack.yaml neighbour".to_owned())?;
         wait_for("a store", || http::get(port, "/default/set/a/kept"), |got| got.status == 200)?;
         references.push(run(format!("service ps -q --no-trunc {x}"))?);
         references.push(run("tenant ls --format {{.ID}}".to_owned())?);

@@ -14,6 +14,7 @@ mod egress;
 mod failures;
 mod images;
 mod ingress;
+mod invitations;
 mod joining;
 mod keys;
 mod log_spans;

@@ -1,4 +1,5 @@
-//! Calls every gRPC method as one tenant, with each reference to another tenant's objects.
+//! Calls every gRPC method as one tenant, with each reference to another tenant's objects, and as a
+//! visitor without a credential.
 
 use std::fs;
 
@@ -9,6 +10,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use skep_tests::{files_below, repository};
 use skep_wire::pb;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{Code, Status};
 
 use self::Rule::{Closed, Filtered, Owned};
@@ -47,6 +49,8 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Filtered, "Control", "GetCluster GetRootCa ListServices ListTasks ListNodes ListSecrets
         ListConfigs ListNetworks Watch Events"),
     (Closed, "Dispatcher", "Session Heartbeat Assign UpdateTaskStatus TellUse Goodbye"),
+    (Closed, "Invitations", "CreateInvitation ListInvitations RemoveInvitation"),
+    (Owned, "Invitations", "PreviewInvitation AcceptInvitation"),
     (Closed, "LocalStores", "ListLocalStores"),
     (Closed, "LogBroker", "Subscribe Publish"),
     (Owned, "Logs", "Read"),
@@ -64,6 +68,10 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Relay", "Listen CallBack Tunnel"),
     (Owned, "Rollouts", "GetRollout PromoteRollout AbortRollout"),
     (Filtered, "Routes", "ListRoutes"),
+    (Closed, "SharedImages", "ShareImage"),
+    (Filtered, "SharedImages", "ListSharedImages"),
+    (Owned, "StackExpiries", "DeployExpiringStack"),
+    (Filtered, "StackExpiries", "ListStackExpiries"),
     (Owned, "Stacks", "RollbackStack"),
     (Filtered, "Stacks", "ListPrunedServices"),
     (Closed, "StoreBroker", "CreateStore RunJob"),
@@ -77,6 +85,7 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "StoreReports", "ReportStores"),
     (Owned, "Stores", "InspectStore ExportStore ImportStore RemoveStore"),
     (Filtered, "Stores", "ListStores"),
+    (Closed, "TenantTemplates", "PutTenantTemplate ListTenantTemplates RemoveTenantTemplate"),
     (Closed, "Tenants", "PutTenants RemoveTenant UpdateTenantDefaults"),
     (Filtered, "Tenants", "ListTenants GetTenantUsage"),
     (Closed, "Transfers", "Open Read GetLoaded"),
@@ -123,6 +132,36 @@ pub(super) async fn walk(class: &Class, neighbour: &Neighbour) -> Result<()> {
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    walk_anonymously(class, neighbour, &own).await
+}
+
+/// The nodes' port is the one listener that admits a client without a credential.
+async fn walk_anonymously(class: &Class, neighbour: &Neighbour, own: &Own) -> Result<()> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(get::<pb::GetRootResponse>(class, "Ca/GetRoot", "").await?.root.into())?;
+    let mut config = rustls::ClientConfig::builder_with_provider(skep_tls::provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
+    let address = class.admin("node inspect self --format {{.ManagerStatus.Addr}}")?;
+    for (service, method) in methods()? {
+        let path = format!("{service}/{method}");
+        let stream = tokio::net::TcpStream::connect(&address).await?;
+        let stream = connector.connect("swarm-manager".try_into()?, stream).await?;
+        let (status, body) = exchange(stream, None, &path, own.request(&path, "ann_web")).await?;
+        let text = format!("{} {}", status.message(), String::from_utf8_lossy(&body));
+        neighbour.expect_hidden(&path, "", &text)?;
+        let is_right = match method.as_str() {
+            "GetRoot" => status.code() == Code::Ok,
+            "PreviewInvitation" | "AcceptInvitation" => status.code() == Code::NotFound,
+            // These check a join token or a key in the request.
+            "Issue" | "Reissue" => status.code() != Code::Ok,
+            _ => status.code() == Code::PermissionDenied,
+        };
+        ensure!(is_right, "{path} without a credential: {:?} {text}", status.code());
+    }
     Ok(())
 }
 
@@ -178,6 +217,14 @@ impl Own {
             "DeployStack" => {
                 message!(DeployStackRequest { stack: name, services: [named], prune: true })
             }
+            "DeployExpiringStack" => {
+                let deploy = pb::DeployStackRequest { stack: name, ..Default::default() };
+                message!(DeployExpiringStackRequest { deploy: deploy, expires: "1ms" })
+            }
+            "AcceptInvitation" => {
+                let token = pb::InvitationToken { text: name };
+                message!(AcceptInvitationRequest { token: token, name: "new", proof: [1; 32] })
+            }
             "RollbackStack" => {
                 message!(RollbackStackRequest { stack: "ann", remove: [name] })
             }
@@ -206,17 +253,28 @@ async fn get<T: Message + Default>(class: &Class, path: &str, name: &str) -> Res
     Ok(T::decode(body.as_slice())?)
 }
 
-/// Sends one message, and returns the status and the first message of the response.
 async fn call(class: &Class, path: &str, message: Vec<u8>) -> Result<(Status, Vec<u8>)> {
     let stream = tokio::net::UnixStream::connect(class.daemon.socket()).await?;
+    exchange(stream, Some(&class.token), path, message).await
+}
+
+/// Sends one message, and returns the status and the first message of the response.
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    token: Option<&str>,
+    path: &str,
+    message: Vec<u8>,
+) -> Result<(Status, Vec<u8>)> {
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let framed = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat();
-    let request = hyper::Request::post(format!("http://localhost/skep.v1.{path}"))
-        .header("content-type", "application/grpc")
-        .header("authorization", format!("Bearer {}", class.token))
-        .body(Full::new(Bytes::from(framed)))?;
+    let mut request = hyper::Request::post(format!("http://localhost/skep.v1.{path}"))
+        .header("content-type", "application/grpc");
+    if let Some(token) = token {
+        request = request.header("authorization", format!("Bearer {token}"));
+    }
+    let request = request.body(Full::new(Bytes::from(framed)))?;
     let (head, mut body) = sender.send_request(request).await?.into_parts();
     let (mut headers, mut bytes) = (head.headers, Vec::new());
     loop {
