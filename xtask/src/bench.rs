@@ -20,6 +20,7 @@ pub(crate) mod routes;
 mod scale;
 pub(crate) mod stores;
 pub(crate) mod tenants;
+pub(crate) mod visitors;
 
 use crate::command::{cargo, run as run_command};
 use crate::{guests, install, release};

@@ -46,7 +46,8 @@ cargo xtask TASK
   bench routes     HTTPS against Caddy with wasmtime, and with 10,000 routes (--seconds N)
   bench mesh       one stream between two nodes, against plain TLS
   bench stores     cost of a key-value read, of replication and of backups; failover time
-  bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants
+  bench tenants    memory, first response, request rate and isolation of 200 (or N) tenants, then
+                   200 visitors of an invitation; `bench tenants visitors [N]` runs only that
   bench page       cost of the web UI with 1,000 constantly changing tasks on 50 nodes
   bench limits     how quickly oversized inputs are refused, and how cost grows with size
   soak signatures  images signed by cosign, which must be on PATH
@@ -94,6 +95,8 @@ fn main() -> ExitCode {
         ["bench", "edge"] => bench::edge::run(),
         ["bench", "mesh"] => bench::mesh::run(),
         ["bench", "tenants"] => bench::tenants::run("200"),
+        ["bench", "tenants", "visitors"] => bench::visitors::run("200"),
+        ["bench", "tenants", "visitors", count] => bench::visitors::run(count),
         ["bench", "tenants", count] => bench::tenants::run(count),
         ["bench", "page"] => bench::page(),
         ["bench", "network"] => bench::network(),

@@ -31,7 +31,7 @@ const NEEDS: &[(&str, &[&str])] = &[
         ],
     ),
     // Part of a test: `runtime/tests/compiler/confinement.rs` looks for this name in its arguments.
-    (LANDLOCK, &["isolation_by_landlock"]),
+    (LANDLOCK, &["isolation_by_landlock", "a_workshop_participant_deploys"]),
     (LOOP_DEVICES, &["block_device"]),
     ("/usr/sbin/mkfs.ext4", &["block_device"]),
     ("ip", &[SWARM]),

@@ -18,6 +18,7 @@ const LATENCY_SAMPLES: usize = 2000;
 
 /// Measures the binary in `SKEP_BIN`, or else a release build.
 pub(crate) fn run(count: &str) -> Result<()> {
+    let visitors = count;
     let count = count.parse().ok().filter(|count| *count > 0);
     let count = count.context("the number of tenants must be above 0")?;
     guests::build()?;
@@ -25,7 +26,9 @@ pub(crate) fn run(count: &str) -> Result<()> {
     daemon.init_swarm()?;
     request_rate(&daemon)?;
     let neighbour = density(&daemon, count)?;
-    interference(&daemon, neighbour)
+    interference(&daemon, neighbour)?;
+    drop(daemon);
+    super::visitors::run(visitors)
 }
 
 fn request_rate(daemon: &Daemon) -> Result<()> {
@@ -115,7 +118,7 @@ fn latency(port: u16) -> Result<Duration> {
     Ok(began.elapsed())
 }
 
-fn pss_kb(process: u32) -> Result<f64> {
+pub(super) fn pss_kb(process: u32) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{process}/smaps_rollup"))?;
     let value = text.lines().find_map(|line| line.strip_prefix("Pss:")?.split_whitespace().next());
     Ok(value.context("the process has exited")?.parse()?)
