@@ -1,10 +1,13 @@
 //! TLS certificates of routes: how managers store them and nodes receive them.
 
+mod dns;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use zeroize::ZeroizeOnDrop;
 
+pub use self::dns::{AcmeDns, DnsProvider, ExternalAccount, TsigKey};
 use crate::{Error, Record, Result, Time};
 
 /// Where a certificate came from.
@@ -95,6 +98,12 @@ pub struct AcmeSettings {
     pub email: String,
     /// Root certificates in PEM that the server is verified against, instead of the system's.
     pub ca: String,
+    /// How wildcards are validated. Needs feature level 6.
+    #[serde(skip_serializing_if = "AcmeDns::is_empty")]
+    pub dns: AcmeDns,
+    /// What the server requires of a new account. Needs feature level 6.
+    #[serde(skip_serializing_if = "ExternalAccount::is_empty")]
+    pub external_account: ExternalAccount,
 }
 
 impl AcmeSettings {
@@ -139,6 +148,11 @@ impl AcmeSettings {
                 }
                 self.email = value.to_owned();
             }
+            "acme-dns" => self.dns.set_provider(value)?,
+            "acme-dns-key" => self.dns.set_key(value)?,
+            "acme-dns-resolver" => self.dns.set_resolvers(value)?,
+            "acme-eab-kid" => self.external_account.set_kid(value)?,
+            "acme-eab-key" => self.external_account.set_key(value)?,
             _ => {
                 // Every user of the swarm can read the settings.
                 let is_pem = value.contains("-----BEGIN CERTIFICATE-----");
@@ -153,10 +167,21 @@ impl AcmeSettings {
         Ok(())
     }
 
+    /// Every user of the swarm can read these, so they contain no key.
     pub(crate) fn values(&self) -> impl Iterator<Item = (String, String)> {
-        [("acme-directory", &self.directory), ("acme-email", &self.email), ("acme-ca", &self.ca)]
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value.clone()))
+        let (dns, account) = (&self.dns, &self.external_account);
+        let account_key = if account.key.0.is_empty() { "" } else { ExternalAccount::HIDDEN };
+        let values = [
+            ("acme-directory", self.directory.clone()),
+            ("acme-email", self.email.clone()),
+            ("acme-ca", self.ca.clone()),
+            ("acme-dns", dns.provider.as_ref().map(ToString::to_string).unwrap_or_default()),
+            ("acme-dns-key", dns.key.as_ref().map(ToString::to_string).unwrap_or_default()),
+            ("acme-dns-resolver", dns.resolvers.join(",")),
+            ("acme-eab-kid", account.kid.clone()),
+            ("acme-eab-key", account_key.to_owned()),
+        ];
+        values.into_iter().map(|(name, value)| (name.to_owned(), value))
     }
 }
 

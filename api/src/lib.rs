@@ -86,7 +86,8 @@ pub use autoscale::{Autoscale, LoadMetric};
 pub use backup::BackupPlan;
 pub use caller::{Caller, Peer, Remote};
 pub use certificate::{
-    AcmeSettings, CertificateSource, CertificateStatus, KeyText, RouteCertificate,
+    AcmeDns, AcmeSettings, CertificateSource, CertificateStatus, DnsProvider, ExternalAccount,
+    KeyText, RouteCertificate, TsigKey,
 };
 pub use codec::{ItemDecoder, Provisioner};
 pub use component::{Digest, DigestError, ImageInfo, Need, WorkloadKind};

@@ -93,7 +93,10 @@ impl SwarmSettings {
                 let policy = all.into_iter().find(|policy| policy.name() == value);
                 self.wasi_0_3 = policy.ok_or_else(|| invalid("`off`, `admins` or `everyone`"))?;
             }
-            "acme-directory" | "acme-email" | "acme-ca" => self.acme.set(name, value)?,
+            "acme-directory" | "acme-email" | "acme-ca" | "acme-dns" | "acme-dns-key"
+            | "acme-dns-resolver" | "acme-eab-kid" | "acme-eab-key" => {
+                self.acme.set(name, value)?
+            }
             "tenant-domain" if value.is_empty() => self.tenant_domain.clear(),
             "tenant-domain" => {
                 let domain = crate::tenant::domain(value);

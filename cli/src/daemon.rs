@@ -56,6 +56,7 @@ struct Settings {
     http_port: Option<u16>,
     https_port: Option<u16>,
     access_log: Option<PathBuf>,
+    acme_dns_hook: Option<PathBuf>,
     disk_reserve: Option<String>,
     seal_key_file: Option<PathBuf>,
     image_cache_max: Option<String>,
@@ -140,6 +141,7 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     args.join.clone().apply(file, &mut options);
     options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
+    options.acme_dns_hook = args.acme_dns_hook.clone().or_else(|| file.acme_dns_hook.clone());
     let ports = &mut options.route_ports;
     ports.http = args.http_port.or(file.http_port).unwrap_or(ports.http);
     ports.https = args.https_port.or(file.https_port).unwrap_or(ports.https);

@@ -8,8 +8,7 @@ use std::sync::{Arc, OnceLock};
 use axum::Router;
 use axum::extract::Request;
 use axum::response::IntoResponse;
-use skep_api::{Caller, Error, ErrorKind, Result, Role, Time, WebUiSettings};
-use skep_manager_core::{View, certificates};
+use skep_api::{Caller, Error, ErrorKind, Result, Role, WebUiSettings};
 use skep_wire::{pb, to_status};
 use tower::ServiceExt;
 
@@ -90,24 +89,6 @@ impl pb::web_ui_server::WebUi for WebUiService {
             tenant_domain: view.swarm_settings().tenant_domain.clone(),
         }))
     }
-}
-
-/// The row of `skep route ls` that shows the certificate of the web UI's host.
-pub(crate) fn route_status(view: &View) -> Option<pb::RouteStatus> {
-    let host = Some(&view.swarm_settings().web_ui.host).filter(|host| !host.is_empty())?;
-    let certificate = certificates::status(view, host);
-    let error = Some(&certificate.error).filter(|error| !error.is_empty());
-    Some(pb::RouteStatus {
-        host: host.clone(),
-        service_name: "(web UI)".to_owned(),
-        tasks: 1,
-        errors: Vec::from_iter(error.map(|error| format!("certificate: {error}"))),
-        certificate: certificate.source,
-        certificate_issuer: certificate.issuer,
-        certificate_expires_ns: certificate.expires_at.map(Time::as_nanos),
-        certificate_renews_ns: certificate.renews_at.map(Time::as_nanos),
-        ..Default::default()
-    })
 }
 
 fn caller(extensions: &http::Extensions) -> Caller {

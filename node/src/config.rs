@@ -101,6 +101,8 @@ pub struct NodeOptions {
     pub advertise_addr: Option<String>,
     /// The same for `--listen-addr`.
     pub listen_addr: Option<String>,
+    /// The program that publishes ACME's DNS-01 challenges while this node is the leader.
+    pub acme_dns_hook: Option<PathBuf>,
 }
 
 /// Where clients reach a node.

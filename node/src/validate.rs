@@ -5,6 +5,8 @@
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use skep_api::{Error, Result};
 use skep_images::ImageStore;
@@ -39,6 +41,7 @@ impl NodeOptions {
         crate::worker_only::check(config)?;
         host_ports::check(config, self)?;
         Binds::new(&config.allow_binds, &config.data_root)?;
+        self.acme_dns_hook.as_deref().map(check_hook).transpose()?;
         auto_join::check(self)
     }
 
@@ -55,6 +58,19 @@ impl NodeOptions {
         }
         Ok(())
     }
+}
+
+/// The hook runs with the daemon's rights, so other users must not be able to change it.
+fn check_hook(path: &Path) -> Result<()> {
+    let fault = match path.metadata().map(|file| (file.is_file(), file.permissions().mode())) {
+        _ if !path.is_absolute() => "the path is not absolute".to_owned(),
+        Err(error) => error.to_string(),
+        Ok((true, mode)) if mode & 0o002 != 0 => "every user can write to it".to_owned(),
+        Ok((true, mode)) if mode & 0o111 != 0 => return Ok(()),
+        Ok(_) => "it is not an executable file".to_owned(),
+    };
+    Err(Error::invalid(format!("--acme-dns-hook {}: {fault}", path.display()))
+        .hint("give the full path of a program with mode 755"))
 }
 
 fn check_listeners(config: &NodeConfig) -> Result<()> {

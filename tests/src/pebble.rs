@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{LIMIT, free_port, http, process, wait_for};
+use crate::{Knot, LIMIT, free_port, http, process, wait_for};
 
 /// Both servers, which end with this handle.
 pub struct Pebble {
@@ -19,9 +19,26 @@ pub struct Pebble {
 }
 
 impl Pebble {
+    /// The key of the external account `skep`.
+    pub const ACCOUNT_KEY: &'static str = "dGhlIGtleSBvZiB0aGUgZXh0ZXJuYWwgYWNjb3VudCEh";
+
     /// Validates challenges at `http_port`, and issues certificates for `lifetime_secs`. `tls` is its
     /// own certificate for 127.0.0.1 and its key, in PEM.
     pub fn start(http_port: u16, lifetime_secs: u64, tls: [String; 2]) -> Result<Self> {
+        Self::launch(http_port, lifetime_secs, tls, None)
+    }
+
+    /// Validates DNS-01 challenges at `knot`, and requires external account binding.
+    pub fn with_dns(knot: &Knot, tls: [String; 2]) -> Result<Self> {
+        Self::launch(free_port()?, 3600, tls, Some(knot))
+    }
+
+    fn launch(
+        http_port: u16,
+        lifetime_secs: u64,
+        tls: [String; 2],
+        knot: Option<&Knot>,
+    ) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("skep-pebble-").tempdir()?;
         let (port, control, dns, dns_control) =
             (free_port()?, free_port()?, free_port()?, free_port()?);
@@ -31,6 +48,8 @@ impl Pebble {
             "listenAddress": at(port), "managementListenAddress": at(control),
             "certificate": "server.pem", "privateKey": "key.pem",
             "httpPort": http_port, "certificateValidityPeriod": lifetime_secs,
+            "externalAccountBindingRequired": knot.is_some(),
+            "externalAccountMACKeys": { "skep": Self::ACCOUNT_KEY },
         }});
         fs::write(pebble.file("config.json"), config.to_string())?;
         fs::write(pebble.file("server.pem"), &tls[0])?;
@@ -38,7 +57,8 @@ impl Pebble {
         let off = ["-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6="];
         let on = ["-dns01", &at(dns), "-management", &at(dns_control)];
         pebble.spawn("pebble-challtestsrv", &[off, on].concat())?;
-        pebble.spawn("pebble", &["-config", "config.json", "-dnsserver", &at(dns)])?;
+        let resolver = at(knot.map_or(dns, |knot| knot.port));
+        pebble.spawn("pebble", &["-config", "config.json", "-dnsserver", &resolver])?;
         for port in [port, control, dns, dns_control] {
             wait_for("pebble", || Ok(TcpStream::connect(at(port))?), |_| true)?;
         }

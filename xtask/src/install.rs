@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use crate::command::{found, output, repository, run};
 
 /// A program, and the Debian package that has it.
-const NEEDED: [(&str, &str); 19] = [
+const NEEDED: [(&str, &str); 20] = [
     ("shellcheck", "shellcheck"),
     ("redis-server", "redis-server"),
     ("/usr/sbin/mosquitto", "mosquitto"),
@@ -20,6 +20,7 @@ const NEEDED: [(&str, &str); 19] = [
     ("sshd", "openssh-server"),
     ("docker-registry", "docker-registry"),
     ("pebble", "pebble"),
+    ("/usr/sbin/knotd", "knot"),
     ("curl", "curl"),
     ("openssl", "openssl"),
     ("skopeo", "skopeo"),
@@ -116,9 +117,9 @@ fn postgres() -> Result<()> {
 pub(crate) fn programs(needed: &[(&str, &str)]) -> Result<()> {
     let mut missing: Vec<&str> =
         needed.iter().filter(|(program, _)| !found(program)).map(|(_, package)| *package).collect();
-    // Under systemd, this package would open an SSH port on a developer's machine.
+    // Under systemd, these packages would start an SSH and a DNS server on a developer's machine.
     if Path::new("/run/systemd/system").exists() && std::env::var_os("CI").is_none() {
-        missing.retain(|package| *package != "openssh-server");
+        missing.retain(|package| !["openssh-server", "knot"].contains(package));
     }
     packages(&missing)
 }

@@ -42,6 +42,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("chromium", &["in_a_browser"]),
     ("docker-registry", &["registry"]),
     ("pebble", &["pebble"]),
+    ("/usr/sbin/knotd", &["through_knot"]),
     (
         "curl",
         &[

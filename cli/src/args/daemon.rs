@@ -131,6 +131,9 @@ pub(crate) struct Daemon {
     /// Log requests to routes and published ports as JSON lines to this file, or `-` for standard output
     #[arg(long, value_name = "FILE")]
     pub(crate) access_log: Option<PathBuf>,
+    /// Program that publishes DNS-01 challenges on a manager, for `swarm update --acme-dns hook`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) acme_dns_hook: Option<PathBuf>,
     /// Disk space that tasks cannot use: a size, or a percentage with a 256 MB minimum (default 5%)
     #[arg(long, value_name = "SIZE|PERCENT")]
     pub(crate) disk_reserve: Option<String>,

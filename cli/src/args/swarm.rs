@@ -171,6 +171,22 @@ pub(crate) struct SwarmUpdate {
     /// Root certificates (PEM) to verify a private ACME server with; "" restores the system's
     #[arg(long, value_name = "FILE")]
     pub(crate) acme_ca: Option<String>,
+    /// Validate wildcards by DNS-01: `rfc2136://HOST[:PORT]`, `hook` or `off` (default off)
+    #[arg(long, value_name = "PROVIDER")]
+    pub(crate) acme_dns: Option<String>,
+    /// TSIG key for RFC 2136, as `tsig-keygen` or `keymgr -t` writes it ("" removes it)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) acme_dns_key: Option<String>,
+    /// DNS server that must have a challenge before it is validated (repeatable; replaces the list;
+    /// default: the zone's name servers)
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) acme_dns_resolver: Option<Vec<String>>,
+    /// Key ID for external account binding ("" removes it)
+    #[arg(long, value_name = "ID")]
+    pub(crate) acme_eab_kid: Option<String>,
+    /// File with the HMAC key for external account binding ("" removes it)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) acme_eab_key: Option<String>,
     /// Accept the client's address and scheme from these proxies (repeatable; replaces the list; `none` clears it)
     #[arg(long, value_name = "CIDR")]
     pub(crate) trusted_proxy: Option<Vec<String>>,

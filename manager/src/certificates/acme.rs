@@ -1,4 +1,4 @@
-//! One attempt to obtain a certificate from the ACME server (RFC 8555), by HTTP-01.
+//! One attempt to obtain a certificate from the ACME server (RFC 8555), by HTTP-01 or DNS-01.
 //!
 //! The order and its key are committed before the order is finalised. A later attempt, on any
 //! leader, resumes that order, so the server issues each certificate once.
@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::FutureExt;
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error as AcmeError, Identifier,
-    NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error as AcmeError,
+    ExternalAccountKey, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use skep_api::{AcmeSettings, CertificateSource, KeyText};
 use skep_manager_core::certificates::{
-    AcmeAccount, Failure, PendingOrder, fail, install, pending_order, save_order,
+    AcmeAccount, Failure, PendingOrder, fail, install, pending_order, save_order, uses_dns,
 };
 
 use super::transport::{BadStatus, BoxError, RETRY_AFTER_DEFAULT_SECS, RateLimited, Transport};
-use super::{now, write, x509};
+use super::{dns, now, write, x509};
 use crate::raft::Group;
 
 /// The time for a challenge to reach every node. The dispatcher delays a change by a second at most.
@@ -28,6 +28,8 @@ const PROPAGATION: Duration = Duration::from_secs(2);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(90));
 /// Bounds an attempt against a server that responds slowly to every request.
 const ATTEMPT_MAX: Duration = Duration::from_secs(300);
+/// The same with time for a hook and for the name servers.
+const DNS_ATTEMPT_MAX: Duration = Duration::from_secs(600);
 
 /// The order can never yield a usable certificate.
 #[derive(Debug, thiserror::Error)]
@@ -36,9 +38,11 @@ struct Invalid(String);
 
 /// Stores the new certificate of `host`, or the failure. Returns the host.
 pub(super) async fn order(group: Arc<Group>, settings: AcmeSettings, host: String) -> String {
-    let attempt = Attempt { group: &group, settings: &settings, host: &host };
+    let by_dns = uses_dns(&group.reader().view(), &settings, &host);
+    let attempt = Attempt { group: &group, settings: &settings, host: &host, by_dns };
+    let limit = if by_dns { DNS_ATTEMPT_MAX } else { ATTEMPT_MAX };
     let running = AssertUnwindSafe(attempt.run().boxed()).catch_unwind();
-    let error: BoxError = match tokio::time::timeout(ATTEMPT_MAX, running).await {
+    let error: BoxError = match tokio::time::timeout(limit, running).await {
         Ok(Ok(Ok(()))) => {
             tracing::info!(host, "obtained a certificate");
             return host.clone();
@@ -71,6 +75,7 @@ struct Attempt<'a> {
     group: &'a Group,
     settings: &'a AcmeSettings,
     host: &'a str,
+    by_dns: bool,
 }
 
 impl Attempt<'_> {
@@ -91,7 +96,10 @@ impl Attempt<'_> {
         }
         if order.state().status == OrderStatus::Invalid {
             let reason = rejection(&mut order).await.unwrap_or("the order is invalid".to_owned());
-            let fix = format!("check that port 80 of {} reaches this swarm", self.host);
+            let fix = match self.by_dns {
+                true => "check that the zone's public name servers get its updates".to_owned(),
+                false => format!("check that port 80 of {} reaches this swarm", self.host),
+            };
             return Err(Invalid(format!("{reason}; {fix}")).into());
         }
         let chain = order.poll_certificate(&POLLING).await?;
@@ -111,14 +119,18 @@ impl Attempt<'_> {
         let stored: AcmeAccount = self.group.reader().view().record(&directory).unwrap_or_default();
         let mailto = format!("mailto:{email}");
         let contact = &Vec::from_iter((!email.is_empty()).then_some(mailto.as_str()));
-        if stored.url.is_empty() {
+        if !stored.is_registered(self.settings) {
+            let external = &self.settings.external_account;
+            let binding = (!external.is_empty())
+                .then(|| ExternalAccountKey::new(external.kid.clone(), &external.key_bytes()));
             let new =
                 NewAccount { contact, terms_of_service_agreed: true, only_return_existing: false };
-            let (account, credentials) = builder.create(&new, directory, None).await?;
+            let (account, credentials) = builder.create(&new, directory, binding.as_ref()).await?;
             let key = KeyText(BASE64_STANDARD.encode(credentials.private_key().secret_pkcs8_der()));
             self.update_account(|stored| {
                 (stored.url, stored.key) = (account.id().to_owned(), key.clone());
                 stored.email.clone_from(email);
+                stored.external_kid.clone_from(&external.kid);
             })
             .await?;
             return Ok(account);
@@ -166,14 +178,28 @@ impl Attempt<'_> {
             if authorization.status != AuthorizationStatus::Pending {
                 continue;
             }
+            let (kind, name) = match self.by_dns {
+                true => (ChallengeType::Dns01, "DNS-01"),
+                false => (ChallengeType::Http01, "HTTP-01"),
+            };
             let mut challenge = authorization
-                .challenge(ChallengeType::Http01)
-                .ok_or_else(|| Invalid("the server offers no HTTP-01 challenge".to_owned()))?;
-            self.save(pending, Some(challenge.key_authorization().as_str())).await?;
-            if challenge.status == ChallengeStatus::Pending {
-                tokio::time::sleep(PROPAGATION).await;
-                challenge.set_ready().await?;
+                .challenge(kind)
+                .ok_or_else(|| Invalid(format!("the server offers no {name} challenge")))?;
+            let response = challenge.key_authorization();
+            if !self.by_dns {
+                self.save(pending, Some(response.as_str())).await?;
             }
+            if challenge.status != ChallengeStatus::Pending {
+                continue;
+            }
+            if self.by_dns {
+                let settings = &self.settings.dns;
+                Box::pin(dns::publish(self.group, settings, self.host, response.dns_value()))
+                    .await?;
+            } else {
+                tokio::time::sleep(PROPAGATION).await;
+            }
+            challenge.set_ready().await?;
         }
         Ok(())
     }
@@ -202,6 +228,9 @@ fn classify(error: &BoxError) -> Failure {
     }
     if failure.message.contains("invalid peer certificate: UnknownIssuer") {
         failure.message += "; trust the server's CA with `skep swarm update --acme-ca FILE`";
+    }
+    if is_problem(error, "externalAccountRequired") {
+        failure.message += "; set `skep swarm update --acme-eab-kid ID --acme-eab-key FILE`";
     }
     match error.downcast_ref::<AcmeError>() {
         _ if is_problem(error, "rateLimited") => {

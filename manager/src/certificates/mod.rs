@@ -1,11 +1,13 @@
 //! The leader's loop that obtains and renews the certificates of routes, as the core plans it.
 
 mod acme;
+mod dns;
 mod local_ca;
 mod transport;
 mod x509;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::local_ca::local_ca;
+use crate::Manager;
 use crate::raft::{Group, ProposeError};
 
 /// The longest sleep between plans, so that a deletion resumes once the calendar has settled.
@@ -27,6 +30,14 @@ const RETRY: Duration = Duration::from_secs(1);
 const SIGNED_MAX: usize = 1000;
 /// How often a write is repeated after a conflict with another writer.
 const WRITES_MAX: usize = 20;
+
+impl Manager {
+    /// Names the program that publishes DNS-01 challenges while this manager leads, or none. Only
+    /// the first call has an effect.
+    pub fn set_dns_hook(&self, hook: Option<PathBuf>) {
+        let _ = self.group.dns_hook.set(hook);
+    }
+}
 
 /// Runs until `stop`, which also cancels the running orders. The next leader resumes them.
 pub(crate) async fn run(group: Arc<Group>, stop: CancellationToken) {
@@ -93,8 +104,9 @@ impl Issuer {
             return Ok(SLEEP_MAX);
         }
         let (now, ordering, settings) = (now(&self.group), self.ordering.clone(), view.settings());
-        let has_routes =
-            view.routed_services().next().is_some() || !settings.web_ui.host.is_empty();
+        let has_routes = view.routed_services().next().is_some()
+            || !settings.web_ui.host.is_empty()
+            || !settings.tenant_domain.is_empty();
         let ca = if has_routes { Some(local_ca(&self.group).await?) } else { None };
         let date = date(&view, now);
         let prepare = move || -> Result<_> {
@@ -114,6 +126,10 @@ impl Issuer {
         for host in plan.order {
             self.ordering.insert(host.clone());
             self.orders.spawn(acme::order(self.group.clone(), settings.acme.clone(), host));
+        }
+        for host in plan.clean {
+            self.ordering.insert(host.clone());
+            self.orders.spawn(dns::clean(self.group.clone(), settings.acme.dns.clone(), host));
         }
         let wait = plan.wake_at.map_or(SLEEP_MAX, |at| Duration::from_secs(at.saturating_sub(now)));
         Ok(wait.min(SLEEP_MAX))

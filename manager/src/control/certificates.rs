@@ -1,5 +1,6 @@
 //! The `Certificates` service.
 
+use skep_api::Error;
 use skep_manager_core::certificates::admit_renewal;
 use skep_wire::{pb, to_status};
 use tonic::Request;
@@ -22,6 +23,11 @@ impl pb::certificates_server::Certificates for Control {
             self.for_caller(request.extensions(), "RenewCertificate").map_err(|e| to_status(&e))?;
         let host = request.get_ref().host.trim_end_matches('.').to_ascii_lowercase();
         let written = control.0.write(|view, _| {
+            // The certificates of hosts without a route are the swarm's.
+            if control.0.stack.is_some() && view.routes_at(&host).next().is_none() {
+                return Err(Error::not_found(format!("no route serves `{host}` over HTTPS"))
+                    .hint("`skep route ls` lists the hosts"));
+            }
             Ok((admit_renewal(view, &host, now(&self.0.group))?, pb::RenewCertificateResponse {}))
         });
         answer(written.await)

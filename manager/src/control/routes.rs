@@ -27,11 +27,37 @@ impl pb::routes_server::Routes for Control {
         let (visible, view) = (caller.view(), self.0.group.reader().view());
         let mut rows: Vec<_> =
             route_statuses(&view, &visible).into_iter().map(|status| row(&view, status)).collect();
-        rows.extend(crate::web_ui::route_status(&view).filter(|_| caller.0.stack.is_none()));
+        rows.extend(swarm_rows(&view).filter(|_| caller.0.stack.is_none()));
         let batches =
             stream::iter(rows).chunks(BATCH_MAX).map(|routes| pb::ListRoutesResponse { routes });
         answer(Ok(batches.map(Ok).boxed()))
     }
+}
+
+/// The rows that show the certificates of hosts without a route.
+fn swarm_rows(view: &View) -> impl Iterator<Item = pb::RouteStatus> {
+    let settings = view.swarm_settings();
+    let web_ui = Some(settings.web_ui.host.clone()).filter(|host| !host.is_empty());
+    let is_ordered = |host: &String| {
+        settings.acme.dns.provider.is_some() && view.routes_at(host).next().is_none()
+    };
+    let wildcard = certificates::tenant_wildcard(view).filter(is_ordered);
+    [(web_ui, "(web UI)"), (wildcard, "(tenants)")].into_iter().filter_map(|(host, user)| {
+        let host = host?;
+        let certificate = certificates::status(view, &host);
+        let error = Some(&certificate.error).filter(|error| !error.is_empty());
+        Some(pb::RouteStatus {
+            host,
+            service_name: user.to_owned(),
+            tasks: 1,
+            errors: Vec::from_iter(error.map(|error| format!("certificate: {error}"))),
+            certificate: certificate.source,
+            certificate_issuer: certificate.issuer,
+            certificate_expires_ns: certificate.expires_at.map(Time::as_nanos),
+            certificate_renews_ns: certificate.renews_at.map(Time::as_nanos),
+            ..Default::default()
+        })
+    })
 }
 
 fn row(view: &View, status: RouteStatus<'_>) -> pb::RouteStatus {

@@ -58,6 +58,8 @@ pub(crate) struct Group {
     /// A snapshot that is being received.
     incoming: Mutex<Option<service::Incoming>>,
     pub(crate) counted: Counted,
+    /// The program for DNS-01 challenges, which the node sets.
+    pub(crate) dns_hook: tokio::sync::SetOnce<Option<PathBuf>>,
     tasks: Lock<JoinSet<()>>,
 }
 

@@ -91,6 +91,7 @@ impl Group {
             incoming: Mutex::default(),
             tasks: parking_lot::Mutex::default(),
             counted: Counted::default(),
+            dns_hook: Default::default(),
         });
         if db.has_gap().map_err(StartError::Db)? {
             group.shell().stop_participating(incomplete_snapshot());

@@ -44,6 +44,7 @@ impl Seat {
     ) -> Self {
         let port = bound.serve(identity.clone(), manager.router());
         manager.report_disk_faults(machine.conditions.clone());
+        manager.set_dns_hook(machine.options.acme_dns_hook.clone());
         Self::take(manager, port, identity, remotes)
     }
 
@@ -119,6 +120,7 @@ impl Common {
         *self.unlock_key.lock().await = None;
         let port = port.ok_or_else(|| Error::internal("the manager did not start"))?;
         manager.report_disk_faults(self.machine.conditions.clone());
+        manager.set_dns_hook(self.machine.options.acme_dns_hook.clone());
         Ok(Seat::take(manager, port, &self.identity, &self.remotes))
     }
 

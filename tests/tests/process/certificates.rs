@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, TryRecvError};
 
 use anyhow::{Context, Result, ensure};
 use skep_tests::leaks::Traces;
-use skep_tests::{Daemon, Finished, Pebble, Setup, free_port, http, repository, wait_for};
+use skep_tests::{Daemon, Finished, Knot, Pebble, Setup, free_port, http, repository, wait_for};
 
 const HOSTS: [&str; 2] = ["shop.test", "blog.test"];
 
@@ -219,4 +219,65 @@ fn three_nodes_serve_certificates_from_pebble_under_load_and_in_a_browser() -> R
     browser.env("PACKAGES", repository().join("target/browser")).env("CHAIN", first);
     browser.env("HTTP_PORT", swarm.http.to_string()).env("HOSTS", HOSTS.join(" "));
     swarm.nodes[0].run_within(&mut browser, 5 * skep_tests::LIMIT)?.ok().map(drop)
+}
+
+#[test]
+fn pebble_issues_wildcards_through_knot_by_updates_and_by_a_hook() -> Result<()> {
+    let knot = Knot::start(
+        "*.apps CNAME server\n_acme-challenge.shop CNAME shop.acme\nshop.acme TXT another-client",
+    )?;
+    let pebble = Pebble::with_dns(&knot, self_signed("127.0.0.1")?)?;
+    let (mut swarm, root) = (Swarm::start(1)?, &pebble.root());
+    let wait_for_error = |swarm: &Swarm, text: &str| {
+        wait_for(text, || swarm.skep("route ls"), |listed| listed.contains(text))
+    };
+    swarm.write("tsig", "skep:d3Jvbmc=")?;
+    swarm.write("eab", Pebble::ACCOUNT_KEY)?;
+    swarm.skep(&format!(
+        "swarm update {} --tenant-domain apps.test --acme-dns rfc2136://127.0.0.1:{port} \
+         --acme-dns-key tsig --acme-dns-resolver 127.0.0.1:{port}",
+        pebble.flags().join(" "),
+        port = knot.port
+    ))?;
+    wait_for_error(&swarm, "--acme-eab-kid")?;
+    swarm.skep("swarm update --acme-eab-kid skep --acme-eab-key eab")?;
+    wait_for_error(&swarm, "BADSIG")?;
+    swarm.write("tsig", &format!("skep:{}", Knot::SECRET))?;
+    swarm.skep("swarm update --acme-dns-key tsig")?;
+    swarm.compose("ann.apps.test, blog--ann.apps.test", "")?;
+    swarm.skep("stack deploy -c compose.yml ann")?;
+    let chain = swarm.chain(0, "ann.apps.test", root, "")?;
+    assert_eq!(swarm.chain(0, "blog--ann.apps.test", root, "")?, chain);
+    assert_eq!(swarm.plain_status("ann.apps.test")?, 308);
+    let is_clean = |zone: &String| zone.matches("TXT").count() == 1;
+    wait_for("the removal of the challenge", || knot.zone(), is_clean)?;
+
+    // The leader restarts while its hook waits, in the orders of a name and of its wildcard.
+    let gate = swarm.nodes[0].folder().join("gate").display().to_string();
+    let wait = format!("echo \"$2\" >> {gate}.log; until [ -e {gate} ]; do sleep 0.1; done");
+    let ports = [format!("--http-port={}", swarm.http), format!("--https-port={}", swarm.https)];
+    let hook = [format!("--acme-dns-hook={}", knot.hook(&wait)?), "--node-name=n0".to_owned()];
+    swarm.nodes[0].set_args([ports, hook].concat());
+    swarm.nodes[0].stop()?;
+    swarm.nodes[0].restart()?;
+    swarm.skep("swarm update --acme-dns hook")?;
+    swarm.compose("shop.test, '*.shop.test'", "")?;
+    swarm.skep("stack deploy -c compose.yml shop")?;
+    let calls = || Ok(fs::read_to_string(format!("{gate}.log"))?);
+    wait_for("both hooks", calls, |calls: &String| calls.matches("shop.acme.test.").count() == 2)?;
+    swarm.nodes[0].stop()?;
+    fs::write(&gate, "")?;
+    swarm.nodes[0].restart()?;
+    swarm.chain(0, "shop.test", root, "")?;
+    swarm.chain(0, "any.shop.test", root, "")?;
+    let zone = wait_for("the removal of the challenges", || knot.zone(), is_clean)?;
+    ensure!(zone.contains("another-client"), "{zone}");
+    assert_eq!([pebble.count("Added order")?, pebble.count("Issued certificate")?], [3, 3]);
+
+    let node = &swarm.nodes[0];
+    let keys = Traces::of(&[Knot::SECRET.as_bytes(), Pebble::ACCOUNT_KEY.as_bytes()]);
+    keys.none_in(&node.data(), "while they are set")?;
+    let shown = [node.log(), swarm.skep("info --format json")?, swarm.skep("events --until 0s")?];
+    ensure!(keys.found(shown.concat().as_bytes()).is_empty());
+    Ok(())
 }

@@ -4,6 +4,7 @@ use skep_api::{Error, Result, RouteSpec, RouteTls, Secret, Service};
 
 use super::action::Actions;
 use super::version::{self, Version};
+use crate::certificates::wildcard_refusal;
 use crate::change::{Change, Key, Object};
 use crate::routes::passwords;
 use crate::store::View;
@@ -33,16 +34,20 @@ pub fn admit_route_secrets(
     let after = draft.view();
     passwords::check(view, &after, stack)?;
     for (service, route) in after.routes() {
-        if route.tls == RouteTls::Acme && route.wildcard_domain().is_some() {
-            return Err(Error::invalid(format!(
-                "route {route}: ACME's HTTP-01 challenge cannot validate a wildcard"
-            ))
-            .hint("list the hosts, or use `tls: {secret: NAME}`"));
+        let existed = || {
+            view.routes_at(&route.host).any(|(s, old)| s.id == service.id && old.tls == route.tls)
+        };
+        let acme = &view.swarm_settings().acme;
+        if route.tls == RouteTls::Acme
+            && let Some(reason) = wildcard_refusal(view, acme, &service.meta.stack, &route.host)
+            && !existed()
+        {
+            return Err(Error::invalid(format!("route {route}: {reason}"))
+                .hint("list the hosts, or use `tls: {secret: NAME}`"));
         }
         let RouteTls::Secret(name) = &route.tls else { continue };
         let secret = resolve(&after, service, name);
-        let existed =
-            view.routes_at(&route.host).any(|(s, old)| s.id == service.id && old.tls == route.tls);
+        let existed = existed();
         if existed && resolve(view, service, name).map(|old| old.id) == secret.map(|new| new.id) {
             continue;
         }

@@ -14,6 +14,7 @@ pub fn admit_update_settings(
 ) -> Result<Option<Change>> {
     let mut settings = view.settings();
     values.iter().try_for_each(|(name, value)| settings.set(name, value))?;
+    crate::certificates::check_settings(view, &settings.acme)?;
     crate::web_ui::check_settings(view, &settings)?;
     crate::tenancy::names::check_settings(view, &settings)?;
     Ok((settings != view.settings()).then(|| view.put_record(SwarmSettings::KEY, "", &settings)))

@@ -4,6 +4,7 @@
 //! generates keys and talks to the ACME server. Times are in seconds since 1970. A certificate's
 //! validity consists of dates. `now`, back-off and rate limits are in swarm time.
 
+mod dns;
 mod plan;
 mod records;
 #[cfg(test)]
@@ -16,20 +17,27 @@ use skep_api::{
     CertificateSource, CertificateStatus, Config, Id, Item, Record, RouteCertificate, Time,
 };
 
+pub use self::dns::DnsChallenge;
+pub(crate) use self::dns::check_settings;
 pub use self::plan::{Plan, inputs, plan};
 pub use self::records::{
     AcmeAccount, Failure, LocalCa, PendingOrder, admit_renewal, fail, install, pending_order,
     save_order,
 };
 pub(crate) use self::records::{Renewal, Retired};
+pub(crate) use self::wanted::wildcard_refusal;
+use self::wanted::{Wanted, wanted};
+pub use self::wanted::{tenant_wildcard, uses_dns};
 pub use crate::admit::route_secret::admit_route_secrets;
 use crate::change::Key;
 use crate::store::View;
 
 /// The state of the certificate of `host`, as its routes write it.
 pub fn status(view: &View, host: &str) -> CertificateStatus {
+    let Some(certificate) = view.get::<RouteCertificate>(host).cloned() else {
+        return covered_status(view, host).unwrap_or_default();
+    };
     let mut status = CertificateStatus::default();
-    let Some(certificate) = view.get::<RouteCertificate>(host).cloned() else { return status };
     let renewal: Renewal = view.get(host).cloned().unwrap_or_default();
     status.source = certificate.source.name().to_owned();
     status.expires_at = Some(time(certificate.not_after));
@@ -40,6 +48,18 @@ pub fn status(view: &View, host: &str) -> CertificateStatus {
     };
     (status.issuer, status.error) = (certificate.issuer, renewal.error);
     status
+}
+
+/// The state of the wildcard that serves `host`. Its error concerns the wildcard's owner.
+fn covered_status(view: &View, host: &str) -> Option<CertificateStatus> {
+    let Wanted::Covered(wildcard) = wanted(view, &view.swarm_settings().acme, host)? else {
+        return None;
+    };
+    let mut status = status(view, &wildcard);
+    if !status.error.is_empty() {
+        status.error = format!("the order for {wildcard}, which covers this host, has failed");
+    }
+    Some(status)
 }
 
 /// The items that carry all certificates and challenges to a node.

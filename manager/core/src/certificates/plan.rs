@@ -3,12 +3,14 @@
 //! | situation | step |
 //! |---|---|
 //! | no route wants TLS | remove the certificate; retire one from ACME until it expires |
+//! | a wildcard from ACME covers the host | the same |
 //! | the route names a secret with other content | import it |
 //! | ACME is wanted, and a retired certificate is valid | restore it |
 //! | the host has no certificate, or a local one is due or not valid yet | sign a local one |
 //! | ACME is wanted for a new host of a tenant that has retired too many | report it |
 //! | ACME is wanted, and the certificate is another or due | order, after back-off and rate limits |
 //! | the source is unavailable, or the secret has expired | report it, and keep the certificate |
+//! | a TXT record belongs to no order that will continue | remove it |
 
 use std::collections::BTreeSet;
 
@@ -16,8 +18,9 @@ use skep_api::{
     AcmeSettings, CertificateSource, Quota, Record, Result, RouteCertificate, Secret, SwarmSettings,
 };
 
-use super::records::{AcmeAccount, Renewal, Retired, install, put, retire};
-use super::wanted::{Wanted, choice, wanted};
+use super::dns::DnsChallenge;
+use super::records::{AcmeAccount, Renewal, Retired, install, pending_order, put, retire};
+use super::wanted::{Wanted, choice, tenant_wildcard, wanted};
 use super::{date, renew_at, seconds_up, time};
 use crate::calendar::Calendar;
 use crate::change::Change;
@@ -38,6 +41,8 @@ pub struct Plan {
     pub sign: Vec<String>,
     /// The hosts to start or resume an ACME order for.
     pub order: Vec<String>,
+    /// The hosts whose [`DnsChallenge`] is to be removed. That counts as a running order.
+    pub clean: Vec<String>,
     /// When to plan again if the [`inputs`] stay the same.
     pub wake_at: Option<u64>,
 }
@@ -50,6 +55,7 @@ pub fn inputs(view: &View) -> Vec<u64> {
     let services = view.routed_services().map(|service| service.meta.version);
     let secrets = view.secrets().map(|secret| secret.meta.version);
     let records = versions::<RouteCertificate>(view).chain(versions::<Renewal>(view));
+    let records = records.chain(versions::<DnsChallenge>(view));
     let settings = view.record_meta::<SwarmSettings>(SwarmSettings::KEY).map(|meta| meta.version);
     let calendar = versions::<Calendar>(view);
     services.chain(secrets).chain(records).chain(settings).chain(calendar).collect()
@@ -63,15 +69,19 @@ pub fn plan(
     ordering: &BTreeSet<String>,
     import: &dyn Fn(&str, &Secret) -> Result<RouteCertificate>,
 ) -> Plan {
+    let wildcard = tenant_wildcard(view);
     let mut hosts: BTreeSet<_> = view.routes().map(|(_, route)| route.host.as_str()).collect();
     hosts.extend(Some(view.swarm_settings().web_ui.host.as_str()).filter(|host| !host.is_empty()));
+    hosts.extend(wildcard.as_deref());
     hosts.extend(view.all::<RouteCertificate>().map(|(host, _)| host));
     hosts.extend(view.all::<Renewal>().map(|(host, _)| host));
     hosts.extend(view.all::<Retired>().map(|(host, _)| host));
     let acme = view.swarm_settings().acme.clone();
     let mut planner = Planner { view, now, acme, import, plan: Plan::default(), due: Vec::new() };
     hosts.into_iter().for_each(|host| planner.host(host));
-    planner.start_orders(ordering)
+    planner.start_orders(ordering);
+    planner.clean(ordering);
+    planner.plan
 }
 
 struct Planner<'a> {
@@ -103,7 +113,7 @@ impl<'a> Planner<'a> {
         let needs_fallback = source == "local" && is_due;
         let mut error = String::new();
         let sign = match wanted(view, &self.acme, host) {
-            None => {
+            None | Some(Wanted::Covered(_)) => {
                 self.plan.changes.extend(retire(view, host));
                 self.plan.changes.extend(view.remove_record::<RouteCertificate>(host));
                 false
@@ -179,11 +189,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn start_orders(mut self, ordering: &BTreeSet<String>) -> Plan {
+    fn start_orders(&mut self, ordering: &BTreeSet<String>) {
         let mut account: AcmeAccount =
             self.view.get(&self.acme.directory).cloned().unwrap_or_default();
         // The first order registers the account that the others use.
-        let running_max = if account.url.is_empty() { 1 } else { ORDERS_MAX };
+        let running_max = if account.is_registered(&self.acme) { ORDERS_MAX } else { 1 };
         let mut due = std::mem::take(&mut self.due);
         due.retain(|(.., host)| !ordering.contains(*host));
         due.sort_unstable();
@@ -196,7 +206,20 @@ impl<'a> Planner<'a> {
         if !self.plan.order.is_empty() {
             self.plan.changes.push(self.view.put_record(&self.acme.directory, "", &account));
         }
-        self.plan
+    }
+
+    /// A record stays between the attempts of one order, so that slow name servers get it in the end.
+    fn clean(&mut self, ordering: &BTreeSet<String>) {
+        let view = self.view;
+        for (host, challenge) in view.all::<DnsChallenge>() {
+            let is_running = ordering.contains(host) || self.plan.order.iter().any(|of| of == host);
+            let continues = pending_order(view, &self.acme, host).is_some()
+                && matches!(wanted(view, &self.acme, host), Some(Wanted::Acme));
+            let has_room = ordering.len() + self.plan.clean.len() < ORDERS_MAX;
+            if !is_running && !continues && self.reached(challenge.retry_at) && has_room {
+                self.plan.clean.push(host.to_owned());
+            }
+        }
     }
 
     /// Whether a certificate needs replacing. A local one that is not valid yet was signed while the

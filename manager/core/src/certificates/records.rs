@@ -48,6 +48,9 @@ pub struct AcmeAccount {
     pub key: KeyText,
     /// The contact address that the server has.
     pub email: String,
+    /// The ID of the external account that it is bound to, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub external_kid: String,
     /// When a whole burst of orders is available again.
     refilled_at: u64,
     paused_until: u64,
@@ -117,6 +120,12 @@ impl LocalCa {
 }
 
 impl AcmeAccount {
+    /// Whether orders can use it. Only a new account can be bound to another external one.
+    pub fn is_registered(&self, acme: &AcmeSettings) -> bool {
+        let kid = &acme.external_account.kid;
+        !self.url.is_empty() && (kid.is_empty() || *kid == self.external_kid)
+    }
+
     /// The earliest time for another order.
     pub(super) fn next_order_at(&self) -> u64 {
         let burst = (ORDER_BURST_MAX - 1) * ORDER_INTERVAL_SECS;
@@ -132,7 +141,12 @@ impl Renewal {
     /// The stored renewal, without the parts that belong to other settings.
     pub(super) fn under(view: &View, acme: &AcmeSettings, host: &str) -> Self {
         let stored: Self = view.get(host).cloned().unwrap_or_default();
-        let digest = Sha256::new().chain_update(&acme.email).chain_update(&acme.ca).finalize();
+        let (dns, account) = (&acme.dns, &acme.external_account);
+        let provider = dns.provider.as_ref().map(ToString::to_string);
+        let key = dns.key.iter().flat_map(|key| [&key.name, &key.algorithm, &key.secret.0]);
+        let texts = [&acme.email, &acme.ca, &account.kid, &account.key.0].into_iter();
+        let texts = texts.chain(&provider).chain(key).chain(&dns.resolvers);
+        let digest = texts.fold(Sha256::new(), |hash, text| hash.chain_update(text)).finalize();
         let (directory, settings) = (acme.directory.clone(), Digest(digest.into()).to_string());
         if stored.directory != directory {
             Self { directory, settings, ..Self::default() }
@@ -217,6 +231,9 @@ pub fn admit_renewal(view: &View, host: &str, now: u64) -> Result<Vec<Change>> {
         None => Err(Error::not_found(format!("no route serves `{host}` over HTTPS"))
             .hint("`skep route ls` lists the hosts")),
         Some(Wanted::Unavailable(reason)) => refused(reason),
+        Some(Wanted::Covered(wildcard)) => refused(format!(
+            "{host} is served with the certificate of {wildcard}; renew that one instead"
+        )),
         Some(Wanted::Secret(_)) => refused(format!(
             "the certificate of {host} comes from a secret; replace it with `skep secret rotate`"
         )),

@@ -193,6 +193,7 @@ fn the_stored_formats_do_not_change() {
     check::<Retired>("retired-certificate", certificate);
     let account = r#"{"url":"u","key":"k","email":"e","refilled_at":1,"paused_until":2}"#;
     check::<AcmeAccount>("acme-account", account);
+    check::<AcmeAccount>("acme-account", &account.replace(r#""e","#, r#""e","external_kid":"x","#));
     let renewal = r#"{"directory":"d","settings":"s","requested":true,"order":{"url":"u","key":"k"},"failures":1,"retry_at":2,"limited_until":3,"error":"e"}"#;
     check::<Renewal>("certificate-renewal", renewal);
     let ca: LocalCa = check("route-ca", r#"{"certificate":"c","key":"hidden"}"#);
@@ -225,4 +226,120 @@ fn a_tenant_that_keeps_changing_its_hosts_stops_ordering() {
     leader.swarm.run("update ann_web label=skep.routes:a.test");
     leader.run();
     assert_eq!(leader.status("a.test").0, "acme");
+}
+
+const WILDCARD: &str = "*.t.test";
+
+impl Leader {
+    fn with_dns(routes: &str) -> Self {
+        let mut leader = Self::new(routes);
+        leader.swarm.apply(vec![Change::Level(6)]);
+        leader.set("acme-directory", DIRECTORY);
+        leader.set("acme-dns", "hook");
+        leader
+    }
+
+    fn hosts(&self) -> Vec<String> {
+        self.swarm.view().all::<RouteCertificate>().map(|(host, _)| host.to_owned()).collect()
+    }
+}
+
+#[test]
+fn one_wildcard_covers_the_tenant_domain() {
+    let mut leader = Leader::with_dns("ann.t.test,x--ann.t.test,old.t.test");
+    leader.install("old.t.test", acme());
+    leader.set("tenant-domain", "t.test");
+    assert_eq!(leader.run().order, [WILDCARD]);
+    leader.fail(WILDCARD, None);
+    assert!(leader.run().order.is_empty());
+    assert_eq!(leader.hosts(), [WILDCARD, "old.t.test"], "an issued certificate stays meanwhile");
+    let error = "the order for *.t.test, which covers this host, has failed";
+    assert_eq!(leader.status("ann.t.test"), ("local".into(), error.into()));
+
+    leader.install(WILDCARD, acme());
+    leader.run();
+    assert_eq!(leader.hosts(), [WILDCARD]);
+    assert_eq!(leader.status("old.t.test"), ("acme".into(), String::new()));
+    assert!(admit_renewal(&leader.swarm.view(), "ann.t.test", leader.now).is_err());
+    assert_eq!(leader.until_order(), 60 * DAY);
+    leader.install(WILDCARD, acme());
+
+    leader.set("acme-dns", "off");
+    assert!(leader.run().order.is_empty());
+    assert_eq!(leader.hosts(), [WILDCARD], "it serves until it is due");
+    leader.now += 60 * DAY;
+    assert_eq!(leader.run().order, ["ann.t.test"]);
+}
+
+#[test]
+fn a_host_that_the_wildcard_cannot_serve_has_its_own_certificate() {
+    let mut leader =
+        Leader::with_dns(r#"["x.ann.t.test","t.test",{"host":"l.t.test","tls":"local"}]"#);
+    leader.swarm.run("svc edge label=skep.routes:edge.t.test label=skep.offline_secrets:72h");
+    leader.set("tenant-domain", "t.test");
+    leader.run();
+    assert_eq!(leader.hosts(), [WILDCARD, "edge.t.test", "l.t.test", "t.test", "x.ann.t.test"]);
+    let view = leader.swarm.view();
+    let by_dns = |host| uses_dns(&view, &view.swarm_settings().acme, host);
+    assert_eq!([WILDCARD, "t.test", "x.ann.t.test"].map(by_dns), [true, true, false]);
+}
+
+#[test]
+fn a_tenants_wildcard_is_ordered_only_under_the_tenant_domain() {
+    let mut leader = Leader::with_dns(HOST);
+    leader.set("tenant-domain", "t.test");
+    let swarm = &mut leader.swarm;
+    let request = crate::TenantRequest { name: "ann".to_owned(), ..Default::default() };
+    let put = crate::admit_put_tenants(&swarm.view(), &[request], swarm.now, &mut swarm.ids);
+    swarm.apply(put.unwrap().0);
+    let view = swarm.view();
+    for (stack, host, is_ordered) in
+        [("ann", "*.ann.t.test", true), ("ann", "*.at.test", false), ("shop", "*.at.test", true)]
+    {
+        let refusal = wildcard_refusal(&view, &view.swarm_settings().acme, stack, host);
+        assert_eq!(refusal.is_none(), is_ordered, "{stack} {host}");
+    }
+}
+
+#[test]
+fn a_txt_record_is_removed_once_no_order_continues() {
+    let mut leader = Leader::with_dns(WILDCARD);
+    leader.run();
+    let view = leader.swarm.view();
+    let order = PendingOrder { url: "u".into(), key: KeyText::default() };
+    let record = DnsChallenge::new("n".into(), "v".into());
+    let stored = r#"{"name":"n","value":"v","failures":0,"retry_at":0}"#;
+    assert_eq!(serde_json::to_string(&record).unwrap(), stored);
+    let put = view.put_record(WILDCARD, "", &record);
+    assert_eq!(put.level(), 6);
+    leader.swarm.apply(vec![put]);
+    leader.swarm.apply(save_order(&view, &view.settings().acme, WILDCARD, &order, None));
+    let (view, failure) = (leader.swarm.view(), Failure::default());
+    leader.swarm.apply(fail(&view, &view.settings().acme, WILDCARD, &failure, leader.now));
+    assert!(leader.run().clean.is_empty(), "the order waits for its next attempt");
+
+    leader.swarm.run("rm web");
+    for delay in [10, 600, 3600, DAY, 0] {
+        assert_eq!(leader.run().clean, [WILDCARD]);
+        leader.swarm.apply(DnsChallenge::fail_removal(&leader.swarm.view(), WILDCARD, leader.now));
+        assert!(leader.run().clean.is_empty());
+        leader.now += delay;
+    }
+    assert_eq!(leader.swarm.view().all::<DnsChallenge>().count(), 0);
+}
+
+#[test]
+fn incomplete_settings_and_those_of_a_later_level_are_refused() {
+    for (level, name, value, expected) in [
+        (5, "acme-dns", "hook", "feature level 6"),
+        (5, "acme-eab-kid", "kid", "feature level 6"),
+        (6, "acme-eab-kid", "kid", "both a key ID and a key"),
+        (6, "acme-dns", "rfc2136://192.0.2.1", "need a TSIG key"),
+    ] {
+        let mut swarm = cluster("node n1");
+        swarm.apply(vec![Change::Level(level)]);
+        let values = [(name.to_owned(), value.to_owned())].into();
+        let error = admit_update_settings(&swarm.view(), &values).unwrap_err();
+        assert!(error.message.contains(expected), "{error}");
+    }
 }

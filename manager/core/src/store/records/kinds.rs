@@ -12,7 +12,7 @@ use skep_api::{
 use super::{PrunedService, ReadmissionApproval, RecordError, decode, kind_and_key};
 use crate::backup::{BackupSettings, LostNode, Rebuild};
 use crate::calendar::{Calendar, Expired};
-use crate::certificates::{AcmeAccount, LocalCa, Renewal, Retired};
+use crate::certificates::{AcmeAccount, DnsChallenge, LocalCa, Renewal, Retired};
 use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTemplate};
 use crate::replication::AwaitingReplication;
 use crate::rollback_workload::RollbackWorkload;
@@ -144,6 +144,7 @@ record_kinds! {
     calendars: Calendar => Nothing, Nothing, 6;
     backups: BackupSettings => Nothing, NodeParts, 6;
     certificates: RouteCertificate => Nothing, SwarmPart, 4;
+    dns_challenges: DnsChallenge => Nothing, Nothing, 6;
     expired: Expired => Nothing, Nothing, 6;
     invitations: Invitation => Nothing, Nothing, 6;
     local_cas: LocalCa => Nothing, Nothing, 4;

@@ -1,0 +1,215 @@
+//! Finds where a challenge's record belongs, and checks that it has arrived.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use skep_api::{AcmeDns, DnsProvider};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::time::timeout;
+
+use super::message::{A, AAAA, CNAME, NAME_BYTES_MAX, NS, Response, SOA, TXT, query, sized};
+use crate::certificates::transport::BoxError;
+
+/// How long UDP may take before TCP is tried.
+const UDP_MAX: Duration = Duration::from_secs(2);
+/// A server may sign its zone before it acknowledges an update.
+const TCP_MAX: Duration = Duration::from_secs(10);
+/// A delegation is one alias, or two; more are a loop.
+const ALIASES_MAX: usize = 8;
+/// How many servers of a zone or of the system, and addresses of one server, are asked.
+const SERVERS_MAX: usize = 8;
+/// Without EDNS, a datagram has at most 512 bytes.
+const DATAGRAM_BYTES_MAX: usize = 4096;
+/// A label that only a wildcard matches.
+const UNUSED_LABEL: &str = "skep-unused-7f3c";
+
+/// The servers that are asked, each as `HOST:PORT`.
+pub(super) struct Resolver {
+    /// The server that takes updates. It is asked first, and believed about its own zones.
+    primary: Option<String>,
+    servers: Vec<String>,
+    /// Whether the settings name `servers`.
+    is_stated: bool,
+}
+
+impl Resolver {
+    pub(super) async fn new(settings: &AcmeDns) -> Self {
+        let primary = match &settings.provider {
+            Some(DnsProvider::Rfc2136(server)) => Some(server.clone()),
+            _ => None,
+        };
+        let is_stated = !settings.resolvers.is_empty();
+        let servers = match is_stated {
+            true => settings.resolvers.clone(),
+            false => nameservers(&tokio::fs::read("/etc/resolv.conf").await.unwrap_or_default()),
+        };
+        Self { primary, servers, is_stated }
+    }
+
+    /// The name that gets the record for `domain`, after any aliases that delegate it.
+    pub(super) async fn challenge_name(&self, domain: &str) -> Result<String, BoxError> {
+        let mut name = format!("_acme-challenge.{domain}");
+        for _ in 0..ALIASES_MAX {
+            if name.len() > NAME_BYTES_MAX || name.contains('?') || !name.contains('.') {
+                return Err(format!("`{name}` is not a valid name for a record").into());
+            }
+            let Some(target) = self.alias(&name).await? else { return Ok(name) };
+            // `*.DOMAIN` is often an alias of the server. A record at the name hides that one.
+            let parent = name.split_once('.').map_or("", |(_, parent)| parent);
+            if self.alias(&format!("{UNUSED_LABEL}.{parent}")).await?.as_ref() == Some(&target) {
+                return Ok(name);
+            }
+            name = target;
+        }
+        Err(format!("the CNAME records of _acme-challenge.{domain} form a loop").into())
+    }
+
+    /// The zone that contains `name`.
+    pub(super) async fn zone(&self, name: &str) -> Result<String, BoxError> {
+        let mut candidate = name;
+        loop {
+            let response = self.lookup(candidate, SOA).await?;
+            // For an alias, the response describes the zone of its target.
+            let is_alias = !response.data(candidate, CNAME).is_empty();
+            let mut records = response.answers.iter().chain(&response.authorities);
+            if let Some(zone) = records.find(|record| record.kind == SOA).filter(|_| !is_alias) {
+                return Ok(zone.name.clone());
+            }
+            let parent = candidate.split_once('.');
+            candidate = parent.ok_or_else(|| format!("no zone contains {name}"))?.1;
+        }
+    }
+
+    /// The servers that must have the record `name`, each with all its addresses.
+    pub(super) async fn witnesses(&self, name: &str) -> Result<Vec<Vec<String>>, BoxError> {
+        if self.is_stated {
+            return Ok(self.servers.iter().map(|server| vec![server.clone()]).collect());
+        }
+        let zone = self.zone(name).await?;
+        let hosts = self.lookup(&zone, NS).await?.data(&zone, NS);
+        let mut all = join_all(hosts.iter().take(SERVERS_MAX).map(|of| self.addresses(of))).await;
+        all.extend(self.primary.clone().map(|primary| vec![primary]));
+        Ok(all)
+    }
+
+    async fn addresses(&self, host: &str) -> Vec<String> {
+        let mut addresses = Vec::new();
+        for kind in [A, AAAA] {
+            let found = self.lookup(host, kind).await.map(|response| response.data(host, kind));
+            addresses.extend(found.iter().flatten().take(2).filter_map(|ip| at_port_53(ip)));
+        }
+        addresses
+    }
+
+    async fn alias(&self, name: &str) -> Result<Option<String>, BoxError> {
+        Ok(self.lookup(name, CNAME).await?.data(name, CNAME).pop())
+    }
+
+    async fn lookup(&self, name: &str, kind: u16) -> Result<Response, BoxError> {
+        let mut last: BoxError = "no resolver is known; set `--acme-dns-resolver`".into();
+        if let Some(primary) = &self.primary
+            && let Ok(response) = ask(primary, name, kind).await
+            && response.is_authoritative()
+        {
+            return Ok(response);
+        }
+        for server in &self.servers {
+            match ask(server, name, kind).await {
+                Ok(response) => return Ok(response),
+                Err(error) => last = error,
+            }
+        }
+        Err(format!("cannot look up {name}: {last}").into())
+    }
+}
+
+/// Checks that each server that responds has the TXT record, and that at least one responds.
+pub(super) async fn check(
+    witnesses: &[Vec<String>],
+    name: &str,
+    value: &str,
+) -> Result<(), String> {
+    let responses = witnesses.iter().map(|addresses| first_response(addresses, name));
+    let mut result = Err("no name server responds; set `--acme-dns-resolver`".to_owned());
+    for (address, response) in join_all(responses).await.into_iter().flatten() {
+        if !response.data(name, TXT).iter().any(|text| text == value) {
+            return Err(format!("{address} does not have it"));
+        }
+        result = Ok(());
+    }
+    result
+}
+
+async fn first_response(addresses: &[String], name: &str) -> Option<(String, Response)> {
+    for address in addresses {
+        if let Ok(response) = ask(address, name, TXT).await {
+            return Some((address.clone(), response));
+        }
+    }
+    None
+}
+
+async fn ask(server: &str, name: &str, kind: u16) -> Result<Response, BoxError> {
+    let request = query(random_id()?, name, kind);
+    let response = match timeout(UDP_MAX, over_udp(server, &request)).await {
+        Ok(Ok(response)) if !response.is_truncated() => response,
+        _ => over_tcp(server, &request).await?,
+    };
+    match response.error() {
+        Some(error) => Err(format!("{server} responded with {error}").into()),
+        None => Ok(response),
+    }
+}
+
+async fn over_udp(server: &str, request: &[u8]) -> Result<Response, BoxError> {
+    let address = lookup_host(server).await?.next().ok_or("it has no address")?;
+    let socket = match address {
+        SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?,
+        SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).await?,
+    };
+    socket.connect(address).await?;
+    socket.send(request).await?;
+    let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
+    let len = socket.recv(&mut buffer).await?;
+    Ok(Response::parse(&buffer[..len], request).ok_or("its response is malformed")?)
+}
+
+pub(super) async fn over_tcp(server: &str, request: &[u8]) -> Result<Response, BoxError> {
+    let exchange = async {
+        let mut stream = TcpStream::connect(server).await?;
+        stream.write_all(&sized(request)).await?;
+        let mut message = vec![0; stream.read_u16().await?.into()];
+        stream.read_exact(&mut message).await.map(|_| message)
+    };
+    let message = timeout(TCP_MAX, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let message = message.map_err(|error| format!("no response from {server}: {error}"))?;
+    let response = Response::parse(&message, request);
+    Ok(response.ok_or_else(|| format!("the response from {server} is malformed"))?)
+}
+
+pub(super) fn random_id() -> Result<u16, BoxError> {
+    Ok(getrandom::u32().map_err(|error| error.to_string())? as u16)
+}
+
+/// The resolvers in the content of `resolv.conf`.
+fn nameservers(content: &[u8]) -> Vec<String> {
+    let content = String::from_utf8_lossy(content);
+    let values = content.lines().filter_map(|line| line.strip_prefix("nameserver"));
+    let addresses = values.filter_map(|value| at_port_53(value.split_whitespace().next()?));
+    addresses.take(SERVERS_MAX).collect()
+}
+
+fn at_port_53(ip: &str) -> Option<String> {
+    Some(SocketAddr::new(ip.parse().ok()?, 53).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_systems_resolvers_are_read() {
+        let content = b"# nameserver 192.0.2.9\nnameserver\t192.0.2.1 # \xff\r\nnameserver ::1";
+        assert_eq!(super::nameservers(content), ["192.0.2.1:53", "[::1]:53"]);
+    }
+}
