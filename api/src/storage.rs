@@ -18,7 +18,8 @@ pub struct StorageGrant {
     /// The tenant that owns the service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<TenantStorage>,
-    /// Whether the image is shared with all tenants, and so is not charged to this one.
+    /// Whether the image is shared with all tenants, so that this one is not charged for it, and its
+    /// compiled code serves them all.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_image_shared: bool,
 }

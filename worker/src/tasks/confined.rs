@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hyper::{Request, Response};
-use skep_api::{Assignment, Error, Probe, TenantGrant, TriggerGrant, WorkloadKind};
+use skep_api::{Assignment, Error, Probe, StorageGrant, TenantGrant, TriggerGrant, WorkloadKind};
 use skep_images::RunnableImage;
 use skep_runtime::{
     ConfinedImage, ConfinedRequestPermit, ConfinedSandbox, FileTree, HttpBody, Outcome, Plan,
@@ -36,6 +36,11 @@ impl Sandboxes {
         &self,
         task: &Assignment,
         tenant: &TenantGrant,
+        #[cfg_attr(
+            not(feature = "compiler"),
+            expect(unused_variables, reason = "managers compile")
+        )]
+        storage: &StorageGrant,
     ) -> Result<Box<dyn Ready>, Error> {
         let (name, tenant) = (&task.grant.image, self.tenants.get(tenant));
         let image = self.images.runnable(name).await?;
@@ -44,7 +49,10 @@ impl Sandboxes {
         let (began, mut parts) = (clock::now(), Vec::new());
         for local in &image.parts {
             #[cfg(feature = "compiler")]
-            let mut part = tenant.prepare(local.digest, &local.path).await?;
+            let mut part = match storage.is_image_shared {
+                true => tenant.prepare_shared(local.digest, &local.path).await?,
+                false => tenant.prepare(local.digest, &local.path).await?,
+            };
             #[cfg(not(feature = "compiler"))]
             let mut part = tenant.prepare_elsewhere(local.digest, self.compilers(name)?).await?;
             local.files.iter().try_for_each(|files| part.set_files(files))?;

@@ -58,6 +58,7 @@ pub(crate) trait Engine: Send + Sync + 'static {
         &self,
         _: &Assignment,
         _: &TenantGrant,
+        _: &StorageGrant,
     ) -> Result<Box<dyn Ready>, Error> {
         Err(Error::internal("this engine cannot confine tasks"))
     }
@@ -203,15 +204,16 @@ impl Engine for Sandboxes {
     }
 
     async fn prepare(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
-        self.ready(task, None).await
+        self.ready(task).await
     }
 
     async fn prepare_confined(
         &self,
         task: &Assignment,
         tenant: &TenantGrant,
+        storage: &StorageGrant,
     ) -> Result<Box<dyn Ready>, Error> {
-        self.ready(task, Some(tenant)).await
+        self.ready_confined(task, tenant, storage).await
     }
 
     fn tenants(&self) -> Option<&Tenants> {
@@ -229,14 +231,7 @@ impl Engine for Sandboxes {
 
 impl Sandboxes {
     /// Unpacks and compiles a task's image, which is in the local store.
-    async fn ready(
-        &self,
-        task: &Assignment,
-        tenant: Option<&TenantGrant>,
-    ) -> Result<Box<dyn Ready>, Error> {
-        if let Some(tenant) = tenant {
-            return self.ready_confined(task, tenant).await;
-        }
+    async fn ready(&self, task: &Assignment) -> Result<Box<dyn Ready>, Error> {
         let image = self.images.runnable(&task.grant.image).await?;
         let (began, mut parts) = (clock::now(), Vec::new());
         for part in &image.parts {

@@ -518,7 +518,7 @@ async fn prepare<E: Engine>(
     let (_turn, ready) = loop {
         let (turn, ready) = match &tenant {
             // Its quota bounds a tenant's tasks. With turns, its slow compilations would stall the node.
-            Some(tenant) => (None, engine.prepare_confined(&task, tenant).await),
+            Some(tenant) => (None, engine.prepare_confined(&task, tenant, &storage).await),
             None => (Some(preparing.turn(&task.grant.image).await), engine.prepare(&task).await),
         };
         if ready.is_ok() || is_repaired || !engine.repair(&task, &storage).await? {

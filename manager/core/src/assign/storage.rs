@@ -18,8 +18,9 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
     let owner = || tenant.map_or_else(|| stack.clone(), |tenant| tenant.volume_stack(stack));
     grant.stack = (!stack.is_empty() && !component.mounts.is_empty()).then(owner);
     grant.tenant = tenant.map(Tenant::storage);
-    grant.is_image_shared = tenant.is_some() && view.shared_image(&component.image).is_some();
     let own = pinned_digest(&component.image);
+    grant.is_image_shared =
+        tenant.is_some() && view.shared_images().any(|image| Some(image.info.digest) == own);
     let earlier =
         image_history(service).into_iter().skip_while(|image| Some(*image) != own).skip(1);
     grant.previous_images = earlier.take(PREVIOUS_IMAGES_MAX).map(|d| d.to_string()).collect();

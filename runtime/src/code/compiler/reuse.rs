@@ -45,7 +45,7 @@ const COMMON: &str = "common";
 /// Whose component is compiled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// The daemon will load the code.
+    /// The daemon will load the code, or an administrator shares it with tenants.
     Node,
     /// A tenant, with the name of its layer.
     Tenant(String),

@@ -73,6 +73,17 @@ impl TenantRuntime {
         self.prepare_by(component, CodeSource::Own(wasm.to_owned(), owner)).await
     }
 
+    /// Like [`Self::prepare`], for a component that an administrator vouches for. Its code serves
+    /// every tenant.
+    #[cfg(feature = "compiler")]
+    pub async fn prepare_shared(
+        &self,
+        component: Digest,
+        wasm: &Path,
+    ) -> Result<ConfinedPart, Error> {
+        self.prepare_by(component, CodeSource::Own(wasm.to_owned(), Owner::Node)).await
+    }
+
     /// Like [`Runtime::prepare_elsewhere`](crate::Runtime::prepare_elsewhere), within the same quota.
     pub async fn prepare_elsewhere(
         &self,
