@@ -52,6 +52,9 @@ pub struct GrantExtension {
     /// The task's share of its Redis, MQTT and cron triggers, if its image has some.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub triggers: Option<Box<crate::TriggerGrant>>,
+    /// The task's serial ports.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<crate::Device>,
 }
 
 /// The files of a task that its node renders as Go templates.

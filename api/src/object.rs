@@ -373,8 +373,12 @@ impl Service {
     /// Which of two tasks comes first when one replaces the other, under the update or rollback
     /// config given: what it states, else what suits the service. A request or event handler without a
     /// writable volume starts the new task first, since it keeps nothing and starts in
-    /// milliseconds; so does none under `--compat=swarm`, as in Swarm.
+    /// milliseconds; so does none under `--compat=swarm`, as in Swarm. A service with a serial port
+    /// always stops first, because two tasks cannot share the port.
     pub fn update_order(&self, config: Option<&UpdateConfig>, compat: Compat) -> UpdateOrder {
+        if self.spec.labels.get(crate::Device::LABEL).is_some_and(|list| list.contains('/')) {
+            return UpdateOrder::StopFirst;
+        }
         if let Some(stated) = config.and_then(|config| config.order) {
             return stated;
         }

@@ -73,6 +73,9 @@ pub struct TenantPolicy {
     pub egress: Vec<String>,
     /// The host directories that it may bind, with their subdirectories.
     pub bind_mounts: Vec<String>,
+    /// The serial ports that it may use, by the paths under which nodes offer them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<String>,
     /// Whether it may publish ports in host mode.
     pub host_ports: bool,
     /// Public keys in PEM form, one of which must have signed each image; empty for no check.

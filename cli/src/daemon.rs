@@ -53,6 +53,8 @@ struct Settings {
     allow_bind: Vec<PathBuf>,
     #[serde(default)]
     allow_host_port: Vec<u16>,
+    #[serde(default)]
+    allow_device: Vec<String>,
     http_port: Option<u16>,
     https_port: Option<u16>,
     access_log: Option<PathBuf>,
@@ -142,6 +144,9 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     options.registry_mirrors = [&args.registry_mirrors[..], &file.registry_mirror].concat();
     options.allow_host_ports = [&args.allow_host_ports[..], &file.allow_host_port].concat();
     options.acme_dns_hook = args.acme_dns_hook.clone().or_else(|| file.acme_dns_hook.clone());
+    for text in args.allow_devices.iter().chain(&file.allow_device) {
+        options.serial_ports.push(text.parse::<skep_api::SerialPort>()?);
+    }
     let ports = &mut options.route_ports;
     ports.http = args.http_port.or(file.http_port).unwrap_or(ports.http);
     ports.https = args.https_port.or(file.https_port).unwrap_or(ports.https);

@@ -57,6 +57,7 @@ pub(crate) fn created(args: &ServiceCreate) -> CliResult<ServiceSpec> {
     for port in &args.ports {
         spec.endpoint.ports.extend(flags::ports(port)?);
     }
+    lists::change_devices(&mut spec.labels, "--device", &[], &args.devices)?;
     scalars::change(&mut spec, &args.scalars)?;
     let is_job = matches!(spec.mode, Mode::ReplicatedJob { .. } | Mode::GlobalJob);
     if is_job && (spec.update.is_some() || spec.rollback.is_some()) {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_api::{ServiceOption, excerpt};
+use skep_api::{Device, ServiceOption, excerpt};
 
 use crate::{Project, Warning, volume};
 
 /// Service keys that get a warning whatever their value, as in Docker's client.
 const UNSUPPORTED: &str = "
-    build cgroup_parent cgroupns_mode devices domainname external_links ipc links mac_address
+    build cgroup_parent cgroupns_mode domainname external_links ipc links mac_address
     network_mode pid privileged security_opt shm_size userns_mode
 
     annotations attach blkio_config cgroup cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period
@@ -96,8 +96,16 @@ impl Ignored {
     }
 
     /// The warnings, including those for Skep options in the wrong place in `project`.
-    pub(crate) fn into_warnings(self, project: &Project) -> Vec<Warning> {
+    pub(crate) fn into_warnings(mut self, project: &Project) -> Vec<Warning> {
         let mut warnings = misplaced_options(project);
+        for (name, service) in &project.services {
+            for entry in service.devices.iter().filter(|entry| Device::is_other_kind(entry)) {
+                self.unsupported.insert("devices".to_owned());
+                let (entry, supported) = (excerpt(entry), Device::SUPPORTED);
+                let text = format!("service {name}: device `{entry}` is ignored: {supported}");
+                warnings.push(Warning::Notice(text));
+            }
+        }
         if !self.unsupported.is_empty() {
             warnings.push(Warning::Unsupported(self.unsupported.into_iter().collect()));
         }

@@ -85,6 +85,8 @@ impl NodeConfig {
 pub struct NodeOptions {
     /// The TCP ports of this machine that tasks may connect to.
     pub allow_host_ports: Vec<u16>,
+    /// The serial ports that tasks may request.
+    pub serial_ports: Vec<skep_api::SerialPort>,
     /// The ports on which routes are served.
     pub route_ports: skep_api::RoutePorts,
     /// Where requests to routes are logged.

@@ -41,6 +41,7 @@ pub(crate) fn check(config: &NodeConfig, options: &NodeOptions) -> Result<()> {
 pub(crate) fn worker_options(options: &NodeOptions, swarm_port: u16) -> WorkerOptions {
     let mut worker = WorkerOptions::default();
     worker.host_ports = options.allow_host_ports.iter().copied().collect();
+    worker.serial_ports.clone_from(&options.serial_ports);
     worker.route_ports = options.route_ports;
     worker.access_log.clone_from(&options.access_log);
     worker.swarm_ports.insert(swarm_port);

@@ -56,6 +56,7 @@ mod restore;
 mod routes;
 mod run;
 mod seal_key;
+mod serial_ports;
 mod swarm;
 mod system;
 mod tasks;

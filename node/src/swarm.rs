@@ -72,7 +72,8 @@ pub(crate) enum State {
 impl Swarm {
     /// Goes on where the node was when it stopped.
     pub(crate) async fn start(machine: Machine, routes: Routes) -> Result<Arc<Self>> {
-        let description = system::describe(&machine.config);
+        let mut description = system::describe(&machine.config);
+        description.offer_serial_ports(&crate::serial_ports::paths(&machine.options.serial_ports));
         let place = machine.folder.place()?;
         let swarm = Arc::new(Self {
             machine: Arc::new(machine),

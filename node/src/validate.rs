@@ -42,6 +42,7 @@ impl NodeOptions {
         host_ports::check(config, self)?;
         Binds::new(&config.allow_binds, &config.data_root)?;
         self.acme_dns_hook.as_deref().map(check_hook).transpose()?;
+        crate::serial_ports::check(&self.serial_ports)?;
         auto_join::check(self)
     }
 

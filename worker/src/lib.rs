@@ -10,6 +10,7 @@
 //! | `fabric` | the virtual networks between tasks: names, addresses, in-memory connections |
 //! | `mesh` | connections to the tasks of other nodes |
 //! | `egress` | connections that leave the swarm, and the rules that deny them |
+//! | `serial` | the serial ports that the node offers, and tasks' connections to them |
 //! | `storage` | volumes, bind mounts and cached assignments |
 //! | `stores` | key-value and SQLite stores, on this node and over the mesh |
 //! | `backup` | encrypted uploads of stores and volumes, through the leader |
@@ -35,6 +36,7 @@ mod egress;
 mod fabric;
 mod ingress;
 mod mesh;
+mod serial;
 pub mod sockets;
 mod storage;
 mod stores;

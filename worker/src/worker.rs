@@ -84,6 +84,8 @@ pub struct WorkerConfig {
 pub struct WorkerOptions {
     /// The TCP ports of this machine that tasks may connect to.
     pub host_ports: BTreeSet<u16>,
+    /// The serial ports that tasks may request.
+    pub serial_ports: Vec<skep_api::SerialPort>,
     /// The TCP ports that this node uses for the swarm. Tasks can neither reach nor publish them.
     pub swarm_ports: BTreeSet<u16>,
     /// Replaces [`WorkerConfig::addr`] for a node whose address may change.
@@ -194,9 +196,9 @@ impl Worker {
         let (engine, identity) = (Arc::new(engine), (node, Place { addr, mesh_port }));
         let history = History::new(node, present.clone(), fabric.calls().clone(), tenants.clone());
         let kept = Kept::new(&logs, &volumes, links.as_ref(), &history, &stores);
-        let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone());
-        let publisher = publisher.routing(options.route_ports, options.access_log);
-        let publisher = publisher.serving_web_ui(options.web_ui);
+        let publisher = Publisher::new(config.ingress_addr, fabric.clone(), tracer.clone())
+            .routing(options.route_ports, options.access_log)
+            .serving_web_ui(options.web_ui);
         let (description, router) = (publisher.describe(config.description), publisher.router());
         let description = conditions::describe(description, options.conditions.clone());
         let agent = Agent::new(channel, identity, description, engine.clone(), kept, ends);
@@ -209,6 +211,7 @@ impl Worker {
             fabric,
             volumes: volumes.clone(),
             binds: config.binds,
+            serial_ports: crate::serial::Ports::new(options.serial_ports),
             stores: stores.clone(),
             logs: logs.clone(),
             reports,
@@ -219,9 +222,8 @@ impl Worker {
             tracer,
         };
         let stop = CancellationToken::new();
-        let supervising = Supervisor::new(parts, keep, config.clock).run(assignments, stop.clone());
-        let tasks =
-            spawn(supervising, agent, history, (stores.clone(), links.clone()), stop.clone());
+        let running = Supervisor::new(parts, keep, config.clock).run(assignments, stop.clone());
+        let tasks = spawn(running, agent, history, (stores.clone(), links.clone()), stop.clone());
         Ok(Self {
             volumes,
             stores: Arc::downgrade(&stores),

@@ -23,6 +23,7 @@
 mod capabilities;
 mod conditions;
 mod decoder;
+mod devices;
 mod engine;
 mod fields;
 mod items;

@@ -50,6 +50,15 @@ pub(super) const TABLE: &[ServiceOption] = &[
         ..ROW
     },
     ServiceOption {
+        name: "devices",
+        kind: Kind::List(|value| crate::Device::parse_list(value).map(drop)),
+        example: r#"["/dev/ttyUSB0:/dev/meter"]"#,
+        help: "The [serial ports](serial-ports.md) that each task needs, as \
+               `SOURCE[:TARGET][:PERMISSIONS]`. The compose key `devices` and `--device` set this option.",
+        change: OptionChange::ReplacesTasks,
+        ..ROW
+    },
+    ServiceOption {
         name: "egress",
         kind: Kind::List(|value| Destination::parse_list(value).map(drop)),
         example: r#"["api.example.com:443", "*.example.org:443", "192.0.2.7:5432"]"#,

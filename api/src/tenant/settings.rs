@@ -34,6 +34,10 @@ impl Tenant {
             "bind-mounts" => {
                 policy.bind_mounts = list.parse("an absolute path without `..`", directory)?;
             }
+            "devices" => {
+                let path = |text: &str| crate::device::is_path(text).then(|| text.to_owned());
+                policy.devices = list.parse("an absolute path like /dev/ttyUSB0", path)?;
+            }
             "host-ports" => {
                 policy.host_ports =
                     value.parse().map_err(|_| list.invalid("`true` or `false`", value))?;
@@ -76,6 +80,7 @@ impl Tenant {
             ("registries", policy.registries.join(",")),
             ("egress", policy.egress.join(",")),
             ("bind-mounts", policy.bind_mounts.join(",")),
+            ("devices", policy.devices.join(",")),
             ("host-ports", policy.host_ports.to_string()),
             ("signing-keys", policy.signing_keys.join(",")),
             ("require", Vec::from_iter(required).join(",")),

@@ -21,6 +21,15 @@ fn stored_records_are_read_and_settings_reproduce_them() {
 }
 
 #[test]
+fn serial_ports_are_stored_in_the_policy() {
+    let mut tenant = Tenant::new("7".to_owned(), "ann");
+    tenant.set("devices", "/dev/ttyS1, /dev/ttyS2").unwrap();
+    let stored = serde_json::to_string(&tenant).unwrap();
+    assert!(stored.contains(r#""bind_mounts":[],"devices":["/dev/ttyS1","/dev/ttyS2"],"#));
+    assert_eq!(serde_json::from_str::<Tenant>(&stored).unwrap(), tenant);
+}
+
+#[test]
 fn an_invalid_setting_is_named_and_changes_nothing() {
     for (name, value) in [
         ("tasks", "-1"),
@@ -34,6 +43,7 @@ fn an_invalid_setting_is_named_and_changes_nothing() {
         ("registries", "https://r.example"),
         ("egress", "a.example"),
         ("bind-mounts", "/srv/../etc"),
+        ("devices", "ttyUSB0"),
         ("host-ports", "yes"),
         ("require", "selinux"),
         ("taks", ""),

@@ -117,6 +117,12 @@ pub(crate) struct Daemon {
     /// Allow bind mounts of this directory and its subdirectories (default: none)
     #[arg(long = "allow-bind", value_name = "PATH")]
     pub(crate) allow_binds: Vec<PathBuf>,
+    /// Offer this serial port to tasks (repeatable; default: none)
+    ///
+    /// Line settings follow the path, as in `/dev/ttyUSB0,baud=9600,parity=even`. They are `baud`,
+    /// `data-bits`, `parity`, `stop-bits` and `flow-control`.
+    #[arg(long = "allow-device", value_name = "PATH[,SETTING=VALUE]")]
+    pub(crate) allow_devices: Vec<String>,
     /// TCP port of this machine that tasks may reach as host.docker.internal (default none)
     #[arg(long = "allow-host-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) allow_host_ports: Vec<u16>,

@@ -296,6 +296,9 @@ pub(crate) struct ServiceCreate {
     /// Add a mount: type=volume|tmpfs|bind,source=,target=[,readonly]
     #[arg(long = "mount", value_name = "MOUNT")]
     pub(crate) mounts: Vec<String>,
+    /// Use a serial port that a node offers: `SOURCE[:TARGET][:PERMISSIONS]`
+    #[arg(long = "device", value_name = "DEVICE")]
+    pub(crate) devices: Vec<String>,
     /// Mount a secret: NAME, or source=,target=,mode=
     #[arg(long = "secret", value_name = "SECRET")]
     pub(crate) secrets: Vec<String>,
@@ -364,6 +367,12 @@ pub(crate) struct ServiceUpdate {
     /// Remove a mount by its target path
     #[arg(long = "mount-rm", value_name = "TARGET")]
     pub(crate) mounts_rm: Vec<String>,
+    /// Add a serial port
+    #[arg(long = "device-add", value_name = "DEVICE")]
+    pub(crate) devices_add: Vec<String>,
+    /// Remove a serial port by its source or target
+    #[arg(long = "device-rm", value_name = "PATH")]
+    pub(crate) devices_rm: Vec<String>,
     /// Mount a secret
     #[arg(long = "secret-add", value_name = "SECRET")]
     pub(crate) secrets_add: Vec<String>,

@@ -127,7 +127,7 @@ pub(crate) struct TenantSettings(pub(crate) BTreeMap<String, Vec<String>>);
 
 /// The settings that are lists: name, alias, value and help.
 #[rustfmt::skip]
-const LISTS: [(&str, Option<&str>, &str, &str); 11] = [
+const LISTS: [(&str, Option<&str>, &str, &str); 12] = [
     ("stacks", Some("stack"), "STACK", "Stacks that it owns besides the one with its name"),
     ("adopt", None, "STACK", "Hand over these existing stacks, with their secrets, data and credentials"),
     ("ports", Some("port"), "RANGE", "Ports that it may publish (default: five of its own)"),
@@ -137,6 +137,7 @@ const LISTS: [(&str, Option<&str>, &str, &str); 11] = [
     ("registries", Some("registry"), "HOST[/PREFIX]", "Registries (default: those in the daemon's configuration)"),
     ("egress", None, "HOST:PORT", "Destinations that its tasks may reach (default: none)"),
     ("bind-mounts", Some("bind-mount"), "DIR", "Host directories that it may mount (default: none)"),
+    ("devices", Some("device"), "PATH", "Serial ports that it may use (default: none)"),
     ("signing-keys", Some("signing-key"), "FILE", "Cosign public keys, one of which must have signed each image"),
     ("require", None, "MECHANISM", "Confinement that its nodes must provide: landlock, seccomp"),
 ];

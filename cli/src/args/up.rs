@@ -59,6 +59,9 @@ pub(crate) struct NodeFlags {
     /// Allow bind mounts of this directory, besides the project's (repeatable)
     #[arg(long, value_name = "PATH")]
     pub(crate) allow_bind: Vec<PathBuf>,
+    /// Offer this serial port to tasks, with line settings as for `skep daemon` (repeatable)
+    #[arg(long, value_name = "PATH[,SETTING=VALUE]")]
+    pub(crate) allow_device: Vec<String>,
     /// Address that published ports listen on (default 127.0.0.1)
     #[arg(long, value_name = "IP")]
     pub(crate) ingress_addr: Option<IpAddr>,

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{ComponentSpec, Mount, MountKind, PortConfig, ServiceSpec, TaskSpec};
+use skep_api::{ComponentSpec, Device, Mount, MountKind, PortConfig, ServiceSpec, TaskSpec};
 
 use crate::args::ServiceUpdate;
 use crate::error::{CliError, CliResult};
@@ -16,6 +16,7 @@ use crate::flags;
 /// All lists but networks, which need names looked up.
 pub(super) fn change(spec: &mut ServiceSpec, args: &ServiceUpdate) -> CliResult<()> {
     change_labels(&mut spec.labels, &args.labels_rm, &args.labels_add);
+    change_devices(&mut spec.labels, "--device-add", &args.devices_rm, &args.devices_add)?;
     let component = &mut spec.task.component;
     change_labels(&mut component.labels, &args.container_labels_rm, &args.container_labels_add);
     component.env.retain(|line| !args.env_rm.iter().any(|key| key == variable_name(line)));
@@ -66,6 +67,34 @@ fn variable_name(line: &str) -> &str {
 fn change_labels(labels: &mut BTreeMap<String, String>, rm: &[String], add: &[String]) {
     labels.retain(|key, _| !rm.contains(key));
     labels.extend(flags::labels(add));
+}
+
+/// Changes the label that lists serial ports. A new entry replaces one with its source or target.
+pub(super) fn change_devices(
+    labels: &mut BTreeMap<String, String>,
+    flag: &str,
+    rm: &[String],
+    add: &[String],
+) -> CliResult<()> {
+    if rm.is_empty() && add.is_empty() {
+        return Ok(());
+    }
+    let parse = |text: &String| match text.parse::<Device>() {
+        Ok(_) if Device::is_other_kind(text) => Err(CliError::flag(flag, text, &Device::SUPPORTED)),
+        parsed => parsed.map_err(|error| CliError::from(error).code(125)),
+    };
+    let added = add.iter().map(parse).collect::<CliResult<Vec<_>>>()?;
+    let mut devices = Device::parse_list(&labels.remove(Device::LABEL).unwrap_or_default())?;
+    devices.retain(|old| {
+        !rm.iter()
+            .any(|path| *path == old.source || *path == old.target || *path == old.to_string())
+            && !added.iter().any(|new| new.source == old.source || new.target == old.target)
+    });
+    let entries = Vec::from_iter(devices.iter().chain(&added).map(Device::to_string));
+    if !entries.is_empty() {
+        labels.insert(Device::LABEL.to_owned(), entries.join(","));
+    }
+    Ok(())
 }
 
 fn change_mounts(mounts: &mut Vec<Mount>, args: &ServiceUpdate) -> CliResult<()> {

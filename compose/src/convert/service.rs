@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use skep_api::{
-    Bytes, ComponentSpec, EXTRA_HOSTS_LABEL, Healthcheck, LogDriver, Mode, Placement, Preference,
-    Resources, RestartCondition, RestartPolicy, STACK_IMAGE_LABEL, ServiceOption, ServiceOptions,
-    ServiceSpec, TaskSpec, UpdateConfig, UpdateFailureAction, UpdateOrder,
+    Bytes, ComponentSpec, Device, EXTRA_HOSTS_LABEL, Healthcheck, LogDriver, Mode, Placement,
+    Preference, Resources, RestartCondition, RestartPolicy, STACK_IMAGE_LABEL, ServiceOption,
+    ServiceOptions, ServiceSpec, TaskSpec, UpdateConfig, UpdateFailureAction, UpdateOrder,
 };
 
 use super::{Stack, networks, objects, ports, volumes};
@@ -111,7 +111,23 @@ fn labels(
         let hosts: Vec<_> = labels.remove(EXTRA_HOSTS_LABEL).into_iter().chain(hosts).collect();
         labels.insert(EXTRA_HOSTS_LABEL.to_owned(), hosts.join(","));
     }
+    add_devices(&mut labels, service)
+        .map_err(|error| ComposeError::new(error.message).hint(error.hint.unwrap_or_default()))
+        .map_err(at("devices"))?;
     Ok(labels)
+}
+
+/// Adds the service's serial ports to their label. Other devices got a warning when they were loaded.
+fn add_devices(labels: &mut BTreeMap<String, String>, service: &Service) -> skep_api::Result<()> {
+    let entries = service.devices.iter().filter(|entry| !Device::is_other_kind(entry));
+    let ports = entries.map(|entry| entry.parse().map(|device: Device| device.to_string()));
+    let mut ports = ports.collect::<skep_api::Result<Vec<_>>>()?;
+    if !ports.is_empty() {
+        ports.extend(labels.remove(Device::LABEL));
+        Device::parse_list(&ports.join(","))?;
+        labels.insert(Device::LABEL.to_owned(), ports.join(","));
+    }
+    Ok(())
 }
 
 /// Refuses what would be a promise that nobody keeps.

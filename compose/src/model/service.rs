@@ -41,7 +41,7 @@ record! {
         /// How it is run in a swarm.
         #[serde(deserialize_with = "short::null_is_default")]
         pub deploy: Deploy,
-        /// No effect in a stack.
+        /// Serial ports, in the short form. Other devices have no effect.
         pub devices: Vec<String>,
         /// Name servers.
         #[serde(deserialize_with = "short::string_list")]

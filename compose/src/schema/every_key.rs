@@ -49,12 +49,14 @@ const VALUES: &str = "{
   failure_action: continue, restart_policy.condition: none, depends_on.*.restart: true, restart: on-failure,
   cpus: '2', memory: 64m, required_bytes: 64m, limit_bytes: 64m, required: false, enable_ipv4: false,
   format: raw, template_driver: golang, extra_hosts: 'db=192.0.2.7', volumes.type: bind,
+  services.*.devices: /dev/ttyS1, devices.source: /dev/ttyS1, devices.target: /dev/a, devices.permissions: r,
   secrets.*.environment: VARIABLE, configs.*.environment: VARIABLE}";
 
 /// What a mapping must hold besides the key under test: key prefix, depth of the mapping, content.
 const CONTEXTS: &[(&str, usize, &str)] = &[
     ("include.", 2, "{path: sub.yml}"),
     ("extends.file", 3, "{service: extra}"),
+    ("devices.", 4, "{source: /dev/ttyS1}"),
     ("env_file.required", 4, "{path: missing}"),
     ("env_file.", 4, "{path: a}"),
     ("volumes.bind.", 4, "{type: bind, source: /a, target: /b}"),

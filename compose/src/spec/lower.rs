@@ -86,6 +86,11 @@ fn service(service: &mut Map<String, Value>, at: &[String]) -> Result<(), Compos
     restart(service);
     tmpfs(service, at)?;
     hosts(service);
+    for device in list(service, "devices").filter(|device| device.is_object()) {
+        let parts = ["source", "target", "permissions"].map(|key| device[key].as_str());
+        let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
+        *device = Value::String(Vec::from_iter(parts).join(":"));
+    }
     for (index, port) in list(service, "ports").enumerate() {
         if let Some(port) = port.as_object_mut() {
             published(port).map_err(|error| error.at(&inside(at, "ports", index)))?;

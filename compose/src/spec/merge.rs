@@ -303,7 +303,8 @@ fn unique_by(path: &[&str]) -> Option<fn(&Value) -> String> {
             ["configs"] => Some(|entry| mount_key(entry, "")),
             ["secrets"] => Some(|entry| mount_key(entry, "/run/secrets")),
             ["ports"] => Some(port_key),
-            ["volumes" | "devices"] => Some(target_key),
+            ["volumes"] => Some(target_key),
+            ["devices"] => Some(device_key),
             _ => None,
         },
         _ => None,
@@ -383,7 +384,14 @@ fn port_key(value: &Value) -> String {
     format!("{host}:{published}:{target}/{protocol}")
 }
 
-/// Where a volume or a device is seen.
+/// Where a device is seen: at its source, unless it has a target.
+fn device_key(value: &Value) -> String {
+    let device = value.as_str().and_then(|short| short.parse::<skep_api::Device>().ok());
+    let source = value.get("source").filter(|_| value.get("target").is_none());
+    device.map(|it| it.target).or_else(|| source.map(text)).unwrap_or_else(|| target_key(value))
+}
+
+/// Where a volume is seen.
 fn target_key(value: &Value) -> String {
     match value {
         Value::String(short) => volume::parse_short(short).map_or(short.clone(), |v| v.target),

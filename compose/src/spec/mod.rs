@@ -211,10 +211,6 @@ impl Loader<'_> {
         let services = root.get_mut("services").and_then(Value::as_object_mut);
         for service in services.into_iter().flat_map(Map::values_mut) {
             label_file::resolve(service, &self.options.env, self.budget)?;
-            // The model cannot hold the long form of this ignored key.
-            if let Some(devices) = service.get_mut("devices") {
-                *devices = Value::Array(Vec::new());
-            }
         }
         let root = root.as_object_mut().map(std::mem::take).unwrap_or_default();
         let (options, budget, dialect) = (self.options, self.budget, Dialect::Spec);

@@ -80,9 +80,9 @@ pub use change::{Change, ENTRY_BYTES_MAX, ENTRY_CHANGES_MAX, Entry, FEATURE_LEVE
 pub use cron::zoned_time;
 pub use decide::{
     Decision, Dirty, PASS_CHANGES_MAX, RETURN_PERIODS, RotationProgress, UpdateReason, UpdateWait,
-    cpu_demand, decide, decide_with, demand, disconnected_nodes, is_up_to_date, renew_at,
-    root_digest, rotation_progress, schedule_status, start_at, unmet_dependencies, unseated,
-    waits_for, wake_at,
+    cpu_demand, decide, decide_with, demand, device_warnings, disconnected_nodes, is_up_to_date,
+    renew_at, root_digest, rotation_progress, schedule_status, start_at, unmet_dependencies,
+    unseated, waits_for, wake_at,
 };
 pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};

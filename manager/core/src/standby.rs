@@ -10,7 +10,7 @@
 //! | sleeps | yes |
 //! | ... but the node is paused, drained, or no longer allowed to run it | no |
 //! | ... but it has secrets and no `offline_secrets` | no: secrets leave a node with their last task |
-//! | ... but it needs generic resources, or addresses of its own (`dnsrr`) | no: only managers allocate those |
+//! | ... but it needs generic resources, serial ports, or addresses of its own (`dnsrr`) | no: only managers allocate those |
 
 use std::collections::BTreeMap;
 
@@ -111,6 +111,7 @@ fn task(view: &View, service: &Service, node: Id<Node>, slot: u64) -> Option<Tas
         || view.service_settings(service).options.offline_secrets.is_some();
     let is_possible = has_secrets
         && spec.reservations.generic.is_empty()
+        && view.service_settings(service).devices.is_empty()
         && node.spec.availability == Availability::Active
         && node.description.has(capability::STANDBY)
         && spec.placement.constraints.iter().all(holds);

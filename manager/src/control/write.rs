@@ -170,6 +170,9 @@ impl Inner {
         found.warnings.extend(closed_ports(&self.group.reader().view(), spec));
         found.warnings.extend(volume_warnings(&self.group.reader().view(), spec));
         found.warnings.extend(backup::warnings(&self.group.reader().view(), spec));
+        found
+            .warnings
+            .extend(skep_manager_core::device_warnings(&self.group.reader().view(), spec));
         let had = before.map(|service| service.spec.as_ref());
         Box::pin(self.pin_allowed(lookup, spec, before, found)).await?;
         let image = &spec.task.component.image;

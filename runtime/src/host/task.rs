@@ -70,6 +70,7 @@ impl Task {
         let grant = plan.grant;
         let cwd = if grant.cwd.is_empty() { "/".to_owned() } else { grant.cwd };
         let mut tree = Tree::new(plan.files.clone(), plan.dirs, &cwd)?;
+        tree.add_ports(&extension.grant.devices, &plan.network)?;
         if let Some(files) = &extension.image_files {
             tree = tree.with_image_files(files);
         }

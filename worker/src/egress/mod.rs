@@ -196,6 +196,10 @@ impl Exit {
 
     /// The addresses of a name in lower case that no network of the task knows.
     pub(crate) async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
+        // The task's own serial ports were looked up before.
+        if name.ends_with(skep_api::Device::DOMAIN) {
+            return Err(NetworkError::NameUnknown);
+        }
         let egress = self.allowed().egress;
         if !egress.iter().any(|destination| destination.names(name)) {
             // A name without a dot is usually a service that has not been deployed yet.

@@ -65,6 +65,7 @@ pub(crate) struct Parts<E> {
     pub(crate) publisher: Publisher,
     pub(crate) volumes: Volumes,
     pub(crate) binds: Binds,
+    pub(crate) serial_ports: crate::serial::Ports,
     pub(crate) stores: Arc<NodeStores>,
     pub(crate) logs: Logs,
     pub(crate) reports: Arc<Reports>,
@@ -125,6 +126,8 @@ struct Entry {
     trigger_notice: String,
     /// Why the run does not serve its published ports.
     mismatch: String,
+    /// Dropping it releases the serial ports of the run.
+    serial_ports: Option<tokio_util::sync::DropGuard>,
 }
 
 /// All that a task needs to start.
@@ -443,6 +446,7 @@ impl<E: Engine> Supervisor<E> {
                 if let Some(running) = entry.running {
                     running.stop(entry.seen.stop_grace).await;
                 }
+                drop(entry.serial_ports);
             }
         });
         futures_util::future::join_all(ends).await;
@@ -467,6 +471,7 @@ impl Entry {
             held: String::new(),
             trigger_notice: String::new(),
             mismatch: String::new(),
+            serial_ports: None,
         }
     }
 }

@@ -147,6 +147,9 @@ impl Own<'_> {
                 _ => {}
             }
         }
+        if let Some(device) = skep_api::Device::of(&service.spec).first().filter(|_| !is_tenant) {
+            return Err(self.refusal(&format!("the serial port `{}`", device.source)));
+        }
         // A tenant's access to an image is proved when the image is pinned.
         if is_tenant { Ok(()) } else { self.check_image(&component.image) }
     }

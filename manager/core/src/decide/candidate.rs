@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_api::{Generic, Id, Node, Protocol, Service, Slot, Task};
+use skep_api::{Device, Generic, Id, Node, Protocol, Service, Slot, Task};
 
 use super::filter::Want;
 use super::generic::Offer;
@@ -30,6 +30,8 @@ pub(super) struct Seats<'a> {
     occupied: Vec<u32>,
     /// Ports that this pass gave away on nodes.
     ports: BTreeMap<usize, Vec<(Protocol, u16)>>,
+    /// Serial ports that this pass gave away on nodes.
+    devices: BTreeMap<usize, Vec<Device>>,
     /// What nobody has of nodes' generic resources, once somebody asked.
     offers: BTreeMap<usize, Offer>,
     /// Where this pass put tasks.
@@ -54,6 +56,7 @@ impl<'a> Seats<'a> {
             service: None,
             occupied: Vec::new(),
             ports: BTreeMap::new(),
+            devices: BTreeMap::new(),
             offers: BTreeMap::new(),
             placed: BTreeMap::new(),
         }
@@ -165,6 +168,11 @@ impl<'a> Seats<'a> {
         self.view.host_port_holders(self.rooms[at].id, protocol, port) + given
     }
 
+    /// The serial ports of a node that this pass gave away.
+    pub(super) fn devices_given(&self, at: usize) -> &[Device] {
+        self.devices.get(&at).map(Vec::as_slice).unwrap_or_default()
+    }
+
     /// What nobody has of a node's generic resources.
     pub(super) fn offer(&mut self, at: usize) -> &mut Offer {
         let (room, view) = (&self.rooms[at], self.view);
@@ -196,6 +204,9 @@ impl<'a> Seats<'a> {
         self.occupy(at, 1);
         if !want.ports.is_empty() {
             self.ports.entry(at).or_default().extend(&want.ports);
+        }
+        if !want.devices.is_empty() {
+            self.devices.entry(at).or_default().extend_from_slice(want.devices);
         }
         if let Some(service) = self.service {
             self.placed.entry(service).or_default().push(at as u32);

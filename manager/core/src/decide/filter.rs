@@ -2,7 +2,7 @@
 //!
 //! Swarm's filters for plugins and cluster volumes have no equivalent: drivers are built in, and
 //! admission refuses cluster volumes. Its platform filter becomes a comparison of capabilities. The
-//! filters for tenants, compilers and low ports are Skep's own; Swarm's daemon runs as root.
+//! filters for tenants, compilers, serial ports and low ports are Skep's own; Swarm's daemon runs as root.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use skep_api::{
 
 use super::candidate::Seats;
 use super::constraint::Constraint;
-use super::prefetch;
+use super::{devices, prefetch};
 use crate::backup::Hold;
 use crate::rollout;
 use crate::store::{Room, View, host_ports};
@@ -28,8 +28,10 @@ pub(crate) enum Filter {
     Resources,
     Constraints,
     Capabilities,
+    Devices,
     LowPorts,
     HostPorts,
+    DevicesInUse,
     MaxReplicas,
 }
 
@@ -75,6 +77,8 @@ impl Filter {
             Self::Resources => format!("insufficient resources on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
             Self::Capabilities => format!("unsupported platform on {on}"),
+            Self::Devices => format!("serial port not offered on {on}"),
+            Self::DevicesInUse => format!("serial port already in use on {on}"),
             Self::LowPorts => format!("host-mode port too low for {on}"),
             Self::HostPorts => format!("host-mode port already in use on {on}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
@@ -91,6 +95,7 @@ pub(super) struct Want<'a> {
     /// The capabilities that a node must have.
     pub(super) needs: Vec<&'a str>,
     pub(super) ports: Vec<(Protocol, u16)>,
+    pub(super) devices: &'a [skep_api::Device],
     pub(super) tenant: Option<&'a skep_api::Tenant>,
     /// Whether [`Self::next_failure`] rejects the nodes that have a condition. They are the last
     /// resort, so this is not among the reasons why a task waits.
@@ -116,6 +121,7 @@ impl<'a> Want<'a> {
             constraints: constraints.filter_map(|text| Constraint::parse(text).ok()).collect(),
             stages: rollout::stage_nodes(view, task),
             ports: host_ports(ports).collect(),
+            devices: devices::of(view, task),
             tenant: view.tenant_of_service(task.service),
             avoids_conditions: true,
             hold: Hold::of(view, task.service),
@@ -243,6 +249,9 @@ impl<'a> Want<'a> {
         predecessor: Option<&Task>,
     ) -> Option<Filter> {
         let (room, at) = (seats.room(seat), seats.seat(seat));
+        if devices::missing(&room.node, self.devices).is_some() {
+            return Some(Filter::Devices);
+        }
         if self.ports.iter().any(|(_, port)| *port < room.lowest_port) {
             return Some(Filter::LowPorts);
         }
@@ -250,6 +259,12 @@ impl<'a> Want<'a> {
         if self.ports.iter().any(|port| seats.holders(seat, *port) > inherited(predecessor, *port))
         {
             return Some(Filter::HostPorts);
+        }
+        if !self.devices.is_empty()
+            && (devices::overlap(&room.node, self.devices, seats.devices_given(seat))
+                || devices::holder(self.view, &room.node, self.devices, predecessor).is_some())
+        {
+            return Some(Filter::DevicesInUse);
         }
         // Swarm counts tasks that an update is about to stop too, so that start-first updates wait
         // for ever at the limit.
@@ -259,11 +274,12 @@ impl<'a> Want<'a> {
         full.then_some(Filter::MaxReplicas)
     }
 
-    /// The older task in the slot of `task` whose host ports it takes over, and which runs until the
+    /// The older task in the slot of `task` whose host or serial ports it takes over, and which runs until the
     /// new one does. Swarm has no such rule, so it cannot update a service start-first that has a
     /// host port and as many replicas as nodes.
     pub(super) fn predecessor(&self, view: &'a View, task: &Task) -> Option<&'a Task> {
-        if self.ports.is_empty() || self.compat == Compat::Swarm {
+        let has_devices = !self.devices.is_empty();
+        if !has_devices && (self.ports.is_empty() || self.compat == Compat::Swarm) {
             return None;
         }
         let holds = |other: &&Task| {
@@ -271,7 +287,8 @@ impl<'a> Want<'a> {
                 && other.is_wanted()
                 && other.is_active()
                 && other.node.is_some()
-                && host_ports(&other.ports).any(|port| self.ports.contains(&port))
+                && ((has_devices && !devices::of(view, other).is_empty())
+                    || host_ports(&other.ports).any(|port| self.ports.contains(&port)))
         };
         view.tasks_in(task.service, task.slot).find(holds)
     }

@@ -1,7 +1,7 @@
 //! Global services: one live task on every eligible node (semantics parts 3.6 and 3.9).
 //!
-//! A node is *open* to a service if it meets its constraints, is neither drained nor down, and is
-//! not paused. A paused node keeps what it has. Every other node is *closed*.
+//! A node is *open* to a service if it meets its constraints, offers its serial ports, and is not
+//! drained, down or paused. A paused node keeps what it has. Every other node is *closed*.
 //!
 //! | situation | change |
 //! |---|---|
@@ -81,8 +81,7 @@ pub(crate) fn on_node(view: &View, node: Id<Node>, now: Time, ids: &mut IdGen) -
 
 /// Whether `node` may run a task of `service`.
 pub(crate) fn eligibility(view: &View, service: &Service, node: &Node) -> Eligibility {
-    let fits =
-        || constraint::all_hold(&service.spec, node) || rollout::keeps_node(view, service, node);
+    let fits = || suits(view, service, node) || rollout::keeps_node(view, service, node);
     match node.spec.availability {
         _ if node.status.state == NodeState::Down => Eligibility::Closed,
         _ if !is_allowed(view, service, node) || !fits() => Eligibility::Closed,
@@ -96,7 +95,11 @@ pub(crate) fn eligibility(view: &View, service: &Service, node: &Node) -> Eligib
 pub(crate) fn is_meant_for(view: &View, service: &Service, node: &Node) -> bool {
     node.spec.availability != Availability::Drain
         && is_allowed(view, service, node)
-        && constraint::all_hold(&service.spec, node)
+        && suits(view, service, node)
+}
+
+fn suits(view: &View, service: &Service, node: &Node) -> bool {
+    constraint::all_hold(&service.spec, node) && super::devices::suit_global(view, service, node)
 }
 
 fn is_allowed(view: &View, service: &Service, node: &Node) -> bool {

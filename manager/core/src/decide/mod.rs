@@ -10,6 +10,7 @@ pub(crate) mod autoscale;
 mod backoff;
 mod candidate;
 pub(crate) mod constraint;
+pub(crate) mod devices;
 mod dirty;
 pub(crate) mod disconnect;
 pub(crate) mod drain;
@@ -50,6 +51,7 @@ use std::collections::BTreeSet;
 use skep_api::{Id, IdGen, Mode, Node, Service, Slot, Task, Time, UpdateState};
 
 pub use self::autoscale::cpu_demand;
+pub use self::devices::device_warnings;
 pub use self::dirty::Dirty;
 pub use self::disconnect::disconnected_nodes;
 pub(crate) use self::filter::{Filter, is_ready};

@@ -2,6 +2,7 @@
 //!
 //! | situation | change |
 //! |---|---|
+//! | a task waits whose slot had its serial ports last | ASSIGNED to that node, if it passes, before any other task: see [`super::devices`] |
 //! | a task waits that is meant for one node, and the node passes all filters | ASSIGNED to it, before all others |
 //! | ... and the node fails | PENDING, with what it fails at |
 //! | a task waits for a node and one passes all filters | ASSIGNED to the best one, with the generic resources it has there |
@@ -28,8 +29,8 @@ use super::affinity::{Affinity, Pin};
 use super::candidate::Seats;
 use super::endpoint::{Allocation, Given};
 use super::filter::{Filter, Want, is_stranded};
-use super::prefetch;
-use super::rank::Ranking;
+use super::rank::{Ranking, keeps_failing};
+use super::{devices, prefetch};
 use crate::change::Change;
 use crate::store::{Room, View};
 use crate::volumes::mounts::has_volumes;
@@ -89,6 +90,9 @@ pub(crate) fn schedule(view: &View, allocation: Allocation, now: Time) -> Schedu
     let mut seats = Seats::new(view);
     let affinity = Affinity::new(view, now);
     let mut pass = Pass { view, now, seats: &mut seats, affinity, changes: refused, left: None };
+    for tasks in preassigned.values_mut().chain(groups.values_mut()) {
+        pass.keep_devices(tasks);
+    }
     for tasks in preassigned.into_values() {
         pass.confirm(tasks);
     }
@@ -138,6 +142,36 @@ impl<'a> Pass<'a, '_> {
         let want = Want::new(self.view, spec, first.task, first.ports());
         self.seats.begin(first.task.service, &want);
         Some(want)
+    }
+
+    /// Places and removes the tasks of one service and spec version that keep their slot's serial ports.
+    fn keep_devices(&mut self, tasks: &mut Vec<Waiting<'a>>) {
+        let view = self.view;
+        if tasks.first().is_none_or(|first| devices::of(view, first.task).is_empty()) {
+            return;
+        }
+        let Some(want) = self.begin(tasks) else { return };
+        let is_free = !has_volumes(want.spec);
+        for waiting in std::mem::take(tasks) {
+            let task = waiting.task;
+            let is_bound = task.slot.node().is_some();
+            let node = devices::kept_node(view, task)
+                .filter(|node| is_bound || !keeps_failing(view, task, *node, self.now));
+            let mut at = node.and_then(|node| self.seats.find(node));
+            if !is_bound {
+                // A task with volumes goes only where the volume rules send it.
+                let home = self.affinity.open_home(self.seats, &want, task);
+                let is_sound = |at: usize| !self.seats.room(at).has_condition;
+                at = at.filter(|at| home.map_or_else(|| is_sound(*at) && is_free, |it| it == *at));
+            }
+            let before = want.predecessor(view, task);
+            match at.filter(|at| want.first_failure(self.seats, *at, before).is_none()) {
+                Some(at) => {
+                    self.assign(waiting, at, &want, if is_bound { CONFIRMED } else { ASSIGNED });
+                }
+                None => tasks.push(waiting),
+            }
+        }
     }
 
     /// Confirms tasks of one service and spec version on the nodes that they are meant for. One that

@@ -9,7 +9,7 @@ use skep_api::{
 
 use crate::admit::open_port;
 use crate::decide::constraint::Constraint;
-use crate::decide::{Filter, affinity, is_forgotten, verdicts};
+use crate::decide::{Filter, affinity, devices, is_forgotten, verdicts};
 use crate::store::{View, host_ports};
 use crate::volumes::mounts::Mounts;
 use crate::volumes::warning::waits_for_volume;
@@ -116,6 +116,12 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
             missing.retain(|name| !node.description.has(name));
             format!("lacks {}", missing.join(", "))
         }
+        Filter::Devices => {
+            let missing = devices::missing(node, devices::of(view, task));
+            let path = missing.map_or("", |device| device.source.as_str());
+            format!("does not offer {path}; start its daemon with `--allow-device {path}`")
+        }
+        Filter::DevicesInUse => port_in_use(view, task, node),
         Filter::LowPorts => {
             let lowest = node.description.lowest_port;
             let low = host_ports(&task.ports).map(|(_, port)| port).min().unwrap_or_default();
@@ -135,6 +141,19 @@ fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Fil
             view.spread(task.service, node.id),
             spec.task.placement.max_replicas
         ),
+    }
+}
+
+/// Names the serial port that is taken, and its holder if that has the same owner.
+fn port_in_use(view: &View, task: &Task, node: &Node) -> String {
+    let taken = devices::of(view, task).iter().find_map(|device| {
+        Some((&device.source, devices::holder(view, node, std::slice::from_ref(device), None)?))
+    });
+    let Some((path, holder)) = taken else { return "a serial port is in use".to_owned() };
+    let owner = view.service(task.service).map(|service| &service.meta.stack);
+    match view.service(holder.service).filter(|other| Some(&other.meta.stack) == owner) {
+        Some(other) => format!("{path} is in use by {}", holder.short_name(&other.spec.name)),
+        None => format!("{path} is in use"),
     }
 }
 

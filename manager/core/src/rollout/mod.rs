@@ -239,11 +239,13 @@ pub(crate) fn has_no_version(view: &View, service: &Service, node: &Node) -> boo
         && fallback(view, service, slot, view.newest_in(service.id, slot)).is_some()
 }
 
-/// Whether only the new constraints exclude a node, and the update has stages left.
+/// Whether only the new constraints or serial ports exclude a node, and the update has stages left.
 pub(crate) fn keeps_node(view: &View, service: &Service, node: &Node) -> bool {
     let record = Rollout::staged(view, service);
-    let spec = record.and_then(|record| view.spec(service.id, record.previous()));
-    spec.is_some_and(|spec| all_hold(spec, node))
+    let Some(version) = record.map(|record| record.previous()) else { return false };
+    let settings = view.spec_settings(service.id, version);
+    view.spec(service.id, version).is_some_and(|spec| all_hold(spec, node))
+        && settings.is_some_and(|it| crate::decide::devices::missing(node, &it.devices).is_none())
 }
 
 /// The record of the update whose previous version `task` has.

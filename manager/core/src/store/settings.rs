@@ -27,6 +27,8 @@ pub(crate) struct ServiceSettings {
     pub(crate) stack: String,
     /// The allowed destinations, unless the service leaves them to the swarm or its tenant.
     pub(crate) egress: Option<Vec<Destination>>,
+    /// The serial ports that each task needs.
+    pub(crate) devices: Vec<skep_api::Device>,
     pub(crate) extra_hosts: Vec<(String, IpAddr)>,
     /// The secrets and configs that the components of a Spin app see.
     pub(crate) exposed_files: Vec<FileExposure>,
@@ -74,6 +76,7 @@ impl ServiceSettings {
             egress: labels
                 .get(ServiceOptions::EGRESS)
                 .map(|text| Destination::parse_list(text).unwrap_or_default()),
+            devices: skep_api::Device::of(spec),
             extra_hosts: labels
                 .get(EXTRA_HOSTS_LABEL)
                 .and_then(|text| parse_extra_hosts(text).ok())

@@ -236,8 +236,13 @@ pub(crate) fn needs_names_level(record: &Config) -> bool {
     match record.spec.name.split_once('/') {
         Some((SwarmSettings::KIND, _)) => serde_json::from_slice::<SwarmSettings>(json)
             .is_ok_and(|settings| !settings.reserved_names.is_empty()),
-        Some((Tenant::KIND, _)) => serde_json::from_slice::<Tenant>(json)
-            .is_ok_and(|tenant| !tenant.fresh_stacks.is_empty()),
+        Some((Tenant::KIND, _)) => serde_json::from_slice::<Tenant>(json).is_ok_and(|tenant| {
+            !tenant.fresh_stacks.is_empty() || !tenant.policy.devices.is_empty()
+        }),
+        Some((skep_api::TenantDefaults::KIND, _)) => {
+            serde_json::from_slice::<skep_api::TenantDefaults>(json)
+                .is_ok_and(|defaults| defaults.0.contains_key("devices"))
+        }
         _ => false,
     }
 }

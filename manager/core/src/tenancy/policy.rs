@@ -9,10 +9,11 @@
 //! | an egress label | the ceiling covers each destination |
 //! | an extra host | it cannot redirect a name of the ceiling to an address outside it |
 //! | a bind mount | it is in one of the tenant's directories |
+//! | a serial port | the policy lists its path |
 //! | a log driver | it writes files of a bounded size, or nothing |
 //!
-//! The policy can become narrower after admission. A task may then run only while its ports, routes
-//! and bind mounts are allowed ([`check_task`]). Its grant follows the rest ([`super::grant`]).
+//! The policy can become narrower after admission. A task may then run only while its ports, routes,
+//! serial ports and bind mounts are allowed ([`check_task`]). Its grant follows the rest ([`super::grant`]).
 
 use std::path::{Component, Path};
 
@@ -38,6 +39,7 @@ pub(super) fn check(view: &View, tenant: &Tenant, spec: &ServiceSpec) -> Result<
     check.routes()?;
     check.egress()?;
     check.mounts()?;
+    check.devices()?;
     check.logs()?;
     match spec.task.component.stop_grace_period {
         Some(grace) if grace > STOP_GRACE_MAX => Err(check
@@ -103,6 +105,7 @@ impl Check<'_> {
     fn resources(&self, ports: &[PortConfig], routes: &[RouteSpec]) -> Result<()> {
         self.ports(ports)?;
         self.mounts()?;
+        self.devices()?;
         if routes.is_empty() {
             return Ok(());
         }
@@ -203,6 +206,16 @@ impl Check<'_> {
             }
         }
         Ok(())
+    }
+
+    fn devices(&self) -> Result<()> {
+        let devices = skep_api::Device::of(self.spec);
+        match devices.iter().find(|device| !self.tenant.policy.devices.contains(&device.source)) {
+            Some(device) => {
+                Err(self.denied_by("devices", &format!("the device {}", device.source)))
+            }
+            None => Ok(()),
+        }
     }
 
     fn logs(&self) -> Result<()> {

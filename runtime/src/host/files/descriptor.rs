@@ -27,6 +27,8 @@ pub(super) enum Descriptor {
     Directory(Vec<String>, DescriptorFlags),
     /// A virtual file.
     File(Arc<VirtualFile>),
+    /// A serial port.
+    Port(super::port::OpenPort),
     /// A file or directory in memory.
     Memory(Memory),
 }
@@ -59,10 +61,7 @@ impl Stat {
 
 /// The metadata of a virtual file, or of a virtual directory without a mount beneath it.
 pub(super) fn virtual_stat(file: Option<&VirtualFile>, started: SystemTime) -> DescriptorStat {
-    let type_ = match file {
-        Some(_) => DescriptorType::RegularFile,
-        None => DescriptorType::Directory,
-    };
+    let type_ = file.map_or(DescriptorType::Directory, VirtualFile::kind);
     let time = datetime(started);
     DescriptorStat {
         type_,
@@ -79,6 +78,7 @@ pub(super) fn identity(descriptor: &Descriptor) -> MetadataHashValue {
     match descriptor {
         Descriptor::Directory(path, _) => directory_identity(path),
         Descriptor::File(file) => hash(2, file.number),
+        Descriptor::Port(port) => hash(2, port.file.number),
         Descriptor::Memory(memory) => memory_identity(&memory.open, memory.open.inode),
     }
 }

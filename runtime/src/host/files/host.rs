@@ -75,6 +75,7 @@ impl HostDescriptor for FilesView<'_> {
     async fn get_flags(&mut self, fd: Fd) -> FsResult<DescriptorFlags> {
         match self.ours(&fd) {
             Some(Descriptor::File(_)) => Ok(DescriptorFlags::READ),
+            Some(Descriptor::Port(port)) => Ok(port.flags),
             Some(Descriptor::Directory(_, flags)) => Ok(flags),
             Some(Descriptor::Memory(memory)) => Ok(memory.flags),
             None => self.thread().run(self.wasi.get_flags(fd)).await,
@@ -84,6 +85,7 @@ impl HostDescriptor for FilesView<'_> {
     async fn get_type(&mut self, fd: Fd) -> FsResult<DescriptorType> {
         match self.ours(&fd) {
             Some(Descriptor::File(_)) => Ok(DescriptorType::RegularFile),
+            Some(Descriptor::Port(_)) => Ok(DescriptorType::CharacterDevice),
             Some(Descriptor::Directory(..)) => Ok(DescriptorType::Directory),
             Some(Descriptor::Memory(memory)) => Ok(memory.open.stat(&[])?.kind),
             None => self.thread().run(self.wasi.get_type(fd)).await,
@@ -130,6 +132,7 @@ impl HostDescriptor for FilesView<'_> {
                 let offset = usize::try_from(offset).unwrap_or(usize::MAX);
                 file.data.bytes()[range(&file, offset, len_max)].to_vec()
             }
+            Some(Descriptor::Port(port)) => port.read(len_max).await?,
             Some(Descriptor::Memory(memory)) => memory.readable()?.open.read(offset, len_max)?,
         };
         let at_end = bytes.is_empty() && len > 0;
@@ -141,6 +144,7 @@ impl HostDescriptor for FilesView<'_> {
             Some(Descriptor::Memory(memory)) => {
                 Ok(memory.writable()?.open.write(offset, &bytes)? as u64)
             }
+            Some(Descriptor::Port(port)) => port.write(bytes).await,
             Some(_) => Err(READ_ONLY.into()),
             None => {
                 self.reserve_space(&fd, bytes.len() as u64 + BLOCK_COST).await?;
@@ -171,6 +175,9 @@ impl HostDescriptor for FilesView<'_> {
             Some(Descriptor::Memory(memory)) => Ok(memory.open.stat(&[])?.for_guest()),
             Some(Descriptor::File(file)) => {
                 Ok(virtual_stat(Some(&file), self.files.tree.started()))
+            }
+            Some(Descriptor::Port(port)) => {
+                Ok(virtual_stat(Some(&port.file), self.files.tree.started()))
             }
             Some(Descriptor::Directory(path, _)) => {
                 let target = self.resolve_absolute(path, true)?;
@@ -349,6 +356,7 @@ impl HostDescriptor for FilesView<'_> {
             None => return self.read_host(fd, offset),
             Some(Descriptor::Directory(..)) => return Err(ErrorCode::IsDirectory.into()),
             Some(Descriptor::File(file)) => Box::new(ReadStream::new(file, offset)),
+            Some(Descriptor::Port(port)) => port.input(),
             Some(Descriptor::Memory(memory)) => {
                 let open = memory.readable()?.open;
                 Box::new(MemoryReadStream { open, position: offset })

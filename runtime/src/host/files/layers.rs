@@ -102,6 +102,9 @@ impl FilesView<'_> {
         descriptor: Descriptor,
         position: Option<u64>,
     ) -> FsResult<Resource<DynOutputStream>> {
+        if let Descriptor::Port(port) = descriptor {
+            return Ok(self.wasi.table.push(port.output())?);
+        }
         let Descriptor::Memory(memory) = descriptor else { return Err(ErrorCode::ReadOnly.into()) };
         let open = memory.writable()?.open;
         let stream: DynOutputStream = Box::new(MemoryWriteStream { open, position });

@@ -27,6 +27,7 @@ mod open;
 mod open_files;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
+mod port;
 mod read_stream;
 mod resolve;
 mod space;

@@ -34,9 +34,15 @@ impl FilesView<'_> {
             Target::File(_) if open.contains(OpenFlags::DIRECTORY) => {
                 Err(ErrorCode::NotDirectory.into())
             }
-            Target::File(_) if changes => Err(ErrorCode::ReadOnly.into()),
-            Target::File(file) if file.mode & 0o444 == 0 => Err(ErrorCode::Access.into()),
-            Target::File(file) => self.push(Descriptor::File(file)),
+            Target::File(file) => match &file.port {
+                Some(port) => {
+                    let port = port.open(file.clone(), granted(open, flags)).await?;
+                    self.push(Descriptor::Port(port))
+                }
+                None if changes => Err(ErrorCode::ReadOnly.into()),
+                None if file.mode & 0o444 == 0 => Err(ErrorCode::Access.into()),
+                None => self.push(Descriptor::File(file)),
+            },
             Target::Directory(..) if changes || creates => Err(ErrorCode::IsDirectory.into()),
             Target::Directory(path, _) => {
                 self.push(Descriptor::Directory(path, granted(open, flags)))

@@ -76,7 +76,9 @@ impl FilesView<'_> {
                 let path = path.to_owned();
                 return Ok(Target::Host(HostTarget { base, path, read_only, mount: None }));
             }
-            Some(Descriptor::File(_)) => return Err(ErrorCode::NotDirectory.into()),
+            Some(Descriptor::File(_) | Descriptor::Port(_)) => {
+                return Err(ErrorCode::NotDirectory.into());
+            }
             Some(Descriptor::Directory(base, _)) => base,
             Some(Descriptor::Memory(memory)) => {
                 if !memory.open.is_directory() {

@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use skep_api::SCRATCH_DEFAULT;
+use skep_api::{Device, SCRATCH_DEFAULT};
 use wasmtime_wasi::filesystem::{Dir, FsPerms, OpenMode};
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 
 use super::memory::MemoryFs;
 use super::open_files::FileQuota;
+use super::port::Port;
 use super::space::Space;
 use crate::limits::memory::MemoryBudget;
-use crate::{FileData, ImageFiles, PlanDir, PlanDirSource, PlanFile, StartError};
+use crate::{FileData, ImageFiles, Network, PlanDir, PlanDirSource, PlanFile, StartError};
 
 /// A task's tree. It is immutable; only the contents of its mounts change.
 #[derive(Clone)]
@@ -26,12 +27,22 @@ pub(crate) struct Tree {
     _image: Option<ImageFiles>,
 }
 
-/// A read-only file.
+/// A read-only file, or a serial port.
 pub(crate) struct VirtualFile {
     pub(crate) data: FileData,
     pub(crate) mode: u32,
     /// Its number, unique in the tree.
     pub(crate) number: u64,
+    pub(super) port: Option<Port>,
+}
+
+impl VirtualFile {
+    pub(super) const fn kind(&self) -> DescriptorType {
+        match self.port {
+            Some(_) => DescriptorType::CharacterDevice,
+            None => DescriptorType::RegularFile,
+        }
+    }
 }
 
 /// A mounted directory, which virtual files may cover.
@@ -106,21 +117,47 @@ impl Tree {
             }
         }
         for (number, file) in files.into_iter().enumerate() {
-            let path = components(&file.path)?;
-            let Some((name, parents)) = path.split_last() else {
-                return Err(StartError::Conflict(file.path));
-            };
-            match tree.directory(parents, &file.path)?.entries.entry((*name).to_owned()) {
-                Entry::Occupied(_) => return Err(StartError::Conflict(file.path)),
-                Entry::Vacant(entry) => entry.insert(Node::File(Arc::new(VirtualFile {
-                    data: file.data,
-                    mode: file.mode,
-                    number: number as u64,
-                }))),
-            };
+            let PlanFile { path, mode, data } = file;
+            tree.insert(path, VirtualFile { data, mode, number: number as u64, port: None })?;
         }
         tree.create_covered_directories();
         Ok(tree)
+    }
+
+    /// Adds the files of the task's serial ports, which its network leads to.
+    pub(crate) fn add_ports(
+        &mut self,
+        devices: &[Device],
+        network: &Arc<dyn Network>,
+    ) -> Result<(), StartError> {
+        for (index, device) in devices.iter().enumerate() {
+            let file = VirtualFile {
+                data: FileData::Public(Arc::default()),
+                mode: 0o666,
+                // The plan's files count from zero.
+                number: u64::MAX - index as u64,
+                port: Some(Port::new(index, device, network.clone())),
+            };
+            self.insert(device.target.clone(), file)?;
+        }
+        if !devices.is_empty() {
+            self.create_covered_directories();
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, path: String, file: VirtualFile) -> Result<(), StartError> {
+        let names = components(&path)?;
+        let Some((name, parents)) = names.split_last() else {
+            return Err(StartError::Conflict(path));
+        };
+        match self.directory(parents, &path)?.entries.entry((*name).to_owned()) {
+            Entry::Occupied(_) => Err(StartError::Conflict(path)),
+            Entry::Vacant(entry) => {
+                entry.insert(Node::File(Arc::new(file)));
+                Ok(())
+            }
+        }
     }
 
     /// The same tree, with the same mounts and quota, on top of an image's files. Like any mount,
@@ -221,7 +258,7 @@ impl Tree {
         let Found::Directory(directory, _) = self.find(path) else { return Vec::new() };
         let kind = |node: &Node| match node {
             Node::Directory(_) => DescriptorType::Directory,
-            Node::File(_) => DescriptorType::RegularFile,
+            Node::File(file) => file.kind(),
         };
         directory.entries.iter().map(|(name, node)| (name.clone(), kind(node))).collect()
     }

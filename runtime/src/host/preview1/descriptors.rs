@@ -38,6 +38,15 @@ pub(super) enum Object {
     Output(DynOutputStream),
     File(File),
     Directory(Directory),
+    Port(Port),
+}
+
+/// A serial port, which has no position. Its streams refuse what it was not opened for.
+pub(super) struct Port {
+    pub(super) handle: Handle,
+    pub(super) rights: u64,
+    pub(super) input: DynInputStream,
+    pub(super) output: DynOutputStream,
 }
 
 #[derive(Clone, Copy)]
@@ -111,7 +120,7 @@ impl Descriptors {
         match &mut self.get(fd)?.object {
             Object::File(file) => Ok(file),
             Object::Directory(_) => Err(Errno::ISDIR.into()),
-            Object::Input(_) | Object::Output(_) => Err(Errno::SPIPE.into()),
+            Object::Input(_) | Object::Output(_) | Object::Port(_) => Err(Errno::SPIPE.into()),
         }
     }
 
@@ -140,6 +149,7 @@ impl Object {
         match self {
             Self::File(file) => Some(file.handle),
             Self::Directory(directory) => Some(directory.handle),
+            Self::Port(port) => Some(port.handle),
             Self::Input(_) | Self::Output(_) => None,
         }
     }
@@ -176,6 +186,9 @@ impl Call<'_> {
         let (kind, base, inherited) = match &descriptor.object {
             Object::Input(_) => (DescriptorType::Unknown, rights::STREAM | rights::READ, 0),
             Object::Output(_) => (DescriptorType::Unknown, rights::STREAM | rights::WRITE, 0),
+            Object::Port(port) => {
+                (DescriptorType::CharacterDevice, rights::STREAM | port.rights, 0)
+            }
             Object::File(file) => (file.kind, rights::FILE | file.rights, 0),
             Object::Directory(_) => {
                 (DescriptorType::Directory, rights::DIRECTORY, rights::INHERITED)

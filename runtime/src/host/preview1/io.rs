@@ -8,7 +8,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::HostDescriptor;
 use wasmtime_wasi::p2::{DynInputStream, StreamError};
 
 use super::Call;
-use super::descriptors::{File, Object};
+use super::descriptors::{File, Object, Port};
 use super::errno::{Errno, Failure, Result};
 use super::memory::{Buffers, Span};
 use super::records::{fd_flags, rights};
@@ -25,8 +25,10 @@ impl Call<'_> {
         let descriptor = self.state.descriptors.get(fd)?;
         let is_blocking = descriptor.flags & fd_flags::NONBLOCK == 0;
         let len = match &mut descriptor.object {
-            Object::Input(_) | Object::Output(_) if at.is_some() => return Err(Errno::SPIPE.into()),
-            Object::Input(stream) => {
+            Object::Input(_) | Object::Output(_) | Object::Port(_) if at.is_some() => {
+                return Err(Errno::SPIPE.into());
+            }
+            Object::Input(stream) | Object::Port(Port { input: stream, .. }) => {
                 let max = buffers.remaining();
                 let bytes = match is_blocking {
                     true => read_piece(stream, max).await?,
@@ -73,8 +75,10 @@ impl Call<'_> {
         let descriptor = self.state.descriptors.get(fd)?;
         let flags = descriptor.flags;
         match &descriptor.object {
-            Object::Input(_) | Object::Output(_) if at.is_some() => return Err(Errno::SPIPE.into()),
-            Object::Output(_) => {}
+            Object::Input(_) | Object::Output(_) | Object::Port(_) if at.is_some() => {
+                return Err(Errno::SPIPE.into());
+            }
+            Object::Output(_) | Object::Port(_) => {}
             Object::File(file) if file.rights & rights::WRITE != 0 => {}
             _ => return Err(Errno::BADF.into()),
         }
@@ -107,8 +111,17 @@ impl Call<'_> {
     async fn write_piece(&mut self, fd: u32, piece: Vec<u8>, at: Option<u64>) -> Result<usize> {
         let len = piece.len();
         let descriptor = self.state.descriptors.get(fd)?;
+        if let Object::Port(port) = &mut descriptor.object
+            && descriptor.flags & fd_flags::NONBLOCK != 0
+        {
+            let written = port.output.check_write()?.min(len);
+            port.output.write(Bytes::from(piece).slice(..written))?;
+            return if written == 0 { Err(Errno::AGAIN.into()) } else { Ok(written) };
+        }
         // Output waits for the log's rate limit even if it is non-blocking, so that none is lost.
-        if let Object::Output(stream) = &mut descriptor.object {
+        if let Object::Output(stream) | Object::Port(Port { output: stream, .. }) =
+            &mut descriptor.object
+        {
             stream.blocking_write_and_flush(piece.into()).await?;
             return Ok(len);
         }

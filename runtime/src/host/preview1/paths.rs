@@ -5,7 +5,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 };
 
 use super::Call;
-use super::descriptors::{Directory, File, Handle, Object};
+use super::descriptors::{Directory, File, Handle, Object, Port};
 use super::errno::{Errno, Result};
 use super::memory::Span;
 use super::records::{fd_flags, new_times, path_flags, rights, stat_record};
@@ -38,8 +38,9 @@ impl Call<'_> {
         let handle = Handle(files.open_at(base.fd(), links, path, open, access).await?.rep());
         // An error here must not leave the handle without a number.
         let kind = files.get_type(handle.fd()).await.unwrap_or(DescriptorType::Unknown);
-        let object = match kind {
-            DescriptorType::Directory => {
+        let object = match (kind, files.port_streams(&handle.fd())) {
+            (_, Some((input, output))) => Object::Port(Port { handle, rights, input, output }),
+            (DescriptorType::Directory, _) => {
                 Object::Directory(Directory { handle, preopen: None, cursor: None })
             }
             _ => Object::File(File { handle, kind, rights, position: 0 }),

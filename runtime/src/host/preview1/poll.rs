@@ -1,4 +1,4 @@
-//! `poll_oneoff`: waits for clocks and descriptors. Only the standard streams can be unready.
+//! `poll_oneoff`: waits for clocks and descriptors. Only the standard streams and serial ports can be unready.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -81,7 +81,9 @@ impl Call<'_> {
             ));
         }
         match (record[8], &mut self.state.descriptors.get(subject)?.object) {
-            (READ, Object::Input(_)) | (WRITE, Object::Output(_)) => Ok(Condition::Stream(subject)),
+            (READ, Object::Input(_))
+            | (WRITE, Object::Output(_))
+            | (READ | WRITE, Object::Port(_)) => Ok(Condition::Stream(subject)),
             (READ, Object::File(file)) => {
                 let file = *file;
                 let size = self.state.files().stat(file.handle.fd()).await?.size;
@@ -93,8 +95,9 @@ impl Call<'_> {
         }
     }
 
-    /// Waits until a subscription has its event, and returns the streams that are ready.
-    async fn wait(&mut self, subscriptions: &[Subscription]) -> BTreeSet<u32> {
+    /// Waits until a subscription has its event, and returns the streams that are ready, each with
+    /// the kind of its event.
+    async fn wait(&mut self, subscriptions: &[Subscription]) -> BTreeSet<(u32, u8)> {
         let mut streams = BTreeSet::new();
         let mut earliest = None;
         for subscription in subscriptions {
@@ -102,30 +105,33 @@ impl Call<'_> {
                 Condition::Now(..) => Some(Instant::now()),
                 Condition::Deadline(deadline) => deadline,
                 Condition::Stream(fd) => {
-                    streams.insert(fd);
+                    streams.insert((fd, subscription.kind));
                     None
                 }
             };
             earliest = earliest.into_iter().chain(deadline).min();
         }
         let mut waits = Vec::new();
-        let last = streams.last().copied().unwrap_or_default();
+        let (last, _) = streams.last().copied().unwrap_or_default();
         for (fd, descriptor) in self.state.descriptors.open.range_mut(..=last) {
-            match &mut descriptor.object {
-                Object::Input(stream) if streams.contains(fd) => {
-                    waits.push((*fd, (**stream).ready()))
-                }
-                Object::Output(stream) if streams.contains(fd) => {
-                    waits.push((*fd, (**stream).ready()))
-                }
-                _ => {}
+            let (input, output) = match &mut descriptor.object {
+                Object::Input(stream) => (Some(stream), None),
+                Object::Output(stream) => (None, Some(stream)),
+                Object::Port(port) => (Some(&mut port.input), Some(&mut port.output)),
+                Object::File(_) | Object::Directory(_) => continue,
+            };
+            if let Some(stream) = input.filter(|_| streams.contains(&(*fd, READ))) {
+                waits.push(((*fd, READ), (**stream).ready()));
+            }
+            if let Some(stream) = output.filter(|_| streams.contains(&(*fd, WRITE))) {
+                waits.push(((*fd, WRITE), (**stream).ready()));
             }
         }
         let any_stream = poll_fn(|cx| {
             let mut ready = BTreeSet::new();
-            for (fd, wait) in &mut waits {
+            for (stream, wait) in &mut waits {
                 if wait.as_mut().poll(cx).is_ready() {
-                    ready.insert(*fd);
+                    ready.insert(*stream);
                 }
             }
             if ready.is_empty() { Poll::Pending } else { Poll::Ready(ready) }
@@ -139,11 +145,11 @@ impl Call<'_> {
 }
 
 impl Subscription {
-    fn event(&self, now: Instant, ready: &BTreeSet<u32>) -> Option<[u8; EVENT_SIZE]> {
+    fn event(&self, now: Instant, ready: &BTreeSet<(u32, u8)>) -> Option<[u8; EVENT_SIZE]> {
         let (errno, bytes) = match self.condition {
             Condition::Now(errno, bytes) => (errno, bytes),
             Condition::Deadline(Some(deadline)) if deadline <= now => (Errno::SUCCESS, 0),
-            Condition::Stream(fd) if ready.contains(&fd) => (Errno::SUCCESS, 1),
+            Condition::Stream(fd) if ready.contains(&(fd, self.kind)) => (Errno::SUCCESS, 1),
             Condition::Deadline(_) | Condition::Stream(_) => return None,
         };
         Some(record(&[

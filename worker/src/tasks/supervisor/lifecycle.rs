@@ -14,7 +14,7 @@ use super::storage::report_progress;
 use super::{Event, Prepared, Supervisor, check_health, health_of, prepare, refused, spawn};
 use crate::fabric::Member;
 use crate::ingress::balance::Load;
-use crate::tasks::engine::Engine;
+use crate::tasks::engine::{Engine, Running};
 use crate::tasks::health::Patient;
 use crate::tasks::plan;
 
@@ -67,56 +67,52 @@ impl<E: Engine> Supervisor<E> {
         let Some(Prepared { ready, files, dirs }) = entry.prepared.take() else { return };
         let kind = ready.kind();
         let tracer = self.parts.tracer.as_ref();
-        let output = self.parts.logs.output(task, tracer);
-        let (health, output) = match health_of(task, kind).and_then(|health| Ok((health, output?)))
-        {
-            Ok(both) => both,
+        let granted = self.wanted.extension(id).unwrap_or_default();
+        let opened = self.parts.serial_ports.claim(&granted.devices).and_then(|claims| {
+            Ok((claims, health_of(task, kind)?, self.parts.logs.output(task, tracer)?))
+        });
+        let (claims, health, output) = match opened {
+            Ok(opened) => opened,
             Err(error) => {
                 entry.seen.run = refused(error, &self.parts.conditions);
                 return self.parts.volumes.release(id);
             }
         };
         let network = Arc::new(self.parts.fabric.join(task));
-        let hosts = self.wanted.extension(id).unwrap_or_default().hosts;
-        network.exit().attach(hosts, &output);
+        network.exit().attach(granted.hosts, &output);
         let member = network.member().clone();
         member.attach(&output);
-        let grant = task.grant.clone();
+        let (network, serial_ports) = claims.serve(network, &output);
         let telemetry = tracer.map(|tracer| tracer.guest_telemetry(task));
         let tracer = tracer.map(|tracer| Arc::new(tracer.task(task)) as _);
         let plan::Files { files, template_inputs } = files;
-        let plan = Plan { grant, files, dirs, network, output, tracer };
-        let extension = plan::extension(task, &self.wanted, template_inputs);
-        let extension = extension.map(|mut extension| {
-            extension.telemetry = telemetry;
-            self.parts.stores.grant(task, &plan.output, extension)
-        });
+        let plan = Plan { grant: task.grant.clone(), files, dirs, network, output, tracer };
+        let extension =
+            plan::extension(task, &self.wanted, template_inputs).map(|mut extension| {
+                extension.telemetry = telemetry;
+                self.parts.stores.grant(task, &plan.output, extension)
+            });
         match extension.and_then(|extension| ready.start(plan, extension)) {
             Ok(running) => {
                 if kind.takes_requests() {
                     member.serve_http(running.clone());
                 }
                 let (waited, sender) = (running.clone(), self.sender.clone());
-                let server =
-                    (!kind.takes_requests() && !task.ports.is_empty()).then(|| member.clone());
-                entry.waiter = Some(spawn(async move {
-                    let outcome = tokio::select! {
-                        outcome = waited.wait() => outcome,
-                        never = report_mismatch(id, server, &sender) => match never {},
-                    };
-                    let _ = sender.send(Event::Ended(id, outcome)).await;
-                }));
+                let is_server = !kind.takes_requests() && !task.ports.is_empty();
+                let server = is_server.then(|| member.clone());
+                entry.waiter = Some(spawn(report_end(id, waited, server, sender)));
                 entry.runs += 1;
                 entry.pressure = Pressure::default();
                 entry.seen.started(health.is_some());
                 entry.checker = health.map(|grant| {
-                    let request = self.wanted.extension(id).unwrap_or_default().health_request;
+                    let request = granted.health_request;
                     let patient = Patient { kind, member, request, running: running.clone() };
                     check_health(id, entry.runs, grant, patient, self.sender.clone())
                 });
                 self.parts.present.wanted(task);
                 self.parts.present.started(id, &running);
                 entry.running = Some(running);
+                entry.serial_ports = serial_ports;
                 self.look_soon();
                 self.watch_triggers(id);
             }
@@ -189,9 +185,24 @@ impl<E: Engine> Supervisor<E> {
         entry.checker = None;
         self.parts.present.ended(id);
         entry.running = None;
+        entry.serial_ports = None;
         self.parts.fabric.leave(id);
         self.parts.volumes.release(id);
     }
+}
+
+/// Reports the end of a run, and until then the published ports that a server does not listen on.
+async fn report_end(
+    id: Id<Task>,
+    running: Arc<dyn Running>,
+    server: Option<Arc<Member>>,
+    sender: mpsc::Sender<Event>,
+) {
+    let outcome = tokio::select! {
+        outcome = running.wait() => outcome,
+        never = report_mismatch(id, server, &sender) => match never {},
+    };
+    let _ = sender.send(Event::Ended(id, outcome)).await;
 }
 
 /// Compares a server's listeners with its published ports whenever it has opened some.
