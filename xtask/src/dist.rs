@@ -49,6 +49,8 @@ pub(crate) enum Edition {
     Full,
     /// Without a compiler.
     Worker,
+    /// Only a worker.
+    Edge,
 }
 
 /// Builds the packages that the arguments select.
@@ -58,10 +60,12 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     if let Err(error) = audit::run() {
         eprintln!("WARNING: {error:#}");
     }
-    // The man pages come from a binary that runs here.
-    let native = build(selected[0].0, host()?)?;
+    // The man pages come from a binary that runs here. The worker-only package has none.
+    let documented = selected.iter().find(|(edition, _)| *edition != Edition::Edge);
+    let native = documented.map(|(edition, _)| build(*edition, host()?)).transpose()?;
     for (edition, arch) in selected {
-        package::create(edition, arch, &build(edition, arch)?, &native)?;
+        let native = native.as_deref().filter(|_| edition != Edition::Edge);
+        package::create(edition, arch, &build(edition, arch)?, native)?;
     }
     let directory = directory()?;
     let mut sum = Command::new("sh");
@@ -74,7 +78,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
 /// Builds the full node's Debian package for this machine.
 pub(crate) fn host_package() -> Result<PathBuf> {
     let binary = build(Edition::Full, host()?)?;
-    package::create(Edition::Full, host()?, &binary, &binary)
+    package::create(Edition::Full, host()?, &binary, Some(&binary))
 }
 
 /// Builds one static binary.
@@ -86,18 +90,19 @@ pub(crate) fn build(edition: Edition, arch: Arch) -> Result<PathBuf> {
         }
     }
     let mut build = cargo();
-    build.args(["rustc", "--locked", "--config", "packaging/cargo.toml", "-p", "skep-cli"]);
+    build.args(["rustc", "--locked", "--config", "packaging/cargo.toml"]);
     for name in ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"] {
         ensure!(std::env::var_os(name).is_none(), "{name} would turn static linking off; unset it");
     }
-    let profile = match edition {
-        Edition::Full => "release",
+    let (package, binary, profile) = match edition {
+        Edition::Full => ("skep-cli", "skep", "release"),
         Edition::Worker => {
             build.args(["--no-default-features", "--features", "worker"]);
-            "small"
+            ("skep-cli", "skep", "small")
         }
+        Edition::Edge => ("skep-edge", "skep-edge", "small"),
     };
-    build.args(["--bin", "skep", "--profile", profile, "--target", arch.triple]);
+    build.args(["-p", package, "--bin", binary, "--profile", profile, "--target", arch.triple]);
     if (edition, arch) == (Edition::Full, AARCH64) {
         // Position-independent code can fill the GOT beyond the 32 KiB that glibc's libm reaches.
         // A static binary for this target has a fixed address either way.
@@ -112,7 +117,7 @@ pub(crate) fn build(edition: Edition, arch: Arch) -> Result<PathBuf> {
         build.arg("-Clink-arg=-Wl,-z,pack-relative-relocs");
     }
     command::run(&mut build)?;
-    Ok(target_folder()?.join(arch.triple).join(profile).join("skep"))
+    Ok(target_folder()?.join(arch.triple).join(profile).join(binary))
 }
 
 fn glibc_version() -> Result<String> {
@@ -152,19 +157,22 @@ fn select(args: &[&str], host: Arch) -> Result<Vec<(Edition, Arch)>> {
             ("all", _) => archs.extend(ARCHS),
             ("full", _) => editions.push(Edition::Full),
             ("worker", _) => editions.push(Edition::Worker),
-            _ => bail!("unknown argument `{arg}`: use x86_64, aarch64, armv7, all, full or worker"),
+            ("edge", _) => editions.push(Edition::Edge),
+            _ => bail!(
+                "unknown argument `{arg}`: use x86_64, aarch64, armv7, all, full, worker or edge"
+            ),
         }
     }
     if archs.is_empty() {
         archs.push(host);
     }
-    let selected: Vec<_> = [Edition::Worker, Edition::Full]
+    let selected: Vec<_> = [Edition::Edge, Edition::Worker, Edition::Full]
         .into_iter()
         .filter(|edition| editions.is_empty() || editions.contains(edition))
         .flat_map(|edition| ARCHS.map(|arch| (edition, arch)))
         .filter(|package| archs.contains(&package.1) && *package != (Edition::Full, ARMV7))
         .collect();
-    ensure!(!selected.is_empty(), "armv7 has no full node: use `cargo xtask dist worker armv7`");
+    ensure!(!selected.is_empty(), "armv7 has no full node: use `cargo xtask dist edge armv7`");
     Ok(selected)
 }
 
@@ -175,8 +183,9 @@ mod tests {
     #[test]
     fn arguments_select_editions_and_architectures() {
         let select = |args| select(args, X86_64);
-        assert_eq!(select(&[]).unwrap(), [(Edition::Worker, X86_64), (Edition::Full, X86_64)]);
-        assert_eq!(select(&["all", "armv7"]).unwrap().len(), 5);
+        let editions = [Edition::Edge, Edition::Worker, Edition::Full];
+        assert_eq!(select(&[]).unwrap(), editions.map(|edition| (edition, X86_64)));
+        assert_eq!(select(&["all", "armv7"]).unwrap().len(), 8);
         assert_eq!(select(&["aarch64", "full"]).unwrap(), [(Edition::Full, AARCH64)]);
         assert!(select(&["full", "armv7"]).is_err());
         assert!(select(&["mips"]).is_err());

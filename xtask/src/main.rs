@@ -31,7 +31,7 @@ cargo xtask TASK
   demo             start a node that runs the to-do sample
   demo --check     start the demo, check its responses and stop it
   audit            report newer releases of wasmtime, SQLite, rustls and hyper
-  dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full or worker
+  dist [WHICH...]  packages for this machine, or for x86_64, aarch64, armv7 or all; full, worker or edge
   bench            one node's memory, times and size, then `bench apps`, `peer`, `fleet` and `mesh`
   bench --quick    only the first of these, without idling for a minute
   bench apps       waiting handlers, SQL, recompilation, request rates and size, with their goals;
@@ -57,7 +57,7 @@ cargo xtask TASK
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
   soak upgrade     a rolling upgrade of three nodes from each release, under load
   soak api         the Rust API against the latest release, with cargo-semver-checks
-  soak worker      the multi-node tests of a worker without a compiler
+  soak worker      the multi-node tests of the binaries without a compiler
   soak client      the client-only build: its size, a deploy with it, and `cargo check` for macOS
   soak sim         a roll-out to 1,000 simulated nodes, then new seeds until one fails
   soak fuzz        the property tests with new seeds, and every parser with 200,000 inputs

@@ -1,5 +1,5 @@
-//! `cargo xtask bench edge`: what the small worker costs a device, read from the kernel's counters.
-//! `SKEP_WORKER_BIN` names a small worker that is already built. Needs root, for network namespaces.
+//! `cargo xtask bench edge`: what the worker-only binary costs a device, read from the kernel's counters.
+//! `SKEP_WORKER_BIN` names one that is already built. Needs root, for network namespaces.
 
 use std::fmt::Write;
 use std::fs;
@@ -38,15 +38,15 @@ pub(crate) fn run() -> Result<()> {
     swarm["m1"].load("hello-http", "hello:1")?;
 
     println!("{:56} {:>9} {:>7}", "", "measured", "goal");
-    row("small worker: binary", fs::metadata(&small)?.len() as f64, 10);
-    print_memory("one service", &serve(&swarm, 1)?, 12);
+    row("worker-only binary", fs::metadata(&small)?.len() as f64, 20);
+    print_memory("one service", &serve(&swarm, 1)?, 15);
     let (traffic, writes) = std::thread::scope(|scope| {
         let writes = scope.spawn(|| crash_loop(setup(&full)));
         (idle_traffic(&swarm), writes.join().expect("the measurement does not panic"))
     });
     print_memory("1,000 idle HTTP services", &serve(&swarm, SERVICES)?, 48);
-    row("idle IP traffic per month, 60 s heartbeat", traffic?, 30);
-    row("disk writes per day of a lone manager with a crash loop", writes?, 50);
+    row("idle IP traffic per month, 60 s heartbeat", traffic?, 21);
+    row("disk writes per day of a lone manager with a crash loop", writes?, 37);
     swarm["w1"].kill()?;
     swarm["m1"].kill()?;
     super::delta::run(&full, &small)
@@ -65,10 +65,9 @@ fn small_worker() -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("SKEP_WORKER_BIN").map(PathBuf::from) {
         return binary.canonicalize().with_context(|| binary.display().to_string());
     }
-    println!("building the small worker");
-    let build = "build --quiet --profile small -p skep-cli --no-default-features --features worker";
-    run_command(cargo().args(build.split(' ')))?;
-    Ok(target_folder()?.join("small/skep"))
+    println!("building the worker-only binary");
+    run_command(cargo().args(["build", "--quiet", "--profile", "small", "-p", "skep-edge"]))?;
+    Ok(target_folder()?.join("small/skep-edge"))
 }
 
 /// The worker's memory after each of that many published services has served a request.

@@ -21,11 +21,12 @@ pub(super) fn create(
     edition: Edition,
     arch: Arch,
     binary: &Path,
-    native: &Path,
+    native: Option<&Path>,
 ) -> Result<PathBuf> {
     let (name, other, summary) = match edition {
-        Edition::Full => ("skep", "skep-worker", "manager, worker and client"),
-        Edition::Worker => ("skep-worker", "skep", "worker without a compiler"),
+        Edition::Full => ("skep", "skep-worker, skep-edge", "manager, worker and client"),
+        Edition::Worker => ("skep-worker", "skep, skep-edge", "worker without a compiler"),
+        Edition::Edge => ("skep-edge", "skep, skep-worker", "worker only"),
     };
     let (directory, stem) = (super::directory()?, format!("{name}-{VERSION}-{}", arch.name));
     let root = directory.join(&stem);
@@ -69,7 +70,7 @@ Description: orchestrator for WebAssembly components ({summary})
     Ok(deb)
 }
 
-fn stage(root: &Path, name: &str, binary: &Path, native: &Path) -> Result<()> {
+fn stage(root: &Path, name: &str, binary: &Path, native: Option<&Path>) -> Result<()> {
     let place = |path: &str| -> Result<PathBuf> {
         let path = root.join(path);
         fs::create_dir_all(path.parent().context("the path has no parent")?)?;
@@ -80,10 +81,12 @@ fn stage(root: &Path, name: &str, binary: &Path, native: &Path) -> Result<()> {
         ("packaging/skep.service", "lib/systemd/system/skep.service"),
         ("packaging/skep.socket", "lib/systemd/system/skep.socket"),
         ("packaging/skep.toml", "etc/skep/skep.toml"),
+        ("packaging/serial-ports.conf", "usr/share/skep/serial-ports.conf"),
         ("LICENSE", &format!("usr/share/doc/{name}/copyright")),
     ] {
         fs::copy(repository().join(source), place(path)?)?;
     }
+    let Some(native) = native else { return normalise_modes(root) };
     for (shell, path) in COMPLETIONS {
         fs::write(place(path)?, output(Command::new(native).args(["completion", shell]))?)?;
     }

@@ -19,14 +19,15 @@ pub(super) fn run() -> Result<()> {
         (AARCH64, "-cpu cortex-a72"),
         (AARCH64, "-cpu cortex-a76 -p 16384"),
     ] {
-        serve_secret(&manager, arch, options)?;
-        println!("{} ({options}) served its secret", arch.name);
+        for edition in [Edition::Edge, Edition::Worker] {
+            serve_secret(&manager, &dist::build(edition, arch)?, arch, options)?;
+            println!("{edition:?} on {} ({options}) served its secret", arch.name);
+        }
     }
     Ok(())
 }
 
-fn serve_secret(manager: &Path, arch: Arch, options: &str) -> Result<()> {
-    let binary = dist::build(Edition::Worker, arch)?;
+fn serve_secret(manager: &Path, binary: &Path, arch: Arch, options: &str) -> Result<()> {
     let manager = Daemon::start_with(Setup { binary: Some(manager.into()), ..Setup::default() })?;
     let init = manager.init_swarm()?;
     let emulated = manager.folder().join("emulated");
