@@ -7,12 +7,20 @@ use anyhow::{Result, bail};
 
 use crate::command::{found, output, repository, run};
 
+/// Files of Debian's Python libraries.
+pub(crate) const PYMODBUS: &str = "/usr/lib/python3/dist-packages/pymodbus/__init__.py";
+pub(crate) const SERIAL_ASYNCIO: &str = "/usr/lib/python3/dist-packages/serial_asyncio/__init__.py";
+
 /// A program, and the Debian package that has it.
-const NEEDED: [(&str, &str); 20] = [
+const NEEDED: [(&str, &str); 23] = [
     ("shellcheck", "shellcheck"),
     ("redis-server", "redis-server"),
     ("/usr/sbin/mosquitto", "mosquitto"),
     ("mosquitto_pub", "mosquitto-clients"),
+    // Serial ports: a pair of pseudo-terminals, and a Modbus server on one of them.
+    ("socat", "socat"),
+    (PYMODBUS, "python3-pymodbus"),
+    (SERIAL_ASYNCIO, "python3-serial-asyncio"),
     // These packages have the programs without the service.
     ("/usr/sbin/mariadbd", "mariadb-server-core"),
     ("mariadb", "mariadb-client-core"),

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use crate::command::found;
-use crate::install::is_root;
+use crate::install::{PYMODBUS, SERIAL_ASYNCIO, is_root};
 
 /// The prerequisites in [`NEEDS`] that are not programs.
 const ROOT: &str = "root";
@@ -62,6 +62,9 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("redis-server", &["redis"]),
     ("/usr/sbin/mosquitto", &["mosquitto"]),
     ("mosquitto_pub", &["mosquitto"]),
+    ("socat", &["socat", "modbus"]),
+    (PYMODBUS, &["modbus"]),
+    (SERIAL_ASYNCIO, &["modbus"]),
     ("sshd", &["sshd"]),
     ("shellcheck", &["shellcheck"]),
 ];

@@ -450,3 +450,15 @@ fn everything_after_the_image_belongs_to_the_component() {
     assert!(spec.endpoint.ports.is_empty());
     assert_eq!(create("img:1 -- -d").task.component.args, ["-d"]);
 }
+
+#[test]
+fn serial_ports_are_added_replaced_and_removed() {
+    let mut spec = create("--device /dev/ttyS1:/m --device /dev/ttyS2:r web");
+    assert_eq!(spec.labels["skep.devices"], "/dev/ttyS1:/m,/dev/ttyS2:/dev/ttyS2:r");
+    try_update(&mut spec, "--device-add /dev/ttyS3:/m --device-rm /dev/ttyS2 web").unwrap();
+    assert_eq!(spec.labels["skep.devices"], "/dev/ttyS3:/m");
+    try_update(&mut spec, "--device-rm /m web").unwrap();
+    assert!(!spec.labels.contains_key("skep.devices"));
+    let refused = try_create("--device /dev/video0 web").unwrap_err();
+    assert!(refused.message.contains("only serial ports"), "{refused}");
+}

@@ -37,6 +37,27 @@ fn a_host_address_survives_merging_printing_and_recovery() {
 }
 
 #[test]
+fn serial_ports_are_requested_and_other_devices_get_a_warning() {
+    let label =
+        |texts: &[&str]| deploy(texts, &[]).unwrap().services[0].labels["skep.devices"].clone();
+    for dialect in DIALECTS {
+        let text =
+            dialect.to_owned() + &service("devices: ['/dev/ttyUSB0:/dev/meter:rwm', /dev/dri]");
+        assert_eq!(label(&[&text]), "/dev/ttyUSB0:/dev/meter");
+        let warned = warnings(&text, &[]);
+        assert!(warned.contains("device `/dev/dri` is ignored: only serial ports"), "{warned}");
+        let bad = dialect.to_owned() + &service("devices: ['/dev/ttyUSB0:meter']");
+        assert!(deploy(&[&bad], &[]).unwrap_err().message.contains("absolute paths"));
+    }
+    let base = service(
+        "devices: [{source: /dev/ttyS1, target: /m}, {source: /dev/ttyS2, permissions: r}]",
+    );
+    let other = service("devices: ['/dev/ttyS3:/m']");
+    assert_eq!(label(&[&base, &other]), "/dev/ttyS3:/m,/dev/ttyS2:/dev/ttyS2:r");
+    assert!(!warnings(&base, &[]).contains("devices"));
+}
+
+#[test]
 fn keys_that_a_component_notices_have_their_effect() {
     for dialect in DIALECTS {
         let keys = "stdin_open: true, extra_hosts: ['db:192.0.2.7', 'six=[::1]'], \

@@ -48,6 +48,7 @@ mod samples;
 mod sdk;
 mod sdk_apps;
 mod secrets;
+mod serial_ports;
 mod signatures;
 mod sockets;
 mod spin_forms;

@@ -12,6 +12,7 @@
 //!   that runs `obey`, logs `holding` once it has responded, and waits for the connection to end),
 //!   `ask-udp HOST PORT TEXT` (until it is answered), `echo-udp PORT`, `swallow PORT`
 //!   (reads all that comes), `pour HOST PORT MIB` (to one that does, and says how many MB a second);
+//! - serial ports: `line-file P TEXT`, `line-socket HOST TEXT` (send a line, and read one);
 //! - `obey PORT`: does what connections say, a line of words each, and answers with the results.
 
 use std::fs::{self, File, OpenOptions};
@@ -53,6 +54,7 @@ fn words(act: &str) -> usize {
     match act {
         "cwd" | "args" | "vars" | "stdin" | "random" | "fail" | "recurse" => 0,
         "write" | "append" | "set-len" | "rename" | "link" | "connect" | "hang" => 2,
+        "line-file" | "line-socket" => 2,
         "write-at" | "read-at" | "talk" | "ask-udp" | "pour" => 3,
         _ => 1,
     }
@@ -62,6 +64,7 @@ fn perform(act: &str, on: &[&str]) -> Acted {
     files(act, on)
         .or_else(|| process(act, on))
         .or_else(|| sockets(act, on))
+        .or_else(|| serial_ports(act, on))
         .unwrap_or_else(|| Err(io::Error::other("no such act")))
 }
 
@@ -258,6 +261,24 @@ fn talk_to_itself(addr: &str) -> Acted {
     let (len, peer) = socket.recv_from(&mut buffer)?;
     let whose = if peer == socket.local_addr()? { "itself" } else { "somebody" };
     Ok(format!("{len} bytes of {whose}"))
+}
+
+fn serial_ports(act: &str, on: &[&str]) -> Option<Acted> {
+    fn exchange(mut port: impl Read + Write, text: &str) -> Acted {
+        port.write_all(format!("{text}\n").as_bytes())?;
+        let mut line = String::new();
+        BufReader::new(port).read_line(&mut line)?;
+        Ok(line.trim_end().to_owned())
+    }
+    Some(match (act, on) {
+        ("line-file", [path, text]) => {
+            File::options().read(true).write(true).open(path).and_then(|it| exchange(it, text))
+        }
+        ("line-socket", [host, text]) => {
+            TcpStream::connect((*host, 1)).and_then(|it| exchange(it, text))
+        }
+        _ => return None,
+    })
 }
 
 fn talk(host: &str, port: u16, text: &str) -> Acted {

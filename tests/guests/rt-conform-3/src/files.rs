@@ -26,6 +26,17 @@ pub(crate) async fn run(path: &str) {
     at_once(&folder).await;
 }
 
+pub(crate) async fn port(path: &str) {
+    let port = open(&folder("/").await, &path[1..], NOTHING, BOTH).await.expect("it is plugged in");
+    let (mut bytes, _end) = port.read_via_stream(0);
+    say("write", port.write_via_stream(stream(b"three\n"), 0).await);
+    let mut line = String::new();
+    while let Some(byte) = bytes.next().await.filter(|byte| *byte != b'\n') {
+        line.push(byte.into());
+    }
+    say("read", line);
+}
+
 /// The folder, given as such or beneath a root.
 async fn folder(path: &str) -> Descriptor {
     let mut given = get_directories();

@@ -4,6 +4,7 @@
 //! - `files PATH`: in that folder, which is empty;
 //! - `sockets`: on its own loopback;
 //! - `accept`: takes two connections at port 80, the second when it has let go of the first;
+//! - `port PATH`: sends a line to a serial port, and reads one;
 //! - `output`: writes a lot to its standard output, as 0.3 does.
 
 mod files;
@@ -23,6 +24,7 @@ impl wasip3::exports::cli::run::Guest for Conform {
         let args = cli::environment::get_arguments();
         match args.iter().skip(1).map(String::as_str).collect::<Vec<_>>().as_slice() {
             ["files", path] => files::run(path).await,
+            ["port", path] => files::port(path).await,
             ["sockets"] => sockets::run().await,
             ["accept"] => sockets::accept().await,
             ["output"] => output().await,

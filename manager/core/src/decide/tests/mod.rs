@@ -4,6 +4,7 @@ mod addresses;
 mod autoscaling;
 mod compilers;
 mod conditions;
+mod devices;
 mod during_update;
 mod edge;
 mod enforcer;

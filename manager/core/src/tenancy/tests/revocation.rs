@@ -47,6 +47,26 @@ fn a_withdrawn_directory_stops_the_tasks_that_mount_it() {
 }
 
 #[test]
+fn a_serial_port_needs_a_policy_entry_for_as_long_as_it_is_used() {
+    let mut swarm = swarm("");
+    swarm.apply(vec![Change::Level(6)]);
+    let mut node = swarm.view().find_node("n1").unwrap().clone();
+    node.description.offer_serial_ports(&[vec!["/a"]]);
+    swarm.apply(vec![Change::Update(crate::Object::Node(node))]);
+    let service = "ann_meter label=skep.devices:/a";
+    let refused = create(&mut swarm, "ann", service).unwrap_err().message;
+    assert!(refused.contains("the device /a (devices: none)"), "{refused}");
+    let of_stack = create(&mut swarm, "shop", "shop_meter label=skep.devices:/a").unwrap_err();
+    assert!(of_stack.message.contains("the serial port `/a`"), "{of_stack}");
+    put(&mut swarm, "ann", "devices=/a").unwrap();
+    create(&mut swarm, "ann", service).unwrap();
+    for (allowed, tasks) in [("/a", 1), ("/b", 0), ("/a,/b", 1)] {
+        put(&mut swarm, "ann", &format!("devices={allowed}")).unwrap();
+        assert_eq!(running(&mut swarm).len(), tasks, "{allowed}");
+    }
+}
+
+#[test]
 fn a_stopped_service_runs_again_once_it_complies() {
     let mut swarm = swarm("domains=a.example,b.example");
     create(&mut swarm, "ann", "ann_web label=skep.routes:a.example").unwrap();
