@@ -338,7 +338,8 @@ impl Daemon {
                 None if !is_listening()? => bail!("it is not listening yet"),
                 None => Ok(Ok(http::get_unix(&socket, "/_ping")?.status)),
             },
-            |seen| matches!(seen, Err(_) | Ok(200)),
+            // The worker-only binary responds that it does not serve Docker's API.
+            |seen| matches!(seen, Err(_) | Ok(200 | 501)),
         );
         match ready {
             Ok(Ok(_)) => Ok(()),

@@ -108,6 +108,19 @@ impl Server {
         process::run(client.args(["-t", topic]), lines.as_bytes(), LIMIT)?.ok().map(drop)
     }
 
+    /// Subscribes to an MQTT topic, from any network namespace. It gets every later message.
+    pub fn subscribe(&self, topic: &str) -> Result<crate::Background> {
+        let client = || {
+            let mut command = Command::new("mosquitto_sub");
+            let session = format!("--unix socket -u app -P {PASSWORD} -q 1 -c -i test -t");
+            command.args(session.split(' ')).arg(topic).current_dir(self.path());
+            command
+        };
+        // The session outlasts this client, which exits once it is subscribed.
+        process::run(client().arg("-E"), b"", LIMIT)?.ok()?;
+        crate::Background::start(&mut client())
+    }
+
     /// Stops it, which closes all its connections. Redis loses its data.
     pub fn stop(&mut self) -> Result<()> {
         let mut child = self.child.take().context("the server is not running")?;

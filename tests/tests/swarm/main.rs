@@ -10,6 +10,7 @@ mod clocks;
 mod compiled;
 mod disk;
 mod docker;
+mod edge;
 mod egress;
 mod failures;
 mod images;
