@@ -221,6 +221,14 @@ impl Invitation {
                     .to_owned(),
             );
         }
+        let acme = &view.swarm_settings().acme;
+        if !acme.directory.is_empty() && acme.dns.is_empty() {
+            warnings.push(
+                "each visitor's host needs a certificate of its own, and public CAs limit those; \
+                 get a wildcard with `skep swarm update --acme-dns`"
+                    .to_owned(),
+            );
+        }
         let room = TENANTS_MAX.saturating_sub(view.tenants().count());
         if self.uses as usize > room {
             warnings.push(format!("the swarm has room for {room} more tenants at a time"));

@@ -89,8 +89,14 @@ impl Tenants {
         self.0.tenants.lock().iter().map(|(id, tenant)| (id.clone(), tenant.load())).collect()
     }
 
-    /// Deletes the compiled code and functions that are private to the tenants with these IDs. Blocks.
+    /// Deletes the counters of the tenants with these IDs, and the compiled code and functions that are
+    /// private to them. Blocks.
     pub fn purge(&self, tenants: &[String]) {
+        for id in tenants {
+            let removed = self.0.tenants.lock().remove(id);
+            // Without the lock, because this may delete its directory.
+            drop(removed);
+        }
         CodeCache::purge(&self.0.runtime.config().cache_dir, tenants);
     }
 

@@ -96,6 +96,8 @@ fn visitors_get_exactly_the_invited_tenants_and_expiry_leaves_nothing() -> Resul
     let kinds = ["tenant", "access", "service", "image", "secret", "store", "volume"];
     let left = || kinds.iter().map(|kind| count(class, kind)).collect::<Result<Vec<_>>>();
     wait_for("only what ann has", left, |left| *left == [1, 1, 1, 1, 0, 0, 0])?;
+    let metrics = || http::get_unix(&class.daemon.socket(), "/metrics");
+    wait_for("no trace in the metrics", metrics, |page| !page.body.contains("\"bea"))?;
     assert_eq!(state()?, "used up,3/3");
 
     let slow = Invitation::at(&class.admin("invite create --rate 1/h slow")?)?;
