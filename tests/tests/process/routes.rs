@@ -51,6 +51,9 @@ async fn get_http2(port: u16, host: &str, roots: RootCertStore) -> Result<String
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     tokio::spawn(connection);
+    // The node's own 404 has a body, which a response to HEAD must not carry.
+    let head = hyper::Request::head("https://unknown.test/").body(String::new())?;
+    ensure!(sender.send_request(head).await?.into_body().collect().await?.to_bytes().is_empty());
     let request = hyper::Request::get(format!("https://{host}:{port}/")).body(String::new())?;
     let body = sender.send_request(request).await?.into_body().collect().await?;
     Ok(String::from_utf8(body.to_bytes().into())?)
