@@ -119,9 +119,14 @@ fn labels(
 
 /// Adds the service's serial ports to their label. Other devices got a warning when they were loaded.
 fn add_devices(labels: &mut BTreeMap<String, String>, service: &Service) -> skep_api::Result<()> {
-    let entries = service.devices.iter().filter(|entry| !Device::is_other_kind(entry));
-    let ports = entries.map(|entry| entry.parse().map(|device: Device| device.to_string()));
-    let mut ports = ports.collect::<skep_api::Result<Vec<_>>>()?;
+    let mut devices: Vec<Device> = Vec::new();
+    for entry in service.devices.iter().filter(|entry| !Device::is_other_kind(entry)) {
+        let device: Device = entry.parse()?;
+        // Docker's dialect appends the entries of an override file.
+        devices.retain(|earlier| earlier.target != device.target);
+        devices.push(device);
+    }
+    let mut ports = Vec::from_iter(devices.iter().map(Device::to_string));
     if !ports.is_empty() {
         ports.extend(labels.remove(Device::LABEL));
         Device::parse_list(&ports.join(","))?;

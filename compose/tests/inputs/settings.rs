@@ -54,6 +54,7 @@ fn serial_ports_are_requested_and_other_devices_get_a_warning() {
     );
     let other = service("devices: ['/dev/ttyS3:/m']");
     assert_eq!(label(&[&base, &other]), "/dev/ttyS3:/m,/dev/ttyS2:/dev/ttyS2:r");
+    assert_eq!(label(&[&service("devices: ['/dev/ttyS1:/m']"), &other]), "/dev/ttyS3:/m");
     assert!(!warnings(&base, &[]).contains("devices"));
 }
 
