@@ -102,8 +102,8 @@ export function edit(id, changed) {
   if (!service || !may("operator")) return ["Not found", h("p", { class: "soft" }, "There is no such service that you can edit.")];
   const own = draftOf(service, changed);
   const leave = () => {
-    draft = null;
-    location.hash = `#/service/${id}`;
+    if (draft === own) draft = null;
+    if (location.hash === `#/edit/${id}`) location.hash = `#/service/${id}`;
   };
   /** @param {SubmitEvent} event */
   const onsubmit = async (event) => {
@@ -141,6 +141,7 @@ function sections(own, service, changed) {
   const tenant = ownTenant(changed);
   const app = service.name.replace(`${service.stack ?? link.stack}_`, "");
   const host = tenant && poll(`/api/me?app=${encodeURIComponent(app)}`, changed, 3600000).value?.host;
+  const hosts = [...(tenant?.domains ?? []), ...(host ? [`NAME--${tenant.domains[0]}`] : [])];
   const isFree = host && !own.rows.routes.some((row) => row.fields.address === host);
   /** @param {string[]} values */
   const options = (values) => [...new Set(values)].map((value) => h("option", { key: value, value }, value));
@@ -155,11 +156,11 @@ function sections(own, service, changed) {
     }),
     section(own, "routes", changed, {
       title: "Routes", noun: "route", blank: { address: isFree ? host : "", port: "", options: "" },
-      help: "The host names that lead to the service. Only a service that listens on a socket needs a port.",
+      help: [hosts.length > 0 ? `You may use: ${hosts.join(", ")}.` : "The host names that lead to the service.", " Only a service that listens on a socket needs a port."],
       inputs: (field) => [
         field("address", "Host and path", "input", { ...TEXT, required: true, class: "wide", placeholder: tenant?.domains[0] ?? "shop.example.com/api" }),
         field("port", "Port", "input", PORT),
-        field("options", "Options as JSON", "input", { ...TEXT, class: "full", placeholder: 'Optional, such as {"compress": true}' }),
+        field("options", "Options as JSON", "input", { ...TEXT, class: "full", placeholder: 'Optional: {"compress": true}' }),
       ],
     }),
     section(own, "ports", changed, {

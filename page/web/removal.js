@@ -44,7 +44,9 @@ export function removeButton(kind, name, { ids = [name], next } = {}) {
   };
   const onclick = async () => {
     if (!(await confirmed({ title: `Remove ${kind} ${name}?`, text, action: `Remove ${kind}` }))) return;
-    if (!(await perform(`Removed ${kind} ${name}`, remove))) return;
+    const { hash } = location;
+    // The user may have gone to another view meanwhile.
+    if (!(await perform(`Removed ${kind} ${name}`, remove)) || location.hash !== hash) return;
     if (next) location.hash = next;
     else document.getElementById("title")?.focus();
   };

@@ -13,7 +13,7 @@ import { ownTenant } from "./tenants.js";
 
 /**
  * @typedef {{tenant: string, token: string, urls: string[], setup: string}} Visit
- * @typedef {{id: string, done: number, updated: number, asleep: boolean, routed: boolean, health: {is: string, word: string}}} Service
+ * @typedef {{id: string, done: number, asleep: boolean, routed: boolean, health: {is: string, word: string}}} Service
  * @typedef {import("./routes.js").Route} Route
  */
 
@@ -63,9 +63,7 @@ export function visitorWelcome(services, changed) {
     return { url, service, isLive: Boolean(errors?.length === 0 && service && (service.done > 0 || service.asleep)) };
   });
   const isListed = (/** @type {Service} */ service) => !service.routed || routes?.some((route) => route.service === service.id);
-  // A new route has a plain HTTP address until its certificate exists.
-  const isNew = services.some((service) => Date.now() - service.updated < 10000);
-  isSettled = !isNew && services.every(isListed) && apps.every(({ isLive, service }) => isLive || service?.health.is === "bad");
+  isSettled = services.every(isListed) && apps.every(({ isLive, service }) => isLive || service?.health.is === "bad");
   const expires = ownTenant(changed)?.expires;
   const first = apps[0]?.service ?? services[0];
   return h("section", { key: "visitor", class: "card visitor", "aria-labelledby": "welcome" },

@@ -104,7 +104,7 @@ export function verdict(services, nodes) {
   if (busy.length > 2) return ["busy", `${busy.length} services are changing`];
   if (busy.length > 0) return ["busy", busy.map((each) => `${each.name} is ${each.health.word}`).join(", ")];
   if (services.length === 0) return ["good", "Your swarm is ready"];
-  if (services.some((service) => service.health.word === "finished")) return ["good", "Everything is running or has finished"];
+  if (services.some((service) => service.health.word === "finished")) return ["good", "Everything is running or finished"];
   return ["good", "Everything is running"];
 }
 
