@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::thread::{self, ThreadId};
 
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
@@ -22,6 +23,13 @@ pub(super) const PACK_BYTES_MAX: u64 = 512 << 20;
 const KEY_LEN: usize = 32;
 const HEAD_LEN: u64 = KEY_LEN as u64 + 4;
 const BUFFER_LEN: usize = 64 << 10;
+/// A function is left out of a pack if the next one is large and this many times its size.
+///
+/// Cranelift's key includes a stale exception table from the thread's last trampoline, because
+/// `DataFlowGraph::clear` forgets it. Compiling a function empties that table, and finding one does
+/// not. About one function in ten is therefore missed, unless its predecessor is compiled again.
+const PREDECESSOR_RATIO: usize = 16;
+const LARGE_BYTES_MIN: usize = 8 << 10;
 
 type Key = [u8; KEY_LEN];
 
@@ -41,6 +49,8 @@ struct Writer {
     hasher: Sha256,
     len: u64,
     keys: HashSet<Key>,
+    /// Each thread's last function, which is written once the size of its next one is known.
+    last: HashMap<ThreadId, (Key, Vec<u8>)>,
 }
 
 impl Packs {
@@ -57,6 +67,7 @@ impl Packs {
             hasher: Sha256::new(),
             len: 0,
             keys: HashSet::new(),
+            last: HashMap::new(),
         });
         Self { new: Mutex::new(writer), ..packs }
     }
@@ -68,8 +79,7 @@ impl Packs {
     /// Completes the new pack.
     pub(super) fn finish(&self, fingerprint: u64) {
         let Some(mut new) = self.new.lock().take() else { return };
-        let trailer = trailer(fingerprint, new.len, &new.hasher.finalize_reset());
-        if new.file.write_all(&trailer).and_then(|()| new.file.flush()).is_err() {
+        if new.finish(fingerprint).is_err() {
             new.discard();
         }
     }
@@ -96,23 +106,38 @@ impl Packs {
     fn record(&self, key: Key, function: &[u8]) -> bool {
         let mut new = self.new.lock();
         let Some(writer) = new.as_mut() else { return false };
-        let len = writer.len + HEAD_LEN + function.len() as u64;
-        if len + TRAILER_LEN as u64 > PACK_BYTES_MAX || !writer.keys.insert(key) {
-            return false;
+        let before = writer.last.insert(thread::current().id(), (key, function.to_vec()));
+        let is_kept = |(_, before): &(Key, Vec<u8>)| {
+            function.len() < LARGE_BYTES_MIN.max(before.len().saturating_mul(PREDECESSOR_RATIO))
+        };
+        if before.filter(is_kept).is_some_and(|(key, before)| writer.write(key, &before).is_err()) {
+            new.take().into_iter().for_each(Writer::discard);
         }
-        writer.len = len;
-        for part in [&key[..], &(function.len() as u32).to_le_bytes(), function] {
-            writer.hasher.update(part);
-            if writer.file.write_all(part).is_err() {
-                new.take().into_iter().for_each(Writer::discard);
-                return false;
-            }
-        }
-        true
+        new.is_some()
     }
 }
 
 impl Writer {
+    fn write(&mut self, key: Key, function: &[u8]) -> io::Result<()> {
+        let len = self.len + HEAD_LEN + function.len() as u64;
+        if len + TRAILER_LEN as u64 <= PACK_BYTES_MAX && self.keys.insert(key) {
+            self.len = len;
+            for part in [&key[..], &(function.len() as u32).to_le_bytes(), function] {
+                self.hasher.update(part);
+                self.file.write_all(part)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, fingerprint: u64) -> io::Result<()> {
+        for (key, function) in std::mem::take(&mut self.last).into_values() {
+            self.write(key, &function)?;
+        }
+        self.file.write_all(&trailer(fingerprint, self.len, &self.hasher.finalize_reset()))?;
+        self.file.flush()
+    }
+
     /// Empties the file, because a full disk needs its space for the code.
     fn discard(self) {
         let _ = self.file.into_parts().0.set_len(0);
@@ -162,11 +187,24 @@ mod tests {
     }
 
     #[test]
+    fn the_small_predecessor_of_a_large_function_is_left_out() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let packs = Packs::open(&[], Some(file.path()));
+        for (key, len) in [(1, 10), (2, 500), (3, 9000), (4, 90_000)] {
+            packs.insert(&[key; 32], vec![0; len]);
+        }
+        packs.finish(7);
+        let packs = Packs::open(&[file.path().to_owned()], None);
+        let found = [1, 2, 3, 4].map(|key| packs.get(&[key; 32]).is_some());
+        assert_eq!(found, [true, false, true, true]);
+    }
+
+    #[test]
     fn a_failed_write_only_ends_the_recording() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let packs = Packs::open(&[], Some(file.path()));
         packs.new.lock().as_mut().unwrap().file = BufWriter::new(File::open(&file).unwrap());
-        assert!(!packs.insert(&[1; 32], vec![0; BUFFER_LEN]));
+        assert_eq!([1, 2].map(|key| packs.insert(&[key; 32], vec![0; BUFFER_LEN])), [true, false]);
         assert!(packs.is_empty());
     }
 }
