@@ -89,7 +89,11 @@ impl std::error::Error for CliError {}
 
 impl From<tonic::Status> for CliError {
     fn from(status: tonic::Status) -> Self {
-        Self::from_daemon(&skep_wire::from_status(&status))
+        let error = Self::from_daemon(&skep_wire::from_status(&status));
+        match status.message().contains("unknown method") {
+            true => error.hint("this needs a newer daemon: upgrade every manager"),
+            false => error,
+        }
     }
 }
 

@@ -77,7 +77,16 @@ async fn create(client: &Client, args: InviteCreate) -> CliResult<()> {
     if let Some(path) = &args.starter {
         request.starter = Some(stack::starter::build(client, path, &request.name).await?);
     }
-    let created = client.invitations().create_invitation(request).await?.into_inner();
+    let built = stack::starter::built_images(&request);
+    let created = client.invitations().create_invitation(request).await;
+    // After a lost response, the invitation may exist.
+    if created.as_ref().is_err_and(|status| status.code() != tonic::Code::Unavailable) {
+        for name in built {
+            // The refusal is what the user needs to see.
+            let _ = client.node().remove_image(pb::ImageByName { name, force: false }).await;
+        }
+    }
+    let created = created?.into_inner();
     let invitation = created.invitation.unwrap_or_default();
     let warnings = created.warnings.into_iter().chain(api_warning);
     for warning in warnings.chain(confinement_warning(&invitation, &info)) {

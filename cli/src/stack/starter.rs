@@ -31,7 +31,7 @@ pub(crate) async fn build(
     // Each invitation gets images of its own, which replace none of the administrator's.
     for (name, service) in &mut project.services {
         if service.build != Build::default() {
-            service.image = format!("starter/{invitation}/{name}:latest").to_lowercase();
+            service.image = format!("{}{}:latest", image_prefix(invitation), name.to_lowercase());
         }
     }
     // Standard output is for the link alone.
@@ -45,6 +45,17 @@ pub(crate) async fn build(
         out::note(warning.to_string().trim_end_matches('\n'));
     }
     found.request(stack, |_| Ok(None))
+}
+
+/// The images that [`build`] has loaded for an invitation.
+pub(crate) fn built_images(request: &pb::CreateInvitationRequest) -> Vec<String> {
+    let services = request.starter.iter().flat_map(|starter| &starter.services);
+    let images = services.filter_map(|spec| Some(&spec.task.as_ref()?.component.as_ref()?.image));
+    images.filter(|image| image.starts_with(&image_prefix(&request.name))).cloned().collect()
+}
+
+fn image_prefix(invitation: &str) -> String {
+    format!("starter/{}/", invitation.to_lowercase())
 }
 
 fn compose_files(path: &Path) -> CliResult<Vec<String>> {

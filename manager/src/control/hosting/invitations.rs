@@ -74,7 +74,12 @@ impl Inner {
         let view = self.group.reader().view();
         let name = format!("{:x<VISITOR_NAME_BYTES_MAX$}", super::accept::free_name(&view));
         let reword = |error: Error| {
-            let plain = |text: &str| text.replace(&name, "NAME");
+            let plain = |text: &str| match text.rsplit_once("`skep tenant update --") {
+                Some((start, flag)) => {
+                    format!("{start}`--set {}", flag.replacen('`', "=VALUE`", 1))
+                }
+                None => text.replace(&name, "NAME"),
+            };
             Error {
                 message: format!("a visitor would be refused: {}", plain(&error.message)),
                 hint: error.hint.as_deref().map(plain),

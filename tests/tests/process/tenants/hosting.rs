@@ -42,7 +42,7 @@ fn invite(class: &Class) -> Result<Invitation> {
         class.write("starter.yaml", &STARTER.replace("secrets: [key]", key))?;
         refusal(class, None, &format!("{INVITE} {flags} demo"), expected)?;
     }
-    assert_eq!(class.admin("image share")?, "");
+    assert_eq!((class.admin("image share")?.as_str(), count(class, "image")?), ("", 0));
     class.write("starter.yaml", STARTER)?;
     let created = class.run(None, &format!("{INVITE} --uses 3 demo"))?;
     assert!(created.stderr.contains("can run on a manager"), "{created:?}");
