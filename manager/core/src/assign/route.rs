@@ -64,7 +64,10 @@ pub(super) fn host_routes(view: &View, task: &Task) -> Vec<Item> {
     let ports = task.ports.iter().filter(|port| port.mode == PublishMode::Host);
     let tasks: Vec<_> =
         Some(task).filter(|task| serves(view, task)).and_then(routed).into_iter().collect();
-    let route = |port| Item::Port(port_route(view, service, port, tasks.clone()));
+    // An update may have changed what the service is, and not have reached this node.
+    let kind = crate::rollout::workload(view, task).map(|workload| workload.kind);
+    let route =
+        |port| Item::Port(PortRoute { kind, ..port_route(view, service, port, tasks.clone()) });
     ports.map(route).collect()
 }
 

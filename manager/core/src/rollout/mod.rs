@@ -34,7 +34,7 @@ pub use self::status::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_st
 use crate::change::{Change, Object};
 use crate::decide::constraint::{Constraint, all_hold};
 use crate::decide::restart::{Fate, fate};
-use crate::decide::{Difference, Outdated, is_ready};
+use crate::decide::{Difference, Outdated, devices, is_ready, tasks_differ};
 use crate::store::{View, networks};
 
 /// The failed slots that later stages disregard. Each adds 30 bytes to the record.
@@ -150,6 +150,13 @@ impl Rollout {
         (task.spec_version.0 >= self.first || task.is_wanted()) && !outdated.is_outdated(task)
     }
 
+    /// Whether a node meets the constraints of the previous version, and offers its serial ports.
+    fn suited(&self, view: &View, service: &Service, node: &Node) -> bool {
+        let settings = view.spec_settings(service.id, self.previous());
+        view.spec(service.id, self.previous()).is_some_and(|spec| all_hold(spec, node))
+            && settings.is_some_and(|it| devices::missing(node, &it.devices).is_none())
+    }
+
     pub(crate) fn accepts_failure_of(&self, slot: Slot) -> bool {
         !self.accepted.is_empty() && self.accepted.contains(&slot.to_string())
     }
@@ -232,26 +239,26 @@ pub(crate) fn held_spec<'a>(view: &'a View, service: &Service) -> Option<&'a Arc
     view.spec(service.id, Rollout::holding(view, service)?.previous())
 }
 
-/// Whether a node of a global service would get the previous version, whose constraints exclude it.
+/// Whether a node of a global service would get the previous version, which cannot run there.
 pub(crate) fn has_no_version(view: &View, service: &Service, node: &Node) -> bool {
     let slot = Slot::Node(node.id);
-    held_spec(view, service).is_some_and(|spec| !all_hold(spec, node))
+    Rollout::holding(view, service).is_some_and(|record| !record.suited(view, service, node))
         && fallback(view, service, slot, view.newest_in(service.id, slot)).is_some()
 }
 
 /// Whether only the new constraints or serial ports exclude a node, and the update has stages left.
 pub(crate) fn keeps_node(view: &View, service: &Service, node: &Node) -> bool {
-    let record = Rollout::staged(view, service);
-    let Some(version) = record.map(|record| record.previous()) else { return false };
-    let settings = view.spec_settings(service.id, version);
-    view.spec(service.id, version).is_some_and(|spec| all_hold(spec, node))
-        && settings.is_some_and(|it| crate::decide::devices::missing(node, &it.devices).is_none())
+    Rollout::staged(view, service).is_some_and(|record| record.suited(view, service, node))
 }
 
-/// The record of the update whose previous version `task` has.
+/// The record of the update whose previous version `task` has. Its tasks may have an earlier spec
+/// version, for example if the service was scaled since.
 fn of_previous<'a>(view: &'a View, task: &Task) -> Option<&'a Rollout> {
     let record = Rollout::of(view, view.service(task.service)?)?;
-    (record.previous() == task.spec_version).then_some(record)
+    let previous = view.spec(task.service, record.previous())?;
+    let is_same =
+        task.spec_version <= record.previous() && !tasks_differ(previous, view.spec_of(task)?);
+    is_same.then_some(record)
 }
 
 /// Whether `task` has the previous version of an update that is not over.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_api::{Id, Service, SpecVersion, Task, TaskState, Time, UpdateState};
 
-use super::{Rollout, state};
+use super::{Rollout, is_previous, state};
 use crate::decide::{Difference, Outdated, gate, global, is_failure, stages, tasks_differ};
 use crate::store::View;
 
@@ -101,13 +101,6 @@ pub fn rollout_status(view: &View, service: &Service, now: Time) -> RolloutStatu
 fn versions(view: &View, service: &Service, tasks: &[&Task]) -> Vec<RolloutVersion> {
     let outdated = Outdated::new(view, service);
     let previous = Rollout::of(view, service).map(Rollout::previous);
-    let previous_spec = previous.and_then(|version| view.spec(service.id, version));
-    // Scaling gives a spec a new version, but leaves its tasks the same.
-    let shown = |task: &Task| {
-        let is_previous =
-            task.spec_version <= previous? && !tasks_differ(previous_spec?, view.spec_of(task)?);
-        previous.filter(|_| is_previous)
-    };
     let mut all = BTreeMap::<SpecVersion, RolloutVersion>::new();
     all.extend(
         previous.into_iter().chain([service.spec_version]).map(|it| (it, Default::default())),
@@ -122,7 +115,9 @@ fn versions(view: &View, service: &Service, tasks: &[&Task]) -> Vec<RolloutVersi
             continue;
         }
         let version = match outdated.difference(task.spec_version) {
-            Difference::Task => shown(task).unwrap_or(task.spec_version),
+            Difference::Task => {
+                previous.filter(|_| is_previous(view, task)).unwrap_or(task.spec_version)
+            }
             _ => service.spec_version,
         };
         let row = all.entry(version).or_default();
