@@ -118,8 +118,16 @@ impl TsigKey {
             Error::invalid(format!("acme-dns-key must have {rule}"))
                 .hint("create a key with `tsig-keygen skep` or `keymgr -t skep`")
         };
-        let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', '/']));
-        let words = lines.flat_map(|line| line.split([' ', '\t', '{', '}', ';', '"']));
+        let is_comment = |line: &str| ["#", "//", "/*"].iter().any(|mark| line.starts_with(*mark));
+        let lines = Vec::from_iter(text.lines().map(str::trim).filter(|line| !is_comment(line)));
+        let mut joined = Zeroizing::new(lines.join(" "));
+        // BIND ignores spaces in a secret, and `dnssec-keygen` puts one into long secrets.
+        let mut is_quoted = false;
+        joined.retain(|c| {
+            is_quoted ^= c == '"';
+            !(is_quoted && c.is_whitespace())
+        });
+        let words = joined.split([' ', '\t', '{', '}', ';', '"']);
         let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
         let after = |labels: [&str; 2]| {
             let mut found = words.windows(2).filter(|pair| labels.contains(&pair[0]));
@@ -252,6 +260,7 @@ mod tests {
             format!("k.1:{SECRET}\n"),
             format!("HMAC-SHA256:K.1.:{SECRET}"),
             format!("key \"k.1\" {{\r\n\talgorithm hmac-sha256;\r\n\tsecret \"{SECRET}\";\r\n}};"),
+            "// a\nkey k.1 { algorithm hmac-sha256; secret \"c2Vj\n /mV0 IQ==\"; };".to_owned(),
             format!("# a:b\nkey:\n  - id: k.1\n    algorithm: hmac-sha256\n    secret: {SECRET}\n"),
         ] {
             settings.set("acme-dns-key", "").unwrap();
