@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use skep_api::{AcmeDns, DnsProvider};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket, lookup_host};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::message::{A, AAAA, CNAME, NAME_BYTES_MAX, NS, Response, SOA, TXT, query, sized};
 use crate::certificates::transport::BoxError;
@@ -16,6 +16,10 @@ use crate::certificates::transport::BoxError;
 const UDP_MAX: Duration = Duration::from_secs(2);
 /// A server may sign its zone before it acknowledges an update.
 const TCP_MAX: Duration = Duration::from_secs(10);
+/// How long a stated resolver is spared the question. The name servers may show this network other
+/// data, so the wait for them cannot be a condition.
+const UPSTREAM_WAIT_MAX: Duration = Duration::from_secs(60);
+const UPSTREAM_DELAY: Duration = Duration::from_secs(2);
 /// A delegation is one alias, or two; more are a loop.
 const ALIASES_MAX: usize = 8;
 /// How many servers of a zone or of the system, and addresses of one server, are asked.
@@ -87,11 +91,42 @@ impl Resolver {
         if self.is_stated {
             return Ok(self.servers.iter().map(|server| vec![server.clone()]).collect());
         }
-        let zone = self.zone(name).await?;
-        let hosts = self.lookup(&zone, NS).await?.data(&zone, NS);
-        let mut all = join_all(hosts.iter().take(SERVERS_MAX).map(|of| self.addresses(of))).await;
+        let mut all = self.name_servers(name).await?;
         all.extend(self.primary.clone().map(|primary| vec![primary]));
         Ok(all)
+    }
+
+    /// Waits until the name servers behind the stated resolvers have the record. A resolver that is
+    /// asked earlier caches its absence (RFC 2308), often for an hour.
+    pub(super) async fn wait_for_upstream(&self, name: &str, value: &str) {
+        let waiting = async {
+            let servers = self.upstream(name).await;
+            while survey(&servers, name, value).await.iter().any(|(_, has_it)| !has_it) {
+                sleep(UPSTREAM_DELAY).await;
+            }
+        };
+        let _ = timeout(UPSTREAM_WAIT_MAX, waiting).await;
+    }
+
+    /// The name servers of `name`, as the first stated resolver that has a cache sees them.
+    async fn upstream(&self, name: &str) -> Vec<Vec<String>> {
+        if !self.is_stated {
+            return Vec::new();
+        }
+        for server in &self.servers {
+            if ask(server, name, CNAME).await.is_ok_and(|response| response.is_from_cache()) {
+                let cache = Self { primary: None, servers: vec![server.clone()], is_stated: true };
+                return cache.name_servers(name).await.unwrap_or_default();
+            }
+        }
+        Vec::new()
+    }
+
+    /// The addresses of each name server of the zone that contains `name`.
+    async fn name_servers(&self, name: &str) -> Result<Vec<Vec<String>>, BoxError> {
+        let zone = self.zone(name).await?;
+        let hosts = self.lookup(&zone, NS).await?.data(&zone, NS);
+        Ok(join_all(hosts.iter().take(SERVERS_MAX).map(|of| self.addresses(of))).await)
     }
 
     async fn addresses(&self, host: &str) -> Vec<String> {
@@ -131,21 +166,27 @@ pub(super) async fn check(
     name: &str,
     value: &str,
 ) -> Result<(), String> {
-    let responses = witnesses.iter().map(|addresses| first_response(addresses, name));
-    let mut result = Err("no name server responds; set `--acme-dns-resolver`".to_owned());
-    for (address, response) in join_all(responses).await.into_iter().flatten() {
-        if !response.data(name, TXT).iter().any(|text| text == value) {
-            return Err(format!("{address} does not have it"));
-        }
-        result = Ok(());
+    let responses = survey(witnesses, name, value).await;
+    if responses.is_empty() {
+        return Err("no name server responds; set `--acme-dns-resolver`".to_owned());
     }
-    result
+    match responses.iter().find(|(_, has_it)| !has_it) {
+        Some((address, _)) => Err(format!("{address} does not have it")),
+        None => Ok(()),
+    }
 }
 
-async fn first_response(addresses: &[String], name: &str) -> Option<(String, Response)> {
+/// The address of each server that responds, and whether it has the TXT record.
+async fn survey(servers: &[Vec<String>], name: &str, value: &str) -> Vec<(String, bool)> {
+    let responses = servers.iter().map(|addresses| first_response(addresses, name, value));
+    join_all(responses).await.into_iter().flatten().collect()
+}
+
+async fn first_response(addresses: &[String], name: &str, value: &str) -> Option<(String, bool)> {
     for address in addresses {
         if let Ok(response) = ask(address, name, TXT).await {
-            return Some((address.clone(), response));
+            let has_it = response.data(name, TXT).iter().any(|text| text == value);
+            return Some((address.clone(), has_it));
         }
     }
     None
@@ -207,9 +248,54 @@ fn at_port_53(ip: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    /// Serves a zone with one name server, and sets `flags` in every response. Returns its address.
+    async fn serve(flags: [u8; 2]) -> String {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let mut buffer = [0_u8; 512];
+            while let Ok((len, peer)) = socket.recv_from(&mut buffer).await {
+                let mut message = buffer[..len].to_vec();
+                let kind = message[len - 3];
+                let data: &[u8] = match u16::from(kind) {
+                    SOA => b"\0",
+                    NS => b"\x02ns\x04test\0",
+                    A => &[192, 0, 2, 1],
+                    _ => &[],
+                };
+                message[2..4].copy_from_slice(&flags);
+                if !data.is_empty() {
+                    message[7] = 1;
+                    message.extend([0xc0_u8, 12, 0, kind, 0, 1, 0, 0, 0, 0]);
+                    message.extend(sized(data));
+                }
+                socket.send_to(&message, peer).await.unwrap();
+            }
+        });
+        address
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_stated_resolver_with_a_cache_has_servers_upstream() {
+        // A blocking task keeps the paused clock from advancing, so no query times out.
+        let (_sender, receiver) = std::sync::mpsc::channel::<()>();
+        let _blocking = tokio::task::spawn_blocking(move || receiver.recv());
+        for (flags, is_stated, expected) in [
+            ([0x81, 0x80], true, "192.0.2.1:53"),
+            ([0x81, 0x80], false, ""),
+            ([0x85, 0x80], true, ""),
+            ([0x81, 0x00], true, ""),
+        ] {
+            let resolver = Resolver { primary: None, servers: vec![serve(flags).await], is_stated };
+            assert_eq!(resolver.upstream("a.test").await.concat().concat(), expected, "{flags:?}");
+        }
+    }
+
     #[test]
     fn the_systems_resolvers_are_read() {
         let content = b"# nameserver 192.0.2.9\nnameserver\t192.0.2.1 # \xff\r\nnameserver ::1";
-        assert_eq!(super::nameservers(content), ["192.0.2.1:53", "[::1]:53"]);
+        assert_eq!(nameservers(content), ["192.0.2.1:53", "[::1]:53"]);
     }
 }

@@ -24,6 +24,7 @@ const UPDATE: u16 = 5 << 11;
 const AUTHORITATIVE: u16 = 1 << 10;
 const TRUNCATED: u16 = 1 << 9;
 const RECURSION_DESIRED: u16 = 1 << 8;
+const RECURSION_AVAILABLE: u16 = 1 << 7;
 const NO_SUCH_NAME: u16 = 3;
 
 /// Short, because the record is removed after the order.
@@ -129,6 +130,11 @@ impl Response {
         self.flags & AUTHORITATIVE != 0
     }
 
+    /// Whether it is from a resolver that asks other servers, and caches their responses.
+    pub(super) fn is_from_cache(&self) -> bool {
+        self.flags & RECURSION_AVAILABLE != 0 && !self.is_authoritative()
+    }
+
     /// The data of the answers of one kind for `name` itself.
     pub(super) fn data(&self, name: &str, kind: u16) -> Vec<String> {
         let records = self.answers.iter().filter(|one| one.kind == kind && one.name == name);
@@ -143,7 +149,8 @@ impl Response {
             2 => "SERVFAIL",
             4 => "NOTIMP",
             5 => "REFUSED; check what the server allows",
-            9 | 10 => "NOTAUTH; check that it has the zone and lets the key update it",
+            9 => "NOTAUTH; check that it has the zone and lets the key update it",
+            10 => "NOTZONE; check that the record's name is in that zone",
             16 => "BADSIG; check the secret in `--acme-dns-key`",
             17 => "BADKEY; check the key's name and algorithm, and that it may update the zone",
             18 => "BADTIME; check the clocks of the managers and the server",

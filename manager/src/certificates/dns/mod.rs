@@ -47,6 +47,7 @@ pub(super) async fn publish(
     }
     write(group, |view| vec![view.put_record(host, "", &new)]).await?;
     change(group, settings, Action::Add, &new).await?;
+    Box::pin(resolver.wait_for_upstream(&new.name, &new.value)).await;
     let witnesses = resolver.witnesses(&new.name).await?;
     let deadline = Instant::now() + PROPAGATION_MAX;
     let [mut delay, longest] = CHECK_DELAYS;
