@@ -59,6 +59,8 @@ fn a_store_belongs_to_its_stack_and_outlives_it() -> Result<()> {
     check_key_value_calls(blog, "default")?;
     assert!(get(blog, "/cache/get/n")?.contains("NoSuchStore"));
     assert!(get(shop, "/cache/sql/CREATE+TABLE+t+AS+SELECT+zeroblob(2e6)")?.contains("Full"));
+    // More than a task and a store can have in use.
+    assert_eq!(get(shop, "/cache/idle-connections/260")?, "260");
     assert_eq!(skep(&daemon, "store ls -q")?.ok()?, "blog/default\nshop/cache\nshop/default\n");
     assert_eq!(skep(&daemon, "store inspect -f {{.Usage.Keys}} shop/default")?.ok()?, "1\n");
     assert!(skep(&daemon, "store rm shop/cache")?.refused()?.contains("in use by shop_web"));

@@ -37,7 +37,8 @@ use super::connections::StoreConnection;
 use super::database::{Database, THREADS_MAX, sqlite};
 use super::time_limit;
 
-/// The sessions of one database; more wait. Each may keep a connection, with two file descriptors.
+/// The sessions of one database that are in a call or keep a connection; more wait. A connection has
+/// two file descriptors.
 const CONNECTIONS_MAX: usize = 256;
 /// The statements that run at once in one database; more wait.
 const RUNNING_MAX: usize = 4;

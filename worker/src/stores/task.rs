@@ -80,7 +80,7 @@ struct SqlHandle {
 #[derive(Default)]
 struct SqlState {
     /// Taken during a call, so that a cancelled call closes the connection.
-    route: Option<(StoreRecord, Route, OwnedSemaphorePermit)>,
+    route: Option<(StoreRecord, Route, Option<OwnedSemaphorePermit>)>,
     in_transaction: bool,
 }
 
@@ -349,8 +349,8 @@ impl SqlHandle {
         let since = Instant::now();
         loop {
             let record = self.store.locate().await?;
-            let (mut route, permit) = match state.route.take().filter(|(to, ..)| *to == record) {
-                Some((_, route, permit)) => (route, permit),
+            let (route, permit) = match state.route.take().filter(|(to, ..)| *to == record) {
+                Some((_, route, permit)) => (Some(route), permit),
                 None if state.in_transaction && is_rollback => {
                     state.in_transaction = false;
                     return Ok(Response::default());
@@ -359,10 +359,16 @@ impl SqlHandle {
                 None if state.in_transaction => {
                     return Err(failed(INTERRUPTED));
                 }
-                None => {
-                    let permit = self.store.client.connections.clone().acquire_owned().await;
-                    (self.store.connect(record).await?, permit.map_err(failed)?)
-                }
+                None => (None, None),
+            };
+            let connections = &self.store.client.connections;
+            let permit = match permit {
+                Some(permit) => permit,
+                None => connections.clone().acquire_owned().await.map_err(failed)?,
+            };
+            let mut route = match route {
+                Some(route) => route,
+                None => self.store.connect(record).await?,
             };
             let (outcome, in_transaction) =
                 self.store.send(record, &mut route, request.clone()).await?;
@@ -377,6 +383,9 @@ impl SqlHandle {
                 other => matches!(other, Err(StoreError::AccessDenied)),
             };
             if !is_refused {
+                // An async handler can have hundreds of requests that each wait with a connection.
+                let is_idle = matches!(&route, Route::Local(session) if session.holds_nothing());
+                let permit = (!is_idle).then_some(permit);
                 *state = SqlState { route: Some((record, route, permit)), in_transaction };
             }
             return outcome;

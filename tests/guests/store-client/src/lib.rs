@@ -75,6 +75,7 @@ impl wasip2::exports::http::incoming_handler::Guest for Client {
                 let padding = " ".repeat(bytes.parse().expect("a number"));
                 sql(label, &[format!("SELECT{padding}1").as_str()])
             }
+            [label, "idle-connections", count] => idle_connections(label, count),
             [label, "sql", statements @ ..] => sql(label, statements),
             [label, call @ ..] if !call.is_empty() => key_value(label, call),
             _ => Ok("hello".to_owned()),
@@ -126,6 +127,18 @@ fn hoard_connections() -> Result<String, Box<dyn Error>> {
         }
         std::mem::forget(connection);
     }
+}
+
+/// Uses this many connections, and keeps them all open.
+fn idle_connections(label: &str, count: &str) -> Result<String, Box<dyn Error>> {
+    let mut connections = Vec::new();
+    for _ in 0..count.parse::<usize>()? {
+        let connection = Connection::open(label)?;
+        // A pragma never runs inline.
+        connection.execute("PRAGMA user_version", &[])?;
+        connections.push(connection);
+    }
+    Ok(connections.len().to_string())
 }
 
 /// One line per value or error.

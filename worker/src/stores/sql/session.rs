@@ -46,7 +46,8 @@ struct Guest {
     counters: Counters,
     kept: Option<GuestConnection>,
     has_write_lock: bool,
-    _permit: OwnedSemaphorePermit,
+    /// Held during a call on a store thread, and as long as it keeps a connection.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Session {
@@ -57,6 +58,11 @@ impl Session {
 
     pub(in crate::stores) fn in_transaction(&self) -> bool {
         self.in_transaction
+    }
+
+    /// Whether it has no connection, to SQLite or to a tenant's process, until its next call.
+    pub(in crate::stores) fn holds_nothing(&self) -> bool {
+        self.pipe.is_none() && self.guest.as_ref().is_none_or(|guest| guest.kept.is_none())
     }
 
     /// The entry of the open transaction, unless it was interrupted.
@@ -99,10 +105,7 @@ impl Session {
         if statement.text.contains('\0') {
             return Err(failed("the statement contains a NUL character"));
         }
-        let guest = match self.guest.take() {
-            Some(guest) => guest,
-            None => Guest::new(sql, &statement).await?,
-        };
+        let guest = self.guest.take().unwrap_or_else(|| Guest::new(sql, &statement));
         let call = Call::new(statement, guest.memory.clone());
         if self.reads_inline
             && call.kind == Kind::Query
@@ -113,7 +116,10 @@ impl Session {
             return Ok(response);
         }
         // Boxed, to keep the future of an inline read small.
-        let (guest, outcome) = Box::pin(guest.execute(sql, call)).await?;
+        let (mut guest, outcome) = Box::pin(guest.execute(sql, call)).await?;
+        if guest.kept.is_none() {
+            guest.permit = None;
+        }
         let kept = guest.kept.as_ref();
         // Closing the store rolls back, which the guest must acknowledge.
         let was_interrupted =
@@ -131,16 +137,15 @@ impl Session {
 }
 
 impl Guest {
-    async fn new(sql: &Arc<Sql>, statement: &pb::SqlStatement) -> StoreResult<Box<Self>> {
-        let permit = sql.connections.clone().acquire_owned().await.map_err(failed)?;
-        Ok(Box::new(Self {
+    fn new(sql: &Arc<Sql>, statement: &pb::SqlStatement) -> Box<Self> {
+        Box::new(Self {
             sql: sql.clone(),
             memory: sql.budget(&statement.task, statement.memory_bytes),
             counters: Counters::default(),
             kept: None,
             has_write_lock: false,
-            _permit: permit,
-        }))
+            permit: None,
+        })
     }
 
     /// Runs a call on a store thread.
@@ -149,6 +154,9 @@ impl Guest {
         sql: &Arc<Sql>,
         call: Call,
     ) -> StoreResult<(Box<Self>, StoreResult<Response>)> {
+        if self.permit.is_none() {
+            self.permit = Some(sql.connections.clone().acquire_owned().await.map_err(failed)?);
+        }
         let caller = Caller(Arc::new(call));
         let kind = caller.0.kind;
         let mut writes = match kind {
