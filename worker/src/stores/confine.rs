@@ -77,6 +77,8 @@ pub(super) struct Hooks {
     /// When the running statement is interrupted. A commit clears it before it writes.
     pub(super) deadline: Option<Instant>,
     pub(super) is_inline: bool,
+    /// Whether the call is one statement that is not a pragma.
+    pub(super) is_plain: bool,
     is_host: bool,
     /// Whether the connection may differ from a new one, outside a transaction.
     has_state: bool,
@@ -152,6 +154,12 @@ impl Hooks {
         }
         self.observe(context);
         match context.action {
+            // FTS5 validates its own cache with it. The function `pragma_data_version` names no database.
+            AuthAction::Pragma { pragma_name: "data_version", .. }
+                if self.is_plain && context.database_name.is_some() =>
+            {
+                Authorization::Allow
+            }
             AuthAction::Pragma { pragma_name, pragma_value } => {
                 self.authorize_pragma(pragma_name, pragma_value)
             }

@@ -118,6 +118,7 @@ impl Open<'_> {
         counters: &mut Counters,
         may_write: MayWrite<'_>,
     ) -> Result<Option<Response>, Failure> {
+        self.connection.confinement.hooks.lock().is_plain = call.kind.is_plain();
         let response = match call.kind.is_plain() {
             true => self.run_plain(call, counters, may_write)?,
             false => self.run_script(call, counters, may_write)?,

@@ -7,6 +7,7 @@ use super::*;
 
 const SCHEMA: &str = "CREATE TABLE t (id INTEGER PRIMARY KEY, v); INSERT INTO t VALUES (0, 0);
     CREATE TABLE child (t REFERENCES t DEFERRABLE INITIALLY DEFERRED);
+    CREATE TABLE typed (n INTEGER) STRICT; CREATE VIRTUAL TABLE words USING fts5(a);
     CREATE TRIGGER x BEFORE INSERT ON t WHEN new.v = 'raise' BEGIN
       SELECT RAISE(ROLLBACK, 'raised');
     END";
@@ -70,6 +71,9 @@ async fn a_statement_in_a_batch_has_the_outcome_that_it_would_have_alone() {
             "memory",
         ),
         ("INSERT INTO child VALUES (-9)", "FOREIGN KEY"),
+        ("INSERT OR IGNORE INTO typed VALUES (1), ('text')", "cannot store"),
+        ("INSERT INTO words (rowid, a) VALUES (1, 'kept')", "[]"),
+        ("INSERT INTO words (rowid, a) VALUES (2, 'lost'), (2, 'lost')", "constraint"),
         ("INSERT INTO missing VALUES (1)", "no such table"),
         ("CREATE TABLE IF NOT EXISTS temp.t (id, v)", "[]"),
         (&format!("INSERT INTO t {slow}"), "[]"),
@@ -86,8 +90,10 @@ async fn a_statement_in_a_batch_has_the_outcome_that_it_would_have_alone() {
         }
     }
     let rows = "SELECT id FROM t WHERE id < 0 UNION ALL SELECT count(*) FROM t WHERE v = 'kept'
-                UNION ALL SELECT count(*) FROM child";
-    let expected = "[Integer(-500000), Integer(-2), Integer(24), Integer(0)]";
+                UNION ALL SELECT count(*) FROM child UNION ALL SELECT count(*) FROM typed
+                UNION ALL SELECT rowid FROM words WHERE words MATCH 'kept OR lost'";
+    let expected =
+        "[Integer(-500000), Integer(-2), Integer(30), Integer(0), Integer(0), Integer(1)]";
     assert_eq!(Local::new(&home).sql(rows).await, expected);
 }
 

@@ -103,6 +103,22 @@ async fn a_reused_connection_follows_changes_of_the_schema() {
 }
 
 #[tokio::test]
+async fn full_text_search_leaves_its_connection_reusable() {
+    let (home, _root) = home();
+    assert_eq!(Local::new(&home).sql("CREATE VIRTUAL TABLE f USING fts5(a)").await, "[]");
+    for (text, expected, is_reusable) in [
+        ("INSERT INTO f VALUES ('red fox')", "[]", true),
+        ("SELECT rowid FROM f WHERE f MATCH 'fox' ORDER BY rank", "[Integer(1)]", true),
+        ("SELECT count(data_version) FROM main.pragma_data_version", "[Integer(1)]", false),
+        ("PRAGMA main.data_version; SELECT 1", "[Integer(1)]", false),
+    ] {
+        let mut session = Local::new(&home);
+        assert_eq!(session.sql(text).await, expected, "{text}");
+        assert_eq!(session.1.holds_nothing(), is_reusable, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn only_a_short_prepared_read_runs_on_the_callers_thread() {
     let (home, _root) = home();
     let setup = "CREATE TABLE t (a); INSERT INTO t VALUES ('short'), (hex(zeroblob(9000)))";
