@@ -57,14 +57,23 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     let bench = Bench { binary: release::build()?, is_quick, rounds };
     println!();
     row("", "measured", "goal", &format!("from (medians of {rounds})"));
-    PARTS.into_iter().filter(|part| is_chosen(part)).try_for_each(|part| match part {
-        "waiting" => bench.waiting(),
-        "sql" => bench.sql(),
-        "python" => bench.second_python_app(),
-        "requests" => bench.requests(),
-        "size" => bench.size(),
-        _ => scale::run(&bench.binary, rounds),
-    })
+    let mut failed = Vec::new();
+    for part in PARTS.into_iter().filter(|part| is_chosen(part)) {
+        let outcome = match part {
+            "waiting" => bench.waiting(),
+            "sql" => bench.sql(),
+            "python" => bench.second_python_app(),
+            "requests" => bench.requests(),
+            "size" => bench.size(),
+            _ => scale::run(&bench.binary, rounds),
+        };
+        if let Err(error) = outcome {
+            println!("`{part}` failed: {error:#}");
+            failed.push(part);
+        }
+    }
+    ensure!(failed.is_empty(), "these parts failed: {}", failed.join(", "));
+    Ok(())
 }
 
 impl Bench {
@@ -102,30 +111,37 @@ impl Bench {
     }
 
     fn second_python_app(&self) -> Result<()> {
-        let mut daemon = start(&self.binary)?;
-        let time = |wasm: PathBuf| milliseconds(|| publish(&daemon, &wasm, &[]).map(drop));
-        let [first, second] = python_apps()?.map(time);
-        let first = first?;
-        let second = second?;
+        let apps = python_apps()?;
+        let mut times = [Vec::new(), Vec::new()];
+        for _ in 0..self.rounds {
+            let mut daemon = start(&self.binary)?;
+            for (times, wasm) in times.iter_mut().zip(&apps) {
+                times.push(milliseconds(|| publish(&daemon, wasm, &[]).map(drop))?);
+                times.sort_by(f64::total_cmp);
+            }
+            daemon.kill()?;
+        }
+        let [first, second] = times.map(|times| middle(&times));
         row(
             "first response of a second Python app, against the first",
             &format!("{:.2}", second / first),
             "at most 0.3",
             &format!("{second:.0} and {first:.0} ms"),
         );
-        daemon.kill()
+        Ok(())
     }
 
     fn requests(&self) -> Result<()> {
         let hello = guest("hello-http")?;
+        let version = peer::version()?;
         for (what, wasm, reuse, goal) in [
-            ("JavaScript (Hono), fresh", &peer::hono()?, false, "1.0"),
             ("Rust hello world, fresh", &hello, false, "1.3"),
             ("Rust hello world, reused", &hello, true, "1.1"),
+            ("JavaScript (Hono), fresh", &peer::hono()?, false, "1.0"),
         ] {
             let (own, peer, pool) = peer::rates(&self.binary, wasm, reuse, self.rounds)?;
             ratio(&format!("{what} instances, against wasmtime"), &own, &peer, goal);
-            row("", "", "", &format!("its fastest pool {pool}"));
+            row("", "", "", &format!("{version}, whose fastest pool {pool}"));
         }
         Ok(())
     }

@@ -53,13 +53,19 @@ pub(super) fn require_wasmtime() -> Result<()> {
     Ok(())
 }
 
+/// The peer's name and version. Patch releases matter: 48.0.8 ends a pagemap scan after 32 regions.
+pub(super) fn version() -> Result<String> {
+    let output = Command::new("wasmtime").arg("--version").output()?;
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
 /// Runs the named parts, or all of them.
 pub(crate) fn run(parts: &[&str]) -> Result<()> {
     require_wasmtime()?;
     guests::build()?;
     let binary = release::build()?;
     let parts = if parts.is_empty() { &["requests", "start", "loops", "memory"] } else { parts };
-    println!("medians of {ROUNDS} rounds, with their range");
+    println!("medians of {ROUNDS} rounds, with their range, against {}", version()?);
     parts.iter().try_for_each(|part| match *part {
         "requests" => {
             for wasm in [guest("hello-http")?, axum()?] {
@@ -188,12 +194,8 @@ pub(super) fn publish(daemon: &Daemon, wasm: &Path, flags: &[&str]) -> Result<u1
     create.extend_from_slice(flags);
     create.push(&tag);
     daemon.skep(&create)?.ok()?;
-    wait_for_response(port).map(|()| port)
-}
-
-fn wait_for_response(port: u16) -> Result<()> {
-    wait_for("a response", || http::get(port, "/world"), |response| response.status == 200)
-        .map(drop)
+    wait_for("a response", || http::get(port, "/world"), |response| response.status == 200)?;
+    Ok(port)
 }
 
 /// A running server to compare with.
@@ -215,8 +217,14 @@ impl Peer {
         for (kind, most) in [("memory", resident), ("table", 64 << 10), ("async-stack", 32 << 10)] {
             serve.arg(format!("-Opooling-{kind}-keep-resident={}", resident.min(most)));
         }
-        let peer = Self { server: serve.arg(wasm).stderr(Stdio::null()).spawn()?, port };
-        wait_for_response(port).map(|()| peer)
+        let mut peer = Self { server: serve.arg(wasm).stderr(Stdio::null()).spawn()?, port };
+        let status = || match peer.server.try_wait()? {
+            Some(_) => Ok(None),
+            None => http::get(port, "/world").map(|response| Some(response.status)),
+        };
+        let status = wait_for("the peer", status, |status| status.is_none_or(|it| it == 200))?;
+        ensure!(status.is_some(), "the peer exited; run it to see why: {serve:?}");
+        Ok(peer)
     }
 }
 
