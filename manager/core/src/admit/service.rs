@@ -193,7 +193,8 @@ fn resumed(view: &View, service: &Service) -> Option<Change> {
     })
 }
 
-/// A change back to a spec that the service had. Its tasks follow under that spec's rollback config.
+/// A change back to a spec that the service had. Its tasks follow under that spec's rollback config,
+/// unless it may not have passed its stages.
 pub(super) fn draft_rollback(
     view: &View,
     service: &Service,
@@ -208,6 +209,7 @@ pub(super) fn draft_rollback(
     }
     if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
         && !next.spec.mode.is_job()
+        && !rollout::needs_stages(view, service, &next.spec)
     {
         next.update_status = Some(UpdateStatus {
             state: UpdateState::RollbackStarted,

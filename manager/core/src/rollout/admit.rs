@@ -5,6 +5,7 @@
 //! | replaces the tasks of a service that has run | begins |
 //! | replaces them again | begins again, and keeps its previous version |
 //! | returns to the previous version | ends, so no stage delays the way back |
+//! | rolls back to any other version with stages | is that of an update |
 //! | changes the stages | returns to the first stage; slots that have the new version keep it |
 //! | changes the placement or registry credentials | is judged again if its stage had failed |
 //! | changes anything else, or nothing | continues, or stays paused |
@@ -132,13 +133,27 @@ pub(crate) fn previous_after_write(
     service: &Service,
     next: &ServiceSpec,
 ) -> Option<Arc<ServiceSpec>> {
-    let has_stages = |spec: &ServiceSpec| RolloutStage::of(spec).is_ok_and(|all| !all.is_empty());
     let spec = spec_to_restore(view, service)?;
     let mut spec = (has_stages(&service.spec) || has_stages(next)).then(|| Arc::clone(spec))?;
     if next.mode != service.spec.mode && next.task == service.spec.task {
         Arc::make_mut(&mut spec).mode = next.mode;
     }
     Some(spec)
+}
+
+/// Whether a rollback to `spec` must go through its stages, as an update does. The history also
+/// has versions that failed in a stage, and does not say which.
+pub(crate) fn needs_stages(view: &View, service: &Service, spec: &ServiceSpec) -> bool {
+    let differs = |complete: &Arc<ServiceSpec>| replaces_tasks(complete, spec);
+    has_stages(spec)
+        && match previous_spec(view, service) {
+            Some(previous) => differs(previous),
+            None => differs(&service.spec) && service.previous.as_ref().is_none_or(differs),
+        }
+}
+
+fn has_stages(spec: &ServiceSpec) -> bool {
+    RolloutStage::of(spec).is_ok_and(|all| !all.is_empty())
 }
 
 /// The record that `stored` needs once it is `next`.

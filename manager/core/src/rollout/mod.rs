@@ -29,7 +29,7 @@ use skep_api::{
 };
 
 pub use self::admit::{Promotion, admit_promote_rollout, note_rollouts};
-pub(crate) use self::admit::{check_stages, previous_after_write, spec_to_restore};
+pub(crate) use self::admit::{check_stages, needs_stages, previous_after_write, spec_to_restore};
 pub use self::status::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
 use crate::change::{Change, Object};
 use crate::decide::constraint::{Constraint, all_hold};

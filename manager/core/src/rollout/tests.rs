@@ -257,6 +257,18 @@ fn the_previous_version_stays_available_without_a_task() {
 }
 
 #[test]
+fn no_rollback_takes_a_version_past_its_stages() {
+    let mut swarm = deployed(CANARY, "mode=global");
+    swarm.run(&format!("{UPDATE}\nupdate web label=note:x\nrun"));
+    assert_eq!(after(&mut swarm, "rollback web 1\nrun\nwait 6"), "2111");
+    abort(&mut swarm).unwrap();
+    assert_eq!(after(&mut swarm, "run\nwait 6"), "1111");
+    assert_eq!(after(&mut swarm, "rollback web 1"), "2111", "the version that was aborted");
+    assert_eq!(after(&mut swarm, "wait 61\nrun\nwait 6"), "2222");
+    assert_eq!(after(&mut swarm, "rollback web"), "1111", "it was rolled out completely");
+}
+
+#[test]
 fn the_first_stage_waits_for_a_migration_and_other_nodes_do_not() {
     let mut swarm = deployed(CANARY, "mode=global");
     swarm.run("svc migrate restart=none");
