@@ -25,9 +25,10 @@ pub(super) fn names(view: &View, network: Id<Network>) -> Option<Item> {
 fn callers(view: &View, network: Id<Network>) -> Vec<CallingTask> {
     let attached = view.services_on(network);
     // An update may be taking a service off the network: its older tasks work there until they end.
-    let leaving = view.updating().filter(|service| attached.clone().all(|on| on.id != service.id));
-    let services = attached.clone().chain(leaving);
-    let tasks = services.flat_map(|service| view.tasks_of(service.id));
+    let unfinished = view.updating().chain(crate::rollout::paused(view));
+    let leaving = unfinished.filter(|service| attached.clone().all(|on| on.id != service.id));
+    let unnamed = leaving.flat_map(|service| view.tasks_of(service.id));
+    let tasks = attached.clone().flat_map(|service| view.tasks_of(service.id));
     let is_live =
         |task: &&Task| task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
     let caller = |task: &Task| {
@@ -36,8 +37,8 @@ fn callers(view: &View, network: Id<Network>) -> Vec<CallingTask> {
     };
     let standbys =
         Vec::from_iter(attached.clone().flat_map(|service| standby::tasks_of(view, service)));
-    let idle = tasks.filter(is_live).filter(|task| !serves(view, task));
-    idle.chain(&standbys).filter_map(caller).collect()
+    let idle = tasks.filter(|task| !serves(view, task));
+    idle.chain(unnamed).filter(is_live).chain(&standbys).filter_map(caller).collect()
 }
 
 /// The ingress ports of `service` that `is_selected` accepts.

@@ -326,6 +326,11 @@ pub(crate) fn recorded(view: &View) -> impl Iterator<Item = Id<Service>> {
     view.all::<Rollout>().filter_map(|(key, _)| key.parse().ok())
 }
 
+/// The services whose update or rollback has paused, and may have left slots on the previous version.
+pub(crate) fn paused(view: &View) -> impl Iterator<Item = &Service> {
+    recorded(view).filter_map(move |id| view.service(id)).filter(|service| is_paused(service))
+}
+
 fn state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }

@@ -1,6 +1,6 @@
 //! Roll-outs as scripts. Each version is an image `web:N`, and is shown as `N`.
 
-use skep_api::{Mode, Slot, TaskState, UpdateState};
+use skep_api::{AssignmentItem, Mode, Slot, TaskState, UpdateState};
 
 use super::*;
 use crate::testing::{Cluster, cluster};
@@ -54,6 +54,10 @@ fn promote(swarm: &mut Cluster, promotion: Promotion) -> skep_api::Result<()> {
 
 fn abort(swarm: &mut Cluster) -> skep_api::Result<()> {
     admit_abort_rollout(&swarm.view(), web(swarm).id).map(|changes| swarm.write(changes))
+}
+
+fn assigned(swarm: &Cluster, node: &str) -> impl Iterator<Item = AssignmentItem> + use<> {
+    crate::assignments(&swarm.view(), swarm.slot(node).node().unwrap()).into_values()
 }
 
 /// The name of the first node on which `version` runs.
@@ -266,6 +270,22 @@ fn no_rollback_takes_a_version_past_its_stages() {
     assert_eq!(after(&mut swarm, "rollback web 1"), "2111", "the version that was aborted");
     assert_eq!(after(&mut swarm, "wait 61\nrun\nwait 6"), "2222");
     assert_eq!(after(&mut swarm, "rollback web"), "1111", "it was rolled out completely");
+}
+
+#[test]
+fn the_previous_version_may_call_on_a_network_that_the_new_one_leaves() {
+    let callers = |swarm: &Cluster| {
+        assigned(swarm, "n2").find_map(|item| match item {
+            AssignmentItem::Names(table) => Some(table.callers.len()),
+            _ => None,
+        })
+    };
+    let mut swarm = deployed(CANARY, "mode=global");
+    swarm.run("net back\nupdate web net=back\nrun\nwait 61\nrun\nwait 6\nrun");
+    assert_eq!(after(&mut swarm, "update web image=web:2 no-net="), "2111");
+    assert_eq!(callers(&swarm), Some(3));
+    swarm.run("state web.n1 failed\nrun");
+    assert_eq!((status(&swarm).state, callers(&swarm)), ("paused", Some(3)));
 }
 
 #[test]
