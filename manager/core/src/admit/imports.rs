@@ -21,7 +21,7 @@ pub fn admit_imports(
     missing: &[String],
 ) -> Result<()> {
     let image = image_name(&service.spec);
-    if uses_wasi_0_3(service) {
+    if service.workload.as_ref().is_some_and(Workload::uses_wasi_0_3) {
         let refuse = |reason: &str, policy: Wasi03Policy| {
             let fix = format!("skep swarm update --wasi-0-3 {}", policy.name());
             Err(Error::invalid(format!("image {image} uses WASI 0.3, which {reason}"))
@@ -47,8 +47,14 @@ pub fn missing_imports_warning(spec: &ServiceSpec, missing: &[String]) -> Option
     describe_missing(spec, missing).map(|text| format!("{text}. Calling one of them traps."))
 }
 
-/// Whether workers must refuse the service's component if it uses WASI 0.3.
-pub(crate) fn denies_wasi_0_3(view: &View, policy: Wasi03Policy, service: &Service) -> bool {
+/// Whether workers must refuse the component of a task of `service` if it uses WASI 0.3.
+/// `workload` is what managers know of the task's image.
+pub(crate) fn denies_wasi_0_3(
+    view: &View,
+    policy: Wasi03Policy,
+    service: &Service,
+    workload: Option<&Workload>,
+) -> bool {
     match policy {
         Wasi03Policy::Off => true,
         Wasi03Policy::Everyone => false,
@@ -56,7 +62,8 @@ pub(crate) fn denies_wasi_0_3(view: &View, policy: Wasi03Policy, service: &Servi
         // deployed with one of the stack's credentials.
         Wasi03Policy::Admins => {
             let mut scopes = view.accesses().filter_map(|one| one.spec.stack.as_ref());
-            !uses_wasi_0_3(service) && scopes.any(|of| view.is_in_scope(of, &service.meta.stack))
+            !workload.is_some_and(Workload::uses_wasi_0_3)
+                && scopes.any(|of| view.is_in_scope(of, &service.meta.stack))
         }
     }
 }
@@ -74,10 +81,6 @@ fn describe_missing(spec: &ServiceSpec, missing: &[String]) -> Option<String> {
 
 fn image_name(spec: &ServiceSpec) -> &str {
     spec.task.component.image.split('@').next().unwrap_or_default()
-}
-
-fn uses_wasi_0_3(service: &Service) -> bool {
-    service.workload.as_ref().is_some_and(Workload::uses_wasi_0_3)
 }
 
 #[cfg(test)]
@@ -126,7 +129,10 @@ mod tests {
         {
             let mut service = service(platform);
             service.meta.stack = stack.into();
-            assert_eq!(denies_wasi_0_3(&store.view(), Wasi03Policy::Admins, &service), denied);
+            // The task's image decides, which may not be the service's.
+            let workload = service.workload.take();
+            let policy = Wasi03Policy::Admins;
+            assert_eq!(denies_wasi_0_3(&store.view(), policy, &service, workload.as_ref()), denied);
         }
     }
 }

@@ -29,9 +29,10 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.triggers = crate::triggers::grant(view, task).map(Box::new);
     let swarm = view.swarm_settings();
     extension.strict_imports = swarm.strict_imports;
+    let workload = crate::rollout::workload(view, task);
     extension.deny_wasi_0_3 = view
         .service(task.service)
-        .is_some_and(|service| denies_wasi_0_3(view, swarm.wasi_0_3, service));
+        .is_some_and(|service| denies_wasi_0_3(view, swarm.wasi_0_3, service, workload));
     let policy =
         view.service(task.service).and_then(|service| view.service_settings(service).autoscale);
     let on_cpu = policy.filter(|policy| policy.metric == LoadMetric::Cpu);

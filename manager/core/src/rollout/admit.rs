@@ -17,7 +17,7 @@ use skep_api::{
     SpecVersion, Time, UpdateFailureAction, UpdateState, UpdateStatus,
 };
 
-use super::{KeptWorkload, Rollout, previous_spec};
+use super::{KeptWorkload, Rollout, previous_spec, restored_workload};
 use crate::change::{Change, Object};
 use crate::decide::constraint::Constraint;
 use crate::decide::{stages, tasks_differ};
@@ -33,11 +33,15 @@ pub enum Promotion {
     Forced,
 }
 
-/// Adds the records that the services in `changes` need.
+/// Adds the records that the services in `changes` need. A service that returns to its previous image
+/// gets the recorded workload, if this manager does not hold the image.
 pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
     for index in (0..changes.len()).rev() {
-        let Change::Update(Object::Service(next)) = &changes[index] else { continue };
+        let Change::Update(Object::Service(next)) = &mut changes[index] else { continue };
         let Some(stored) = view.service(next.id) else { continue };
+        if next.workload.is_none() {
+            next.workload = restored_workload(view, stored, &next.spec);
+        }
         let key = next.id.to_string();
         let is_stored = |record: &Rollout| {
             view.get::<Rollout>(&key) == Some(record)

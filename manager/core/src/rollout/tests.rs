@@ -289,6 +289,67 @@ fn the_previous_version_may_call_on_a_network_that_the_new_one_leaves() {
 }
 
 #[test]
+fn the_previous_version_keeps_its_kind_of_workload() {
+    let workload = |kind| Some(Workload { kind, platform: String::new(), needs: Vec::new() });
+    let write = |swarm: &mut Cluster, mut changes: Vec<Change>, workload: Option<Workload>| {
+        let [Change::Update(Object::Service(next))] = changes.as_mut_slice() else {
+            panic!("one service is written")
+        };
+        next.workload = workload;
+        swarm.write(changes);
+    };
+    let mut swarm = deployed(CANARY, "mode=global host-port=81:80");
+    let unchanged = vec![Change::Update(Object::Service(web(&swarm)))];
+    write(&mut swarm, unchanged, workload(WorkloadKind::Http));
+    // The tasks then have an earlier spec version than the one that the record names.
+    swarm.run("update web label=note:x\nrun");
+    let Service { id, meta, spec, .. } = web(&swarm);
+    let mut spec = ServiceSpec::clone(&spec);
+    spec.task.component.image = "web:2".to_owned();
+    let update = crate::ServiceWrite::Spec(Box::new(spec));
+    let changes = crate::admit_update_service(&swarm.view(), id, meta.version, update).unwrap();
+    write(&mut swarm, changes, workload(WorkloadKind::Command));
+    assert_eq!(after(&mut swarm, ""), "2111");
+    let kinds = ["n1", "n2"].map(|node| {
+        assigned(&swarm, node).find_map(|item| match item {
+            AssignmentItem::Port(route) => route.kind,
+            _ => None,
+        })
+    });
+    assert_eq!(kinds, [Some(WorkloadKind::Command), Some(WorkloadKind::Http)]);
+
+    // As on a leader that does not hold the previous image.
+    let changes = admit_abort_rollout(&swarm.view(), id).unwrap();
+    write(&mut swarm, changes, None);
+    assert_eq!(web(&swarm).workload, workload(WorkloadKind::Http));
+}
+
+#[test]
+fn replicas_from_before_a_scaling_have_the_previous_version() {
+    let mut swarm = deployed(MANUAL, "replicas=2");
+    assert_eq!(after(&mut swarm, &format!("update web replicas=4\nrun\n{UPDATE}")), "2111");
+    let tasks = ["web.1", "web.2", "web.4"].map(|slot| swarm.find(slot));
+    assert_ne!(tasks[1].spec_version, tasks[2].spec_version);
+    assert_eq!(tasks.map(|task| is_previous(&swarm.view(), &task)), [false, true, true]);
+    let versions = status(&swarm).versions.into_iter().map(|it| (it.role, it.running));
+    assert_eq!(Vec::from_iter(versions), [("current", 1), ("previous", 3)]);
+}
+
+#[test]
+fn a_node_without_the_previous_serial_port_waits_for_its_stage() {
+    let mut swarm = deployed(CANARY, "mode=global label=skep.devices:/a");
+    for (name, ports) in [("n1", "/a /b"), ("n2", "/a /b"), ("n3", "/b")] {
+        let mut node = swarm.view().find_node(name).unwrap().clone();
+        node.description.offer_serial_ports(&Vec::from_iter(ports.split(' ').map(|it| vec![it])));
+        swarm.apply(vec![Change::Update(Object::Node(node))]);
+    }
+    assert_eq!(after(&mut swarm, ""), "11--");
+    assert_eq!(after(&mut swarm, "update web image=web:2 label=skep.devices:/b"), "21--");
+    assert_eq!(swarm.view().tasks_in(web(&swarm).id, swarm.slot("n3")).count(), 0);
+    assert_eq!(after(&mut swarm, "wait 61"), "222-");
+}
+
+#[test]
 fn the_first_stage_waits_for_a_migration_and_other_nodes_do_not() {
     let mut swarm = deployed(CANARY, "mode=global");
     swarm.run("svc migrate restart=none");
