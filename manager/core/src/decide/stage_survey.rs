@@ -144,7 +144,7 @@ impl<'a> Surveyor<'a, '_> {
             let ended_at = task.status.state.is_terminal().then_some(task.status.at);
             let landed_at = task.status.started_at.or(ended_at);
             if landed_at.is_none() {
-                let fails_at = gives_up.filter(|_| is_sound);
+                let fails_at = gives_up.filter(|_| is_sound).and_then(|at| self.heard_by(row, at));
                 survey.starting.push(Start { task, fails_at, is_first: is_sound && !row.has_run });
             }
             let lands_at = landed_at.map(|at| at.after(self.pace.delay)).or(gives_up);
@@ -155,9 +155,17 @@ impl<'a> Surveyor<'a, '_> {
         survey.size += u64::from(is_member && is_sound);
         survey.is_reconnecting |= is_member && row.state() != NodeState::Ready;
         // The rest of a fleet may be offline for good, and gets the version that the others run.
-        if row.failure.is_none() && (is_member || self.stage.covers_all()) {
+        if (row.failure.is_none() || is_accepted) && (is_member || self.stage.covers_all()) {
             survey.observed_at = survey.observed_at.into_iter().chain(self.observed_at(row)).min();
         }
+    }
+
+    /// The start deadline `at`, postponed until the slot's node has had time to report: the task may
+    /// have started while managers were down.
+    fn heard_by(&self, row: &Row<'_>, at: Time) -> Option<Time> {
+        let Some(node) = row.node else { return Some(at) };
+        let reported = node.status.since.after(scale_to_zero::silence_max(self.view));
+        (node.status.state == NodeState::Ready).then(|| at.max(reported))
     }
 
     /// When the new version will have run in a slot for the time to watch.
@@ -165,7 +173,8 @@ impl<'a> Surveyor<'a, '_> {
         let watch = self.stage.watch;
         let running = row.live.filter(|task| task.status.state == TaskState::Running);
         let watched = running.and_then(|task| task.status.started_at);
-        let at = row.completed_at.or(watched.map(|since| self.view.deadline(since, watch)))?;
+        let completed_at = row.completed_at.filter(|_| row.failure.is_none());
+        let at = completed_at.or(watched.map(|since| self.view.deadline(since, watch)))?;
         // A node that returns is ready before it has reported what happened meanwhile.
         let reports = watch.min(scale_to_zero::silence_max(self.view));
         Some(at.max(row.node?.status.since.after(reports)))

@@ -83,7 +83,8 @@ impl Pace {
 
     /// When a new task that does not run counts as failed, if ever.
     pub(super) fn gives_up(&self, view: &View, task: &Task) -> Option<Time> {
-        self.deadline.map(|deadline| begin(view, task).max(progressed(task)).after(deadline))
+        self.deadline
+            .map(|deadline| view.deadline(begin(view, task).max(progressed(task)), deadline))
     }
 
     /// Whether so many failures are more than the config allows.

@@ -3,6 +3,7 @@
 use skep_api::{AssignmentItem, Mode, Slot, TaskState, UpdateState};
 
 use super::*;
+use crate::calendar::{SwarmClock, follow};
 use crate::testing::{Cluster, cluster};
 use crate::{FEATURE_LEVEL, Store, admit_abort_rollout, admit_remove_secret, pinned_digest};
 
@@ -347,6 +348,40 @@ fn a_node_without_the_previous_serial_port_waits_for_its_stage() {
     assert_eq!(after(&mut swarm, "update web image=web:2 label=skep.devices:/b"), "21--");
     assert_eq!(swarm.view().tasks_in(web(&swarm).id, swarm.slot("n3")).count(), 0);
     assert_eq!(after(&mut swarm, "wait 61"), "222-");
+}
+
+#[test]
+fn a_time_without_managers_neither_fails_nor_passes_a_stage() {
+    let boot_a_day_later = |swarm: &mut Cluster| {
+        let date = swarm.view().date(swarm.now).after(std::time::Duration::from_secs(24 * 3600));
+        swarm.apply(follow(&swarm.view(), swarm.now, date, SwarmClock::Resumed));
+    };
+    let mut swarm = deployed(CANARY, "mode=global label=skep.start_deadline:20s");
+    swarm.run("update web image=web:2\ndecide\nnode n1 unknown\nwait 900\ndecide");
+    swarm.run("node n1 ready\ndecide");
+    assert_eq!(status(&swarm).state, "updating", "its report may be on its way");
+    swarm.run("run");
+    boot_a_day_later(&mut swarm);
+    assert_eq!(after(&mut swarm, ""), "2111");
+    assert_eq!(after(&mut swarm, "wait 61"), "2222");
+
+    let mut swarm = deployed("1", "replicas=2 label=skep.start_deadline:20s");
+    swarm.run("update web reserve-memory=99g\nrun");
+    boot_a_day_later(&mut swarm);
+    swarm.run("lead\nrun");
+    assert_eq!(status(&swarm).state, "updating");
+    swarm.run("wait 200\nrun");
+    assert_eq!(status(&swarm).state, "paused");
+}
+
+#[test]
+fn a_forced_promotion_completes_once_the_only_replica_has_recovered() {
+    let mut swarm = deployed("1", "replicas=1");
+    swarm.run(&format!("{UPDATE}\nstate web.1 failed\nrun"));
+    promote(&mut swarm, Promotion::Forced).unwrap();
+    assert_eq!(after(&mut swarm, "run\nwait 6"), "2");
+    swarm.run("wait 60\nrun");
+    assert_eq!(status(&swarm).state, "completed");
 }
 
 #[test]
