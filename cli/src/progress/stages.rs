@@ -64,9 +64,13 @@ impl Stages {
         Ok(Some(match rollout.state.as_str() {
             "awaiting_promotion" => Progress::Held(message.clone()),
             _ if self.blocked_since.is_some_and(|since| now - since >= BLOCKED_MAX) => {
+                let (action, verb) = match *stage as usize == stages.len() {
+                    true => ("undo it", "abort"),
+                    false => ("skip the stage", "promote --force"),
+                };
                 Progress::Blocked(CliError::new(message.clone()).hint(format!(
-                    "the roll-out continues when nodes return; skip the stage with `skep service \
-                     rollout promote --force {name}`"
+                    "the roll-out continues when nodes return; {action} with `skep service \
+                     rollout {verb} {name}`"
                 )))
             }
             // The message counts the seconds down, which would fill a log.

@@ -111,8 +111,10 @@ pub(crate) fn check_stages(spec: &ServiceSpec, stages: &[RolloutStage]) -> Resul
     }
     for text in stages.iter().filter_map(|stage| stage.constraint.as_deref()) {
         let shown = skep_api::excerpt(text);
-        let constraint =
-            Constraint::parse(text).map_err(|why| invalid(format!("`{shown}`: {why}")))?;
+        let constraint = Constraint::parse(text).map_err(|why| {
+            invalid(format!("`{shown}`: {why}"))
+                .hint("a stage has one constraint, such as `node.labels.ring == canary`")
+        })?;
         if constraint.has_unknown_key() {
             return Err(invalid(format!("`{shown}` matches no node, because its key is unknown"))
                 .hint("write a node label like `node.labels.ring == canary`"));
