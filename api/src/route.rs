@@ -2,6 +2,7 @@
 
 mod assignment;
 mod listeners;
+mod maintenance;
 mod options;
 mod parse;
 mod password_file;

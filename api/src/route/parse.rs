@@ -87,7 +87,7 @@ fn redirects(target: &RouteSpec, hosts: &str) -> Result<Vec<RouteSpec>> {
     hosts.split(',').map(redirect).collect()
 }
 
-fn entry(value: &Value) -> Result<RouteSpec> {
+pub(super) fn entry(value: &Value) -> Result<RouteSpec> {
     match value {
         Value::String(text) => short(text),
         Value::Object(fields) => long(fields),
@@ -117,6 +117,9 @@ fn long(fields: &Map<String, Value>) -> Result<RouteSpec> {
         let invalid = |rule: &str| refused(key, &text, rule);
         let flag = || text.parse::<bool>().map_err(|_| invalid("`true` or `false`"));
         match key.as_str() {
+            "redirect_from" if value.is_boolean() => {
+                return Err(invalid("a list of host names, such as `[www.example.com]`"));
+            }
             "host" | "redirect_from" => {}
             "path" if route.path.is_empty() => route.path = path(&text)?,
             "path" => return Err(invalid("left out when `host` includes a path")),

@@ -1,7 +1,7 @@
 //! `skep route maintenance`: sets or removes the key `maintenance` in the services' routes.
 
 use serde_json::{Value, json};
-use skep_api::{RouteSpec, ServiceOption, ServiceSpec};
+use skep_api::{RouteSpec, ServiceSpec};
 
 use crate::args::Maintenance;
 use crate::client::Client;
@@ -16,28 +16,29 @@ pub(super) async fn run(client: &Client, verb: Maintenance) -> CliResult<()> {
                 [("message", message), ("retry_after", retry_after), ("allow_from", allow_from)];
             let fields =
                 fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), json!(value?))));
-            let fields = serde_json::Map::from_iter(fields);
-            (route, Some(if fields.is_empty() { json!(true) } else { Value::Object(fields) }))
+            (route, Value::Object(fields.collect()))
         }
-        Maintenance::Off { route } => (route, None),
+        Maintenance::Off { route } => (route, Value::Bool(false)),
     };
     let scopes = RouteSpec::parse_list(&route)?;
-    let is_chosen = |route: &RouteSpec| scopes.iter().any(|scope| covers(scope, route));
+    let model = json!({"host": "example.com", "maintenance": setting});
+    let setting = RouteSpec::parse_list(&model.to_string())?.pop().and_then(|it| it.maintenance);
     let mut is_found = false;
-    for (id, (name, routes)) in super::declared(client).await? {
-        let chosen = Vec::from_iter(routes.iter().filter(|route| is_chosen(route)));
-        if chosen.is_empty() {
-            continue;
+    for (id, (name, mut chosen)) in super::declared(client).await? {
+        chosen.retain(|route| scopes.iter().any(|scope| covers(scope, route)));
+        is_found |= !chosen.is_empty();
+        // Writing an unchanged spec would resume a paused update.
+        if chosen.iter().any(|route| route.maintenance != setting) {
+            chosen.iter_mut().for_each(|route| route.maintenance.clone_from(&setting));
+            let edit = |spec: &mut ServiceSpec| {
+                let label = spec.labels.get(RouteSpec::LABEL);
+                let label = label.and_then(|it| RouteSpec::label_with_maintenance(it, &chosen));
+                spec.labels.extend(label.map(|label| (RouteSpec::LABEL.to_owned(), label)));
+                Ok(())
+            };
+            let (_, warnings) = service::change(client, &id, "", edit).await?;
+            warnings.iter().for_each(|warning| out::note(warning));
         }
-        is_found = true;
-        let edit = |spec: &mut ServiceSpec| {
-            if let Some(label) = spec.labels.get_mut(RouteSpec::LABEL) {
-                *label = edited(label, &is_chosen, setting.as_ref())?;
-            }
-            Ok(())
-        };
-        let (_, warnings) = service::change(client, &id, "", edit).await?;
-        warnings.iter().for_each(|warning| out::note(warning));
         let state = if setting.is_some() { "on" } else { "off" };
         for route in chosen {
             out::line(&format!("Maintenance is {state} for {route} of service {name}"))?;
@@ -57,53 +58,15 @@ fn covers(scope: &RouteSpec, route: &RouteSpec) -> bool {
         && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Edits the label as it was written, so that everything else in it stays.
-fn edited(
-    label: &str,
-    is_chosen: &dyn Fn(&RouteSpec) -> bool,
-    setting: Option<&Value>,
-) -> CliResult<String> {
-    let mut entries = match serde_json::from_str(label) {
-        Ok(Value::Array(entries)) => entries,
-        Ok(single @ Value::Object(_)) => vec![single],
-        _ => label.split(',').map(|short| json!(short.trim())).collect(),
-    };
-    for entry in &mut entries {
-        if !RouteSpec::parse_list(&format!("[{entry}]"))?.iter().any(is_chosen) {
-            continue;
-        }
-        let mut fields = match entry.take() {
-            Value::Object(fields) => fields,
-            short => serde_json::Map::from_iter([("host".to_owned(), short)]),
-        };
-        fields.shift_remove("maintenance");
-        fields.extend(setting.map(|setting| ("maintenance".to_owned(), setting.clone())));
-        *entry = if fields.len() == 1 { fields["host"].clone() } else { Value::Object(fields) };
-    }
-    Ok(ServiceOption::label_value(&Value::Array(entries)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_the_routes_at_or_below_the_prefix_change_and_change_back() {
-        let scope = RouteSpec::parse_list("a.test/api").unwrap().remove(0);
-        let is_chosen = |route: &RouteSpec| covers(&scope, route);
-        for (label, expected) in [
-            (
-                "a.test/api/v1,a.test/apiary",
-                r#"[{"host":"a.test/api/v1","maintenance":true},"a.test/apiary"]"#,
-            ),
-            (
-                r#"[{"host":"a.test","path":"/api","basic_auth":"s"}]"#,
-                r#"[{"host":"a.test","path":"/api","basic_auth":"s","maintenance":true}]"#,
-            ),
-        ] {
-            let on = edited(label, &is_chosen, Some(&json!(true))).ok();
-            assert_eq!(on.as_deref(), Some(expected));
-            assert_eq!(edited(expected, &is_chosen, None).ok().as_deref(), Some(label));
-        }
+    fn a_prefix_covers_the_routes_at_or_below_it() {
+        let routes =
+            RouteSpec::parse_list("a.test/api,a.test/api/v1,a.test/apiary,a.test").unwrap();
+        let covered = Vec::from_iter(routes.iter().map(|route| covers(&routes[0], route)));
+        assert_eq!(covered, [true, true, false, false]);
     }
 }

@@ -15,6 +15,7 @@ use crate::change::{Change, Key, Object};
 use crate::decide::outdated_slots;
 use crate::revise::revise;
 use crate::rollout::{self, Rollout};
+use crate::routes::maintenance;
 use crate::store::{View, not_found};
 
 /// Refuses a service that asks of its component what that is not, as soon as it is known what it is.
@@ -80,6 +81,9 @@ pub fn admit_update_service(
             };
             current_version::follow(view, &mut spec.task.component, has);
             let changes = draft_update(view, service, *spec)?;
+            if let Some(switch) = maintenance::switch(view, service, &changes) {
+                return Ok(vec![switch]);
+            }
             if changes.is_empty() { rerun(service) } else { changes }
         }
         ServiceWrite::Rollback => draft_rollback(view, service, previous(service)?)?,

@@ -2,6 +2,7 @@
 
 mod admit;
 mod bypass;
+pub(crate) mod maintenance;
 pub(crate) mod passwords;
 mod status;
 #[cfg(test)]
