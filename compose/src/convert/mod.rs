@@ -7,6 +7,7 @@ mod image;
 mod networks;
 mod objects;
 mod ports;
+mod routes;
 mod service;
 mod volumes;
 

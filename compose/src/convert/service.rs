@@ -10,7 +10,7 @@ use skep_api::{
     ServiceOptions, ServiceSpec, TaskSpec, UpdateConfig, UpdateFailureAction, UpdateOrder,
 };
 
-use super::{Stack, networks, objects, ports, volumes};
+use super::{Stack, networks, objects, ports, routes, volumes};
 use crate::ComposeError;
 use crate::duration::GoDuration;
 use crate::load::Compat;
@@ -32,7 +32,7 @@ pub(crate) fn convert(
     let secrets = objects::secret_refs(stack, &service.secrets, project).map_err(at("secrets"))?;
     let configs = objects::config_refs(stack, &service.configs, project).map_err(at("configs"))?;
     let mode = mode(deploy).map_err(at("deploy.mode"))?;
-    let labels = labels(stack, service, compat).map_err(at(OWN_KEY))?;
+    let labels = labels(stack, service, project, compat).map_err(at(OWN_KEY))?;
     let component = ComponentSpec {
         image: service.image.clone(),
         command: service.entrypoint.clone(),
@@ -92,6 +92,7 @@ fn at(keys: &str) -> impl FnOnce(ComposeError) -> ComposeError {
 fn labels(
     stack: Stack<'_>,
     service: &Service,
+    project: &Project,
     compat: Compat,
 ) -> Result<BTreeMap<String, String>, ComposeError> {
     let mut labels = stack.labels(&service.deploy.labels);
@@ -105,7 +106,7 @@ fn labels(
     if service.stdin_open {
         labels.entry("skep.open_stdin".to_owned()).or_insert_with(|| "true".to_owned());
     }
-    labels.extend(own_labels(service)?);
+    labels.extend(own_labels(stack, service, project)?);
     if !service.extra_hosts.is_empty() {
         let hosts = service.extra_hosts.iter().map(|entry| entry.replacen(':', "=", 1));
         let hosts: Vec<_> = labels.remove(EXTRA_HOSTS_LABEL).into_iter().chain(hosts).collect();
@@ -174,14 +175,20 @@ fn dependencies(stack: Stack<'_>, dependencies: &Dependencies) -> String {
 }
 
 /// `x-skep: {key: value}` as labels `skep.key=value`.
-fn own_labels(service: &Service) -> Result<BTreeMap<String, String>, ComposeError> {
+fn own_labels(
+    stack: Stack<'_>,
+    service: &Service,
+    project: &Project,
+) -> Result<BTreeMap<String, String>, ComposeError> {
     let map = match service.extensions.0.get(OWN_KEY) {
         None | Some(Value::Null) => return Ok(BTreeMap::new()),
         Some(Value::Object(map)) => map,
         Some(_) => return Err(ComposeError::new(format!("{OWN_KEY} must be a mapping"))),
     };
     let labels = map.iter().map(|(key, value)| {
-        (format!("{}{key}", ServiceOptions::PREFIX), ServiceOption::label_value(value))
+        let named = (key == "routes").then(|| routes::with_secret_names(stack, value, project));
+        let text = ServiceOption::label_value(named.as_ref().unwrap_or(value));
+        (format!("{}{key}", ServiceOptions::PREFIX), text)
     });
     Ok(labels.collect())
 }
