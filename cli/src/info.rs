@@ -94,14 +94,19 @@ fn count(swarm: &Value, key: &str) -> u64 {
     swarm[key].as_u64().unwrap_or_default()
 }
 
-/// A line for each list that has entries. `None` if the caller may not read the swarm's settings.
+/// A line for each of these that is set. `None` if the caller may not read the swarm's settings.
 async fn listed_settings(client: &Client) -> Option<Vec<String>> {
     let response = client.control().get_cluster(skep_wire::pb::GetClusterRequest {}).await.ok()?;
     let settings = response.into_inner().cluster?.spec?.settings;
-    let lists =
-        [("Trusted Proxies", "trusted-proxy", "none"), ("Reserved Names", "reserved-names", "")];
-    let lines = lists.into_iter().filter_map(|(title, name, empty)| {
-        settings.get(name).filter(|list| *list != empty).map(|list| format!(" {title}: {list}"))
+    let shown = [
+        ("Trusted Proxies", "trusted-proxy", "none"),
+        ("Reserved Names", "reserved-names", ""),
+        ("Tenant Domain", "tenant-domain", ""),
+        ("ACME Directory", "acme-directory", ""),
+        ("ACME DNS", "acme-dns", ""),
+    ];
+    let lines = shown.into_iter().filter_map(|(title, name, empty)| {
+        settings.get(name).filter(|text| *text != empty).map(|text| format!(" {title}: {text}"))
     });
     Some(lines.collect())
 }
