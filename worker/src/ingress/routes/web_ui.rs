@@ -9,7 +9,9 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::StreamExt;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
-use hyper::header::{CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
+use hyper::header::{
+    ACCEPT_ENCODING, CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN,
+};
 use hyper::{Request, Response, StatusCode, Version};
 use parking_lot::RwLock;
 use skep_api::WebUiSettings;
@@ -27,8 +29,8 @@ use crate::ingress::response::Held;
 const REQUESTS_MAX: usize = 8192;
 /// The target and headers together. A manager closes a connection whose heads exceed 16 KiB.
 const HEAD_BYTES_MAX: usize = 8 << 10;
-const PASSED_ON: [HeaderName; 4] =
-    [HOST, ORIGIN, CONTENT_TYPE, HeaderName::from_static("last-event-id")];
+const PASSED_ON: [HeaderName; 5] =
+    [HOST, ORIGIN, CONTENT_TYPE, ACCEPT_ENCODING, HeaderName::from_static("last-event-id")];
 
 /// The web UI's host and the way to the managers.
 #[derive(Default)]
@@ -149,13 +151,14 @@ mod tests {
         let request = Request::get("/api/live?key=1")
             .header("host", "ui.test")
             .header("cookie", format!("a={}; __Host-skep-0=b", "x".repeat(HEAD_BYTES_MAX)))
+            .header("accept-encoding", "gzip")
             .header("skep-caller", "local")
             .header("skep-client", "192.0.2.2");
         let passed = for_managers(request.body(empty()).unwrap(), source).unwrap();
         assert_eq!(passed.uri(), "/skep.v1.WebUiPages/api/live?key=1");
         assert_eq!(
             format!("{:?}", passed.headers()),
-            r#"{"host": "ui.test", "cookie": "__Host-skep-0=b", "skep-client": "192.0.2.1"}"#
+            r#"{"host": "ui.test", "accept-encoding": "gzip", "cookie": "__Host-skep-0=b", "skep-client": "192.0.2.1"}"#
         );
         let long = Request::get(format!("/{}", "x".repeat(HEAD_BYTES_MAX)));
         assert!(for_managers(long.body(empty()).unwrap(), source).is_none());
