@@ -153,6 +153,9 @@ pub(super) fn maintenance(value: &Value) -> Result<Option<Maintenance>> {
     for (key, value) in fields {
         let text = ServiceOption::label_value(value);
         match key.as_str() {
+            "message" if value.is_array() || value.is_object() => {
+                return Err(refused(key, &text, "text").hint("put it in quotes"));
+            }
             "message" if text.len() <= MESSAGE_BYTES_MAX => maintenance.message = text,
             "message" => {
                 return Err(refused(
@@ -195,6 +198,12 @@ pub(super) fn headers(value: &Value) -> Result<BTreeMap<String, String>> {
         if value.is_array() || value.is_object() || !is_printable(&text) {
             let subject = format!("the value of {}", crate::excerpt(written));
             return Err(refused(&subject, &text.escape_debug().to_string(), "one line of ASCII"));
+        }
+        // `1.0` and `1.10` have already lost their zeros.
+        if value.is_f64() {
+            let subject = format!("the value of {}", crate::excerpt(written));
+            return Err(refused(&subject, &text, "text, not a decimal number")
+                .hint("put it in quotes, so that it stays as you wrote it"));
         }
         if headers.insert(name, text).is_some() {
             return Err(refused("header", written, "listed only once"));

@@ -113,6 +113,9 @@ fn an_invalid_route_is_refused_with_its_rule() {
         (r#"{"host": "a", "headers": {"A": "b\r\nC: d"}}"#, "one line"),
         (r#"{"host": "a", "headers": {"A": "b", "a": "c"}}"#, "only once"),
         (r#"{"host": "a", "headers": {"Content-Length": 1}}"#, "left out"),
+        (r#"{"host": "a", "headers": {"A": 1.10}}"#, "not a decimal number"),
+        (r#"{"host": "a", "redirect_from": true}"#, "a list of host names"),
+        (r#"{"host": "a", "maintenance": {"message": {"Back": "soon"}}}"#, "must be text"),
         (r#"{"host": "a", "maintenance": "soon"}"#, "a mapping"),
         (r#"{"host": "a", "maintenance": {"retry_after": "0s"}}"#, "at least 1s"),
     ] {
