@@ -128,11 +128,15 @@ impl Options {
     }
 
     fn set_headers(&self, response: &mut Response<AnswerBody>, source: Source) {
-        let is_failure = response.status().is_server_error();
+        let is_failure = response.status().as_u16() >= 400;
         for (name, value) in &self.headers {
-            // RFC 6797 forbids the first, and the second would make caches prolong an outage.
+            let allows_caching = *name == EXPIRES
+                || (*name == CACHE_CONTROL
+                    && !value.to_str().is_ok_and(|it| it.contains("no-store")));
+            // RFC 6797 forbids the first. With the second, caches would prolong an outage, or keep the
+            // 404 that an old task gave for a new file.
             let is_skipped = (*name == STRICT_TRANSPORT_SECURITY && !source.is_https)
-                || (is_failure && (*name == CACHE_CONTROL || *name == EXPIRES));
+                || (is_failure && allows_caching);
             if value.is_empty() {
                 response.headers_mut().remove(name);
             } else if !is_skipped {

@@ -142,6 +142,22 @@ async fn headers_and_maintenance_apply_to_their_route_only() {
 }
 
 #[tokio::test]
+async fn no_header_of_a_route_makes_an_error_cacheable() {
+    let label = r#"[{"host": "a.test", "max_body": 1, "headers": {"Cache-Control": "max-age=9"}},
+        {"host": "b.test", "max_body": 1, "headers": {"Cache-Control": "no-store"}}]"#;
+    let site = Site::new(&[("web", label)]);
+    let source = Source { addr: ([192, 0, 2, 1], 1).into(), is_https: false, is_proxied: false };
+    let router = site.world.publisher.router();
+    for (host, has_header) in [("a.test", false), ("b.test", true)] {
+        let body = crate::ingress::response::plain(hyper::StatusCode::OK, "long").into_body();
+        let request = Request::post("/").header("host", host).body(body).unwrap();
+        let response = router.respond(request, source).await;
+        assert_eq!(response.status(), 413);
+        assert_eq!(response.headers().contains_key("cache-control"), has_header, "{host}");
+    }
+}
+
+#[tokio::test]
 async fn a_cookie_keeps_a_client_on_its_service_and_task_until_that_ends() {
     let label = r#"{"host": "a.test", "weight": 1, "sticky": true}"#;
     let mut site = Site::new(&[("one", label), ("other", label)]);
@@ -150,9 +166,9 @@ async fn a_cookie_keeps_a_client_on_its_service_and_task_until_that_ends() {
     let name = "__Host-skep_route_0000000000000001";
     let set =
         format!("set-cookie: {name}=0000000000000001; Path=/; HttpOnly; Secure; SameSite=None\n");
-    check(&site, &[("GET https://a.test/", &set)]).await;
+    check(&site, &[("GET https://a.test/", &format!("{set}|cache-control: private"))]).await;
     let request = format!("GET https://a.test/\ncookie: a=b; {name}=0000000000000003");
-    check(&site, &[(request.as_str(), "three GET|!set-cookie"); 4]).await;
+    check(&site, &[(request.as_str(), "three GET|!set-cookie|!private"); 4]).await;
     site.assign(vec![tasks(1, &[1])], Vec::new());
     check(&site, &[(request.as_str(), set.as_str()); 4]).await;
     site.assign(vec![tasks(1, &[])], Vec::new());

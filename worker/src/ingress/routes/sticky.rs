@@ -4,7 +4,7 @@
 //! It has no `Domain`. Over HTTPS its name starts with `__Host-`, so that another host of the same
 //! domain cannot set it.
 
-use hyper::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
+use hyper::header::{CACHE_CONTROL, COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 use skep_api::{Id, Task};
 
 use super::table::Entry;
@@ -27,6 +27,8 @@ pub(super) fn write(entry: &Entry, task: Id<Task>, headers: &mut HeaderMap, sour
     let cookie = format!("{}={:016x}; Path=/; HttpOnly{secure}", name(entry, source), token(task));
     if let Ok(cookie) = HeaderValue::try_from(cookie) {
         headers.append(SET_COOKIE, cookie);
+        // A shared cache would give every client this task.
+        headers.append(CACHE_CONTROL, HeaderValue::from_static("private"));
     }
 }
 
