@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use skep_api::{Bytes, Limits};
-use skep_runtime::{Outcome, Sandbox};
+use skep_api::{App, AppComponent, AppRoute, Bytes, Limits, RouteHandler};
+use skep_runtime::{AppPart, Outcome, PlanExtension, Sandbox};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, LIMIT};
@@ -40,7 +40,7 @@ async fn an_instance_serves_on_only_if_that_was_asked_for() {
 
 #[tokio::test]
 async fn an_instance_that_failed_or_kept_something_of_a_request_gets_no_other() {
-    let (_bench, sandbox) = start(true, 1).await;
+    let (bench, sandbox) = start(true, 1).await;
     for (path, status, text) in [
         ("/trap", StatusCode::INTERNAL_SERVER_ERROR, "the component failed\n"),
         ("/greedy", StatusCode::OK, "2"),
@@ -50,6 +50,29 @@ async fn an_instance_that_failed_or_kept_something_of_a_request_gets_no_other() 
         assert_eq!(get(&sandbox, path).await, (status, text.to_owned()));
     }
     assert_eq!(served(&sandbox).await, "1");
+    an_idle_instance_makes_way_for_one_that_grows(&bench).await;
+}
+
+async fn an_idle_instance_makes_way_for_one_that_grows(bench: &Bench) {
+    let code = bench.component("rt-http").await;
+    let mut app = App::default();
+    for (index, id) in ["served", "greedy"].into_iter().enumerate() {
+        let handler = RouteHandler::Component(index);
+        app.components.push(AppComponent::new(id, code.digest()));
+        app.routes.push(AppRoute { pattern: format!("/{id}"), handler });
+    }
+    let mut stage = stage();
+    stage.grant.instance_reuse = Some(true);
+    stage.grant.limits = Limits { memory: Bytes::mib(24), requests: 1, ..Limits::default() };
+    let parts = Vec::from([(); 2].map(|()| AppPart::new(code.clone(), None)));
+    let plan = stage.plan("app", &[]);
+    let app = bench.runtime.start_app(&app, parts, plan, PlanExtension::default());
+    let app = Arc::new(app.unwrap());
+    assert_eq!([served(&app).await, served(&app).await], ["1", "2"]);
+    assert_eq!(get(&app, "/greedy").await.0, StatusCode::OK);
+    assert_eq!(served(&app).await, "1");
+    assert_eq!(app.stop(LIMIT).await, Outcome::Stopped);
+    assert_eq!(app.memory(), Bytes(0));
 }
 
 #[tokio::test]

@@ -73,12 +73,23 @@ impl MemoryMeter {
         Ok(())
     }
 
+    /// Refunds everything, for an instance that will not run again and is about to be dropped.
+    pub(crate) fn release(&mut self) {
+        let Self { guest, handles, overhead, nested_stacks, .. } = self;
+        for charge in [guest, handles, overhead, nested_stacks] {
+            let _never_refused = charge.resize(0);
+        }
+    }
+
     fn grow(&mut self, size: u64, desired: usize, maximum: Option<usize>) -> bool {
         // A growth that also exceeds the task's limit goes on to be refused, and reported, as that.
         if maximum.is_some_and(|maximum| desired > maximum) && size <= self.guest.budget.limit.0 {
             return false;
         }
-        let charged = self.guest.grow(size);
+        let mut charged = self.guest.grow(size);
+        while charged.is_err() && self.guest.budget.reclaim() {
+            charged = self.guest.grow(size);
+        }
         if let Some((_, flag)) = self.alarm.take_if(|(size, _)| self.guest.size > *size) {
             flag.store(true, Ordering::Relaxed);
         }
@@ -174,6 +185,21 @@ mod tests {
         assert!(second.memory_growing(0, 1 << 20, None).unwrap());
         assert!(!second.table_growing(0, 100_000, None).unwrap());
         drop(second);
+        assert_eq!(budget.used(), Bytes(0));
+    }
+
+    #[test]
+    fn growth_takes_only_as_many_idle_instances_as_it_needs() {
+        let budget = MemoryBudget::standalone(Bytes(4 * COST));
+        let idle = Vec::from([(); 3].map(|()| MemoryMeter::new(budget.clone())));
+        let idle = Arc::new(parking_lot::Mutex::new(idle));
+        let reclaimable = idle.clone();
+        budget.reclaim_with(move || reclaimable.lock().pop().is_some());
+        let mut meter = MemoryMeter::new(budget.clone());
+        assert!(meter.memory_growing(0, 2 * COST as usize, None).unwrap());
+        assert_eq!((idle.lock().len(), meter.refusal()), (1, None));
+        assert!(!meter.memory_growing(1, 1 + 2 * COST as usize, None).unwrap());
+        meter.release();
         assert_eq!(budget.used(), Bytes(0));
     }
 

@@ -10,8 +10,8 @@ mod handles;
 mod ledger;
 mod meter;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use skep_api::Bytes;
@@ -34,6 +34,8 @@ static TENANT_QUOTA: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Stops a task at once.
 type Evict = Box<dyn FnOnce() + Send>;
+/// Gives up one idle instance of a task. Returns whether there was one.
+type Reclaim = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// The memory of all tasks together.
 pub(crate) struct NodeMemory {
@@ -49,6 +51,7 @@ pub(crate) struct MemoryBudget {
     account: AccountId,
     limit: Bytes,
     memories: Arc<SlotShare>,
+    reclaim: OnceLock<Reclaim>,
 }
 
 /// Memory that is charged to a task until this is dropped.
@@ -111,6 +114,7 @@ impl NodeMemory {
             account,
             limit,
             memories: self.memories.share(),
+            reclaim: OnceLock::new(),
         })
     }
 
@@ -132,6 +136,16 @@ impl MemoryBudget {
     pub(crate) fn charge_node(self: &Arc<Self>, size: u64) -> Result<Charge, Refusal> {
         let mut charge = self.empty_charge(Scope::Node);
         charge.resize(size).map(|()| charge)
+    }
+
+    /// Has `reclaim` called, for as long as it frees something, before an instance's growth is
+    /// refused. It runs on the guest's stack.
+    pub(crate) fn reclaim_with(&self, reclaim: impl Fn() -> bool + Send + Sync + 'static) {
+        self.reclaim.get_or_init(|| Box::new(reclaim));
+    }
+
+    fn reclaim(&self) -> bool {
+        self.reclaim.get().is_some_and(|reclaim| reclaim())
     }
 
     fn empty_charge(self: &Arc<Self>, scope: Scope) -> Charge {

@@ -166,7 +166,8 @@ impl Handler {
     /// stop, and then waits for the requests in progress.
     async fn serve_until_stopped(self: &Arc<Self>, executor: &Executor) -> Option<Outcome> {
         let handler: Weak<Self> = Arc::downgrade(self);
-        self.task.app_handler.get_or_init(|| handler as Weak<dyn AppHandler>);
+        self.task.app_handler.get_or_init(|| handler.clone() as Weak<dyn AppHandler>);
+        self.task.memory.reclaim_with(move || handler.upgrade().is_some_and(|it| it.drop_idle()));
         // Requests wait for the trial, because they would compete with it for resources.
         let tried = self.spawn_trial(executor).await;
         let Some(None) = tried else {
@@ -196,6 +197,17 @@ impl Handler {
         self.open.close();
         self.open.wait().await;
         self.instances.warm.clear();
+    }
+
+    /// Frees the memory of one idle instance for another that grows. Returns whether there was one.
+    fn drop_idle(&self) -> bool {
+        let Ok(executor) = self.engines.executor() else { return false };
+        let Some((_, mut instance)) = self.instances.warm.take(|_| true) else { return false };
+        instance.release_memory();
+        // Not here, because one store must not be dropped during a call into another.
+        let parts = Box::new((instance, self.open.token()));
+        drop(executor.spawn(&self.task.account, async move { drop(parts) }));
+        true
     }
 
     fn spawn_trial(self: &Arc<Self>, executor: &Executor) -> JobHandle<Option<Outcome>> {

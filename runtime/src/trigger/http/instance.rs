@@ -158,6 +158,11 @@ impl Instance {
         Some((&mut self.store, *handle, &mut self.served, &mut self.usage))
     }
 
+    /// Refunds its memory to the task. It must then be dropped.
+    pub(super) fn release_memory(&mut self) {
+        self.store.data_mut().memory.release();
+    }
+
     pub(super) fn early_body(&self) -> EarlyBody {
         self.store.data().early_body.clone()
     }
