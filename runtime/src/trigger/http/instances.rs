@@ -89,6 +89,16 @@ impl Instances {
         self.waits.targets()
     }
 
+    /// Whether a request would get an idle or a new shared instance without waiting for memory.
+    #[cfg(feature = "wasi-0-3")]
+    pub(super) fn has_spare(&self, target: &Target) -> bool {
+        let memory = &target.task.memory;
+        let size = self.initial_size.load(Ordering::Relaxed);
+        let reserve = reserve_for(memory.used().0 + size);
+        let headroom = self.headroom.load(Ordering::Relaxed);
+        !self.warm.is_empty() || memory.free().0 >= size + reserve.max(headroom)
+    }
+
     /// Waits, in order of arrival, while the task's other requests hold what this one needs.
     async fn for_traffic(&self, index: usize, target: &Target) -> Provided<'_> {
         let reserve = if target.is_shared() { Reserve::Kept } else { Reserve::Waived };
@@ -171,7 +181,9 @@ impl Instances {
                 Outcome::OutOfMemory { limit: memory.limit() }
             }
             _ => match memory.free() {
-                (free, limit) if keeps_reserve && free < memory.used().0 / 3 => limit.into(),
+                (free, limit) if keeps_reserve && free < reserve_for(memory.used().0) => {
+                    limit.into()
+                }
                 _ => return true,
             },
         };
@@ -203,6 +215,11 @@ async fn create(target: &Target) -> Result<Instance, Outcome> {
     }
     store.data_mut().memory.charge_overhead(target.instance_overhead)?;
     Ok(Instance::new(linked, store).await?.holding(slot))
+}
+
+/// The size of the [`Reserve`] while the task uses this much.
+fn reserve_for(used: u64) -> u64 {
+    used / 3
 }
 
 /// Whether the instance could be created once others are gone.

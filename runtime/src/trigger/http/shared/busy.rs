@@ -190,8 +190,10 @@ impl Busy<'_> {
         let mut progress = self.progress.lock();
         progress.computing = self.last_yield.lock().take();
         progress.yields = progress.computing.map_or(0, |_| progress.yields.saturating_add(1));
-        let has_room =
-            progress.offer != Offer::Declined && progress.members.has_room() && !self.is_exclusive;
+        let has_successor = || self.registration.component.has_spare_instance();
+        let has_room = progress.offer != Offer::Declined
+            && !self.is_exclusive
+            && progress.members.has_room(has_successor);
         let is_blocked = progress.turns == turns || progress.newest.strong_count() > 0;
         Ok(match progress.yields {
             0 if has_room && !is_blocked => Status::Open(cx.waker().clone()),

@@ -11,6 +11,7 @@
 //! | only overdue requests are left | the instance is dropped, once the others' work has had its time |
 //! | an overdue request keeps the instance computing | the instance is dropped; all its requests fail |
 //! | it has served [`SERVED_MAX`] requests, or another component needs its memory | it drains |
+//! | it drains, a stream or lasting work keeps it alive, and there is no room for a successor | it takes requests meanwhile |
 //! | it drains, and no other instance takes the queued requests | it takes requests again |
 
 use std::sync::Arc;
@@ -29,6 +30,8 @@ use crate::trigger::http::request_log::RequestName;
 const REQUESTS_PER_INSTANCE_MAX: usize = 128;
 /// How long the work after a response may go on in an instance that is to be dropped.
 const BACKGROUND_GRACE_MAX: Duration = Duration::from_secs(60);
+/// A request, or work after responses, that has lasted this many checks may never end.
+const LASTING_CHECKS_MIN: u32 = 2;
 
 /// The requests of one instance. `T` identifies the guest's task for a request.
 pub(super) struct Members<T> {
@@ -38,6 +41,11 @@ pub(super) struct Members<T> {
     pub(super) served: u32,
     added: u64,
     is_draining: bool,
+    /// Whether another component needed its memory at the last check.
+    starves_another: bool,
+    /// How many checks in a row have found only work after responses. Once that work is lasting, a
+    /// request no longer resets this.
+    background_checks: u32,
     /// What is left of [`BACKGROUND_GRACE_MAX`].
     grace: Duration,
 }
@@ -64,6 +72,8 @@ struct Active {
     _body: SettleOnDrop,
     _charge: Option<Charge>,
     client: Client,
+    /// At how many checks it has been open.
+    checks: u32,
 }
 
 /// What the instance's surroundings were like since the last check.
@@ -85,12 +95,28 @@ pub(super) struct Verdict {
 
 impl<T: Copy + PartialEq> Members<T> {
     pub(super) fn new(served: u32) -> Self {
-        let grace = Duration::ZERO;
-        Self { all: Vec::new(), last: None, served, added: 0, is_draining: false, grace }
+        Self {
+            all: Vec::new(),
+            last: None,
+            served,
+            added: 0,
+            is_draining: false,
+            starves_another: false,
+            background_checks: 0,
+            grace: Duration::ZERO,
+        }
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        !self.is_draining && self.all.len() < REQUESTS_PER_INSTANCE_MAX
+    /// Whether it takes another request. `has_successor` tells whether another instance could.
+    pub(super) fn has_room(&self, has_successor: impl FnOnce() -> bool) -> bool {
+        self.all.len() < REQUESTS_PER_INSTANCE_MAX
+            && (!self.is_draining
+                || (!self.starves_another && self.may_never_end() && !has_successor()))
+    }
+
+    fn may_never_end(&self) -> bool {
+        let is_stream = |member: &Member<T>| matches!(&member.stage, Stage::Active(active) if active.checks >= LASTING_CHECKS_MIN);
+        self.background_checks >= LASTING_CHECKS_MIN || self.all.iter().any(is_stream)
     }
 
     pub(super) fn active(&self) -> usize {
@@ -108,8 +134,12 @@ impl<T: Copy + PartialEq> Members<T> {
         self.served += 1;
         self.is_draining |= self.served >= SERVED_MAX;
         self.last = None;
+        if self.background_checks < LASTING_CHECKS_MIN {
+            self.background_checks = 0;
+        }
         let name = client.name.clone();
-        let stage = Stage::Active(Box::new(Active { _body: body, _charge: charge, client }));
+        let active = Active { _body: body, _charge: charge, client, checks: 0 };
+        let stage = Stage::Active(Box::new(active));
         self.all.push(Member { id: self.added, task: None, name, stage });
         self.added
     }
@@ -132,9 +162,13 @@ impl<T: Copy + PartialEq> Members<T> {
 
     /// The request has returned, and its response has been read or dropped.
     pub(super) fn finish(&mut self, id: u64) {
-        let is_it =
-            |member: &Member<T>| member.id == id && matches!(member.stage, Stage::Active(_));
-        let Some(index) = self.all.iter().position(is_it) else { return };
+        let Some(index) = self.all.iter().position(|member| member.id == id) else { return };
+        // One overdue request that has returned stands for all, so they cannot fill the instance.
+        let is_overdue = |member: &Member<T>| matches!(member.stage, Stage::Overdue(_));
+        if is_overdue(&self.all[index]) && self.all.iter().filter(|it| is_overdue(it)).count() == 1
+        {
+            return;
+        }
         let Member { task, name, stage, .. } = self.all.remove(index);
         let Stage::Active(active) = stage else { return };
         let Client { delivery, admission, .. } = active.client;
@@ -166,6 +200,8 @@ impl<T: Copy + PartialEq> Members<T> {
     /// Call it once in each [`CHECK_PERIOD`].
     pub(super) fn check(&mut self, observed: Observed<T>) -> Verdict {
         self.grace = self.grace.saturating_sub(CHECK_PERIOD);
+        self.background_checks = self.background_checks.saturating_add(self.all.is_empty().into());
+        self.starves_another = observed.starves_another;
         if observed.starves_another {
             self.is_draining = true;
         } else if self.is_draining && observed.is_queue_stuck {
@@ -175,6 +211,9 @@ impl<T: Copy + PartialEq> Members<T> {
         }
         let mut failed = Vec::new();
         for member in &mut self.all {
+            if let Stage::Active(active) = &mut member.stage {
+                active.checks = active.checks.saturating_add(1);
+            }
             self.is_draining |= member.becomes_overdue(&mut failed);
         }
         let overdue = || self.all.iter().filter(|member| matches!(member.stage, Stage::Overdue(_)));

@@ -87,6 +87,10 @@ impl SharedComponent {
         result
     }
 
+    fn has_spare_instance(&self) -> bool {
+        self.handler.instances.has_spare(self.target())
+    }
+
     /// Whether another component, which has no instance, waits for the task's memory.
     fn starves_another(&self) -> bool {
         let targets = self.handler.routes.targets();

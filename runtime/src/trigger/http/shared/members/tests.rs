@@ -51,6 +51,11 @@ impl Rig {
         events
     }
 
+    /// While the task has memory for another instance.
+    fn has_room(&self) -> bool {
+        self.members.has_room(|| true)
+    }
+
     fn slots_held(&self) -> usize {
         200 - self.slots.available_permits()
     }
@@ -66,7 +71,7 @@ fn an_overdue_request_fails_alone_and_its_instance_outlives_the_others() {
         let overdue = rig.add("/left", phase);
         let other = rig.add("/other", Phase::CaughtUp);
         assert_eq!(rig.run(1000, Observed { computing: Some(other), ..CALM }), [event]);
-        assert_eq!((rig.slots_held(), rig.members.has_room()), (1, false));
+        assert_eq!((rig.slots_held(), rig.has_room()), (1, false));
         assert!(rig.members.take_sender(overdue).is_none());
         assert!(rig.members.take_sender(other).is_some());
         rig.members.finish(other);
@@ -116,7 +121,7 @@ fn work_after_a_response_holds_a_slot_only_while_nothing_else_runs() {
 fn an_instance_drains_when_it_is_worn_or_in_the_way_unless_nothing_can_replace_it() {
     let mut rig = Rig::new();
     rig.add("/stream", Phase::CaughtUp);
-    while rig.members.has_room() {
+    while rig.has_room() {
         let id = rig.add("/short", Phase::CaughtUp);
         rig.members.finish(id);
     }
@@ -125,10 +130,43 @@ fn an_instance_drains_when_it_is_worn_or_in_the_way_unless_nothing_can_replace_i
     let in_the_way = Observed { starves_another: true, ..stuck };
     for (observed, has_room) in [(CALM, false), (stuck, true), (in_the_way, false), (stuck, true)] {
         assert!(rig.run(1, observed).is_empty());
-        assert_eq!(rig.members.has_room(), has_room);
+        assert_eq!(rig.has_room(), has_room);
     }
-    while rig.members.has_room() {
+    while rig.has_room() {
         rig.add("/stream", Phase::CaughtUp);
     }
     assert_eq!(rig.members.active(), REQUESTS_PER_INSTANCE_MAX);
+}
+
+#[test]
+fn an_instance_that_a_stream_keeps_alive_drains_only_for_a_successor() {
+    let mut rig = Rig::new();
+    rig.members.served = SERVED_MAX;
+    let stream = rig.add("/stream", Phase::CaughtUp);
+    let in_the_way = Observed { starves_another: true, ..CALM };
+    for (observed, has_room) in [(CALM, false), (CALM, true), (in_the_way, false), (CALM, true)] {
+        assert!(rig.run(1, observed).is_empty());
+        assert_eq!((rig.members.has_room(|| false), rig.has_room()), (has_room, false));
+    }
+    for _ in 0..REQUESTS_PER_INSTANCE_MAX {
+        let overdue = rig.add("/left", Phase::Abandoned);
+        assert_eq!(rig.run(11, CALM), [LEFT]);
+        rig.members.finish(overdue);
+    }
+    assert!(rig.members.has_room(|| false), "overdue requests that have returned take one place");
+    rig.members.finish(stream);
+    assert!(!rig.members.has_room(|| false));
+    assert_eq!(rig.run(1000, CALM), ["60 dropped"]);
+}
+
+#[test]
+fn lasting_work_after_responses_counts_as_a_stream() {
+    let mut rig = Rig::new();
+    rig.members.served = SERVED_MAX;
+    for (seconds, has_room) in [(1, false), (1, false), (2, true), (0, true)] {
+        let id = rig.add("/short", Phase::CaughtUp);
+        rig.members.finish(id);
+        assert!(rig.run(seconds, CALM).is_empty());
+        assert_eq!((rig.members.has_room(|| false), rig.has_room()), (has_room, false));
+    }
 }
