@@ -76,6 +76,7 @@ async fn requests_share_instances_within_bounds() {
     a_busy_instance_delays_no_new_request(&rig).await;
     a_trap_fails_its_instance_and_other_failures_only_their_request(&rig).await;
     without_reuse_requests_are_isolated_and_queue_for_memory(&rig).await;
+    an_instance_that_accepts_no_more_calls_is_replaced(&rig).await;
     each_request_keeps_its_trace(&rig).await;
     the_components_of_an_app_take_turns_with_its_memory(&rig).await;
 }
@@ -148,6 +149,13 @@ async fn without_reuse_requests_are_isolated_and_queue_for_memory(rig: &Rig) {
     log.wait_for("requests are waiting for memory: the task's limit of 16 MiB").await;
     assert!(bystander.finish().await.is_some());
     assert_eq!(third.await.unwrap(), StatusCode::OK);
+}
+
+async fn an_instance_that_accepts_no_more_calls_is_replaced(rig: &Rig) {
+    let (sandbox, _) = rig.start(stage(ONE_INSTANCE));
+    for path in ["/last", "/last", "/served"] {
+        assert_eq!(get(&sandbox, path).await.1, "1", "{path}");
+    }
 }
 
 async fn each_request_keeps_its_trace(rig: &Rig) {

@@ -1,7 +1,7 @@
 //! Behaves as the request's path says:
 //!
 //! - `/headers`: the headers that tell who asks; `/echo`: the body, piece by piece as it comes;
-//! - `/served`: how many requests this instance has had;
+//! - `/served`: how many requests this instance has had; `/last`: the same, and it accepts no more;
 //! - `/get/AUTHORITY/PATH`: what another server answers; `/later/AUTHORITY/PATH`: the same, once the
 //!   request's body has ended; `/trace`: the `traceparent`;
 //! - `/hold`: how many such requests this instance has open. The response ends with the request's body;
@@ -16,7 +16,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use wasip3::clocks::monotonic_clock::wait_for;
 use wasip3::http::client;
 use wasip3::http::types::{ErrorCode, Fields, Method, Request, Response, Scheme};
-use wasip3::wit_bindgen::rt::async_support::{StreamReader, StreamWriter, spawn_local};
+use wasip3::wit_bindgen::rt::async_support::{
+    StreamReader, StreamWriter, backpressure_inc, spawn_local,
+};
 use wasip3::{wit_future, wit_stream};
 
 /// The requests that this instance has had.
@@ -35,6 +37,10 @@ impl wasip3::exports::http::handler::Guest for Acts {
         let path = request.get_path_with_query().unwrap_or_default();
         Ok(match path.as_str() {
             "/served" => answer(served.to_string().into_bytes()),
+            "/last" => {
+                backpressure_inc();
+                answer(served.to_string().into_bytes())
+            }
             "/headers" => answer(headers(&request).into_bytes()),
             "/echo" => echo(request),
             "/hold" => hold(request),

@@ -81,6 +81,8 @@ struct Progress {
     computing: Option<GuestTaskId>,
     /// How many polls in a row have ended that way.
     yields: u32,
+    /// Whether the guest refused further calls when it had nothing left to do. It always will.
+    has_backpressure: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,7 +94,7 @@ enum Offer {
 }
 
 /// Serves `first` and further requests until the guest has nothing left to do. Returns whether the
-/// instance is still intact.
+/// instance can be used again.
 pub(super) async fn serve(
     registration: &Registration,
     instance: &mut Instance,
@@ -112,6 +114,7 @@ pub(super) async fn serve(
             newest: Undelivered::new(),
             computing: None,
             yields: 0,
+            has_backpressure: false,
         }),
     };
     store.data_mut().share_among_requests(busy.last_yield.clone());
@@ -131,7 +134,7 @@ pub(super) async fn serve(
     *usage = progress.usage;
     let reason = match ended.map(|ended| ended.map_err(|error| trap::outcome(store.data(), &error)))
     {
-        Some(Ok(())) => return true,
+        Some(Ok(())) => return !progress.has_backpressure,
         Some(Err(Outcome::Exited(0))) if progress.members.active() == 0 => return false,
         Some(Err(Outcome::Exited(0))) => "the handler exited".to_owned(),
         Some(Err(outcome)) => outcome.to_string(),
@@ -218,11 +221,12 @@ impl Busy<'_> {
             while let Poll::Ready(Some(finished)) = calls.poll_next_unpin(cx) {
                 finished?;
             }
-            if calls.is_empty() {
-                store.poll_no_interesting_tasks(cx).map(Ok)
-            } else {
-                Poll::Pending
+            if !calls.is_empty() || store.poll_no_interesting_tasks(cx).is_pending() {
+                return Poll::Pending;
             }
+            let readiness = store.poll_ready_for_concurrent_call(*self.handle.func(), cx);
+            self.progress.lock().has_backpressure = readiness.is_pending();
+            Poll::Ready(Ok(()))
         })
         .await
     }
