@@ -69,7 +69,7 @@ impl MemoryWaits {
                  set `--reserve-memory`, or raise the node's `--guest-memory`",
                 spaced(*limit)
             ),
-            Outcome::Failed(reason) => reason.clone(),
+            Outcome::Failed(reason) => reason.trim_start_matches("out of memory: ").to_owned(),
             other => other.to_string(),
         };
         state.reported = Some(now);
@@ -99,7 +99,7 @@ mod tests {
         for (cause, text) in [
             (Outcome::OutOfMemory { limit: Bytes::mib(256) }, "the task's limit of 256 MiB"),
             (Outcome::OutOfGuestMemory { limit: Bytes::mib(512) }, "512 MiB for all tasks"),
-            (Outcome::Failed("the tenant's quota".into()), "memory: the tenant's quota"),
+            (Outcome::Failed("out of memory: the quota".into()), "for memory: the quota"),
         ] {
             waits.set_cause(cause);
             assert!(waits.due_line(now).unwrap().contains(text), "{text}");
