@@ -14,17 +14,22 @@ use tonic::Status;
 
 use crate::swarm::Swarm;
 
-/// Removes images that no service runs.
+/// Removes images that no service runs and that are not shared with tenants.
 pub(crate) async fn prune_images(
     swarm: &Swarm,
     request: pb::PruneImagesRequest,
 ) -> Result<pb::PruneImagesResponse> {
-    let used = swarm.images_in_use().await;
+    let names = swarm.images_in_use().await;
     let which = if request.all { Prune::All } else { Prune::Unnamed };
     let store = swarm.images();
+    let mut used = Vec::<Digest>::new();
+    // A starter has no service until its first visitor.
+    #[cfg(manager)]
+    if let Some(view) = swarm.manager_view().await {
+        used.extend(view.shared_images().map(|image| image.info.digest));
+    }
     // A service whose image was not pinned uses whatever that name stands for here.
-    let used: Vec<Digest> =
-        used.iter().filter_map(|name| Some(store.inspect(name).ok()?.digest)).collect();
+    used.extend(names.iter().filter_map(|name| Some(store.inspect(name).ok()?.digest)));
     let pruned = store.prune(which, move |digest| used.contains(&digest)).await?;
     Ok(pb::PruneImagesResponse {
         untagged: pruned.untagged,

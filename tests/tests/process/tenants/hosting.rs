@@ -55,6 +55,8 @@ fn visitors_get_exactly_the_invited_tenants_and_expiry_leaves_nothing() -> Resul
     class.admin("swarm update --tenant-domain demo.test")?;
     let invitation = &invite(class)?;
     let state = || class.admin("invite ls --format {{.State}},{{.Uses}}");
+    class.admin("image prune -a -f")?;
+    assert_eq!(state()?, "open,0/3");
     let credential = invitation.credential()?;
     assert!(invitation.accept("ann", &credential)?.body.contains("reserved or taken"));
     class.admin("image unshare starter/demo/web")?;
