@@ -246,7 +246,13 @@ pub fn check_visitor_name(view: &View, name: &str) -> Result<()> {
     if !is_valid {
         return Err(Error::invalid("this name is not valid").hint(VISITOR_NAME_RULE));
     }
-    if OFFICIAL_NAMES.split(' ').any(|official| official == name) {
+    check_name_is_available(view, name)
+}
+
+/// Checks a name that was not chosen by an administrator.
+pub(super) fn check_name_is_available(view: &View, name: &str) -> Result<()> {
+    let host = name.replace('_', "-");
+    if OFFICIAL_NAMES.split(' ').any(|official| official == host) {
         return Err(name_unavailable(name));
     }
     check_name_is_free(view, name)

@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use skep_api::{Error, ErrorKind, Provisioner, Record, Result, Role, Time, excerpt};
 
+use super::invitation::check_name_is_available;
 use super::{Invitation, check_level};
 use crate::change::Change;
 use crate::store::View;
 use crate::tenancy::TenantRequest;
 use crate::tenancy::lifecycle::{
-    TEMPLATE, check_name_is_free, check_shared_settings, check_spelling, tenant_not_found,
+    TEMPLATE, check_shared_settings, check_spelling, tenant_not_found,
 };
 use crate::tenancy::names::refused;
 
@@ -112,5 +113,5 @@ pub fn check_provisioner_request(
         return Err(denied("creates tenants only from its templates".to_owned())
             .hint("pass `--template NAME`; `skep tenant template ls` lists them"));
     }
-    check_name_is_free(view, &request.name)
+    check_name_is_available(view, &request.name)
 }

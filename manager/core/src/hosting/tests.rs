@@ -237,6 +237,8 @@ fn a_provisioner_uses_its_templates_and_sets_no_policy() {
         ("in-staff", "suspended=true", "not found"),
         ("plain", "template=class", "not found"),
         ("shop", "template=class", "the name shop is reserved or taken"),
+        ("admin", "template=class", "the name admin is reserved or taken"),
+        ("mta_sts", "template=class", "reserved or taken"),
     ] {
         let checked = check_provisioner_request(&swarm.view(), &provisioner, &request(name, text));
         let message = checked.err().map(|error| error.message).unwrap_or_default();
