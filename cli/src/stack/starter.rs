@@ -59,6 +59,11 @@ fn image_prefix(invitation: &str) -> String {
 }
 
 fn compose_files(path: &Path) -> CliResult<Vec<String>> {
+    if path.extension().is_some_and(|extension| extension == "wasm") {
+        let path = path.display();
+        return Err(CliError::new(format!("--starter: {path} is not a compose file or a project"))
+            .hint(format!("pass a compose file with `services: {{web: {{build: {path}}}}}`")));
+    }
     if !path.is_dir() {
         return Ok(vec![path.to_string_lossy().into_owned()]);
     }

@@ -42,6 +42,7 @@ fn invite(class: &Class) -> Result<Invitation> {
         class.write("starter.yaml", &STARTER.replace("secrets: [key]", key))?;
         refusal(class, None, &format!("{INVITE} {flags} demo"), expected)?;
     }
+    refusal(class, None, "invite create --starter app.wasm", "{web: {build: app.wasm}}")?;
     assert_eq!((class.admin("image share")?.as_str(), count(class, "image")?), ("", 0));
     class.write("starter.yaml", STARTER)?;
     let created = class.run(None, &format!("{INVITE} --uses 3 demo"))?;
