@@ -321,6 +321,8 @@ impl Inner {
                 deployed.flat_map(|service| rotation_warnings(&view, service.id)).collect();
             found.warnings.extend(warnings);
             found.warnings.extend(expiry_notice(&view, &stack.stack));
+        } else {
+            found.warnings.extend(expires.map(|when| format!("the expiry would be set to {when}")));
         }
         let actions = actions.iter().map(action).collect();
         Ok(pb::DeployStackResponse { actions, warnings: found.warnings })

@@ -142,6 +142,8 @@ fn a_provisioner_manages_tenants_and_a_tenant_deploys_a_new_project_as_a_preview
     assert!(bob("stack ls")?.contains("EXPIRES"));
     bob("stack deploy -d --expires never")?;
     assert!(!bob("stack ls")?.contains("EXPIRES"));
+    let preview = class.run(Some(token.trim()), "stack deploy --dry-run --expires 1s")?;
+    assert!(preview.stderr.contains("the expiry would be set to 1s"), "{preview:?}");
     bob("stack deploy -d --expires 100ms")?;
     wait_for("the stack's removal", || bob("service ls -q"), String::is_empty)?;
 
