@@ -86,20 +86,31 @@ pub(crate) async fn images(State(api): State<Api>) -> Answer {
     // A released leader lacks the call, and so shares none.
     let shared = api.shared_images().list_shared_images(pb::ListSharedImagesRequest {}).await;
     let shared = shared.map(|shared| shared.into_inner().names).unwrap_or_default();
-    let show = |image: pb::Image| {
-        let pb::Image { tags, digest, size, kind, imports, created_secs, .. } = image;
-        json!({
-            "name": if tags.is_empty() { digest.clone() } else { tags.join(", ") },
-            "shared": tags.iter().any(|tag| shared.contains(tag)),
-            "tags": tags,
-            "digest": digest,
-            "size": size,
-            "kind": kind,
-            "imports": imports,
-            "created": created_secs * 1000,
+    let images = answer.into_inner().images;
+    Ok(Json(images.iter().flat_map(|image| image_rows(image, &shared)).collect()))
+}
+
+/// Shared names get a row of their own, so that a tenant can remove its copy of a shared image.
+fn image_rows(image: &pb::Image, shared: &[String]) -> Vec<Value> {
+    let pb::Image { tags, digest, size, kind, imports, created_secs, .. } = image;
+    let row = |is_shared: bool| {
+        let names = tags.iter().filter(|tag| shared.contains(tag) == is_shared);
+        let names = Vec::from_iter(names.map(String::as_str));
+        let is_unnamed = tags.is_empty() && !is_shared;
+        (is_unnamed || !names.is_empty()).then(|| {
+            json!({
+                "name": if is_unnamed { digest.clone() } else { names.join(", ") },
+                "shared": is_shared,
+                "tags": names,
+                "digest": digest,
+                "size": size,
+                "kind": kind,
+                "imports": imports,
+                "created": created_secs * 1000,
+            })
         })
     };
-    Ok(Json(answer.into_inner().images.into_iter().map(show).collect()))
+    [false, true].into_iter().filter_map(row).collect()
 }
 
 /// The volumes of all nodes that respond. A tenant may only list its own, on this node.
@@ -138,6 +149,19 @@ fn created(meta: Option<pb::Meta>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shared_names_are_listed_apart_from_the_others() {
+        let rows = |tags: &[&str]| {
+            let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
+            let image = pb::Image { tags, digest: "sha256:1".into(), ..Default::default() };
+            let rows = image_rows(&image, &["all:1".to_owned()]);
+            Value::from_iter(rows.iter().map(|row| json!([row["name"], row["shared"]])))
+        };
+        assert_eq!(rows(&["a:1", "all:1", "b:1"]), json!([["a:1, b:1", false], ["all:1", true]]));
+        assert_eq!(rows(&["all:1"]), json!([["all:1", true]]));
+        assert_eq!(rows(&[]), json!([["sha256:1", false]]));
+    }
 
     #[test]
     fn what_a_field_would_change_is_not_to_be_typed_over() {
