@@ -49,21 +49,23 @@ pub(crate) fn run(count: &str) -> Result<()> {
 
     let before_kb = total_pss_kb(&site.daemon)?;
     let began = Instant::now();
-    let visits = std::thread::scope(|scope| {
+    let outcomes = std::thread::scope(|scope| {
         let arrive = |number: u32| {
             let due = began + ARRIVAL_INTERVAL * number;
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             scope.spawn(move || site.visit(&format!("visitor{number}"), due))
         };
         let threads = Vec::from_iter((0..count).map(arrive)).into_iter();
-        threads.map(|thread| thread.join().ok().context("a panic")?).collect::<Result<Vec<_>>>()
-    })?;
+        threads.map(|thread| thread.join().ok().context("a panic")?).collect::<Vec<Result<Visit>>>()
+    });
     let took = began.elapsed();
+    let visits = Vec::from_iter(outcomes.iter().flatten());
     let after_kb = total_pss_kb(&site.daemon)?;
     let signed_in = Vec::from_iter(visits.iter().map(|visit| visit.signed_in));
     let first = Vec::from_iter(visits.iter().map(|visit| visit.first_response));
     let late = first.iter().filter(|time| **time > GOAL).count();
-    println!("{count} visitors, one every {ARRIVAL_INTERVAL:?}, were all served after {took:.1?}");
+    let served = visits.len();
+    println!("{served} of {count} visitors, one every {ARRIVAL_INTERVAL:?}, served in {took:.1?}");
     println!("  signed in: median {:.2?}, worst {:.2?}", median(&signed_in), worst(&signed_in));
     println!(
         "  first response: median {:.2?}, worst {:.2?}, {late} late (goal: {GOAL:?} for each)",
@@ -72,7 +74,7 @@ pub(crate) fn run(count: &str) -> Result<()> {
     );
     let [before, after] = [before_kb, after_kb].map(|kb| kb / 1000.0);
     println!("  PSS of all processes: {before:.0} MB before, {after:.0} MB at the last response");
-    Ok(())
+    outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
 }
 
 impl Site {
@@ -101,12 +103,16 @@ impl Site {
     }
 
     fn visit(&self, name: &str, arrived: Instant) -> Result<Visit> {
-        let body = format!(r#"{{"token":"{}","name":"{name}"}}"#, self.token);
-        self.https("console", "/api/invite/preview", Some(&body))?;
-        let accepted = self.https("console", "/api/invite/accept", Some(&body))?;
+        // Like the page, it repeats a request that the node could not serve.
+        let call = |path: &str, rest: &str| {
+            let body = format!(r#"{{"token":"{}"{rest}}}"#, self.token);
+            wait_for(path, || self.https("console", path, Some(&body)), |_| true)
+        };
+        let preview = call("/api/invite/preview", "")?;
+        let token = preview.split('"').find(|word| word.starts_with("skep_")).context("a token")?;
+        call("/api/invite/accept", &format!(r#","name":"{name}","credential":"{token}""#))?;
         let signed_in = arrived.elapsed();
-        let token = accepted.split('"').find(|word| word.starts_with("skep_"));
-        let link = format!("{}/#{}", self.local_ui, token.context("a token")?);
+        let link = format!("{}/#{token}", self.local_ui);
         let (status, live_view) = Visitor::enter(&link)?.follow("/api/live")?;
         ensure!(status == 200, "the live view of {name} has the status {status}");
         // A process for each attempt would take the cores from the node, so curl makes the last.
