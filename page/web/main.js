@@ -102,11 +102,18 @@ async function enter(code) {
     if (code.trim().startsWith("skep_") && !isSecureContext) throw new Error("a token is sent only over HTTPS – use the code from `skep ui`");
     await post("/api/session", { code });
     refusal = null;
-    if (code.trim() !== visit()?.token) keepVisit(null);
+    if (visit() && (await isSignedIn()) && link.stack !== visit().tenant) keepVisit(null);
   } catch (error) {
     refusal = error.message;
   }
   start();
+}
+
+/** Any site can link here with a code of its own, and a visitor's token is their only way back. */
+async function enterFromLink(code) {
+  const text = `If the link is for another user, this browser forgets the access token of the demo ${visit()?.tenant}.`;
+  if (visit() && !(await confirmed({ title: "Sign in with this link?", text, action: "Sign in" }))) return start();
+  enter(code);
 }
 
 async function leave() {
@@ -167,7 +174,7 @@ if (isInvitation()) {
   show();
 } else if (code) {
   history.replaceState(null, "", "#/");
-  enter(code);
+  enterFromLink(code);
 } else {
   start();
 }
