@@ -19,6 +19,8 @@ import { keepVisit, visit } from "./visitor.js";
 /** Managers are busy or limit the rate. The delays add up to about two minutes. */
 const ATTEMPTS_MAX = 40;
 const RETRY_MS = 2000;
+/** A longer wait for a rate limit is shown at once. */
+const WAIT_SECONDS_MAX = 80;
 
 const token = location.hash.slice(1);
 const state = { preview: /** @type {Preview | null} */ (null), name: "", step: "", error: "", isRequested: false };
@@ -37,8 +39,9 @@ async function patiently(call, body, changed) {
     try {
       return await post(`/api/invite/${call}`, { token, ...body });
     } catch (error) {
-      const { status } = /** @type {{status?: number}} */ (error);
-      if (![0, 503].includes(status ?? 0) || attempt === ATTEMPTS_MAX) throw error;
+      const { status, message } = /** @type {{status?: number, message: string}} */ (error);
+      const isLong = Number(/try again in (\d+) s/.exec(message)?.[1]) > WAIT_SECONDS_MAX;
+      if (![0, 503].includes(status ?? 0) || isLong || attempt === ATTEMPTS_MAX) throw error;
       state.step = "Waiting for your turn …";
       changed();
       // The random part spreads out a classroom that was refused at the same moment.

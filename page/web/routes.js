@@ -60,12 +60,15 @@ export function links(service, changed) {
   /** @type {Route[]} */
   const all = (service.routed && poll("/api/routes", changed).value) || [];
   const own = all.filter((route) => route.service === service.id);
-  const ports = service.ports.filter((port) => port.protocol === "tcp" && port.published > 0);
-  const urls = [...own.flatMap((route) => route.url ?? []), ...ports.map((port) => `http://${location.hostname}:${port.published}`)];
+  const urls = [...own.flatMap((route) => route.url ?? []), ...portUrls(service)];
   return urls.length > 0 && h("ul", { key: "links", class: "links", "aria-label": "URLs" },
     urls.slice(0, LINKS_MAX).map((url) => h("li", null, external(url, url))),
     own.some((route) => route.errors.length > 0) && h("li", null, h("a", { href: "#/routes" }, "A route is failing")));
 }
+
+/** @param {{ports: {published: number, protocol: string}[]}} service */
+export const portUrls = ({ ports }) =>
+  ports.filter((port) => port.protocol === "tcp" && port.published > 0).map((port) => `http://${location.hostname}:${port.published}`);
 
 /**
  * @param {string} href

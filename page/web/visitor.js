@@ -7,13 +7,14 @@ import { copyable, when } from "./account.js";
 import { post } from "./ask.js";
 import { h } from "./dom.js";
 import { poll } from "./poll.js";
+import { portUrls } from "./routes.js";
 import { attempt } from "./session.js";
 import { link } from "./swarm.js";
 import { ownTenant } from "./tenants.js";
 
 /**
  * @typedef {{tenant: string, token: string, urls: string[], setup: string}} Visit
- * @typedef {{id: string, done: number, asleep: boolean, routed: boolean, health: {is: string, word: string}}} Service
+ * @typedef {{id: string, done: number, asleep: boolean, routed: boolean, ports: {published: number, protocol: string}[], health: {is: string, word: string}}} Service
  * @typedef {import("./routes.js").Route} Route
  */
 
@@ -56,8 +57,10 @@ export function visitorWelcome(services, changed) {
   const { tenant, token, setup, urls } = kept;
   /** @type {Route[] | null} */
   const routes = poll("/api/routes", changed, isSettled ? 15000 : 1000).value;
+  const unrouted = services.filter((service) => !service.routed);
+  const published = unrouted.flatMap((service) => portUrls(service).map((url) => ({ url, service: service.id, errors: [] })));
   /** @type {{url: string | null, service?: string, errors?: string[]}[]} */
-  const known = routes?.filter((route) => services.some((service) => service.id === route.service)) ?? urls.map((url) => ({ url }));
+  const known = routes ? [...routes.filter((route) => services.some((service) => service.id === route.service)), ...published] : urls.map((url) => ({ url }));
   const apps = known.filter(({ url }) => url).slice(0, URLS_MAX).map(({ url, service: id, errors }) => {
     const service = services.find((service) => service.id === id);
     return { url, service, isLive: Boolean(errors?.length === 0 && service && (service.done > 0 || service.asleep)) };

@@ -65,6 +65,11 @@ await ann.evaluate(() => globalThis.sessionStorage.clear());
 await ann.goto(origin);
 await ann.setViewportSize({ width: 1360, height: 850 });
 
+console.log("another user's sign-in link does not replace the visitor unasked");
+await ann.goto(skep("ui"));
+await button(ann.getByRole("dialog"), "Cancel").click();
+await ann.getByRole("heading", { name: "Welcome, ann" }).waitFor();
+
 console.log("a secret is created, and a variable, a route and a secret are edited in");
 await ann.getByRole("link", { name: "Secrets" }).click();
 await ann.getByText("Create a secret").click();
@@ -84,6 +89,11 @@ await ann.getByRole("group", { name: "route 2" }).getByLabel("Host and path").fi
 await button(ann, "Save").click();
 await ann.locator(".facts", { hasText: "ann_key" }).waitFor();
 await visit(ann, `https://two--ann.demo.test:${port}`, "Hello from <b>ann</b>");
+
+console.log("the welcome lists the port of a service without a route");
+skep("service create -d --name ann_port --label com.docker.stack.namespace=ann --replicas 0 -p 80 starter:1");
+await ann.locator(".apps a", { hasText: /^http:\/\/console\.demo\.test:2\d{4}/ }).waitFor();
+skep("service rm ann_port");
 
 console.log("a store shows its protection, and is queried; a write asks first");
 skep("store create --node worker ann/default");
