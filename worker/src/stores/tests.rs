@@ -164,8 +164,8 @@ async fn sql_stays_within_its_database_and_limits() {
     let (home, root) = home();
     let (mut client, other) = (Client::new(&home, NODE), root.path().join("other.db"));
     let path = other.display();
-    let nested = (1..20_000).map(|n| format!(", t{n} AS (SELECT * FROM t{})", n - 1));
-    let nested = format!("WITH t0 AS (SELECT 1){} SELECT * FROM t19999", String::from_iter(nested));
+    let nested = (1..5000).map(|n| format!(", t{n} AS (SELECT * FROM t{})", n - 1));
+    let nested = format!("WITH t0 AS (SELECT 1){} SELECT * FROM t4999", String::from_iter(nested));
     for (sql, expected) in [
         (format!("ATTACH '{path}' AS other").as_str(), "not authorized"),
         (&format!("ATTACH '' || '{path}' AS other"), "not authorized"),
