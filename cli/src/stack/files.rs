@@ -239,7 +239,8 @@ fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
 
 fn source_text(file: &str) -> CliResult<String> {
     if Path::new(file).ends_with(spin::MANIFEST) {
-        return spin::compose_file(Path::new(file));
+        let tenant = TENANT_VARIABLES.get().and_then(|variables| variables.get("SKEP_TENANT"));
+        return spin::compose_file(Path::new(file), tenant.map(String::as_str));
     }
     let read = match file {
         "-" => read_bounded(std::io::stdin()),

@@ -39,8 +39,8 @@ pub(super) struct Project {
 }
 
 /// A compose file that runs the project of this manifest as one service.
-pub(crate) fn compose_file(manifest: &Path) -> CliResult<String> {
-    Ok(stack::compose_file(&Project::new(manifest, parse(manifest)?, "")?.app))
+pub(crate) fn compose_file(manifest: &Path, tenant: Option<&str>) -> CliResult<String> {
+    Ok(stack::compose_file(&Project::new(manifest, parse(manifest)?, "")?.app, tenant))
 }
 
 impl Project {

@@ -7,13 +7,14 @@ use serde_json::json;
 
 use super::app::App;
 
-pub(super) fn compose_file(app: &App) -> String {
+/// A tenant gets its own stack, and a free one of its ports.
+pub(super) fn compose_file(app: &App, tenant: Option<&str>) -> String {
     let variable = |name: &String| format!("SPIN_VARIABLE_{}", name.to_uppercase());
     let environment: Vec<_> = app.variables.keys().map(variable).collect();
     let mut service = json!({"build": ".", "environment": environment});
     let has = |kind: &str| app.triggers.iter().any(|trigger| trigger.kind == kind);
     if has("http") {
-        service["ports"] = json!(["3000:80"]);
+        service["ports"] = json!([if tenant.is_some() { "0:80" } else { "3000:80" }]);
     }
     if has("command") {
         service["deploy"] =
@@ -31,7 +32,7 @@ pub(super) fn compose_file(app: &App) -> String {
     let name = app.application.name.to_lowercase();
     let words = name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let mut file = json!({"services": {"app": service}});
-    let name = Vec::from_iter(words).join("-");
+    let name = tenant.map_or_else(|| Vec::from_iter(words).join("-"), str::to_owned);
     if !name.is_empty() {
         file["name"] = name.into();
     }

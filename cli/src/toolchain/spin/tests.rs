@@ -81,8 +81,11 @@ fn references_profiles_and_middleware_are_resolved() {
     let service = json!({
         "build": ".", "environment": [], "ports": ["3000:80"], "x-skep": {"stores": {"cache": {}}},
     });
-    let compose: Value = serde_json::from_str(&stack::compose_file(&app)).unwrap();
+    let compose: Value = serde_json::from_str(&stack::compose_file(&app, None)).unwrap();
     assert_eq!(compose, json!({"name": "my-app", "services": {"app": service}}));
+    let hosted: Value = serde_json::from_str(&stack::compose_file(&app, Some("ann"))).unwrap();
+    assert_eq!(hosted["name"], "ann");
+    assert_eq!(hosted["services"]["app"]["ports"], json!(["0:80"]));
 }
 
 #[test]
