@@ -321,6 +321,15 @@ impl Client {
         }
     }
 
+    /// As [`Self::json`]; nothing if the daemon is the worker-only build, which lacks Docker's API.
+    pub(crate) async fn json_if_served(&self, path: &str) -> CliResult<Option<Value>> {
+        match self.ask(http::Method::GET, path).await? {
+            (status, value) if status.is_success() => Ok(Some(value)),
+            (http::StatusCode::NOT_IMPLEMENTED, _) => Ok(None),
+            (_, value) => Err(refusal(&value)),
+        }
+    }
+
     /// Posts nothing, and gets a JSON document.
     pub(crate) async fn post(&self, path: &str) -> CliResult<Value> {
         let (status, value) = self.ask(http::Method::POST, path).await?;

@@ -10,11 +10,10 @@ use crate::out::{self, text};
 
 /// What the node is, does and listens on; the Swarm block is Docker's line for line.
 pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
-    show(client, client.json("/info").await?, args).await
-}
-
-/// Prints a document in the format of Docker's `/info`.
-pub(crate) async fn show(client: &Client, info: Value, args: &FormatOnly) -> CliResult<()> {
+    let info = match client.json_if_served("/info").await? {
+        Some(info) => info,
+        None => of_worker_only(client).await?,
+    };
     if args.format.is_some() {
         return out::print_formatted(&info, args.format.as_deref());
     }
@@ -27,6 +26,9 @@ pub(crate) async fn show(client: &Client, info: Value, args: &FormatOnly) -> Cli
         format!(" Images: {}", text(&info, "/Images")),
         format!(" Server Version: {}", text(&info, "/ServerVersion")),
     ];
+    if info["SkepWorkerOnly"] == true {
+        lines.push(" Build: worker-only (cannot be a manager)".to_owned());
+    }
     swarm(&mut lines, &info["Swarm"]);
     if info["Swarm"]["Cluster"].is_object() && text(&info, "/Swarm/Error").is_empty() {
         lines.extend(listed_settings(client).await.unwrap_or_default());
@@ -54,6 +56,37 @@ pub(crate) async fn show(client: &Client, info: Value, args: &FormatOnly) -> Cli
         out::note(&text(warning, ""));
     }
     Ok(())
+}
+
+/// The fields of Docker's `/info` for a worker-only node, which does not serve Docker's API.
+async fn of_worker_only(client: &Client) -> CliResult<Value> {
+    let info = client.node().info(skep_wire::pb::InfoRequest {}).await?.into_inner();
+    let managers = Vec::from_iter(info.managers.iter().map(|addr| json!({ "Addr": addr })));
+    let swarm = json!({
+        "LocalNodeState": info.state,
+        "NodeID": info.node_id.as_deref().unwrap_or_default(),
+        "NodeAddr": info.node_addr,
+        "ControlAvailable": info.manager,
+        "Error": info.error,
+        "RemoteManagers": managers,
+    });
+    Ok(json!({
+        "SkepWorkerOnly": true,
+        "Name": info.node_name,
+        "ServerVersion": info.version,
+        "ContainersRunning": info.tasks_running,
+        "Images": info.images,
+        "KernelVersion": info.kernel,
+        "OSType": info.os,
+        "Architecture": info.arch,
+        "NCPU": info.cpus,
+        "MemTotal": info.memory_bytes,
+        "DockerRootDir": info.data_root,
+        "SkepConfinement": info.confinement,
+        "SkepListening": info.listening,
+        "Warnings": info.warnings,
+        "Swarm": swarm,
+    }))
 }
 
 /// The Swarm block, in which Docker's client shows only what the node can tell.
@@ -161,7 +194,7 @@ pub(crate) async fn version(client: &Client, args: &FormatOnly) -> CliResult<()>
         "Os": std::env::consts::OS,
         "Arch": std::env::consts::ARCH,
     });
-    let server = client.json("/version").await;
+    let server = server_version(client).await;
     let both = json!({ "Client": own, "Server": server.as_ref().ok() });
     if args.format.is_some() {
         out::print_formatted(&both, args.format.as_deref())?;
@@ -173,19 +206,30 @@ pub(crate) async fn version(client: &Client, args: &FormatOnly) -> CliResult<()>
             text(&own, "/Arch")
         ))?;
         if let Ok(server) = &server {
-            let line = |name: &str, key: &str| format!(" {name:<19}{}", text(server, key));
-            let api = text(server, "/ApiVersion");
-            let oldest = text(server, "/MinAPIVersion");
-            out::line(&format!(
-                "\nServer:\n{}\n{}\n OS/Arch:           {}/{}",
-                line("Version:", "/Version"),
-                format_args!(" API version:       {api} (minimum version {oldest})"),
+            let mut lines =
+                vec![format!("\nServer:\n Version:           {}", text(server, "/Version"))];
+            if server["ApiVersion"].is_string() {
+                let api = text(server, "/ApiVersion");
+                let oldest = text(server, "/MinAPIVersion");
+                lines.push(format!(" API version:       {api} (minimum version {oldest})"));
+            }
+            lines.push(format!(
+                " OS/Arch:           {}/{}",
                 text(server, "/Os"),
                 text(server, "/Arch")
-            ))?;
+            ));
+            out::line(&lines.join("\n"))?;
         }
     }
     server.map(drop)
+}
+
+async fn server_version(client: &Client) -> CliResult<Value> {
+    if let Some(version) = client.json_if_served("/version").await? {
+        return Ok(version);
+    }
+    let info = client.node().info(skep_wire::pb::InfoRequest {}).await?.into_inner();
+    Ok(json!({ "Version": info.version, "Os": info.os, "Arch": info.arch }))
 }
 
 #[cfg(test)]

@@ -37,8 +37,6 @@ mod node_api {
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use serde_json::{Value, json};
-use skep_wire::pb;
 
 use self::args::{Connect, Daemon, FormatOnly, SwarmJoin};
 use self::client::Client;
@@ -63,9 +61,12 @@ enum Verb {
     Membership(Membership),
     /// Show node and swarm information
     Info(FormatOnly),
+    /// Show the versions of the client and the daemon
+    #[command(hide = true)]
+    Version(FormatOnly),
     /// `swarm join` is the command that managers print
     #[command(subcommand, hide = true)]
-    Swarm(Membership),
+    Swarm(Swarm),
     /// `system dial-stdio` lets a full client connect with `-H ssh://`
     #[command(subcommand, hide = true)]
     System(System),
@@ -83,6 +84,14 @@ enum Membership {
         #[arg(short, long)]
         force: bool,
     },
+}
+
+#[derive(Debug, Subcommand)]
+enum Swarm {
+    #[command(flatten)]
+    Membership(Membership),
+    #[command(external_subcommand)]
+    Other(Vec<String>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -123,54 +132,29 @@ fn run(Cli { connect, verb }: Cli) -> CliResult<()> {
 
 async fn request(connect: &Connect, verb: Verb) -> CliResult<()> {
     let client = &Client::new(connect)?;
-    if !matches!(verb, Verb::System(_) | Verb::Other(_)) {
+    if !matches!(
+        verb,
+        Verb::Version(_) | Verb::System(_) | Verb::Other(_) | Verb::Swarm(Swarm::Other(_))
+    ) {
         client.check().await?;
     }
     match verb {
         Verb::Daemon(_) => restart::run(client).await,
-        Verb::Membership(verb) | Verb::Swarm(verb) => match verb {
+        Verb::Membership(verb) | Verb::Swarm(Swarm::Membership(verb)) => match verb {
             Membership::Join(args) => membership::join(client, args).await,
             Membership::Leave { force } => membership::leave(client, force, &[]).await,
         },
-        Verb::Info(args) => {
-            let response = client.node().info(pb::InfoRequest {}).await?;
-            info::show(client, document(&response.into_inner()), &args).await
-        }
+        Verb::Info(args) => info::info(client, &args).await,
+        Verb::Version(args) => info::version(client, &args).await,
         Verb::System(System::DialStdio { announce }) => ssh::dial_stdio(client, announce).await,
         Verb::Other(words) => Err(unsupported(words.first().map_or("", String::as_str))),
+        Verb::Swarm(Swarm::Other(words)) => {
+            Err(unsupported(&format!("swarm {}", words.first().map_or("", String::as_str))))
+        }
     }
 }
 
 fn unsupported(word: &str) -> CliError {
     CliError::new(format!("the worker-only build of Skep does not have `{word}`"))
         .hint("it has daemon, join, leave and info; run other commands on a manager")
-}
-
-/// The fields of Docker's `/info` that apply to a worker.
-fn document(info: &pb::InfoResponse) -> Value {
-    let managers = Vec::from_iter(info.managers.iter().map(|addr| json!({ "Addr": addr })));
-    let swarm = json!({
-        "LocalNodeState": info.state,
-        "NodeID": info.node_id.as_deref().unwrap_or_default(),
-        "NodeAddr": info.node_addr,
-        "ControlAvailable": info.manager,
-        "Error": info.error,
-        "RemoteManagers": managers,
-    });
-    json!({
-        "Name": info.node_name,
-        "ServerVersion": info.version,
-        "ContainersRunning": info.tasks_running,
-        "Images": info.images,
-        "KernelVersion": info.kernel,
-        "OSType": info.os,
-        "Architecture": info.arch,
-        "NCPU": info.cpus,
-        "MemTotal": info.memory_bytes,
-        "DockerRootDir": info.data_root,
-        "SkepConfinement": info.confinement,
-        "SkepListening": info.listening,
-        "Warnings": info.warnings,
-        "Swarm": swarm,
-    })
 }

@@ -28,6 +28,11 @@ fn join(name: &str, cable: &Cable) -> Result<Swarm> {
     swarm.wait_seen("m1", "w1", "ready", Seen::is_worker)?;
     let info = swarm["w1"].skep(&["info"])?.ok()?;
     ensure!(info.contains("Swarm: active") && info.contains(&manager), "{info}");
+    ensure!(info.contains("Build: worker-only"), "{info}");
+    let version = swarm["w1"].skep(&["version"])?.ok()?;
+    ensure!(version.contains("Server:") && !version.contains("API version"), "{version}");
+    let refused = swarm["w1"].skep(&["swarm", "init"])?.refused()?;
+    ensure!(refused.contains("does not have `swarm init`"), "{refused}");
     let refused = swarm["m1"].skep(&["node", "promote", "w1"])?.refused()?;
     ensure!(refused.contains("runs the worker-only build and can't be promoted"), "{refused}");
 
