@@ -44,6 +44,7 @@ impl Swarm {
             ..Default::default()
         };
         info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
+        info.warnings.extend(crate::serial_ports::warnings(&machine.options.serial_ports));
         let state = self.state().await;
         info.state = match &*state {
             State::Outside => "inactive",

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
+use rustix::fs::Access;
 use skep_api::{Error, Result, SerialPort};
 
 /// The ports of one node, whose description lists them all.
@@ -26,6 +27,18 @@ pub(crate) fn check(ports: &[SerialPort]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A warning for each port that is unplugged, or that the daemon may not open.
+pub(crate) fn warnings(ports: &[SerialPort]) -> Vec<String> {
+    let warnings = ports.iter().filter_map(|SerialPort { path, .. }| {
+        let error = rustix::fs::access(path.as_str(), Access::READ_OK | Access::WRITE_OK).err()?;
+        Some(format!(
+            "WARNING: the serial port {path} is not available: {error}; under systemd, the daemon \
+             needs the drop-in for serial ports"
+        ))
+    });
+    warnings.collect()
 }
 
 /// The paths of each port. Those that lead to the same device now count as one port.

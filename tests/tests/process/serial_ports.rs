@@ -124,6 +124,7 @@ fn one_task_at_a_time_has_a_port_of_socat_through_unplugging_and_updates() -> Re
         let ended = result(blocked)?;
         ensure!(ended.starts_with(error), "{ended}");
         ensure!(act("line-file /dev/meter gone")?.starts_with("error: "));
+        ensure!(skep(&daemon, "info")?.stderr.contains(&format!("{path} is not available")));
         quiet = plug(&mut cable)?;
         assert_eq!(act("line-file /dev/meter back")?, "BACK");
     }
