@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::sync::mpsc::{self, Receiver};
 
 use anyhow::{Context, Result, ensure};
-use rustix::termios::{ControlModes, tcgetattr};
+use rustix::termios::{ControlModes, InputModes, tcgetattr};
 use serde_json::json;
 use skep_tests::{Cable, Daemon, Finished, LIMIT, Setup, Tenant, free_port, wait_for};
 
@@ -84,7 +84,7 @@ fn one_task_at_a_time_has_a_port_of_socat_through_unplugging_and_updates() -> Re
     let (path, alias) = (cable.port(), format!("{}-alias", cable.port()));
     std::os::unix::fs::symlink(&path, &alias)?;
     let config = format!("{path}.toml");
-    fs::write(&config, format!("allow-device = ['{path},baud=19200,stop-bits=2']"))?;
+    fs::write(&config, format!("allow-device = ['{path},baud=19200,parity=odd,stop-bits=2']"))?;
     let args = ["--config", &config, "--allow-device", &alias].map(str::to_owned).into();
     let daemon = Daemon::start_with(Setup { args, ..Setup::default() })?;
     daemon.init_swarm()?;
@@ -105,6 +105,7 @@ fn one_task_at_a_time_has_a_port_of_socat_through_unplugging_and_updates() -> Re
     ensure!(act(&format!("line-file /dev/meter {}", "x".repeat(300_000)))? == "X".repeat(300_000));
     let line = tcgetattr(Cable::open(&path)?)?;
     ensure!(line.output_speed() == 19_200 && line.control_modes.contains(ControlModes::CSTOPB));
+    ensure!(line.input_modes.contains(InputModes::INPCK | InputModes::IGNPAR));
 
     let other =
         skep(&daemon, "run --rm acts:1 stat /dev/meter resolve meter.serial.internal")?.ok()?;

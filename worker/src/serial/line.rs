@@ -29,6 +29,12 @@ pub(super) async fn open(port: SerialPort) -> io::Result<AsyncFd<OwnedFd>> {
         let mut termios = tcgetattr(&fd)?;
         configure(&mut termios, &port)?;
         tcsetattr(&fd, OptionalActions::Now, &termios)?;
+        if !is_applied(&termios, &tcgetattr(&fd)?) {
+            tracing::warn!(
+                path = port.path.as_str(),
+                "a serial port's driver changed or ignored line settings"
+            );
+        }
         Ok(fd)
     });
     AsyncFd::new(opened.await??)
@@ -76,12 +82,22 @@ fn configure(termios: &mut Termios, port: &SerialPort) -> io::Result<()> {
     control.set(ControlModes::CSTOPB, port.stop_bits == 2);
     control.set(ControlModes::CRTSCTS, port.flow_control == Some(FlowControl::Hardware));
     let input = &mut termios.input_modes;
-    input.remove(InputModes::IXANY | InputModes::INPCK);
+    input.remove(InputModes::IXANY);
+    input.set(InputModes::INPCK | InputModes::IGNPAR, port.parity.is_some());
     input.set(
         InputModes::IXON | InputModes::IXOFF,
         port.flow_control == Some(FlowControl::Software),
     );
     Ok(port.baud.map_or(Ok(()), |baud| termios.set_speed(baud))?)
+}
+
+/// Whether the driver accepted the settings. It substitutes those that it lacks, without an error.
+fn is_applied(wanted: &Termios, found: &Termios) -> bool {
+    let modes =
+        ControlModes::CSIZE | ControlModes::PARENB | ControlModes::CSTOPB | ControlModes::CRTSCTS;
+    // A receiver tolerates a speed that is rounded by 2%.
+    wanted.control_modes & modes == found.control_modes & modes
+        && wanted.output_speed().abs_diff(found.output_speed()) <= wanted.output_speed() / 50
 }
 
 async fn on_own_thread<T: Send + 'static>(
