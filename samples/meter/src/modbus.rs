@@ -24,9 +24,12 @@ pub fn read_register(port: &str, unit: u8, register: u16) -> Result<u16> {
     let deadline = Instant::now() + RESPONSE_TIME_MAX;
     let mut response = [0; 7];
     read_until(&mut port, &mut response[..5], deadline)?;
-    ensure!(response[1] & EXCEPTION == 0, "the meter reports exception {}", response[2]);
+    if response[1] & EXCEPTION != 0 {
+        // The checksum of a frame that includes its own is zero.
+        ensure!(crc(&response[..5]) == 0, "the response is damaged");
+        bail!("the meter reports exception {}", response[2]);
+    }
     read_until(&mut port, &mut response[5..], deadline)?;
-    // The checksum of a frame that includes its own is zero.
     ensure!(
         response[..3] == [unit, READ_HOLDING_REGISTERS, 2] && crc(&response) == 0,
         "the response is damaged"
