@@ -52,6 +52,10 @@ impl Device {
         let mut devices: Vec<Self> = Vec::new();
         for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
             let device: Self = entry.parse()?;
+            if Self::is_other_kind(entry) {
+                let message = format!("device {}: {}", device.source, Self::SUPPORTED);
+                return Err(Error::invalid(message).hint("remove the entry"));
+            }
             if devices.len() == DEVICES_MAX {
                 let message = format!("a service can have at most {DEVICES_MAX} devices");
                 return Err(Error::invalid(message).hint("divide them among several services"));
@@ -155,7 +159,7 @@ impl fmt::Display for Device {
 }
 
 /// Whether `text` is an absolute path in its only spelling, without the separators of labels.
-pub(crate) fn is_path(text: &str) -> bool {
+fn is_path(text: &str) -> bool {
     let is_name = |name: &str| !["", ".", ".."].contains(&name);
     text.len() <= PATH_BYTES_MAX
         && text.strip_prefix('/').is_some_and(|names| names.split('/').all(is_name))
@@ -289,6 +293,7 @@ mod tests {
         {
             Device::parse_list(bad).expect_err(bad);
         }
+        assert!(Device::parse_list("/dev/video0").unwrap_err().message.contains(Device::SUPPORTED));
     }
 
     #[test]

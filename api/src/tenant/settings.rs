@@ -35,8 +35,9 @@ impl Tenant {
                 policy.bind_mounts = list.parse("an absolute path without `..`", directory)?;
             }
             "devices" => {
-                let path = |text: &str| crate::device::is_path(text).then(|| text.to_owned());
-                policy.devices = list.parse("an absolute path like /dev/ttyUSB0", path)?;
+                let path =
+                    |text: &str| text.parse::<crate::SerialPort>().ok().map(|port| port.path);
+                policy.devices = list.parse("a serial port's path like /dev/ttyUSB0", path)?;
             }
             "host-ports" => {
                 policy.host_ports =

@@ -44,6 +44,8 @@ fn an_invalid_setting_is_named_and_changes_nothing() {
         ("egress", "a.example"),
         ("bind-mounts", "/srv/../etc"),
         ("devices", "ttyUSB0"),
+        ("devices", "/dev/ttyUSB0:/dev/meter"),
+        ("devices", "/dev/video0"),
         ("host-ports", "yes"),
         ("require", "selinux"),
         ("taks", ""),
