@@ -98,9 +98,13 @@ impl Ignored {
     /// The warnings, including those for Skep options in the wrong place in `project`.
     pub(crate) fn into_warnings(mut self, project: &Project) -> Vec<Warning> {
         let mut warnings = misplaced_options(project);
+        let mut devices = project.services.values().flat_map(|service| &service.devices).peekable();
+        // Beside a serial port, Docker's warning about the whole key would be wrong.
+        if devices.peek().is_some() && devices.all(|entry| Device::is_other_kind(entry)) {
+            self.unsupported.insert("devices".to_owned());
+        }
         for (name, service) in &project.services {
             for entry in service.devices.iter().filter(|entry| Device::is_other_kind(entry)) {
-                self.unsupported.insert("devices".to_owned());
                 let (entry, supported) = (excerpt(entry), Device::SUPPORTED);
                 let text = format!("service {name}: device `{entry}` is ignored: {supported}");
                 warnings.push(Warning::Notice(text));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use skep_api::{Service, Task, TaskState, format_duration};
+use skep_api::{Device, Service, Task, TaskState, format_duration};
 use skep_wire::pb;
 
 use super::current::{by_slot, has_converged, is_updating};
@@ -64,7 +64,12 @@ pub(crate) fn reason(service: &Service, tasks: &[Task], waits: &Waits) -> Option
 }
 
 /// The error for an obstacle. It has a hint unless the cause is in a failed task.
-pub(super) fn obstacle(obstacle: Obstacle, tasks: &[Task], waits: &Waits) -> CliError {
+pub(super) fn obstacle(
+    obstacle: Obstacle,
+    service: &Service,
+    tasks: &[Task],
+    waits: &Waits,
+) -> CliError {
     const PLACEMENT_FIX: &str = "change the service's constraints, reservations or ports, or add a \
                                  node that fits; `skep node ls` lists the nodes";
     match obstacle {
@@ -72,6 +77,13 @@ pub(super) fn obstacle(obstacle: Obstacle, tasks: &[Task], waits: &Waits) -> Cli
             let why = tasks.iter().find(|task| has_no_node(task)).map(|t| placement(t, waits));
             CliError::new(format!("no node can accept a task: {}", why.unwrap_or_default()))
                 .hint(PLACEMENT_FIX)
+        }
+        Obstacle::NoEligibleNode if !Device::of(&service.spec).is_empty() => {
+            let why = "no active node offers the service's serial ports and meets its constraints";
+            CliError::new(why).hint(
+                "offer them with `skep daemon --allow-device`; `skep node inspect` lists a node's \
+                 ports under skep.devices",
+            )
         }
         Obstacle::NoEligibleNode => {
             CliError::new("no active node meets the service's constraints").hint(PLACEMENT_FIX)

@@ -182,7 +182,7 @@ impl Group<'_> {
         match obstacle.filter(|o| self.waiting.timeout.is_none() || *o == Obstacle::NotRestarted) {
             None => Ok(false),
             Some(obstacle) => {
-                let error = cause::obstacle(obstacle, &tasks, &member.waits);
+                let error = cause::obstacle(obstacle, &service, &tasks, &member.waits);
                 Err(self.failed(&service, error).await)
             }
         }

@@ -46,6 +46,7 @@ fn serial_ports_are_requested_and_other_devices_get_a_warning() {
         assert_eq!(label(&[&text]), "/dev/ttyUSB0:/dev/meter");
         let warned = warnings(&text, &[]);
         assert!(warned.contains("device `/dev/dri` is ignored: only serial ports"), "{warned}");
+        assert!(!warned.contains("unsupported options"), "{warned}");
         let bad = dialect.to_owned() + &service("devices: ['/dev/ttyUSB0:meter']");
         assert!(deploy(&[&bad], &[]).unwrap_err().message.contains("absolute paths"));
     }

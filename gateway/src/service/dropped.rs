@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_api::{EXTRA_HOSTS_LABEL, PortConfig, ServiceOption, ServiceSpec};
+use skep_api::{Device, EXTRA_HOSTS_LABEL, PortConfig, ServiceOption, ServiceSpec};
 
 use super::hosts;
 
@@ -39,8 +39,8 @@ pub(super) fn reconcile(old: &ServiceSpec, new: &mut ServiceSpec, source: Source
             (Source::Other, false) => continue,
             (Source::Other, true) => "removed, and no longer restricts the service".to_owned(),
             (Source::StackDeploy, false) => {
-                "removed. Docker's client does not send x-skep; set it under deploy.labels"
-                    .to_owned()
+                let key = if label == Device::LABEL { "devices" } else { "x-skep" };
+                format!("removed. Docker's client does not send {key}; set it under deploy.labels")
             }
             (Source::StackDeploy, true) => {
                 new.labels.insert(label.clone(), value.clone());
@@ -78,6 +78,7 @@ mod tests {
             ("skep.egress", Source::Other, false, "skep.egress was removed"),
             ("skep.rebalance", Source::StackDeploy, false, "skep.rebalance was removed"),
             ("skep.rebalance", Source::Other, false, ""),
+            ("skep.devices", Source::StackDeploy, false, "does not send devices"),
             ("tier", Source::StackDeploy, false, ""),
         ] {
             let (mut old, mut new) = (ServiceSpec::default(), ServiceSpec::default());

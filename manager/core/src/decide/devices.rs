@@ -12,8 +12,10 @@
 //! A task that was told to stop holds no port here. Its node makes the next task wait for it, which
 //! also covers the time in which that node is offline.
 
-use skep_api::{Device, Id, Node, Service, ServiceSpec, Slot, Task, UpdateOrder};
+use skep_api::{Device, Id, Mode, Node, Service, ServiceSpec, Slot, Task, UpdateOrder};
 
+use super::constraint;
+use crate::explain::name_some;
 use crate::store::View;
 
 /// The serial ports that a task requests.
@@ -61,9 +63,14 @@ pub(super) fn kept_node(view: &View, task: &Task) -> Option<Id<Node>> {
 
 /// Whether the node's ports let it have a task of a global service.
 pub(super) fn suit_global(view: &View, service: &Service, node: &Node) -> bool {
-    let offers = |devices: &[Device]| !devices.is_empty() && missing(node, devices).is_none();
     missing(node, &view.service_settings(service).devices).is_none()
-        || view.tasks_in(service.id, Slot::Node(node.id)).any(|task| offers(of(view, task)))
+        || had_ports(view, service, node)
+}
+
+/// Whether the node offers the ports of one of its tasks of a global service.
+fn had_ports(view: &View, service: &Service, node: &Node) -> bool {
+    let offers = |devices: &[Device]| !devices.is_empty() && missing(node, devices).is_none();
+    view.tasks_in(service.id, Slot::Node(node.id)).any(|task| offers(of(view, task)))
 }
 
 /// The warnings for a spec that requests serial ports.
@@ -81,6 +88,12 @@ pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
             paths.join(" --allow-device ")
         ));
     }
+    if let Some(nodes) = blocking_nodes(view, spec, &devices) {
+        warnings.push(format!(
+            "service {name}: the update will wait at nodes that do not offer its new serial ports \
+             ({nodes}); offer the ports there, or exclude the nodes with a constraint"
+        ));
+    }
     let mut configs = spec.update.iter().chain(&spec.rollback);
     if configs.any(|config| config.order == Some(UpdateOrder::StartFirst)) {
         warnings.push(format!(
@@ -88,4 +101,15 @@ pub fn device_warnings(view: &View, spec: &ServiceSpec) -> Vec<String> {
         ));
     }
     warnings
+}
+
+/// The nodes that take part in an update of a global service to `spec`, but lack its ports.
+fn blocking_nodes(view: &View, spec: &ServiceSpec, devices: &[Device]) -> Option<String> {
+    let service = view.service_named(&spec.name).filter(|_| spec.mode == Mode::Global)?;
+    let blocks = |node: &&Node| {
+        missing(node, devices).is_some()
+            && constraint::all_hold(spec, node)
+            && had_ports(view, service, node)
+    };
+    name_some(view.nodes().filter(blocks).map(|node| node.description.hostname.clone()))
 }

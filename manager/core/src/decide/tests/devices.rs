@@ -115,6 +115,8 @@ fn a_global_service_runs_where_the_port_is_and_a_wrong_path_stops_one_node() {
         "node n1 serial=/a\nnode n2 serial=/a\nnode n3\nsvc meter mode=global {PORT}\nrun"
     ));
     assert_eq!(wanted(&swarm), ["meter n1", "meter n2"]);
+    let moved = service_spec("meter", &["mode=global", "label=skep.devices:/typo"]);
+    assert!(device_warnings(&swarm.view(), &moved).concat().contains("serial ports (n1, n2)"));
     swarm.run("update meter label=skep.devices:/typo\nrun");
     let tasks = wanted(&swarm);
     assert_eq!(tasks.len(), 2, "{tasks:?}");
