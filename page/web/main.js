@@ -109,10 +109,13 @@ async function enter(code) {
   start();
 }
 
-/** Any site can link here with a code of its own, and a visitor's token is their only way back. */
+/** Any site can link here with a code of its own, and would then see what the user enters. */
 async function enterFromLink(code) {
-  const text = `If the link is for another user, this browser forgets the access token of the demo ${visit()?.tenant}.`;
-  if (visit() && !(await confirmed({ title: "Sign in with this link?", text, action: "Sign in" }))) return start();
+  const text = visit()
+    ? `If the link is for another user, this browser forgets the access token of the demo ${visit().tenant}.`
+    : "You are already signed in. Continue only if this link is from your own `skep ui`, because it may be for another user.";
+  const isTaken = visit() || (await isSignedIn());
+  if (isTaken && !(await confirmed({ title: "Sign in with this link?", text, action: "Sign in" }))) return start();
   enter(code);
 }
 

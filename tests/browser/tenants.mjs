@@ -107,6 +107,7 @@ await signIn(token);
 await draft();
 const tab = await ann.context().newPage();
 await tab.goto(skep("ui"));
+await tab.getByRole("dialog").getByRole("button", { name: "Sign in" }).click();
 await ann.getByRole("link", { name: "Tenants" }).waitFor();
 await draft();
 await browser.close();
