@@ -90,7 +90,9 @@ impl std::error::Error for CliError {}
 impl From<tonic::Status> for CliError {
     fn from(status: tonic::Status) -> Self {
         let error = Self::from_daemon(&skep_wire::from_status(&status));
-        match status.message().contains("unknown method") {
+        // A manager's authorisation refuses a call that it does not know.
+        let is_denied = status.code() == tonic::Code::PermissionDenied;
+        match is_denied && status.message().contains("unknown method /skep.") {
             true => error.hint("this needs a newer daemon: upgrade every manager"),
             false => error,
         }
