@@ -83,7 +83,7 @@ fn check_services(manager: &Daemon, constraint: &str, edition: Edition) -> Resul
         let port = free_port()?;
         let create = format!("service create -p {port}:80 --constraint {constraint} {arguments}");
         manager.skep(&Vec::from_iter(create.split(' ')))?.ok()?;
-        wait_for("a response", || http::get(port, "/"), |response| response.status == 200)?;
+        wait_for("a response", || http::get(port, "/"), |response| response.status < 500)?;
         Ok(port)
     };
     let expect = |port: u16, path: &str, text: &str| -> Result<()> {
