@@ -1,5 +1,6 @@
 //! `cargo xtask dist`: static tarballs and Debian packages in `target/dist`, with checksums.
 
+mod notices;
 mod package;
 
 use std::fs;
@@ -54,6 +55,17 @@ pub(crate) enum Edition {
     Worker,
     /// Only a worker.
     Edge,
+}
+
+impl Edition {
+    /// Cargo's arguments for the edition's package and features.
+    const fn selection(self) -> &'static [&'static str] {
+        match self {
+            Self::Full => &["-p", "skep-cli"],
+            Self::Worker => &["-p", "skep-cli", "--no-default-features", "--features", "worker"],
+            Self::Edge => &["-p", "skep-edge"],
+        }
+    }
 }
 
 /// Builds the packages that the arguments select.
@@ -128,16 +140,16 @@ pub(crate) fn build(edition: Edition, archs: &[Arch]) -> Result<()> {
     }
     match edition {
         Edition::Full => archs.iter().copied().try_for_each(build_full),
-        Edition::Worker => {
-            build_small(&["-p", "skep-cli", "--no-default-features", "--features", "worker"], archs)
-        }
-        Edition::Edge => build_small(&["-p", "skep-edge"], archs),
+        Edition::Worker | Edition::Edge => build_small(edition.selection(), archs),
     }
 }
 
 fn build_full(arch: Arch) -> Result<()> {
     let mut build = cargo();
-    build.args(["rustc", "--release", "-p", "skep-cli", "--bin", "skep"]).args(SETTINGS);
+    build
+        .args(["rustc", "--release", "--bin", "skep"])
+        .args(Edition::Full.selection())
+        .args(SETTINGS);
     if arch == AARCH64 {
         // Position-independent code can fill the GOT beyond the 32 KiB that glibc's libm reaches.
         // A static binary for this target has a fixed address either way.

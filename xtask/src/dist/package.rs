@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{Arch, Edition};
+use super::{Arch, Edition, notices};
 use crate::command::{output, repository, run};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -42,7 +42,7 @@ pub(super) fn create(
     if root.exists() {
         fs::remove_dir_all(&root)?;
     }
-    stage(&root, name, binary, native)?;
+    stage(&root, name, binary, native, &notices::collect(edition, arch)?)?;
     let tar = ["--owner=0", "--group=0", "--sort=name", "-czf", &format!("{stem}.tar.gz"), &stem];
     run(Command::new("tar").current_dir(&directory).args(tar))?;
 
@@ -78,7 +78,13 @@ Description: orchestrator for WebAssembly components ({summary})
     Ok(fs::remove_dir_all(root)?)
 }
 
-fn stage(root: &Path, name: &str, binary: &Path, native: Option<&Path>) -> Result<()> {
+fn stage(
+    root: &Path,
+    name: &str,
+    binary: &Path,
+    native: Option<&Path>,
+    notices: &str,
+) -> Result<()> {
     let place = |path: &str| -> Result<PathBuf> {
         let path = root.join(path);
         fs::create_dir_all(path.parent().context("the path has no parent")?)?;
@@ -94,6 +100,7 @@ fn stage(root: &Path, name: &str, binary: &Path, native: Option<&Path>) -> Resul
     ] {
         fs::copy(repository().join(source), place(path)?)?;
     }
+    fs::write(place(&format!("usr/share/doc/{name}/third-party-notices"))?, notices)?;
     let Some(native) = native else { return normalise_modes(root) };
     for (shell, path) in COMPLETIONS {
         fs::write(place(path)?, output(Command::new(native).args(["completion", shell]))?)?;

@@ -1,0 +1,89 @@
+//! The licences and notices of the libraries in a static binary, which must accompany its copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use cargo_metadata::MetadataCommand;
+
+use super::{Arch, Edition};
+use crate::command::{cargo, output, repository};
+
+const INTRODUCTION: &str = "\
+Skep is statically linked with the GNU C Library (LGPL-2.1-or-later,
+https://www.gnu.org/software/libc/), Rust's standard library (MIT OR Apache-2.0),
+and the crates below, whose sources are on https://crates.io.
+To link it with another version of a library, run `cargo xtask dist` in Skep's sources.
+";
+/// Part of Debian's `base-files`.
+const GLIBC_LICENCE: &str = "/usr/share/common-licenses/LGPL-2.1";
+
+/// Lists the crates of one binary, and then each distinct text once.
+pub(super) fn collect(edition: Edition, arch: Arch) -> Result<String> {
+    let mut tree = cargo();
+    tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"]);
+    let tree = output(tree.args(["--target", arch.triple]).args(edition.selection()))?;
+    let linked = BTreeSet::from_iter(tree.lines());
+    let metadata = MetadataCommand::new().current_dir(repository()).exec()?;
+
+    let mut notices = format!("{INTRODUCTION}\n");
+    let mut texts = BTreeMap::from([(read(Path::new(GLIBC_LICENCE))?, vec!["glibc".to_owned()])]);
+    for package in &metadata.packages {
+        // The lines of the workspace's own crates also have a path, so they do not match.
+        let name = format!("{} v{}", package.name, package.version);
+        if linked.contains(name.as_str()) {
+            writeln!(notices, "{name}: {}", package.license.as_deref().unwrap_or("see below"))?;
+            for path in licence_files(package.manifest_path.with_file_name("").as_std_path())? {
+                texts.entry(read(&path)?).or_default().push(name.clone());
+            }
+        }
+    }
+    for (text, mut names) in texts {
+        names.dedup();
+        writeln!(notices, "\n==== {}\n\n{text}", names.join(", "))?;
+    }
+    Ok(notices)
+}
+
+fn read(path: &Path) -> Result<String> {
+    let bytes = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+}
+
+/// Subdirectories count too, because they hold bundled C libraries.
+fn licence_files(directory: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            files.extend(licence_files(&entry.path())?);
+        } else if is_licence(&entry.file_name().to_string_lossy().to_lowercase()) {
+            files.push(entry.path());
+        }
+    }
+    Ok(files)
+}
+
+fn is_licence(name: &str) -> bool {
+    let mut parts = name.split(['.', '-', '_']);
+    matches!(parts.next(), Some("license" | "licence" | "notice" | "copying" | "copyright"))
+        && parts.next_back() != Some("rs")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_notices_cover_what_an_edition_links() {
+        let notices = collect(Edition::Edge, crate::dist::host().unwrap()).unwrap();
+        for text in ["\nwasmtime v", "Tokio Contributors", "For Zstandard software", "GNU LESSER"] {
+            assert!(notices.contains(text), "{text}");
+        }
+        for name in ["\ncranelift-codegen v", "\nserde_derive v", "\nskep-api v"] {
+            assert!(!notices.contains(name), "{name}");
+        }
+    }
+}
