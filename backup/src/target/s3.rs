@@ -180,12 +180,23 @@ impl Bucket {
         // Some servers lack conditional writes. Names are unique even without them.
         if response.status() == StatusCode::NOT_IMPLEMENTED {
             let url = self.bucket.put_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFE);
-            response = self.send(Method::PUT, url, content, Condition::None).await?;
+            response = self.send(Method::PUT, url, content.clone(), Condition::None).await?;
         }
         match response.status() {
+            // An earlier attempt may have stored the object although it seemed to fail.
+            StatusCode::PRECONDITION_FAILED if self.holds(name, &content).await? => Ok(()),
             StatusCode::PRECONDITION_FAILED => Err(exists(name)),
             _ => self.accept(response).await.map(drop),
         }
+    }
+
+    async fn holds(&self, name: &str, mut content: &[u8]) -> Result<bool> {
+        let mut stored = self.read(name).await?;
+        while let Some(piece) = stored.try_next().await? {
+            let Some(rest) = content.strip_prefix(&*piece) else { return Ok(false) };
+            content = rest;
+        }
+        Ok(content.is_empty())
     }
 
     fn key(&self, name: &str) -> String {
@@ -209,11 +220,7 @@ impl Bucket {
         loop {
             let sent =
                 self.send_once(method.clone(), url.clone(), content.clone(), condition).await;
-            let is_final = match &sent {
-                Ok(response) => !is_transient(response.status()),
-                // It may have succeeded, and a repetition would then be refused.
-                Err(_) => condition == Condition::Absent,
-            };
+            let is_final = sent.as_ref().is_ok_and(|response| !is_transient(response.status()));
             if is_final || attempt == ATTEMPTS_MAX {
                 return sent;
             }

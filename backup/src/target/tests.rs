@@ -123,6 +123,20 @@ async fn each_step_of_an_upload_survives_a_transient_failure() {
     assert_eq!(requests.lock().len(), responses.len());
 }
 
+#[tokio::test]
+async fn an_upload_that_was_stored_despite_an_error_succeeds() {
+    let refused = Err(ErrorKind::AlreadyExists);
+    for failure in ["504 Gateway Timeout", "not HTTP"] {
+        for (stored, expected) in [("ab", Ok(())), ("a", refused), ("abc", refused)] {
+            let responses = [(failure, ""), ("412 Precondition Failed", ""), ("200 OK", stored)];
+            let (target, _) =
+                bucket(responses.map(|(head, body)| (head, body.into())).into()).await;
+            let result = target.put(&format!("{SET}/blobs/x"), b"ab").await;
+            assert_eq!(result.map_err(|error| error.kind), expected, "{failure}, {stored}");
+        }
+    }
+}
+
 #[test]
 fn parts_grow_unless_the_server_needs_equal_ones() {
     let mebibytes = |host| [0, 2000, 9999].map(|earlier| s3::part_bytes(host, earlier) >> 20);
