@@ -24,6 +24,14 @@ pub enum ParseDurationError {
     Negative(String),
 }
 
+/// Reads a whole number of days, such as `30d`, or what [`parse_duration`] reads.
+pub fn parse_long_duration(text: &str) -> Result<Duration, ParseDurationError> {
+    match text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
+        Some(days) => Ok(Duration::from_secs(u64::from(days) * 24 * 3600)),
+        None => parse_duration(text),
+    }
+}
+
 /// Reads a duration: numbers with units `ns`, `us`, `ms`, `s`, `m`, `h`, one after the other, or `0`.
 pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
     match text.strip_prefix('-').map(|magnitude| unsigned(magnitude, text)) {

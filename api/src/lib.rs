@@ -97,7 +97,9 @@ pub use demand::{Demand, ScaleToZero};
 pub use depends::{Dependency, DependencyCondition};
 pub use descriptors::DescriptorShares;
 pub use device::{Device, FlowControl, Parity, SerialPort};
-pub use duration::{ParseDurationError, format_duration, human_duration, parse_duration};
+pub use duration::{
+    ParseDurationError, format_duration, human_duration, parse_duration, parse_long_duration,
+};
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use egress::Destination;
 pub use error::{Error, ErrorKind, Result};

@@ -4,12 +4,10 @@
 
 mod certificate;
 
-use std::time::Duration;
-
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
-use skep_api::{Provisioner, Role, Time, parse_duration};
+use skep_api::{Provisioner, Role, Time, parse_long_duration};
 use skep_wire::pb;
 
 use self::certificate::Certificate;
@@ -114,12 +112,7 @@ pub(crate) fn random_bytes<const N: usize>() -> CliResult<[u8; N]> {
 
 /// Reads `30d`, or what Go takes for a duration, in nanoseconds.
 pub(crate) fn lifetime(text: &str) -> CliResult<u64> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    let parsed = match days {
-        Some(days) => Ok(Duration::from_secs(u64::from(days) * 24 * 3600)),
-        None => parse_duration(text),
-    };
-    let lifetime = parsed.map_err(|error| {
+    let lifetime = parse_long_duration(text).map_err(|error| {
         CliError::flag("--expires", text, &error).hint("use days or hours, such as 30d or 12h")
     })?;
     Ok(u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use skep_api::{Task, Time, parse_duration};
+use skep_api::{Task, Time, parse_long_duration};
 use skep_wire::pb;
 
 use crate::args::{LogFlags, Logs};
@@ -160,13 +160,13 @@ pub(crate) fn moment(text: &str, flag: &str) -> CliResult<u64> {
         return Ok(time.as_nanos());
     }
     // As in Docker, `0` is the year 1970 and not a duration.
-    if let Some(duration) = parse_duration(text).ok().filter(|_| text != "0") {
+    if let Some(duration) = parse_long_duration(text).ok().filter(|_| text != "0") {
         let now = Duration::from_nanos(now().as_nanos());
         return Ok(now.saturating_sub(duration).as_nanos() as u64);
     }
     Time::parse_unix(text).map(Time::as_nanos).ok_or_else(|| {
         CliError::new(format!("invalid value for {flag}: {text}"))
-            .hint("use RFC 3339 (2026-01-02T15:04:05Z), seconds since 1970, or a duration in s, m or h (10m)")
+            .hint("use RFC 3339 (2026-01-02T15:04:05Z), seconds since 1970, or a duration in s, m, h or d (10m)")
     })
 }
 
@@ -180,6 +180,7 @@ mod tests {
         assert_eq!(read("1970-01-01T00:00:01.5Z").ok(), Some(1_500_000_000));
         assert_eq!(read("12.25").ok(), Some(12_250_000_000));
         assert!(read("10m").is_ok_and(|ns| ns > 0));
+        assert!((read("49h").ok()..read("47h").ok()).contains(&read("2d").ok()));
         assert_eq!(read("0").ok(), Some(0));
         assert!(read("soon").is_err());
     }

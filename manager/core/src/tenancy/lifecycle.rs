@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Duration;
 
 use skep_api::{
     AccessSpec, Digest, Error, ErrorKind, IdGen, Result, Role, SigningKey, Tenant, TenantDefaults,
-    Time, excerpt, parse_duration,
+    Time, excerpt, parse_long_duration,
 };
 
 use super::names::{Existing, NAMES_LEVEL, claim_domains, claim_stack, foreign_objects, refused};
@@ -328,7 +327,7 @@ fn configure(
 }
 
 fn deletion_delay_ms(text: &str) -> Result<Option<u64>> {
-    match duration(text) {
+    match parse_long_duration(text).ok() {
         Some(delay) => Ok(Some(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))),
         None if text == "never" => Ok(None),
         None => {
@@ -338,19 +337,12 @@ fn deletion_delay_ms(text: &str) -> Result<Option<u64>> {
     }
 }
 
-/// Parses a number of days, such as `30d`, or a duration.
-fn duration(text: &str) -> Option<Duration> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    let days = days.map(|days| Duration::from_secs(u64::from(days) * 24 * 3600));
-    days.or_else(|| parse_duration(text).ok())
-}
-
 /// Parses `never`, a duration, an RFC 3339 time, or a date, which means its start in UTC.
 pub(crate) fn expiry(text: &str, date: Time) -> Result<Option<Time>> {
     if text == "never" {
         return Ok(None);
     }
-    let relative = duration(text).map(|time| date.after(time));
+    let relative = parse_long_duration(text).ok().map(|time| date.after(time));
     let absolute = |text: &str| {
         let nanos = text.parse::<jiff::Timestamp>().ok()?.as_nanosecond();
         u64::try_from(nanos).ok().map(Time::from_nanos)
