@@ -92,7 +92,7 @@ pub use sandbox::runtime::{Load, Runtime, RuntimeConfig};
 pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats};
 pub use trigger::component::Component;
 pub use trigger::http::{
-    Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, UploadWatch, Visit,
+    Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, ServedBody, UploadWatch, Visit,
     end_with_grpc_status, http_server,
 };
 pub use trigger::load::RequestCounts;

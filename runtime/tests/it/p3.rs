@@ -106,9 +106,9 @@ fn post(path: &str, body: Vec<u8>) -> Request<Full<Data>> {
 #[tokio::test]
 async fn an_instance_serves_one_request_after_the_other_unless_the_service_wants_new_ones() {
     let (_bench, sandbox) = start(stage()).await;
-    for count in 1..=3 {
-        assert_eq!(get(&sandbox, "/served").await, (StatusCode::OK, count.to_string()));
-    }
+    // A request gets another instance if the first is still finishing the one before.
+    let third = async { while get(&sandbox, "/served").await.1 != "3" {} };
+    tokio::time::timeout(LIMIT, third).await.expect("an instance serves a third request");
     let mut fresh = stage();
     fresh.grant.instance_reuse = Some(false);
     let (_bench, sandbox) = start(fresh).await;

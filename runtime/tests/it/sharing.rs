@@ -78,6 +78,7 @@ async fn requests_share_instances_within_bounds() {
     without_reuse_requests_are_isolated_and_queue_for_memory(&rig).await;
     an_instance_that_accepts_no_more_calls_is_replaced(&rig).await;
     each_request_keeps_its_trace(&rig).await;
+    a_repeated_length_can_be_returned_in_a_response_without_content(&rig).await;
     the_components_of_an_app_take_turns_with_its_memory(&rig).await;
 }
 
@@ -102,6 +103,16 @@ async fn many_requests_wait_in_few_instances_and_a_stop_waits_for_them(rig: &Rig
     };
     assert_eq!(tokio::join!(biased; sandbox.stop(LIMIT), finish).0, Outcome::Stopped);
     assert_eq!((sandbox.requests().failed, sandbox.memory()), (0, Bytes(0)));
+}
+
+async fn a_repeated_length_can_be_returned_in_a_response_without_content(rig: &Rig) {
+    let (sandbox, _) = rig.start(Stage::default());
+    let request = Request::get("/unmodified").header("host", "web");
+    let request = request.header("content-length", 2).header("content-length", 2);
+    let request = request.body(HttpBody::default()).unwrap();
+    let response = sandbox.enter().unwrap().answer(request, CLIENT).await.unwrap();
+    assert_eq!(response.status(), StatusCode::NOT_MODIFIED);
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "");
 }
 
 async fn a_busy_instance_delays_no_new_request(rig: &Rig) {
@@ -149,6 +160,8 @@ async fn without_reuse_requests_are_isolated_and_queue_for_memory(rig: &Rig) {
     log.wait_for("requests are waiting for memory: the task's limit of 16 MiB").await;
     assert!(bystander.finish().await.is_some());
     assert_eq!(third.await.unwrap(), StatusCode::OK);
+    assert_eq!(get(&sandbox, "/audited").await.0, StatusCode::INTERNAL_SERVER_ERROR);
+    log.wait_for("audited after the error").await;
 }
 
 async fn an_instance_that_accepts_no_more_calls_is_replaced(rig: &Rig) {

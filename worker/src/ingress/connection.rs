@@ -12,12 +12,12 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode, Version};
+use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use skep_api::TrustedProxies;
-use skep_runtime::{HttpError, http_server};
+use skep_runtime::{HttpError, ServedBody, http_server};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -28,7 +28,6 @@ use super::clients::{Client, Clients};
 use super::forwarded::Source;
 use super::head::{self, HEAD_BYTES_MAX};
 use super::http::{AnswerBody, Requests, own_response};
-use super::request::empty;
 use super::response::Held;
 use super::routes::Router;
 use super::socket::ClientSocket;
@@ -153,14 +152,10 @@ impl Connection {
             Box::pin(async move {
                 let version = request.version();
                 this.is_http_1_0.store(version == Version::HTTP_10, Ordering::Relaxed);
-                let is_head = request.method() == Method::HEAD;
+                let served = ServedBody::for_request(&request);
                 let mut response = this.respond(request).await;
-                // hyper omits the body only in HTTP/1. Here it would be a protocol error.
-                if is_head && version == Version::HTTP_2 {
-                    *response.body_mut() = Held::new(empty(), None);
-                }
                 sockets::close_if_draining(version, &mut response);
-                Ok::<_, Infallible>(response.map(|body| Held::new(body, asking)))
+                Ok::<_, Infallible>(response.map(|body| Held::new(served(body), asking)))
             })
         });
         let mut builder = http_server();

@@ -258,7 +258,9 @@ async fn send_over(
         driving = None;
         response.await.map_err(Error::from)
     };
-    let response = timeout(limit, response).await.map_err(|_| Error::ConnectionReadTimeout)??;
+    let mut response =
+        timeout(limit, response).await.map_err(|_| Error::ConnectionReadTimeout)??;
+    crate::trigger::http::collapse_content_length(response.headers_mut());
     let between = options.between_bytes_timeout.unwrap_or(STEP_TIMEOUT);
     let response = response.map(|body| TimedBody::new(body, between, None).boxed_unsync());
     Ok((

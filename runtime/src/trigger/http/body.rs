@@ -82,7 +82,7 @@ impl Body for GuestBody {
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         match &frame {
-            // A response to `HEAD`, or with status 304, states a length and has no data.
+            // A response to `HEAD` states a length and has no data.
             Poll::Ready(None)
                 if self.sent > 0 && self.length.is_some_and(|all| self.sent < all) =>
             {

@@ -327,6 +327,7 @@ impl Handler {
         admission: Admission,
     ) -> HttpResponse {
         let (mut parts, body) = request.into_parts();
+        super::collapse_content_length(&mut parts.headers);
         if parts.extensions.get::<Forwarded>().is_none() {
             set_forwarded(&mut parts.headers, peer, "http");
         }
@@ -371,7 +372,11 @@ impl Handler {
             // A guest that failed has already been logged.
             Err(_) if failed.load(Ordering::Acquire) => return None,
             other => {
-                waiting.started.abort();
+                // In WASI 0.3, work can go on after an error as it can after a response.
+                match self.routes.targets()[target].linked.is_concurrent() {
+                    true => waiting.delivery = None,
+                    false => waiting.started.abort(),
+                }
                 let reason = match other {
                     Ok(Err(error)) => format!("the handler returned an error: {error}"),
                     _ => "the handler returned without a response".to_owned(),
@@ -385,6 +390,9 @@ impl Handler {
         }
         let (parts, body) = response.into_parts();
         let tied = (waiting.delivery.take()?, self.responses.token());
+        if matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+            return Some(Response::from_parts(parts, WasiBody::default()));
+        }
         let body = GuestBody::new(body, &parts.headers, tied);
         Some(Response::from_parts(parts, body.boxed_unsync()))
     }

@@ -22,7 +22,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::{Error, WasiBody};
 
 use super::handler::{Handler, Lane, ServeError, plain};
-use super::{end_with_grpc_status, http_server};
+use super::{ServedBody, end_with_grpc_status, http_server};
 
 /// How long a stopping task waits for the first request on an admitted connection, which is usually
 /// already in transit.
@@ -72,12 +72,13 @@ impl Visit {
                 first.cancel();
             }
             let handler = handler.clone();
+            let served = ServedBody::for_request(&request);
             async move {
                 let request = request.map(|body| body.map_err(Error::from).boxed_unsync());
                 let response = handler.handle_in(lane, request, peer).await.unwrap_or_else(|_| {
                     plain(StatusCode::SERVICE_UNAVAILABLE, "too many queued requests\n")
                 });
-                Ok::<_, Infallible>(end_with_grpc_status(response).await)
+                Ok::<_, Infallible>(end_with_grpc_status(response).await.map(served))
             }
         });
         let server = http_server();

@@ -5,6 +5,7 @@
 //! - `/get/AUTHORITY/PATH`: what another server answers; `/later/AUTHORITY/PATH`: the same, once the
 //!   request's body has ended; `/trace`: the `traceparent`;
 //! - `/hold`: how many such requests this instance has open. The response ends with the request's body;
+//! - `/unmodified`: status 304 with the request's headers; `/audited`: an error, and later a log line;
 //! - `/wait` (never responds), `/block` (blocks the instance for an hour);
 //! - `/receive`, `/upload/ENDING/AUTHORITY` and `/respond/ENDING`: as in `rt-http`, without `drop` and `leak`.
 //!   The trailers are provided first, so only the stream shows that a body is unfinished;
@@ -56,6 +57,14 @@ impl wasip3::exports::http::handler::Guest for Acts {
                 answer(Vec::new())
             }
             "/error" => return Err(ErrorCode::InternalError(Some("on purpose".to_owned()))),
+            "/audited" => {
+                spawn_local(async {
+                    wait_for(100_000_000).await;
+                    println!("audited after the error");
+                });
+                return Err(ErrorCode::HttpRequestDenied);
+            }
+            "/unmodified" => unmodified(&request),
             "/trap" => panic!("trapped on purpose"),
             "/cut" => begin(async |mut body| {
                 body.write_all(b"only half of".to_vec()).await;
@@ -113,6 +122,13 @@ fn answer(bytes: Vec<u8>) -> Response {
     begin(async move |mut body| {
         body.write_all(bytes).await;
     })
+}
+
+fn unmodified(request: &Request) -> Response {
+    let (_, trailers) = wit_future::new(|| Ok(None));
+    let (response, _sent) = Response::new(request.get_headers(), None, trailers);
+    response.set_status_code(304).expect("a status");
+    response
 }
 
 fn hold(request: Request) -> Response {

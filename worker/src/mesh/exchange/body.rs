@@ -158,10 +158,13 @@ impl Heard {
         self.at = At::Piece(left - data.len());
         if let Some(length) = &mut self.length {
             *length = length.saturating_sub(data.len() as u64);
-            if *length == 0 {
-                // Nobody asks again. The end came with the last bytes as a rule, and has to be seen: to leave
-                // before it tells the other side to stop.
-                let _ = self.poll_more(cx);
+            // An HTTP/1 server does not poll again, and dropping the stream before its end would
+            // reset it. Trailers or an error may still follow.
+            if *length == 0
+                && matches!(self.poll_more(cx), Poll::Ready(Ok(false)))
+                && self.buffer.is_empty()
+            {
+                self.at = At::End;
             }
         }
         data
@@ -218,7 +221,7 @@ impl Body for Heard {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.at == At::End || self.length == Some(0)
+        self.at == At::End
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -255,6 +258,21 @@ mod tests {
             sending.await.expect("ends").expect("sent");
             assert_eq!(heard.trailers().and_then(|trailers| trailers.get("sum")), Some(&sum));
             assert_eq!(heard.to_bytes(), "onetwo");
+        }
+    }
+
+    #[tokio::test]
+    async fn trailers_or_an_error_can_follow_a_stated_length() {
+        for last in [Ok(Frame::trailers(HeaderMap::new())), Err(HttpError::ConnectionTerminated)] {
+            let ((near, far), is_ok) = (tokio::io::duplex(64), last.is_ok());
+            assert_eq!(
+                send(near, BytesMut::new(), body(vec![data("ab"), last])).await.is_ok(),
+                is_ok
+            );
+            let mut received = Heard { length: Some(2), ..Heard::new(far) }.into_body();
+            assert!(received.frame().await.unwrap().unwrap().is_data());
+            assert!(!received.is_end_stream());
+            assert_eq!(received.frame().await.unwrap().is_ok(), is_ok);
         }
     }
 

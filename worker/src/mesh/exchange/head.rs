@@ -24,7 +24,10 @@ pub(super) fn put_request(request: &Request<HttpBody>, out: &mut BytesMut) {
 /// Writes the head of an answer.
 pub(super) fn put_response(answer: &Response<HttpBody>, out: &mut BytesMut) {
     let status = answer.status().as_u16().into();
-    put(&MeshHead { status, ..head(answer.headers(), answer.body()) }, out);
+    let head = head(answer.headers(), answer.body());
+    // The receiver expects nothing after a length of zero, not even trailers.
+    let length = head.length.filter(|length| *length > 0 || answer.body().is_end_stream());
+    put(&MeshHead { status, length, ..head }, out);
 }
 
 /// Writes trailers.

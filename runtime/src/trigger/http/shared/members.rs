@@ -14,6 +14,7 @@
 //! | it drains, a stream or lasting work keeps it alive, and there is no room for a successor | it takes requests meanwhile |
 //! | it drains, and no other instance takes the queued requests | it takes requests again |
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ const LASTING_CHECKS_MIN: u32 = 2;
 /// The requests of one instance. `T` identifies the guest's task for a request.
 pub(super) struct Members<T> {
     all: Vec<Member<T>>,
+    /// The latest of the requests that another one stands for, in case they begin to compute.
+    departed: VecDeque<Member<T>>,
     /// The request that ended last. It keeps its slot while only work after responses is left.
     last: Option<(RequestName, Option<Admission>)>,
     pub(super) served: u32,
@@ -97,6 +100,7 @@ impl<T: Copy + PartialEq> Members<T> {
     pub(super) fn new(served: u32) -> Self {
         Self {
             all: Vec::new(),
+            departed: VecDeque::new(),
             last: None,
             served,
             added: 0,
@@ -145,6 +149,7 @@ impl<T: Copy + PartialEq> Members<T> {
     }
 
     pub(super) fn set_task(&mut self, id: u64, task: T) {
+        self.departed.retain(|member| member.task != Some(task));
         for member in &mut self.all {
             // The guest reuses the IDs of tasks that have ended.
             member.task =
@@ -164,31 +169,42 @@ impl<T: Copy + PartialEq> Members<T> {
     pub(super) fn finish(&mut self, id: u64) {
         let Some(index) = self.all.iter().position(|member| member.id == id) else { return };
         // One overdue request that has returned stands for all, so they cannot fill the instance.
-        let is_overdue = |member: &Member<T>| matches!(member.stage, Stage::Overdue(_));
-        if is_overdue(&self.all[index]) && self.all.iter().filter(|it| is_overdue(it)).count() == 1
+        if self.all[index].is_overdue() && self.all.iter().filter(|it| it.is_overdue()).count() == 1
         {
             return;
         }
         let Member { task, name, stage, .. } = self.all.remove(index);
-        let Stage::Active(active) = stage else { return };
+        let Stage::Active(active) = stage else {
+            return self.remember(Member { id, task, name, stage });
+        };
         let Client { delivery, admission, .. } = active.client;
         let has_only_active = self.active() == self.all.len();
-        if delivery.is_abandoned() && has_only_active && admission.lane != Lane::HealthCheck {
-            let stage = Stage::Abandoned(delivery);
-            self.all.push(Member { id, task, name: name.clone(), stage });
+        let is_abandoned = delivery.is_abandoned() && admission.lane != Lane::HealthCheck;
+        let abandoned =
+            || Member { id, task, name: name.clone(), stage: Stage::Abandoned(delivery) };
+        if is_abandoned && has_only_active {
+            self.all.push(abandoned());
         } else {
             self.grace = BACKGROUND_GRACE_MAX;
+            if is_abandoned {
+                self.remember(abandoned());
+            }
         }
         self.last = Some((name, (self.active() == 0).then_some(admission)));
+    }
+
+    fn remember(&mut self, departed: Member<T>) {
+        self.departed.truncate(REQUESTS_PER_INSTANCE_MAX - 1);
+        self.departed.push_front(departed);
     }
 
     /// The requests that fail if the instance ends now, each with its line for the log.
     pub(super) fn failures(&self, reason: &str) -> Vec<(RequestName, String)> {
         let reason = match self.active() {
             0 => {
-                return Vec::from_iter(
-                    self.last.iter().map(|(name, _)| (name.clone(), reason.into())),
-                );
+                let doubt = if self.added > 1 { "after this or an earlier response: " } else { "" };
+                let last = self.last.iter();
+                return last.map(|(name, _)| (name.clone(), format!("{doubt}{reason}"))).collect();
             }
             1 => reason.to_owned(),
             count => format!("{reason}; its instance was serving {count} requests"),
@@ -199,7 +215,6 @@ impl<T: Copy + PartialEq> Members<T> {
 
     /// Call it once in each [`CHECK_PERIOD`].
     pub(super) fn check(&mut self, observed: Observed<T>) -> Verdict {
-        self.grace = self.grace.saturating_sub(CHECK_PERIOD);
         self.background_checks = self.background_checks.saturating_add(self.all.is_empty().into());
         self.starves_another = observed.starves_another;
         if observed.starves_another {
@@ -216,10 +231,17 @@ impl<T: Copy + PartialEq> Members<T> {
             }
             self.is_draining |= member.becomes_overdue(&mut failed);
         }
-        let overdue = || self.all.iter().filter(|member| matches!(member.stage, Stage::Overdue(_)));
+        for member in &mut self.departed {
+            member.becomes_overdue(&mut failed);
+        }
+        let overdue = || self.all.iter().filter(|member| member.is_overdue());
+        let mut suspects = self.all.iter().chain(&self.departed).filter(|it| it.is_overdue());
         let hog =
-            overdue().find(|member| member.task.is_some() && member.task == observed.computing);
+            suspects.find(|member| member.task.is_some() && member.task == observed.computing);
         let is_useless = !self.all.is_empty() && overdue().count() == self.all.len();
+        if is_useless {
+            self.grace = self.grace.saturating_sub(CHECK_PERIOD);
+        }
         let drops_instance = hog.is_some() || (is_useless && self.grace.is_zero());
         if let Some(hog) = hog.filter(|_| self.active() > 0) {
             let reason = format!("its instance was stopped, because {} kept computing", hog.name);
@@ -227,7 +249,12 @@ impl<T: Copy + PartialEq> Members<T> {
         }
         for member in overdue().filter(|_| drops_instance) {
             if let Stage::Overdue(Some(reason)) = &member.stage {
-                failed.push((member.name.clone(), reason.clone()));
+                let others = if self.added > 1 {
+                    ", with any work after other responses in its instance"
+                } else {
+                    ""
+                };
+                failed.push((member.name.clone(), format!("{reason}{others}")));
             }
         }
         Verdict { failed, drops_instance }
@@ -235,6 +262,10 @@ impl<T: Copy + PartialEq> Members<T> {
 }
 
 impl<T> Member<T> {
+    fn is_overdue(&self) -> bool {
+        matches!(self.stage, Stage::Overdue(_))
+    }
+
     fn becomes_overdue(&mut self, failed: &mut Vec<(RequestName, String)>) -> bool {
         self.stage = match &self.stage {
             // A health check gets no grace period, and reports its own result.

@@ -104,6 +104,34 @@ fn an_overdue_request_that_keeps_computing_takes_the_others_with_it() {
 }
 
 #[test]
+fn each_departed_request_is_stopped_if_it_keeps_computing() {
+    let mut rig = Rig::new();
+    rig.add("/other", Phase::CaughtUp);
+    let [first, hog] = ["/first", "/hog"].map(|path| rig.add(path, Phase::Abandoned));
+    rig.members.finish(first);
+    rig.members.finish(hog);
+    let events = rig.run(1000, Observed { computing: Some(hog), ..CALM });
+    assert_eq!(
+        events[0],
+        "11 GET /other: its instance was stopped, because GET /hog kept computing"
+    );
+    assert_eq!(events.last().unwrap(), "11 dropped");
+}
+
+#[test]
+fn old_work_after_a_response_gets_its_whole_grace_period() {
+    let mut rig = Rig::new();
+    let job = rig.add("/job", Phase::CaughtUp);
+    rig.members.finish(job);
+    assert!(rig.run(1000, CALM).is_empty());
+    let left = rig.add("/left", Phase::Abandoned);
+    rig.members.finish(left);
+    let events = rig.run(1000, CALM);
+    assert!(events[0].ends_with("with any work after other responses in its instance"));
+    assert_eq!(events[1], "70 dropped");
+}
+
+#[test]
 fn work_after_a_response_holds_a_slot_only_while_nothing_else_runs() {
     let mut rig = Rig::new();
     let ids = ["/a", "/b"].map(|path| rig.add(path, Phase::CaughtUp));
@@ -112,6 +140,7 @@ fn work_after_a_response_holds_a_slot_only_while_nothing_else_runs() {
         assert_eq!(rig.slots_held(), 1);
     }
     assert_eq!(rig.members.failures("trapped")[0].0.to_string(), "GET /b");
+    assert_eq!(rig.members.failures("trapped")[0].1, "after this or an earlier response: trapped");
     assert!(rig.run(1000, CALM).is_empty(), "it has no time limit");
     rig.add("/c", Phase::CaughtUp);
     assert_eq!(rig.slots_held(), 1);
