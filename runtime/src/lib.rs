@@ -55,7 +55,7 @@ pub use host::engine::capacity::ProcessLimits;
 pub use host::files::{
     FileTree, ImageFiles, MEMORY_ENTRY_COST, OPEN_FILES_MAX, PATH_MAX, Space, TaskFile,
 };
-pub use host::http::{HttpBody, HttpError};
+pub use host::http::{HttpBody, HttpError, ServedBody};
 pub use host::interface_names;
 #[cfg(feature = "wasi-0-3")]
 pub use host::interfaces::HOST_INTERFACES_0_3;
@@ -92,7 +92,7 @@ pub use sandbox::runtime::{Load, Runtime, RuntimeConfig};
 pub use sandbox::{AGAIN_OUTPUT_MAX, Sandbox, SandboxStats};
 pub use trigger::component::Component;
 pub use trigger::http::{
-    Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, ServedBody, UploadWatch, Visit,
+    Forwarded, REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError, UploadWatch, Visit,
     end_with_grpc_status, http_server,
 };
 pub use trigger::load::RequestCounts;

@@ -260,7 +260,7 @@ async fn send_over(
     };
     let mut response =
         timeout(limit, response).await.map_err(|_| Error::ConnectionReadTimeout)??;
-    crate::trigger::http::collapse_content_length(response.headers_mut());
+    super::collapse_content_length(response.headers_mut());
     let between = options.between_bytes_timeout.unwrap_or(STEP_TIMEOUT);
     let response = response.map(|body| TimedBody::new(body, between, None).boxed_unsync());
     Ok((

@@ -6,6 +6,7 @@ mod callers;
 mod client;
 mod early_body;
 mod fetch;
+mod framing;
 mod outgoing_bodies;
 mod tls;
 
@@ -15,6 +16,8 @@ pub(crate) use callers::{LastYield, add_senders_to_linker, enter_caller, note_yi
 pub(crate) use client::{AppHandler, Client, Trace};
 pub(crate) use early_body::EarlyBody;
 pub(crate) use fetch::fetch;
+pub use framing::ServedBody;
+pub(crate) use framing::collapse_content_length;
 pub(crate) use outgoing_bodies::{Message, OutgoingBodies, SettleOnDrop};
 /// The error of a body.
 pub use wasmtime_wasi_http::Error as HttpError;

@@ -327,7 +327,7 @@ impl Handler {
         admission: Admission,
     ) -> HttpResponse {
         let (mut parts, body) = request.into_parts();
-        super::collapse_content_length(&mut parts.headers);
+        crate::host::http::collapse_content_length(&mut parts.headers);
         if parts.extensions.get::<Forwarded>().is_none() {
             set_forwarded(&mut parts.headers, peer, "http");
         }

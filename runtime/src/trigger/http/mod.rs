@@ -3,7 +3,6 @@
 mod body;
 mod buffered;
 mod delivery;
-mod framing;
 mod grpc;
 mod handler;
 mod headers;
@@ -29,8 +28,6 @@ use std::sync::Arc;
 
 use skep_api::{App, Error, Probe, TriggerKind};
 
-pub use self::framing::ServedBody;
-pub(crate) use self::framing::collapse_content_length;
 pub use self::grpc::end_with_grpc_status;
 pub(crate) use self::handler::{Handler, plain};
 pub use self::handler::{REQUESTS_MAX, REQUESTS_QUEUED_MAX, ServeError};

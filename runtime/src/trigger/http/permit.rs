@@ -22,7 +22,8 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use wasmtime_wasi_http::{Error, WasiBody};
 
 use super::handler::{Handler, Lane, ServeError, plain};
-use super::{ServedBody, end_with_grpc_status, http_server};
+use super::{end_with_grpc_status, http_server};
+use crate::host::http::ServedBody;
 
 /// How long a stopping task waits for the first request on an admitted connection, which is usually
 /// already in transit.

@@ -57,13 +57,7 @@ impl wasip3::exports::http::handler::Guest for Acts {
                 answer(Vec::new())
             }
             "/error" => return Err(ErrorCode::InternalError(Some("on purpose".to_owned()))),
-            "/audited" => {
-                spawn_local(async {
-                    wait_for(100_000_000).await;
-                    println!("audited after the error");
-                });
-                return Err(ErrorCode::HttpRequestDenied);
-            }
+            "/audited" => return Err(audited()),
             "/unmodified" => unmodified(&request),
             "/trap" => panic!("trapped on purpose"),
             "/cut" => begin(async |mut body| {
@@ -122,6 +116,14 @@ fn answer(bytes: Vec<u8>) -> Response {
     begin(async move |mut body| {
         body.write_all(bytes).await;
     })
+}
+
+fn audited() -> ErrorCode {
+    spawn_local(async {
+        wait_for(100_000_000).await;
+        println!("audited after the error");
+    });
+    ErrorCode::HttpRequestDenied
 }
 
 fn unmodified(request: &Request) -> Response {
