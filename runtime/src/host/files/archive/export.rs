@@ -96,6 +96,11 @@ impl Export<'_> {
         match &stat.kind {
             Kind::Directory => header.set_entry_type(EntryType::Directory),
             Kind::File => header.set_entry_type(EntryType::Regular),
+            // No task can follow it, and an import would reject the whole archive.
+            Kind::Symlink(target) if target.is_absolute() => {
+                (self.warn)(format!("skipped {path:?}: it links to the absolute path {target:?}"));
+                return Ok(());
+            }
             Kind::Symlink(target) => {
                 header.set_entry_type(EntryType::Symlink);
                 return self.archive.append_link(&mut header, name, target);

@@ -107,6 +107,15 @@ fn an_export_spans_mounts_without_configs_or_link_targets() {
 }
 
 #[test]
+fn an_export_skips_a_link_that_could_not_be_imported() {
+    let fixture = Fixture::new();
+    fixture.import("/data", &archive(&[(Directory, "a/", "")])).unwrap();
+    symlink("/x", fixture.host.path().join("volume/a/b")).unwrap();
+    let warning = r#"skipped "/data/a/b": it links to the absolute path "/x""#;
+    assert_eq!(fixture.export("/data/a"), [warning]);
+}
+
+#[test]
 fn a_rejected_archive_changes_nothing() {
     let fixture = Fixture::new();
     symlink("..", fixture.host.path().join("volume/up")).unwrap();
