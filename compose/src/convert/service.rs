@@ -186,7 +186,11 @@ fn own_labels(
         Some(_) => return Err(ComposeError::new(format!("{OWN_KEY} must be a mapping"))),
     };
     let labels = map.iter().map(|(key, value)| {
-        let named = (key == "routes").then(|| routes::with_secret_names(stack, value, project));
+        let named = match key.as_str() {
+            "routes" => Some(routes::with_secret_names(stack, value, project)),
+            "backup_volumes" => Some(volumes::with_names(stack, value, &project.volumes)),
+            _ => None,
+        };
         let text = ServiceOption::label_value(named.as_ref().unwrap_or(value));
         (format!("{}{key}", ServiceOptions::PREFIX), text)
     });

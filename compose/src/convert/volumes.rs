@@ -2,12 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
 use skep_api::{Bytes, Mount, MountKind};
 
 use super::Stack;
 use crate::ComposeError;
 use crate::model::{Service, Volume, VolumeMount};
 use crate::volume::parse_tmpfs;
+
+/// The longest name of a directory. A list gets a copy for each entry.
+const NAME_BYTES_MAX: usize = 255;
+
+/// A list of volumes, with the key of each that has its own `name` replaced by that. Managers find
+/// the others by the stack's prefix.
+pub(super) fn with_names(
+    stack: Stack<'_>,
+    keys: &Value,
+    volumes: &BTreeMap<String, Volume>,
+) -> Value {
+    if let Value::Array(keys) = keys {
+        return keys.iter().map(|key| with_names(stack, key, volumes)).collect();
+    }
+    let name = keys.as_str().and_then(|key| {
+        let name = &volumes.get(key)?.name;
+        ((1..=NAME_BYTES_MAX).contains(&name.len()) && *name != stack.scoped(key, ""))
+            .then_some(name)
+    });
+    name.map_or_else(|| keys.clone(), |name| name.as_str().into())
+}
 
 /// The mounts of a service, in the file's order.
 pub(crate) fn mounts(
@@ -145,4 +167,20 @@ fn refuse_driver(key: &str, volume: &Volume) -> Result<(), ComposeError> {
     let message =
         format!("volume {key}: {setting} is not supported: a volume is a directory on one node");
     Err(ComposeError::new(message).hint(hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_volume_with_a_name_is_found_by_its_key() {
+        for (name, expected) in [("uploads", "uploads"), ("", "data"), ("s_data", "data")] {
+            let volumes = [("data".to_owned(), Volume { name: name.into(), ..Volume::default() })];
+            let named = with_names(Stack { name: "s" }, &json!(["data", "x"]), &volumes.into());
+            assert_eq!(named, json!([expected, "x"]));
+        }
+    }
 }
