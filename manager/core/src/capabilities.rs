@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use skep_api::capability::APPS;
-use skep_api::{App, AppComponent, ServiceSpec};
+use skep_api::{App, AppComponent, Device, Service, ServiceSpec};
 
 use crate::change::{Change, Object};
 use crate::decide::constraint::all_hold;
+use crate::decide::devices;
 use crate::store::View;
 
 /// Spin's interfaces to servers, with the schemes under which allowed hosts permit those servers.
@@ -21,8 +22,8 @@ const CLIENTS: &[(&str, &[&str])] = &[
 /// Records which host interfaces the services in `changes` need. `imports` lists the imports of an
 /// image and the other capabilities that it needs, or nothing if they are not known.
 ///
-/// An import counts only if a node that meets the service's constraints advertises it. Any other
-/// import restricts no placement, and traps when it is called.
+/// An import counts only if a node that meets the service's constraints and has its serial ports
+/// advertises it. Any other import restricts no placement, and traps when it is called.
 pub fn note_interfaces(view: &View, changes: &mut [Change], imports: impl Fn(&str) -> Vec<String>) {
     for change in changes {
         if let Change::Create(Object::Service(service)) | Change::Update(Object::Service(service)) =
@@ -33,11 +34,25 @@ pub fn note_interfaces(view: &View, changes: &mut [Change], imports: impl Fn(&st
         {
             let imports = imports(&service.spec.task.component.image);
             if !imports.is_empty() {
-                let (needed, _) = split_by_availability(view, &service.spec, &imports);
+                let (mut needed, _) = split_by_availability(view, &service.spec, &imports);
+                // An update that replaces no task must not disqualify a node that has one.
+                let old = view.service(service.id).filter(|old| old.spec.task == service.spec.task);
+                needed.retain(|name| old.is_none_or(|old| !runs_without(view, old, name)));
                 workload.require_interfaces(&needed, view.level());
             }
         }
     }
+}
+
+/// Whether a task of the current spec runs on a node that lacks the import `name`.
+fn runs_without(view: &View, service: &Service, name: &str) -> bool {
+    let current = view.tasks_of(service.id).filter(|task| {
+        task.status.started_at.is_some()
+            && task.is_wanted()
+            && view.spec_of(task).is_some_and(|spec| spec.task == service.spec.task)
+    });
+    let mut nodes = current.filter_map(|task| view.node(task.node?));
+    name.contains('/') && nodes.any(|node| node.description.capabilities().all(|it| it != name))
 }
 
 /// The warning for a service whose constraints exclude every node that has one of its imports.
@@ -46,7 +61,7 @@ pub fn excluded_imports_warning(
     spec: &ServiceSpec,
     imports: &[String],
 ) -> Option<String> {
-    if spec.task.placement.constraints.is_empty() {
+    if spec.task.placement.constraints.is_empty() && Device::of(spec).is_empty() {
         return None;
     }
     let (_, excluded) = split_by_availability(view, spec, imports);
@@ -96,10 +111,11 @@ fn split_by_availability<'a>(
     let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
     let mut anywhere = BTreeSet::<&str>::new();
     let mut eligible: Option<BTreeSet<&str>> = None;
+    let ports = Device::of(spec);
     for node in view.nodes() {
         let provided = node.description.capabilities().filter_map(|name| names.get(name).copied());
         let provided: Vec<&'a str> = provided.collect();
-        if all_hold(spec, node) {
+        if all_hold(spec, node) && devices::missing(node, &ports).is_none() {
             eligible.get_or_insert_default().extend(provided.iter().copied());
         }
         anywhere.extend(provided);
@@ -212,6 +228,28 @@ mod tests {
             let warning = excluded_imports_warning(&view, spec, &[import.into(), UNKNOWN.into()]);
             assert_eq!(warning.is_some(), is_warned, "{constraint} {import}");
         }
+    }
+
+    #[test]
+    fn an_import_counts_only_if_a_node_with_the_serial_port_has_it() {
+        let mut swarm = swarm(6, "");
+        let mut device = swarm.view().find_node("second").unwrap().clone();
+        device.description.level = 6;
+        device.description.advertise(&["wasip2"], &["http"], &[KEY_VALUE]);
+        device.description.offer_serial_ports(&[vec!["/a"]]);
+        swarm.apply(vec![Change::Update(Object::Node(device))]);
+        swarm.run("update web label=skep.devices:/a");
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[LATER]);
+        assert_eq!(hosts(&swarm), "second");
+    }
+
+    #[test]
+    fn an_update_that_replaces_no_task_keeps_its_nodes_eligible() {
+        let mut swarm = swarm(5, "replicas=6");
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE]);
+        deploy(&mut swarm, WorkloadKind::Http, "wasip2+apps", &[KEY_VALUE, LATER]);
+        let workload = swarm.view().service_named("web").unwrap().workload.clone().unwrap();
+        assert_eq!([KEY_VALUE, LATER].map(|name| workload.platform.contains(name)), [true, false]);
     }
 
     #[test]
