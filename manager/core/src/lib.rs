@@ -109,4 +109,4 @@ pub use tenancy::{
 };
 pub use tenant_data::{admit_tenant_image, pinned_digest};
 pub use triggers::note_triggers;
-pub use volumes::{HeldVolume, admit_volume_report, rehome_volumes, volume_warnings};
+pub use volumes::{HeldVolume, admit_volume_report, volume_warnings};

@@ -193,7 +193,7 @@ impl BackupService {
         // The scheduler must know where the volume is before its tasks are released.
         let is_reported = |view: &View| view.volumes_on(node).contains_key(&name);
         self.wait_for(is_reported, "the node has not reported the restored volume").await?;
-        let done = |view: &View| Vec::from_iter(backup::restored_volume(view, lost, &name));
+        let done = |view: &View| backup::restored_volume(view, lost, &name).unwrap_or_default();
         self.control.0.write(|view, _| Ok((done(view), ()))).await
     }
 

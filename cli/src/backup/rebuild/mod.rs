@@ -4,6 +4,7 @@
 //! follows from what the leader says is pending, so the command can be run again at any point.
 
 mod swarm;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,7 +44,8 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
     let wait = wait.transpose()?.unwrap_or_default();
     let replacements = replacements(&args.replace)?;
     let info = client.json("/info").await?;
-    let chosen = if info["Swarm"]["LocalNodeState"] == "inactive" {
+    let is_first_run = info["Swarm"]["LocalNodeState"] == "inactive";
+    let chosen = if is_first_run {
         let chosen = swarm::choose(&target, &key, args.set.as_deref(), at).await?;
         Box::pin(swarm::restore(client, &chosen, args)).await?;
         chosen
@@ -70,7 +72,7 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
     let is_per_node =
         |store: &mut pb::PendingRestore| StoreIdentity::split_name(&store.name).1.is_some();
     for store in unrecorded.extract_if(.., is_per_node) {
-        out::note(&unplaced_warning(&store.name, chosen.at));
+        out::note(&warnings::unplaced(&store.name, chosen.at));
     }
     let mut status =
         advance(client, pb::AdvanceRebuildRequest { abandon, ..request.clone() }).await?;
@@ -87,6 +89,9 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
     }
     let status = advance(client, pb::AdvanceRebuildRequest { place: true, ..Default::default() });
     let pb::RebuildStatus { mut pending, holding, .. } = status.await?;
+    if is_first_run {
+        warnings::print_omitted(&chosen, &pending);
+    }
     pending.retain(|item| !item.node.is_empty());
     let failures = Box::pin(restore_data(client, &chosen, pending)).await?;
     // Managers do not know these stores, so a task that starts would create them empty.
@@ -95,7 +100,11 @@ pub(super) async fn run(client: &Client, args: &BackupRestore) -> CliResult<()> 
             .hint("run this command again, or add `--abandon NAME` to start it empty"));
     }
     let status = advance(client, pb::AdvanceRebuildRequest { release: true, ..Default::default() });
-    conclude(&status.await?, failures)
+    let status = status.await?;
+    if args.keep_workers {
+        warnings::print_unavailable(client).await?;
+    }
+    conclude(&status, failures)
 }
 
 fn open(args: &BackupRestore) -> CliResult<Target> {
@@ -227,16 +236,6 @@ async fn unrecorded_stores(client: &Client, chosen: &Chosen) -> CliResult<Vec<pb
         }
     }
     Ok(names.into_values().collect())
-}
-
-/// The state may not know the node of a per-node store either, so no successor is chosen for it.
-fn unplaced_warning(name: &str, at: Option<Time>) -> String {
-    let shared = StoreIdentity::split_name(name).0;
-    let to = at.map(|at| format!(" --to {at}")).unwrap_or_default();
-    format!(
-        "warning: store {name} is newer than the restored state, and is not restored; if its node \
-         is lost, run `skep store restore {name}{to} --as {shared}@NODE --key-file FILE --force`"
-    )
 }
 
 async fn restore_store(

@@ -13,6 +13,7 @@ use crate::rollout::Rollout;
 use crate::store::View;
 use crate::tenancy::tasks::policy_allows;
 use crate::tenant_data::{image_history, pinned_digest, previous_image};
+use crate::volumes::home::VolumeHome;
 use crate::volumes::inventory::NodeVolumes;
 
 /// A volume on one node that is backed up.
@@ -95,7 +96,7 @@ pub fn state_inputs(view: &View) -> Vec<u64> {
     inputs.extend(records::<SwarmSettings>(view).chain(records::<TenantDefaults>(view)));
     inputs.extend(records::<BackupSettings>(view).chain(records::<LostNode>(view)));
     inputs.extend(records::<RouteCertificate>(view).chain(records::<NodeVolumes>(view)));
-    inputs.extend(records::<Rollout>(view));
+    inputs.extend(records::<Rollout>(view).chain(records::<VolumeHome>(view)));
     inputs
 }
 

@@ -8,7 +8,7 @@ mod tests;
 
 pub(crate) use self::coverage::volumes_of;
 pub use self::coverage::{ChosenVolume, chosen_volumes, images, state_inputs};
-pub(crate) use self::rebuild::{Hold, LostNode};
+pub(crate) use self::rebuild::{Hold, LostNode, awaits_restore};
 pub use self::rebuild::{
     Pending, Progress, Rebuild, Request, advance, lose_nodes, progress, restored_volume,
     start_rebuild, volume_destination,

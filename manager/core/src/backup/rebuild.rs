@@ -9,7 +9,7 @@
 //! | a store | the home's successor, or any node that may hold it | nowhere |
 //! | a per-node store | the node's successor | on other nodes only |
 //! | a volume of a global service | the node's successor | on other nodes only |
-//! | another volume | the successor, or a node that suits its service | where another copy is |
+//! | another volume | the successor, or a node that suits its service | only in the slots that used another copy |
 //!
 //! A *successor* is the new node with the lost node's host name, or the one that the administrator
 //! names. It inherits the lost node's labels.
@@ -27,6 +27,7 @@ use crate::change::{Change, Key, Object};
 use crate::store::View;
 use crate::stores::StoreName;
 use crate::tenancy::tasks::allows_node;
+use crate::volumes::home::{self, VolumeHome};
 use crate::volumes::inventory::NodeVolumes;
 
 const KEY: &str = "swarm";
@@ -137,20 +138,15 @@ pub fn lose_nodes(view: &View, own: Id<Node>, keep_workers: bool) -> Vec<Change>
         |node: &&Node| node.id != own && (!keep_workers || node.role == NodeRole::Manager);
     let lost = BTreeMap::from_iter(view.nodes().filter(is_lost).map(|node| (node.id, node)));
     let mut changes = Vec::new();
-    let lacks_majority = |record: StoreRecord| {
-        let holders = crate::replication::holders(view, record);
-        2 * holders.iter().filter(|holder| !lost.contains_key(holder)).count() <= holders.len()
-    };
-    let mut replicated = StoreName::all(view).filter(|(_, record)| record.is_replicated());
-    if !keep_workers || replicated.any(|(_, record)| lacks_majority(record)) {
+    // A kept member may have writes that no backup has, so the administrator chooses between them.
+    let is_kept = |node: Id<Node>| view.node(node).is_some() && !lost.contains_key(&node);
+    if !keep_workers || !crate::replication::members(view).any(is_kept) {
         changes.extend(crate::replication::forget_group(view));
     }
     for node in lost.values() {
         changes.push(view.put_record(&node.id.to_string(), "", &LostNode::new(view, node)));
         changes.push(Change::Remove(Key::Node(node.id)));
         changes.extend(view.remove_record::<NodeVolumes>(&node.id.to_string()));
-        // A slot without a home goes to the node that holds its volume.
-        changes.extend(crate::rehome_volumes(view, node.id, |_| None));
     }
     if let Some(mut authority) = view.authority().cloned() {
         let default = ClusterSpec::default();
@@ -180,8 +176,16 @@ pub fn progress(view: &View) -> Option<Progress> {
 /// Finds successors, follows the request, and ends the rebuild if nothing is left to do.
 pub fn advance(view: &View, request: &Request) -> Result<Vec<Change>> {
     let Some(mut state) = State::load(view) else { return Ok(Vec::new()) };
+    let before = state.lost.clone();
     request.abandon.iter().try_for_each(|name| state.abandon(name))?;
-    let mut changes = state.find_successors(&request.replacements)?;
+    let mut changes = Vec::new();
+    for (id, lost) in &before {
+        let is_kept =
+            |name: &String| state.lost.get(id).is_some_and(|it| it.volumes.contains_key(name));
+        let abandoned = lost.volumes.keys().filter(|name| !is_kept(name)).collect();
+        changes.extend(home::forget(view, *id, &abandoned));
+    }
+    changes.extend(state.find_successors(&request.replacements)?);
     if request.place {
         state.place_volumes();
     }
@@ -213,11 +217,19 @@ pub fn volume_destination(
 }
 
 /// Records that a volume is restored.
-pub fn restored_volume(view: &View, lost: Id<Node>, name: &str) -> Option<Change> {
-    let key = lost.to_string();
+pub fn restored_volume(view: &View, id: Id<Node>, name: &str) -> Option<Vec<Change>> {
+    let key = id.to_string();
     let mut lost = view.get::<LostNode>(&key)?.clone();
-    lost.volumes.remove(name)?;
-    Some(view.put_record(&key, "", &lost))
+    let to = lost.volumes.remove(name)?.destination?;
+    let mut changes = home::follow_copy(view, name, (id, to), |it| lost.volumes.contains_key(it));
+    changes.push(view.put_record(&key, "", &lost));
+    Some(changes)
+}
+
+/// Whether a volume of this home has yet to be restored.
+pub(crate) fn awaits_restore(view: &View, home: &VolumeHome) -> bool {
+    let lost = view.get::<LostNode>(&home.node.to_string());
+    lost.is_some_and(|lost| home.volumes.iter().any(|name| lost.volumes.contains_key(name)))
 }
 
 pub(super) fn is_holding(view: &View) -> bool {
@@ -452,8 +464,12 @@ impl<'a> State<'a> {
             let names = lost.volumes.iter().filter(|(_, volume)| volume.destination.is_none());
             unplaced.extend(names.map(|(name, _)| (lost.successor, *id, name.clone())));
         }
-        // Successors first, so that no other copy takes their place.
-        unplaced.sort_by_key(|(successor, ..)| successor.is_none());
+        // Successors first, so that no other copy takes their place, and unused copies last.
+        unplaced.sort_by_cached_key(|(successor, id, name)| {
+            let mut homes = self.view.all::<VolumeHome>();
+            let is_used = homes.any(|(_, home)| home.node == *id && home.volumes.contains(name));
+            (successor.is_none(), !is_used)
+        });
         for (successor, id, name) in unplaced {
             let is_free = |node: &&Node| {
                 let mut copies = self.lost.values().filter_map(|lost| lost.volumes.get(&name));

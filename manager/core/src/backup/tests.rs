@@ -203,7 +203,7 @@ fn a_rebuild_starts_no_service_before_its_data_and_waits_for_no_lost_node() {
     swarm.apply(vec![swarm.view().put_record("service:shop/default", "", &record)]);
     step(&mut swarm, &Request::default());
     assert_eq!(running(&swarm), [1, 1, 0, 1]);
-    swarm.apply(vec![restored_volume(&swarm.view(), old, "data").unwrap()]);
+    swarm.apply(restored_volume(&swarm.view(), old, "data").unwrap());
 
     let heir = join(&mut swarm, "heir");
     let replacements = [("old".to_owned(), "heir".to_owned())].into();
@@ -232,4 +232,73 @@ fn abandoned_data_ends_a_rebuild() {
     step(&mut swarm, &abandon("service:shop/default"));
     step(&mut swarm, &Request { release: true, ..abandon("service:shop/default") });
     assert_eq!((progress(&swarm.view()), hosts(&swarm, "shop").len()), (None, 1));
+}
+
+/// Rebuilds, on the new node `x`, a swarm whose task had moved from `a` to `b`.
+fn rebuild_after_a_move(affinity: &str, chosen: &str) -> Cluster {
+    let mut swarm = swarm("node a");
+    let changes = with_volume(&mut swarm, &["db"], "data", "data");
+    swarm.apply(changes);
+    swarm.run("run\nwait 1\nnode b\nnode a drain\nrun\nwait 10\nrun");
+    swarm.run(&format!(
+        "update db label=skep.volume_affinity:{affinity} label=skep.backup_volumes:{chosen}\nrun"
+    ));
+    assert_eq!(hosts(&swarm, "db"), ["b"]);
+    ["a", "b"].iter().for_each(|host| hold_volume(&mut swarm, host, "data"));
+    let first = join(&mut swarm, "x");
+    swarm.apply(lose_nodes(&swarm.view(), first, false));
+    swarm.apply(vec![start_rebuild(&swarm.view(), "source".into())]);
+    swarm
+}
+
+/// Makes `new` the successor of `old`, and restores whatever has a destination.
+fn replace(swarm: &mut Cluster, old: &str, new: &str) {
+    let replacements = [(old.to_owned(), new.to_owned())].into();
+    step(swarm, &Request { replacements, place: true, ..Request::default() });
+    for item in progress(&swarm.view()).unwrap().pending.iter().filter(|it| it.node.is_some()) {
+        hold_volume(swarm, new, "data");
+        swarm.apply(restored_volume(&swarm.view(), item.lost_node, "data").unwrap());
+    }
+    step(swarm, &Request { release: true, ..Request::default() });
+}
+
+fn warnings(swarm: &Cluster) -> String {
+    let view = swarm.view();
+    let tasks = view.tasks_of(view.service_named("db").unwrap().id);
+    let current = tasks.filter(|task| task.node.is_some_and(|node| view.node(node).is_some()));
+    current.filter_map(|task| view.volume_warning(task.id)).collect()
+}
+
+#[test]
+fn a_rebuilt_slot_waits_for_the_copy_that_it_used_unless_that_is_abandoned() {
+    for (affinity, host) in [("preferred", "y"), ("required", "y"), ("required", "x")] {
+        let mut swarm = rebuild_after_a_move(affinity, "data");
+        replace(&mut swarm, "a", "x");
+        assert_eq!(hosts(&swarm, "db"), [""; 0], "{affinity}");
+        if host == "y" {
+            join(&mut swarm, "y");
+            replace(&mut swarm, "b", "y");
+        } else {
+            step(&mut swarm, &Request { abandon: vec!["data@b".into()], ..Request::default() });
+        }
+        assert_eq!((hosts(&swarm, "db"), warnings(&swarm)), (vec![host.into()], String::new()));
+    }
+}
+
+#[test]
+fn without_successors_the_copy_in_use_is_restored_first() {
+    let mut swarm = rebuild_after_a_move("preferred", "data");
+    step(&mut swarm, &Request { place: true, ..Request::default() });
+    let pending = progress(&swarm.view()).unwrap().pending;
+    assert_eq!(pending.iter().find(|item| item.node.is_some()).unwrap().lost_host, "b");
+}
+
+#[test]
+fn a_volume_without_a_backup_is_not_silently_empty_after_a_rebuild() {
+    for (affinity, starts) in [("preferred", true), ("required", false)] {
+        let mut swarm = rebuild_after_a_move(affinity, "");
+        replace(&mut swarm, "b", "x");
+        assert_eq!(hosts(&swarm, "db").len(), usize::from(starts));
+        assert_eq!(warnings(&swarm).starts_with("volume is new"), starts);
+    }
 }

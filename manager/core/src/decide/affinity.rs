@@ -9,6 +9,7 @@
 //! | passes the filters | the task goes there | the same |
 //! | may be reconnecting | the task waits | the same |
 //! | has no room beside the slot's previous task | the task waits | the same |
+//! | was lost, and a rebuild has yet to restore its copy | the task waits | the same |
 //! | was removed, and another node has a copy that the slot did not leave behind | the task goes there | the same |
 //! | is down, drained or removed, or fails a filter | the task moves | the task waits |
 //!
@@ -22,6 +23,7 @@ use skep_api::{
 use super::candidate::Seats;
 use super::filter::{Filter, Want};
 use super::rank;
+use crate::backup::awaits_restore;
 use crate::change::Change;
 use crate::store::View;
 use crate::volumes::copies::Copies;
@@ -75,6 +77,9 @@ impl<'a> Affinity<'a> {
         let Some(mounts) = self.mounts(task) else { return Pin::Free };
         let is_required = is_required(self.view, task);
         let home = mounts.home();
+        if let Some(home) = home.as_ref().filter(|home| awaits_restore(self.view, home)) {
+            return Pin::Wait(location(self.view, home).restoring());
+        }
         let at_home = home.as_ref().map(|home| location(self.view, home));
         if let Some(location) = &at_home
             && location

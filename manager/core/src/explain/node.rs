@@ -8,6 +8,7 @@ use skep_api::{
 };
 
 use crate::admit::open_port;
+use crate::backup::awaits_restore;
 use crate::decide::constraint::Constraint;
 use crate::decide::{Filter, affinity, devices, is_forgotten, verdicts};
 use crate::store::{View, host_ports};
@@ -49,7 +50,10 @@ impl<'a> Asked<'a> {
             Some(own) => Vec::from_iter(line_of(own)),
             None if waits_for_volume(task) => {
                 let home = Mounts::of(view, task).and_then(|mounts| mounts.home());
-                let way_out = affinity::is_required(view, task).then(|| WAY_OUT.to_owned());
+                let way_out = match home.as_ref().is_some_and(|home| awaits_restore(view, home)) {
+                    true => Some("run `skep backup restore` again, or add `--abandon`".to_owned()),
+                    false => affinity::is_required(view, task).then(|| WAY_OUT.to_owned()),
+                };
                 home.and_then(|home| line_of(home.node)).into_iter().chain(way_out).collect()
             }
             None => {

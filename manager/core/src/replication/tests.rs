@@ -386,6 +386,20 @@ fn after_a_rebuild_stores_run_on_one_node_until_there_are_three() {
 }
 
 #[test]
+fn a_rebuild_keeps_a_group_of_which_a_worker_has_a_copy() {
+    for (managers, is_kept) in [(&["a", "b"][..], true), (&["a", "b", "c"], false)] {
+        let mut swarm = replicating();
+        for host in managers {
+            let mut node = swarm.view().find_node(host).unwrap().clone();
+            node.role = skep_api::NodeRole::Manager;
+            swarm.apply(vec![Change::Update(Object::Node(node))]);
+        }
+        swarm.apply(crate::backup::lose_nodes(&swarm.view(), id(&swarm, "w"), true));
+        assert_eq!(name().find(&swarm.view()).unwrap().is_replicated(), is_kept);
+    }
+}
+
+#[test]
 fn members_get_the_stores_clients_the_members_and_older_nodes_the_leader() {
     let mut swarm = replicating();
     run(&mut swarm, "node old\ntask shop_web.1 running w\ntask shop_web.2 running old");

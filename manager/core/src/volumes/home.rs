@@ -123,33 +123,37 @@ pub(crate) fn prune(view: &View) -> Vec<Change> {
     changes
 }
 
-/// Declares where the volumes of the node `from` are now. `destination` gives the new node of a
-/// volume, or `None` if its data is lost and no task should wait for it.
-pub fn rehome_volumes(
+/// Declares that the copy of `volume` that `from` had is now on `to`. A home follows once none of
+/// its volumes `is_pending`.
+pub(crate) fn follow_copy(
     view: &View,
-    from: Id<Node>,
-    destination: impl Fn(&str) -> Option<Id<Node>>,
+    volume: &str,
+    (from, to): (Id<Node>, Id<Node>),
+    is_pending: impl Fn(&String) -> bool,
 ) -> Vec<Change> {
-    let homes = view.all::<VolumeHome>().filter(|(_, home)| home.node == from);
-    let moved = homes.map(|(key, home)| {
-        let mut home = VolumeHome { since_ns: view.time().as_nanos(), ..home.clone() };
-        let to = home.volumes.iter().find_map(|name| destination(name));
-        home.volumes.retain(|name| to.is_some() && destination(name) == to);
-        home.node = to.unwrap_or(from);
-        view.put_record(key, "", &home)
+    let homes = view.all::<VolumeHome>().filter(|(_, home)| home.volumes.contains(volume));
+    let changed = homes.filter_map(|(key, old)| {
+        let mut home = old.clone();
+        home.earlier.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+        if home.node == from && !home.volumes.iter().any(&is_pending) {
+            home.node = to;
+            home.since_ns = view.time().as_nanos();
+        }
+        (home != *old).then(|| view.put_record(key, "", &home))
     });
-    moved.collect()
+    changed.collect()
 }
 
 /// Takes the `removed` volumes out of the homes on `node`.
-pub(super) fn forget(view: &View, node: Id<Node>, removed: &BTreeSet<&String>) -> Vec<Change> {
+pub(crate) fn forget(view: &View, node: Id<Node>, removed: &BTreeSet<&String>) -> Vec<Change> {
     // Its task may already have created the volume again.
     let is_in_use = |key: &str| {
-        split_key(key).is_some_and(|(service, slot)| {
-            view.service_named(service).is_some_and(|service| {
-                view.tasks_in(service.id, slot).any(|t| t.is_active() && t.node == Some(node))
+        view.node(node).is_some()
+            && split_key(key).is_some_and(|(service, slot)| {
+                view.service_named(service).is_some_and(|service| {
+                    view.tasks_in(service.id, slot).any(|t| t.is_active() && t.node == Some(node))
+                })
             })
-        })
     };
     let homes = view.all::<VolumeHome>().filter(|(key, home)| {
         home.volumes.iter().any(|name| removed.contains(name))

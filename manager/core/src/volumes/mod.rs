@@ -20,6 +20,5 @@ pub(crate) mod mounts;
 pub(crate) mod restored;
 pub(crate) mod warning;
 
-pub use self::home::rehome_volumes;
 pub use self::inventory::{HeldVolume, admit_volume_report};
 pub use self::warning::volume_warnings;

@@ -45,6 +45,11 @@ impl Location<'_> {
         format!("{WAITING}{} on {}", self.names(), self.node_and_state())
     }
 
+    /// The error of a task that waits for a rebuild to restore this copy.
+    pub(crate) fn restoring(&self) -> String {
+        format!("{WAITING}{} of {}: data not yet restored", self.names(), self.hostname)
+    }
+
     /// The warning for a task that gets empty volumes on `node` instead.
     pub(crate) fn new_on(&self, node: &Node) -> String {
         let hostname = &node.description.hostname;

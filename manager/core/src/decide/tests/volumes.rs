@@ -5,8 +5,8 @@ use skep_api::{Id, Node, NodeCondition, ReportedVolume, TaskState, VolumeReport}
 use super::conditions::set_conditions;
 use crate::testing::{Cluster, cluster, service_spec};
 use crate::{
-    Change, Entry, FEATURE_LEVEL, Store, admit_volume_report, decide, explain_task, rehome_volumes,
-    tell, volume_warnings,
+    Change, Entry, FEATURE_LEVEL, Store, admit_volume_report, decide, explain_task, tell,
+    volume_warnings,
 };
 
 const REQUIRED: &str = "label=skep.volume_affinity:required";
@@ -217,7 +217,9 @@ fn a_removed_or_restored_volume_changes_the_home() {
 
     let [lost, restored] = ["n1", "n3"].map(|node| id(&swarm, node));
     swarm.run("rm node n1 force\nrun");
-    swarm.apply(rehome_volumes(&swarm.view(), lost, |_| Some(restored)));
+    swarm.apply(crate::volumes::home::follow_copy(&swarm.view(), "data", (lost, restored), |_| {
+        false
+    }));
     swarm.run("run");
     assert_eq!((place(&swarm, "db.1"), warning(&swarm, "db.1")), ("n3".into(), None));
 }
