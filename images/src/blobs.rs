@@ -249,6 +249,11 @@ impl Partial {
 }
 
 impl Finished {
+    /// Leaves a download where [`Blobs::resume`] finds it.
+    pub(crate) fn keep_for_resume(mut self) {
+        self.guard.is_resumable = true;
+    }
+
     /// Where it lies until it is kept.
     pub(crate) fn path(&self) -> &Path {
         &self.guard.path

@@ -126,7 +126,7 @@ impl Inner {
         self.reserve_bytes.load(Ordering::Relaxed).saturating_mul(2).saturating_sub(self.free())
     }
 
-    fn free(&self) -> u64 {
+    pub(super) fn free(&self) -> u64 {
         let disk = rustix::fs::statvfs(&self.root);
         disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }

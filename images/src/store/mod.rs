@@ -304,7 +304,7 @@ impl Inner {
     }
 
     /// Changes the index on disk, then in memory. If either `edit` or the disk fails, neither
-    /// has changed. Blocks.
+    /// has changed, unless images were removed to make room. Blocks.
     fn change<T>(
         &self,
         edit: impl FnOnce(&mut Index) -> Result<T, ImageError>,
@@ -312,7 +312,18 @@ impl Inner {
         let _writing = self.writing.lock();
         let mut index = (*self.index()).clone();
         let done = edit(&mut index)?;
-        index.write(&self.root)?;
+        match index.write(&self.root) {
+            // On a full disk, the images that are being removed must make room for the index.
+            Err(ImageError::Io { source, .. })
+                if source.kind() == std::io::ErrorKind::StorageFull
+                    && index.images.len() < self.index().images.len() =>
+            {
+                self.keep_only(&index)?;
+                *self.index.write() = Arc::new(index.clone());
+                index.write(&self.root)?;
+            }
+            written => written?,
+        }
         *self.index.write() = Arc::new(index);
         Ok(done)
     }
@@ -320,8 +331,11 @@ impl Inner {
     /// Removes the blobs that no image needs and nobody is bringing in. Blocks.
     fn sweep(&self) -> Result<(), ImageError> {
         let _writing = self.writing.lock();
-        let index = self.index();
-        self.unpacked.retain(&index);
+        self.keep_only(&self.index())
+    }
+
+    fn keep_only(&self, index: &Index) -> Result<(), ImageError> {
+        self.unpacked.retain(index);
         let needed = index.blobs();
         let pins = self.pins.lock();
         for digest in self.blobs.all()? {

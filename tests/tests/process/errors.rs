@@ -196,6 +196,21 @@ fn a_folder_that_is_not_ours_is_not_touched() -> Result<()> {
 }
 
 #[test]
+fn an_image_can_be_removed_from_a_full_disk() -> Result<()> {
+    let disk = SmallDisk::new(16)?;
+    let mut daemon = Daemon::start_with(disk.setup())?;
+    daemon.load("hello-http", "old:1")?;
+    daemon.load("files", "kept:1")?;
+    disk.fill()?;
+    daemon.skep(&["image", "rm", "old:1"])?.ok()?;
+    daemon.kill()?;
+    disk.make_room()?;
+    daemon.restart()?;
+    assert_eq!(daemon.skep(&["image", "ls", "--format", "{{.Repository}}"])?.ok()?.trim(), "kept");
+    Ok(())
+}
+
+#[test]
 fn a_full_disk_is_told_and_loses_nothing() -> Result<()> {
     let disk = SmallDisk::new(16)?;
     fs::write(disk.path("ballast"), vec![0; 4 << 20])?;

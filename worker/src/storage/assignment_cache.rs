@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -143,8 +143,8 @@ impl Keep {
         there.difference(&named).try_for_each(|name| remove(self.dir.join(name)))
     }
 
-    /// Makes sure that none of `tasks` is started from this cache, after a write has failed. If need be
-    /// it deletes the cache, which works on a full disk. Blocks.
+    /// Makes sure that none of `tasks` is started from this cache, after a write has failed. It
+    /// shortens the file in place or else deletes it, which both work on a full disk. Blocks.
     pub(crate) fn exclude(&mut self, tasks: &BTreeSet<Id<Task>>) -> io::Result<()> {
         let is_live = |item: &AssignmentItem| {
             matches!(item, AssignmentItem::Task(task)
@@ -153,9 +153,24 @@ impl Keep {
         if tasks.is_empty() || !self.read().is_some_and(|kept| kept.items.iter().any(is_live)) {
             return Ok(());
         }
+        let Err(error) = self.remove_in_place(is_live) else { return Ok(()) };
+        tracing::warn!(%error, "deleting the cached assignments, so that no job runs twice");
         let path = self.dir.join(ASSIGNMENTS);
         fs::remove_file(&path)?;
         skep_durable::sync_parent(&path)
+    }
+
+    /// A crash meanwhile leaves the old file, or an unreadable one.
+    fn remove_in_place(&self, is_removed: impl Fn(&AssignmentItem) -> bool) -> io::Result<()> {
+        let clear = self.open(ASSIGNMENTS)?.ok_or(io::ErrorKind::NotFound)?;
+        let mut kept = pb::Kept::decode(clear.as_slice())?;
+        kept.items
+            .retain(|item| !AssignmentItem::try_from(item.clone()).is_ok_and(|it| is_removed(&it)));
+        let record = self.encrypt(ASSIGNMENTS, &kept.encode_to_vec())?;
+        let mut file = File::options().write(true).open(self.dir.join(ASSIGNMENTS))?;
+        file.write_all(&record)?;
+        file.set_len(record.len() as u64)?;
+        file.sync_all()
     }
 
     /// The names of the secret and config files, including leftovers from a crash.
@@ -207,6 +222,14 @@ impl Keep {
 
     /// Encrypts `clear` and replaces the file atomically.
     fn seal(&self, name: &str, clear: &[u8]) -> io::Result<()> {
+        skep_durable::replace(
+            &self.dir.join(name),
+            &self.encrypt(name, clear)?,
+            skep_durable::PRIVATE,
+        )
+    }
+
+    fn encrypt(&self, name: &str, clear: &[u8]) -> io::Result<Vec<u8>> {
         let mut nonce = [0; NONCE_LEN];
         getrandom::fill(&mut nonce).map_err(io::Error::other)?;
         let mut body = clear.to_vec();
@@ -214,8 +237,7 @@ impl Keep {
         let buffer = body.as_mut_slice().into();
         let tag = cipher.encrypt_inout_detached(&XNonce::from(nonce), name.as_bytes(), buffer);
         let tag = tag.map_err(|_| io::Error::other("it is too large to encrypt"))?;
-        let record = [&nonce[..], &body[..], &tag[..]].concat();
-        skep_durable::replace(&self.dir.join(name), &record, skep_durable::PRIVATE)
+        Ok([&nonce[..], &body[..], &tag[..]].concat())
     }
 }
 
@@ -294,6 +316,18 @@ mod tests {
         let fewer = kept(all()[..1].to_vec());
         keep.write(&fewer).expect("written");
         assert_eq!((keep.read(), files(&keep.dir).len()), (Some(fewer), 1));
+    }
+
+    #[test]
+    fn excluding_a_task_keeps_the_others() {
+        let root = tempfile::tempdir().unwrap();
+        let mut keep = Keep::new(root.path().to_owned(), key(1));
+        let tasks = [1, 2].map(|number| Box::new(crate::fabric::tests::assignment(number, &[])));
+        let ended = tasks[0].task;
+        keep.write(&kept(tasks.map(AssignmentItem::Task).into())).unwrap();
+        let before = keep.read().unwrap().items;
+        keep.exclude(&[ended].into()).unwrap();
+        assert_eq!(keep.read().unwrap().items, before[1..]);
     }
 
     #[test]

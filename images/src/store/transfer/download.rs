@@ -151,18 +151,48 @@ impl Downloader {
             };
             prefix = intact;
         }
-        let file = File::open(received.path()).map_err(local)?;
-        let mut content: Box<dyn Read + Send + '_> = match payload.zstd {
-            true => codec::decoder(file, &prefix).map_err(local)?,
-            false => Box::new(file),
+        let open = || -> std::io::Result<Box<dyn Read + Send + '_>> {
+            let file = File::open(received.path())?;
+            if payload.zstd { codec::decoder(file, &prefix) } else { Ok(Box::new(file)) }
         };
+        let unpacked = self.unpack(open, download).await;
+        // The task is tried again, and a metered link must not carry the payload each time.
+        if unpacked.is_err() && self.store.inner.room() > 0 {
+            received.keep_for_resume();
+        }
+        Ok(unpacked.map(|()| payload.proof)?)
+    }
+
+    /// Writes a payload's content to the sink. If that could fill the disk, it is measured first.
+    async fn unpack<R: Read>(
+        &self,
+        open: impl Fn() -> std::io::Result<R>,
+        download: &mut Download<'_>,
+    ) -> Result<()> {
         let mut buffer = vec![0; READ_SIZE];
+        if self.store.inner.free() < download.room {
+            let mut content = open().map_err(local)?.take(download.room);
+            while content.read(&mut buffer).map_err(local)? > 0 {
+                tokio::task::yield_now().await;
+            }
+            self.check_space(download.room - content.limit())?;
+        }
+        let mut content = open().map_err(local)?;
         loop {
             match content.read(&mut buffer).map_err(local)? {
-                0 => return Ok(payload.proof),
+                0 => return Ok(()),
                 length => download.write(&buffer[..length]).await?,
             }
         }
+    }
+
+    fn check_space(&self, needed: u64) -> Result<()> {
+        if needed <= self.store.inner.free() {
+            return Ok(());
+        }
+        let message =
+            format!("cannot store a download of {}: No space left on device", Bytes(needed));
+        Err(Error::internal(message).hint("free disk space on the node"))
     }
 
     /// Reads the ranges of a payload that are not on disk yet.
@@ -176,6 +206,7 @@ impl Downloader {
         let (id, total) = (digest(&payload.digest), Bytes(payload.size));
         let name = format!("{}.payload", id.hex());
         let mut file = self.store.inner.blobs.resume(&name, total).await.map_err(Error::from)?;
+        self.check_space(total.0 - file.written())?;
         let mut pacer = Pacer::new();
         while file.written() < total.0 {
             download.report(Transfer::Downloading, Bytes(file.written()), total);

@@ -126,6 +126,20 @@ async fn an_image_is_compressed_and_an_update_is_a_delta_unless_its_base_is_dama
 }
 
 #[tokio::test]
+async fn code_that_could_not_be_stored_is_not_sent_again() {
+    let (root, link, [image, _]) = setup().await;
+    let store = open(&root.path().join("node"));
+    let downloader = Downloader::with_peer(store, Box::new(link.clone()), Duration::ZERO);
+    for (path, is_full) in [("/dev/full".into(), true), (root.path().join("code"), false)] {
+        let (blob, engine) = (image.component.0.to_vec(), "engine".to_owned());
+        let request = pb::OpenTransferRequest { blob, engine, ..request(&image, &[]) };
+        let file = (File::create(path).unwrap(), Bytes(1 << 60));
+        let result = downloader.code(request, &|_| "none".into(), file, &Silent).await;
+        assert_eq!((result.is_err(), link.sent.swap(0, Relaxed) > 0), (is_full, is_full));
+    }
+}
+
+#[tokio::test]
 async fn a_transfer_resumes_after_a_cut_and_after_restarts_of_both_sides() {
     let (root, mut link, [image, _]) = setup().await;
     let download = async |link: &Link, node, stall_max| {
