@@ -48,7 +48,15 @@ pub(crate) async fn leave_warnings(swarm: &Swarm) -> Vec<String> {
     let volumes = name_all(volumes.into_iter().map(|volume| volume.name).collect());
     let volumes =
         volumes.map(|names| format!("only this node holds the data of these volumes: {names}"));
-    stores.into_iter().chain(volumes).collect()
+    let root = swarm.machine().folder.worker();
+    let is_member =
+        tokio::task::spawn_blocking(move || skep_worker::holds_replicated_stores(&root));
+    let replicas = is_member.await.unwrap_or_default().then(|| {
+        "this node holds a copy of the replicated stores, which stop without a majority of their \
+         nodes; check `skep store ls` on a manager before another node leaves"
+            .to_owned()
+    });
+    stores.into_iter().chain(volumes).chain(replicas).collect()
 }
 
 async fn list(swarm: &Swarm) -> io::Result<Vec<pb::StoreFiles>> {

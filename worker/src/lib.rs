@@ -56,7 +56,7 @@ pub use skep_runtime::{TaskFile, TenantLoad};
 pub use storage::assignment_cache::SealKey;
 pub use storage::binds::Binds;
 pub use storage::volumes::{VolumeError, VolumeInfo, Volumes};
-pub use stores::{check_store_export, pack_store, stores_on_disk};
+pub use stores::{check_store_export, holds_replicated_stores, pack_store, stores_on_disk};
 pub use tasks::confined::run_tenant_if_asked;
 pub use tasks::inventory::{ServiceLoad, Usage};
 pub use telemetry::history::process_use;

@@ -175,7 +175,10 @@ fn a_store_is_converted_both_ways_under_writes_and_its_commands_work() -> Result
     assert_eq!(inspect(&swarm)?["Replicated"], true);
     assert_eq!(call(&swarm, "get/n")?, "missing");
     skep(&swarm, "service rm app")?;
-    check_a_tenant(&swarm)
+    check_a_tenant(&swarm)?;
+    let left = swarm["w3"].skep(&["swarm", "leave"])?;
+    assert!(left.stderr.contains("holds a copy of the replicated stores"), "{left:?}");
+    Ok(())
 }
 
 /// A tenant's store needs its policy's consent, stays within its quota, and is deleted everywhere.

@@ -80,6 +80,7 @@ pub use self::directory::stores_on_disk;
 pub(crate) use self::home::Home;
 pub(crate) use self::jobs::JobStreams;
 pub(crate) use self::replicated::Replicas;
+pub use self::replicated::holds_replicated_stores;
 pub(crate) use self::tenant::serve as serve_confined;
 use self::time_limit::in_time;
 use crate::WorkerConfig;

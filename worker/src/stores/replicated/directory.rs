@@ -255,6 +255,12 @@ impl Replicas {
     }
 }
 
+/// Whether the worker with this directory has a copy of any replicated store.
+pub fn holds_replicated_stores(root: &Path) -> bool {
+    let index = Index::read(&root.join("replicas/member"));
+    index.ok().flatten().is_some_and(|index| !index.stores().is_empty())
+}
+
 /// Returns when the member cannot go on with its files.
 async fn failure(member: Option<Arc<Member>>) -> (Owner, GroupError) {
     let Some(member) = member else { return std::future::pending().await };
@@ -299,7 +305,7 @@ fn set_aside(directory: &Path, parent: &Path) -> io::Result<()> {
     skep_durable::rename(directory, &to)?;
     skep_durable::sync_parent(directory)?;
     let path = to.display();
-    tracing::warn!(%path, "set aside an outdated copy of the replicated stores; it can be deleted");
+    tracing::warn!(%path, "set aside a copy of the replicated stores; delete it if no data is missing");
     Ok(())
 }
 

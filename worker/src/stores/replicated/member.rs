@@ -93,7 +93,8 @@ impl Member {
                 _ => {
                     return Err(failed(
                         "the store is missing from the nodes that replicate it; \
-                         restore it with `skep store restore` or `skep store import --force`",
+                         adopt a copy if `skep store ls` shows one, or else restore it with \
+                         `skep store restore` or `skep store import --force`",
                     ));
                 }
             };

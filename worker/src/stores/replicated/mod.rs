@@ -51,6 +51,7 @@ use tonic::transport::Channel;
 pub(super) use self::client::GroupSession;
 use self::client::LeaderCache;
 use self::directory::Disk;
+pub use self::directory::holds_replicated_stores;
 use self::entry::Description;
 use self::member::{Member, not_serving};
 pub(super) use self::server::ServedSession;
