@@ -255,10 +255,10 @@ impl Replicas {
     }
 }
 
-/// Whether the worker with this directory has a copy of any replicated store.
+/// Whether the worker with this directory has a copy of the replicated stores.
 pub fn holds_replicated_stores(root: &Path) -> bool {
-    let index = Index::read(&root.join("replicas/member"));
-    index.ok().flatten().is_some_and(|index| !index.stores().is_empty())
+    // The saved index may not list the newest stores yet.
+    matches!(read(&root.join("replicas/member")), Ok(Disk::Intact(_)))
 }
 
 /// Returns when the member cannot go on with its files.
