@@ -319,18 +319,6 @@ mod tests {
     }
 
     #[test]
-    fn excluding_a_task_keeps_the_others() {
-        let root = tempfile::tempdir().unwrap();
-        let mut keep = Keep::new(root.path().to_owned(), key(1));
-        let tasks = [1, 2].map(|number| Box::new(crate::fabric::tests::assignment(number, &[])));
-        let ended = tasks[0].task;
-        keep.write(&kept(tasks.map(AssignmentItem::Task).into())).unwrap();
-        let before = keep.read().unwrap().items;
-        keep.exclude(&[ended].into()).unwrap();
-        assert_eq!(keep.read().unwrap().items, before[1..]);
-    }
-
-    #[test]
     fn a_longer_list_of_removed_tenants_replaces_the_cached_one() {
         let root = tempfile::tempdir().expect("a directory");
         let mut keep = Keep::new(root.path().to_owned(), key(1));

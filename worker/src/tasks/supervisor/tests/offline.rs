@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use super::*;
+use crate::storage::assignment_cache::Keep;
 
 /// What a test's node takes for the time, in seconds.
 type Hour = Arc<AtomicU64>;
@@ -160,17 +161,23 @@ async fn a_job_that_was_reported_complete_does_not_run_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_that_cannot_record_the_end_of_a_job_is_deleted() {
+async fn a_cache_that_cannot_record_the_end_of_a_job_loses_only_that_job() {
     let swarm = Swarm::start();
     swarm.assign(vec![item(assignment(1, TaskState::Complete))]);
     swarm.reaches(1, TaskState::Running).await;
+    swarm.assign([1, 2].map(|job| item(assignment(job, TaskState::Complete))).into());
+    swarm.reaches(2, TaskState::Running).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let cache = swarm.root.path().join("kept/assignments");
     assert!(cache.exists());
     std::fs::create_dir(cache.with_extension("new")).expect("it blocks the next write");
     swarm.run(0).end(Outcome::Exited(0));
     swarm.reaches(1, TaskState::Complete).await;
-    assert!(!cache.exists());
+
+    let key = SealKey::new(Zeroizing::new([7; SealKey::LEN]));
+    let kept = Keep::new(swarm.root.path().join("kept"), key).read().expect("it is readable");
+    let keys = Vec::from_iter(kept.items.iter().map(AssignmentItem::key));
+    assert_eq!(keys, [item(assignment(2, TaskState::Complete)).key()]);
 }
 
 #[tokio::test]
