@@ -165,6 +165,13 @@ impl Check {
         self.awaits_ping &= !seen.ping_response;
         self.acknowledged_steps += u32::from(seen.ack);
         self.silent_steps = if seen.ack { 0 } else { self.silent_steps + 1 };
+        // An outage may have begun during the check, so the peer must respond again. This happens
+        // only once, or a broken path with sparse acknowledgements would never be given up.
+        if self.silent_steps == STALLED_STEPS && !self.has_stalled {
+            self.is_peer_alive = false;
+            self.acknowledged_steps = 0;
+            self.confirming_pings = 0;
+        }
         self.is_peer_alive |= seen.tcp_works || self.acknowledged_steps >= ACKNOWLEDGED_STEPS;
         let health = match self.silent_steps {
             LOST_STEPS.. => Health::Lost,
@@ -236,6 +243,18 @@ mod tests {
             tcp_works: false,
         };
         assert_eq!(check(slow), (Verdict::Works, 31));
+    }
+
+    #[test]
+    fn an_outage_that_begins_during_a_check_is_not_a_broken_path() {
+        let outage = |step: u32, pinged: bool| Seen {
+            ack: step <= 2 || step > 40,
+            ping_response: pinged && step > 40,
+            tcp_works: false,
+        };
+        assert_eq!(run(&mut Monitor::default(), outage), (Verdict::Works, 43));
+        let sparse = |step: u32, _| Seen { ack: step % 10 == 1, ..Seen::default() };
+        assert_eq!(run(&mut Monitor::default(), sparse), (Verdict::Broken, 33));
     }
 
     #[test]

@@ -148,7 +148,12 @@ async fn loss_and_a_short_outage_break_no_connection() {
     let (web, api) = world.tasks();
     serve_echo(&api);
     let mut open = in_time("connecting", connect(&web)).await;
-    // The outage comes first: one that begins during a check for loss can look like a broken path.
+    faults.loss_period.store(5, Ordering::SeqCst);
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_secs(2) {
+        in_time("an echo", echo(&mut open)).await.expect("echoed");
+    }
+    faults.loss_period.store(0, Ordering::SeqCst);
     faults.set_dead(true);
     let heal = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -156,11 +161,6 @@ async fn loss_and_a_short_outage_break_no_connection() {
     };
     let (echoed, ()) = tokio::join!(in_time("an echo", echo(&mut open)), heal);
     echoed.expect("the link survived");
-    faults.loss_period.store(5, Ordering::SeqCst);
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(2) {
-        in_time("an echo", echo(&mut open)).await.expect("echoed");
-    }
 }
 
 #[tokio::test]
