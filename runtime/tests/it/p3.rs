@@ -105,10 +105,15 @@ fn post(path: &str, body: Vec<u8>) -> Request<Full<Data>> {
 
 #[tokio::test]
 async fn an_instance_serves_one_request_after_the_other_unless_the_service_wants_new_ones() {
-    let (_bench, sandbox) = start(stage()).await;
-    // A request gets another instance if the first is still finishing the one before.
-    let third = async { while get(&sandbox, "/served").await.1 != "3" {} };
-    tokio::time::timeout(LIMIT, third).await.expect("an instance serves a third request");
+    // With room for two instances, a request could get the second while the first is finishing.
+    let bench = Bench::new();
+    let code = bench.with_memory("rt-http-3", 100).await;
+    let limits = skep_api::Limits { memory: skep_api::Bytes::mib(12), ..Default::default() };
+    let plan = Stage::with_limits(limits).plan("web", &[]);
+    let sandbox = Arc::new(bench.runtime.start(&code, plan).unwrap());
+    for count in 1..=3 {
+        assert_eq!(get(&sandbox, "/served").await, (StatusCode::OK, count.to_string()));
+    }
     let mut fresh = stage();
     fresh.grant.instance_reuse = Some(false);
     let (_bench, sandbox) = start(fresh).await;

@@ -79,11 +79,11 @@ fn check_node(native: &Path, emulated: PathBuf, edition: Edition) -> Result<()> 
 
 /// Uses a secret, a trap, a store and WASI 0.3 on the node that meets `constraint`.
 fn check_services(manager: &Daemon, constraint: &str, edition: Edition) -> Result<()> {
-    let publish = |arguments: &str| -> Result<u16> {
+    let publish = |path: &str, arguments: &str| -> Result<u16> {
         let port = free_port()?;
         let create = format!("service create -p {port}:80 --constraint {constraint} {arguments}");
         manager.skep(&Vec::from_iter(create.split(' ')))?.ok()?;
-        wait_for("a response", || http::get(port, "/"), |response| response.status < 500)?;
+        wait_for("a response", || http::get(port, path), |response| response.status == 200)?;
         Ok(port)
     };
     let expect = |port: u16, path: &str, text: &str| -> Result<()> {
@@ -95,15 +95,17 @@ fn check_services(manager: &Daemon, constraint: &str, edition: Edition) -> Resul
     manager.skep_input(&["secret", "create", "key", "-"], b"hidden")?.ok()?;
     // The second limit is larger than a pooled memory.
     for limit in ["64m", "400m"] {
-        let port =
-            publish(&format!("--limit-memory {limit} --secret source=key,target=/file web:1"))?;
+        let port = publish(
+            "/served",
+            &format!("--limit-memory {limit} --secret source=key,target=/file web:1"),
+        )?;
         expect(port, "/?describe", "file=hidden")?;
         ensure!(http::get(port, "/trap")?.status == 500, "a trap must fail its request");
         ensure!(http::get(port, "/count")?.body == "1", "the node must survive a trap");
     }
 
     manager.load("store-client", "store:1")?;
-    let port = publish(r#"--label skep.stores={"default":{"scope":"node"}} store:1"#)?;
+    let port = publish("/", r#"--label skep.stores={"default":{"scope":"node"}} store:1"#)?;
     http::get(port, "/default/set/key/stored")?;
     expect(port, "/default/get/key", "stored")?;
     let script = "/default/sql/CREATE+TABLE+t+AS+SELECT+5000000000+AS+a/SELECT+a*2+FROM+t";
