@@ -7,9 +7,9 @@
 //! ```
 //!
 //! All files are encrypted with the node's own key. This detects corruption, and keeps a service's
-//! variables and configs as confidential as that key. Each file is written atomically. Secrets and
-//! configs, which are immutable, are written before the file that refers to them. An unreadable file
-//! counts as missing.
+//! variables and configs as confidential as that key. Each file is written atomically, except by
+//! [`Keep::exclude`]. Secrets and configs, which are immutable, are written before the file that refers
+//! to them. An unreadable file counts as missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
