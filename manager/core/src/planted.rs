@@ -14,6 +14,18 @@ pub enum Bug {
     OldStopsFirst,
     /// What a task reserved is given back when it is told to stop, and again when it ended.
     FreedTwice,
+    /// Routes are protected as the newest spec says, although older tasks still serve them.
+    NewestRoutesOnly,
+    /// An update counts a task as proven although it was lost before it ran.
+    LostTaskPasses,
+    /// An update stops a healthy task for a version whose image cannot be pulled.
+    MissingImageStopsTask,
+    /// A prune keeps only the image of each service's newest spec.
+    NewestImageOnly,
+    /// A rollback or an abort returns to the value that a secret had before its rotation.
+    RollbackUndoesRotation,
+    /// A stored registry login is kept when the service's image moves to another registry.
+    LoginFollowsImage,
 }
 
 thread_local! {
