@@ -1,8 +1,8 @@
-//! What a manager tells a worker, and what a worker answers.
+//! Assignments from managers to workers, and the workers' reports.
 //!
-//! A worker learns only what its own tasks need: their grants, the secrets and configs these name,
-//! the names of the networks they are on, the published ports that every node listens on, and where
-//! the nodes are that these lead to.
+//! A worker receives only what its tasks need: their grants, secrets and configs, the name tables
+//! of their networks, the ports published on every node, and the addresses of the nodes that these
+//! refer to.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -16,27 +16,27 @@ use crate::{
 /// One message of the assignments stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignments {
-    /// All there is, or what changed.
+    /// Complete or incremental.
     pub kind: AssignmentsKind,
     /// Items that are new or changed.
     pub set: Vec<AssignmentItem>,
-    /// Items that are gone; empty in a complete message, which replaces all.
+    /// Removed items; empty in a complete message, which replaces all.
     pub remove: Vec<AssignmentKey>,
 }
 
-/// Whether a message replaces what was known or adds to it.
+/// Whether a message replaces or updates the previous state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AssignmentsKind {
-    /// All there is: what is not in it, is to be ended and forgotten.
+    /// The full set: the worker stops and forgets anything else.
     Complete,
-    /// What changed since the message before.
+    /// The changes since the previous message.
     Incremental,
 }
 
-/// Something a worker was given.
+/// An item assigned to a worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AssignmentItem {
-    /// A task to run or to end.
+    /// A task to run or stop.
     Task(Box<Assignment>),
     /// A secret's content, while a task here uses it.
     Secret(Id<Secret>, SecretBytes),
@@ -46,11 +46,11 @@ pub enum AssignmentItem {
     Names(NameTable),
     /// A published port.
     Port(PortRoute),
-    /// A node that tasks here have to do with.
+    /// A node that local tasks communicate with.
     Peer(PeerNode),
 }
 
-/// What an item is known by.
+/// The key of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssignmentKey {
     /// A task.
@@ -63,12 +63,12 @@ pub enum AssignmentKey {
     Names(Id<Network>),
     /// A published port.
     Port(Protocol, u16),
-    /// A node that tasks here have to do with.
+    /// A node that local tasks communicate with.
     Peer(Id<Node>),
 }
 
 impl AssignmentItem {
-    /// What the item is known by.
+    /// The item's key.
     pub fn key(&self) -> AssignmentKey {
         match self {
             Self::Task(task) => AssignmentKey::Task(task.task),
@@ -90,22 +90,22 @@ pub struct Assignment {
     pub service: Id<Service>,
     /// Its full name, `service.slot.id`.
     pub name: String,
-    /// When managers made it.
+    /// Its creation time.
     pub created_at: Time,
-    /// What managers want.
+    /// The desired state.
     pub desired: TaskState,
-    /// What managers know; after the node's restart, where it goes on from.
+    /// The status stored by managers, from which a restarted node resumes.
     pub status: TaskStatus,
-    /// All it may touch.
+    /// Everything it may access.
     pub grant: Grant,
     /// The ports its service publishes.
     pub ports: Vec<PortConfig>,
-    /// Credentials for the registry, if the request brought some.
+    /// Credentials for the registry, if the request had any.
     pub registry_auth: Option<SecretBytes>,
-    /// How its node may start it again by itself after a failed run, while no manager can be
-    /// reached: its service's policy, with the attempts that its slot has left. None: not at all.
+    /// The policy for local restarts after a failure while no manager is reachable: the service's,
+    /// with the slot's remaining attempts. `None` disables them.
     pub restart: Option<RestartPolicy>,
-    /// It is to be ended as a failure, and has so long to end by itself.
+    /// If set, the task is killed after this grace period and counts as failed.
     pub kill: Option<Duration>,
 }
 
@@ -125,11 +125,11 @@ pub struct NameTable {
     pub balance: Balance,
     /// Its services.
     pub services: Vec<NamedService>,
-    /// Tasks that may call these and that no name leads to: they start, stop, or are not healthy.
+    /// Tasks that may call these but have no name: starting, stopping or unhealthy ones.
     pub callers: Vec<CallingTask>,
 }
 
-/// A task on a network that no name leads to.
+/// A task on a network that no name resolves to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CallingTask {
     /// The task.
@@ -143,10 +143,10 @@ pub struct CallingTask {
 /// How nodes choose one of a service's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Balance {
-    /// The one that has the least to do, as far as the node knows.
+    /// The least loaded one, as far as the node knows.
     #[default]
     LeastLoaded,
-    /// Each in its turn, as Swarm does.
+    /// Round robin, as in Swarm.
     RoundRobin,
 }
 
@@ -155,7 +155,7 @@ pub enum Balance {
 pub struct NamedService {
     /// The service.
     pub service: Id<Service>,
-    /// What it is called, for whoever is told of it.
+    /// Its display name.
     pub name: String,
     /// Its name and its aliases there, in lower case.
     pub names: Vec<String>,
@@ -163,18 +163,18 @@ pub struct NamedService {
     pub stack: String,
     /// The address its names resolve to; without one, they resolve to the tasks'.
     pub vip: Option<IpAddr>,
-    /// Whether it sleeps while nobody uses it.
+    /// Whether it scales to zero when idle.
     pub sleeps: Option<Sleeps>,
     /// Its running, healthy tasks.
     pub tasks: Vec<NamedTask>,
 }
 
-/// A service that has no task while nobody uses it. Nodes tell managers when somebody does.
+/// Scale-to-zero settings. Nodes report use of the service to managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sleeps {
-    /// How long managers wait for that before its tasks end.
+    /// The idle time after which managers stop its tasks.
     pub idle: Duration,
-    /// How long who calls it waits for a task.
+    /// How long a caller waits for a task.
     pub wait: Duration,
 }
 
@@ -202,18 +202,18 @@ pub struct PortRoute {
     pub target: u16,
     /// The service.
     pub service: Id<Service>,
-    /// What it is called, for whoever is told of it.
+    /// Its display name.
     pub name: String,
-    /// What its tasks are; none if that is not known. Requests to http tasks are balanced one by one.
+    /// The workload kind, if known. Requests to HTTP tasks are balanced individually.
     pub kind: Option<WorkloadKind>,
     /// How a task is chosen.
     pub balance: Balance,
-    /// How long a client is kept waiting while no task takes what it wants.
+    /// How long a client waits for an available task.
     pub wait: Duration,
-    /// Whether a connection tells a task first who the client is, in a PROXY protocol header. Http
-    /// tasks learn it from their requests.
+    /// Whether connections start with a PROXY protocol header that identifies the client. HTTP
+    /// tasks get this from each request.
     pub proxy_protocol: bool,
-    /// Whether the service sleeps while nobody uses it.
+    /// Whether the service scales to zero when idle.
     pub sleeps: Option<Sleeps>,
     /// Its running, healthy tasks.
     pub tasks: Vec<RoutedTask>,
@@ -228,7 +228,7 @@ pub struct RoutedTask {
     pub node: Id<Node>,
 }
 
-/// Another node, as one that is connected to it has to know it.
+/// A peer node and its location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerNode {
     /// The node.
@@ -240,18 +240,18 @@ pub struct PeerNode {
 /// Where another node is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerPlace {
-    /// It takes connections between tasks there.
+    /// Its address for connections between tasks.
     At(SocketAddr),
-    /// Nowhere: it was removed from the swarm, and its certificate counts for nothing.
+    /// It was removed from the swarm, and its certificate is no longer trusted.
     Removed,
 }
 
-/// What a worker says of a task.
+/// A worker's report on a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskReport {
     /// The task.
     pub task: Id<Task>,
-    /// The newest status; its time is the manager's to stamp.
+    /// The latest status; the manager sets its time.
     pub status: TaskStatus,
     /// When it was seen, by the worker's clock; for display.
     pub seen_at: Time,

@@ -1,4 +1,4 @@
-//! What nodes are told about continuous backups.
+//! The continuous backup plan sent to nodes.
 
 use std::collections::BTreeMap;
 

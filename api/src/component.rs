@@ -1,4 +1,4 @@
-//! What is known of an image without running it.
+//! Static metadata of an image.
 
 use std::fmt;
 use std::str::FromStr;
@@ -102,26 +102,26 @@ impl Workload {
     }
 }
 
-/// What a component may want of the world around it, beyond what every task has.
+/// A capability that a component may need beyond those of every task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Need {
-    /// To connect to others, or to be connected to.
+    /// Outgoing or incoming connections.
     Sockets,
-    /// To ask others over http.
+    /// Outgoing HTTP requests.
     HttpRequests,
-    /// The same, as WASI 0.3 has it.
+    /// The same in WASI 0.3.
     HttpClient,
 }
 
 impl Need {
-    /// What a component with these imports may want: whether it ever does, nobody knows.
+    /// The capabilities that these imports suggest. The component may never use them.
     pub fn of(imports: &[String]) -> Vec<Self> {
         let wanted =
             |need: &Self| imports.iter().any(|import| import.starts_with(need.interface()));
         [Self::Sockets, Self::HttpRequests, Self::HttpClient].into_iter().filter(wanted).collect()
     }
 
-    /// What it imports for that: a package, or one interface of it.
+    /// The corresponding import: a package, or one of its interfaces.
     pub fn interface(self) -> &'static str {
         match self {
             Self::Sockets => "wasi:sockets/",
@@ -156,7 +156,7 @@ pub struct ImageInfo {
     pub imports: Vec<String>,
     /// What it exports.
     pub exports: Vec<String>,
-    /// When it came into this store, seconds since 1970.
+    /// When it was added to this store, in Unix seconds.
     pub created_secs: u64,
 }
 

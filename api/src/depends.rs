@@ -1,7 +1,7 @@
-//! What a service waits for before it starts for the first time: the label `skep.depends_on`.
+//! Dependencies of a service's first start: the label `skep.depends_on`.
 //!
-//! `db:healthy,migrate:completed_successfully,cache` names services as the swarm knows them; without
-//! a condition it is `started`.
+//! `db:healthy,migrate:completed_successfully,cache` uses full service names; the default condition
+//! is `started`.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use crate::{Error, Result, ServiceSpec};
 pub struct Dependency {
     /// The service's name in the swarm.
     pub service: String,
-    /// What must be so.
+    /// The condition to meet.
     pub condition: DependencyCondition,
 }
 
-/// What must be so of a service before another one starts.
+/// The condition that a dependency must meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DependencyCondition {
-    /// A task of it runs.
+    /// One of its tasks is running.
     #[default]
     Started,
-    /// A task of it runs and is healthy.
+    /// One of its tasks is running and healthy.
     Healthy,
-    /// A task of it completed; of a job, as many as it is to have.
+    /// One of its tasks completed; for a job, all required tasks.
     CompletedSuccessfully,
 }
 
@@ -39,7 +39,7 @@ impl ServiceSpec {
 impl Dependency {
     /// The label.
     pub const LABEL: &'static str = "skep.depends_on";
-    /// How many services one may wait for: each is looked at whenever the one that waits is.
+    /// The most dependencies per service: each is checked whenever the dependent is.
     pub const COUNT_MAX: usize = 100;
 
     /// Reads the label's value.
@@ -55,8 +55,8 @@ impl Dependency {
         parts.into_iter().map(Self::parse).collect()
     }
 
-    /// What a service's labels say. Admission refuses what does not parse, so that decisions may
-    /// take nothing for it.
+    /// The dependencies in a service's labels. Admission rejects invalid values, so decisions may
+    /// treat them as empty.
     pub fn of(labels: &BTreeMap<String, String>) -> Vec<Self> {
         let text = labels.get(Self::LABEL).map_or("", String::as_str);
         Self::parse_list(text).unwrap_or_default()

@@ -1,37 +1,37 @@
-//! How long things took, counted by how long.
+//! Histograms of durations.
 
 use std::ops::AddAssign;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What is told apart: up to so many microseconds, each a bit more than twice the one before. From an
-/// answer out of memory to a download over a slow link.
+/// Upper bucket bounds in microseconds, each a little over twice the previous one. They range from
+/// a cached response to a download over a slow link.
 pub const DURATION_BOUNDS_US: [u64; 14] = [
     500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 10_000_000, 60_000_000,
 ];
-/// The last one has what took longer than all bounds.
+/// The last bucket counts durations above all bounds.
 const BUCKETS: usize = DURATION_BOUNDS_US.len() + 1;
 
-/// A count of durations that many add to at once: two additions each, and no lock.
+/// A lock-free concurrent histogram. Each sample costs two additions.
 #[derive(Debug, Default)]
 pub struct Durations {
     counts: [AtomicU64; BUCKETS],
     nanos: AtomicU64,
 }
 
-/// What was counted up to a moment.
+/// A snapshot of a histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DurationCounts {
-    /// How many took at most as long as the bound of the same place in [`DURATION_BOUNDS_US`], and longer
-    /// than the one before.
+    /// Samples per bucket: at most the matching bound in [`DURATION_BOUNDS_US`], and above the
+    /// previous one.
     pub counts: [u64; BUCKETS],
-    /// All of them together.
+    /// The sum of all samples.
     pub sum: Duration,
 }
 
 impl Durations {
-    /// Something took that long.
+    /// Records a sample.
     pub fn add(&self, took: Duration) {
         let micros = took.as_micros();
         let bucket = DURATION_BOUNDS_US.partition_point(|bound| u128::from(*bound) < micros);
@@ -40,7 +40,7 @@ impl Durations {
         self.nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// What was counted so far.
+    /// Takes a snapshot.
     pub fn read(&self) -> DurationCounts {
         DurationCounts {
             counts: std::array::from_fn(|bucket| self.counts[bucket].load(Ordering::Relaxed)),
@@ -50,7 +50,7 @@ impl Durations {
 }
 
 impl DurationCounts {
-    /// How many were counted.
+    /// The number of samples.
     pub fn total(&self) -> u64 {
         self.counts.iter().sum()
     }

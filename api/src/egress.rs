@@ -1,8 +1,7 @@
-//! Egress: where outside the swarm a task may connect to.
+//! Egress: the external destinations that a task may connect to.
 //!
-//! A list of destinations says it, in a service's label `skep.egress` and in a task's grant alike.
-//! What no task ever reaches, a node's own addresses above all, is the worker's to refuse: no
-//! destination allows it.
+//! Both the label `skep.egress` and a task's grant hold a list of destinations. The worker blocks
+//! some addresses regardless of that list, above all the node's own.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -10,31 +9,31 @@ use std::str::FromStr;
 
 use crate::{Error, Result};
 
-/// A place outside the swarm, or many: `api.example.com:443`, `*.example.com:443`, `192.0.2.7:*`,
+/// An external destination or pattern: `api.example.com:443`, `*.example.com:443`, `192.0.2.7:*`,
 /// `[2001:db8::7]:80`, `*:*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
     host: Host,
-    /// None is any.
+    /// `None` matches any port.
     port: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Host {
     Any,
-    /// In lower case, as is what follows.
+    /// Lower case, as is `Below`.
     Name(String),
-    /// All names that end with a dot and this.
+    /// All subdomains of this name.
     Below(String),
     Addr(IpAddr),
 }
 
 impl Destination {
-    /// Every place there is.
+    /// Every destination.
     pub const ANYWHERE: Self = Self { host: Host::Any, port: None };
-    /// How many destinations a list may hold: each is compared with at every connection.
+    /// The longest list: each entry is checked on every connection.
     pub const LIST_MAX: usize = 100;
-    /// The longest name of DNS.
+    /// The longest DNS name.
     const NAME_MAX: usize = 253;
 
     /// Reads a list, `api.example.com:443,*.example.org:443`; an empty text is an empty list.
@@ -52,7 +51,7 @@ impl Destination {
         Ok(list)
     }
 
-    /// Whether it is about that name, at whatever port. The name is in lower case.
+    /// Whether it matches the lower-case `name`, on any port.
     pub fn names(&self, name: &str) -> bool {
         match &self.host {
             Host::Any => true,
@@ -64,7 +63,7 @@ impl Destination {
         }
     }
 
-    /// The places that both destinations allow, if there are any.
+    /// The intersection of two destinations, if any.
     pub fn intersect(&self, other: &Self) -> Option<Self> {
         let covers = |wide: &Self, narrow: &Self| match (&wide.host, &narrow.host) {
             (Host::Any, _) => true,
@@ -76,8 +75,8 @@ impl Destination {
         ports_agree.then(|| Self { host: narrow.host.clone(), port: self.port.or(other.port) })
     }
 
-    /// Whether a connection may go there: to an address in its canonical form, which `name` led to
-    /// if any did.
+    /// Whether it allows a connection to the canonical address `addr`, resolved from `name` if
+    /// given.
     pub fn allows(&self, name: Option<&str>, addr: IpAddr, port: u16) -> bool {
         let is_host = match &self.host {
             Host::Addr(own) => *own == addr,
@@ -128,8 +127,8 @@ impl FromStr for Destination {
     }
 }
 
-/// Whether that may be a name of DNS. One that ends with a number is an address that somebody got
-/// wrong, `10.0.0` or `0x7f000001`.
+/// Whether `text` can be a DNS name. One that ends with a number is a malformed address, such as
+/// `10.0.0` or `0x7f000001`.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_part = |part: &str| {
         let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';

@@ -1,8 +1,8 @@
-//! The grant: all that one task may touch.
+//! The grant: everything that one task may access.
 //!
-//! Managers compute it from the task's spec; a worker adds the bytes and folders that the grant
-//! names and gives both to the runtime, which knows nothing else. What is not in here, a task
-//! can't reach.
+//! Managers compute it from the task's spec; a worker adds the bytes and directories that the grant
+//! names and gives both to the runtime, which knows nothing else. A task can access nothing outside
+//! its grant.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use crate::{
     Bytes, Config, Destination, HealthGrant, Id, LogGrant, NanoCpus, Network, Secret, Subnet,
 };
 
-/// What `/tmp` holds unless the service says otherwise.
+/// The default size of `/tmp`.
 pub const SCRATCH_DEFAULT: Bytes = Bytes::mib(16);
 
-/// All that one task may touch.
+/// Everything that one task may access.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Grant {
     /// The image with its digest.
@@ -23,35 +23,34 @@ pub struct Grant {
     pub args: Vec<String>,
     /// The variables, each name once.
     pub env: Vec<(String, String)>,
-    /// The working folder.
+    /// The working directory.
     pub cwd: String,
     /// Read-only files from the managers' memory.
     pub files: Vec<FileGrant>,
-    /// Folders.
+    /// Directories.
     pub dirs: Vec<DirGrant>,
     /// The networks whose names it resolves and whose services it may connect to.
     pub networks: Vec<NetworkGrant>,
-    /// The stack whose services it means by their short names, whoever else is called the same; empty
-    /// if it is part of none.
+    /// The stack whose services take precedence when it resolves short names; empty if none.
     pub stack: String,
-    /// Where outside the swarm it may connect to; nowhere if there is nothing in it.
+    /// Allowed external destinations; empty blocks all egress.
     pub egress: Vec<Destination>,
-    /// How much of everything.
+    /// Resource limits.
     pub limits: Limits,
-    /// Whether its standard input stays open, and says nothing, until it is to end; it is at its end
-    /// from the start otherwise.
+    /// Whether standard input stays open, without data, until the task is asked to stop. Otherwise
+    /// it is at EOF from the start.
     pub open_stdin: bool,
-    /// Whether an instance of its component serves several requests, one after the other, or each has one
-    /// of its own. None: what suits the component.
+    /// Whether one instance serves successive requests, or each request gets its own. `None`: the
+    /// component's default.
     pub instance_reuse: Option<bool>,
-    /// How its health is found out; none if it is not.
+    /// Its health check, if any.
     pub health: Option<HealthGrant>,
-    /// How long it has to end by itself.
+    /// The grace period for stopping.
     pub stop_grace: Duration,
-    /// For how long its node may start it with secrets from its own disk while no manager reaches it;
-    /// none: its secrets are in memory only.
+    /// How long its node may start it with secrets cached on disk while no manager is reachable.
+    /// `None` keeps secrets in memory only.
     pub offline_secrets: Option<Duration>,
-    /// Where its lines go.
+    /// The destination of its logs.
     pub log: LogGrant,
 }
 
@@ -75,12 +74,12 @@ pub enum FileSource {
     Secret(Id<Secret>),
 }
 
-/// A folder.
+/// A directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirGrant {
     /// Its absolute path in the task.
     pub path: String,
-    /// What stands behind it.
+    /// Its backing storage.
     pub source: DirSource,
     /// Whether the task may only read.
     pub read_only: bool,
@@ -88,16 +87,16 @@ pub struct DirGrant {
     pub size: Option<Bytes>,
 }
 
-/// What stands behind a folder.
+/// The backing storage of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirSource {
     /// A named volume of the node.
     Volume(String),
-    /// A volume of this task alone, removed with it.
+    /// A volume private to this task, removed with it.
     Anonymous,
-    /// Memory, so much of it, shared by the task's instances.
+    /// Memory of this size, shared by the task's instances.
     Memory(Bytes),
-    /// A folder of the host, if the node allows it.
+    /// A host directory, if the node allows it.
     Host(String),
 }
 
@@ -110,23 +109,22 @@ pub struct NetworkGrant {
     pub name: String,
     /// The task's address there.
     pub addr: IpAddr,
-    /// Whether the world outside can't be reached from it.
+    /// Whether it blocks egress.
     pub internal: bool,
-    /// What its addresses come from: nothing outside the swarm is ever reached there.
+    /// Its subnet, whose addresses are never routed outside the swarm.
     pub subnet: Option<Subnet>,
 }
 
-/// How much of everything a task may have.
+/// A task's resource limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// All linear memories and tables of the task together; zero if the service states none.
     pub memory: Bytes,
     /// CPU time; zero if the service states none.
     pub cpus: NanoCpus,
-    /// The CPU time that is kept free for it, its weight among tasks that want more than there is;
-    /// zero if the service states none.
+    /// Reserved CPU time, which is its weight under contention; zero if unset.
     pub reserved_cpus: NanoCpus,
-    /// How many requests an http task answers at once; zero if the service states none.
+    /// The most concurrent requests of an HTTP task; zero if unset.
     pub requests: u32,
     /// Handles (files, sockets, streams, requests) one instance may hold at once.
     pub handles: u32,

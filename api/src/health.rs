@@ -1,8 +1,8 @@
-//! What a health check asks of a task, out of the words that Docker has for it.
+//! Health checks, parsed from Docker's syntax.
 //!
-//! There is no shell and no other program in a sandbox. `CMD` runs the task's own component once
-//! more; a command that is nothing but one `curl` or `wget` of the task itself is understood as what
-//! it does, since most checks that people have are such. Everything else is refused with its reason.
+//! A sandbox has no shell and no other binaries. `CMD` runs the task's own component again. A
+//! single `curl` or `wget` of the task itself is emulated, since most existing checks have that
+//! form. Anything else is rejected with a reason.
 
 use std::time::Duration;
 
@@ -14,36 +14,36 @@ mod request;
 
 pub use request::HealthRequest;
 
-/// How the health of a task is found out, with every default filled in.
+/// A task's health check, with all defaults filled in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthGrant {
-    /// What is asked.
+    /// The probe to run.
     pub probe: Probe,
     /// Between two checks.
     pub interval: Duration,
     /// For one check.
     pub timeout: Duration,
-    /// Failures in a row that make it unhealthy.
+    /// Consecutive failures that make it unhealthy.
     pub retries: u32,
-    /// In which failures do not count, until the first success.
+    /// Failures in this period do not count until the first success.
     pub start_period: Duration,
     /// Between two checks in the start period, until the first success.
     pub start_interval: Duration,
 }
 
-/// What is asked of a task.
+/// How a task is probed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
-    /// What suits it: a `GET /` of an http handler, else a connection to the port that its service
-    /// publishes, or that it listens at.
+    /// `GET /` for an HTTP handler; otherwise a connection to the port that its service publishes
+    /// or that it listens on.
     Default,
-    /// Its component's `run` with these arguments behind the program's name; healthy with exit code 0.
+    /// Its component's `run` with these arguments after the program name; healthy with exit code 0.
     Command(Vec<String>),
     /// A `GET`; healthy with a status below 400.
     Http {
         /// The path, with its query.
         path: String,
-        /// The port; the one of [`Probe::Default`] if not stated.
+        /// The port; if unset, as for [`Probe::Default`].
         port: Option<u16>,
     },
     /// A connection.
@@ -72,7 +72,7 @@ impl Healthcheck {
         fetch.map(|(_, request)| request).unwrap_or_default()
     }
 
-    /// What is checked, and how often; none if it says `NONE`.
+    /// The probe and its timing; `None` for `NONE`.
     pub fn resolve(&self) -> Result<Option<HealthGrant>> {
         let Some(probe) = Probe::parse(&self.test)? else { return Ok(None) };
         let stated = |value: Duration, or: Duration| if value.is_zero() { or } else { value };
@@ -88,7 +88,7 @@ impl Healthcheck {
 }
 
 impl Probe {
-    /// Reads a check's `test`; none if it says `NONE`.
+    /// Parses a check's `test`; `None` for `NONE`.
     pub fn parse(test: &[String]) -> Result<Option<Self>> {
         let words: Vec<&str> = test.iter().map(String::as_str).collect();
         let probe = match words.as_slice() {
@@ -115,8 +115,8 @@ impl Probe {
         Ok(Some(probe))
     }
 
-    /// The same for a component of that kind: an http handler has no `run` to give arguments to, so
-    /// that a command must be a fetch of a URL.
+    /// Adapts the probe to a workload kind. An HTTP handler has no `run`, so its command must fetch
+    /// a URL.
     pub fn for_kind(self, kind: WorkloadKind) -> Result<Self> {
         let Self::Command(words) = &self else { return Ok(self) };
         match kind {

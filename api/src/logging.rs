@@ -1,13 +1,13 @@
-//! Log drivers: where the lines of a task go, as `--log-driver` and `--log-opt` say.
+//! Log drivers, as set by `--log-driver` and `--log-opt`.
 //!
-//! Names and options are Docker's. Swarm stores whatever it is told, and each task fails on its node; here a
-//! service that nobody could run is refused.
+//! Names and options are Docker's. Swarm stores any value and lets each task fail on its node; Skep
+//! rejects a service that no node could run.
 
 use std::collections::BTreeMap;
 
 use crate::{Bytes, Error, LogDriver, Result};
 
-/// How many files a task may have: each is listed when one is full.
+/// The most files per task: each rotation lists them all.
 const FILES_MAX: u32 = 1000;
 
 /// Every driver with its options.
@@ -20,17 +20,17 @@ const DRIVERS: &[(&str, &[&str])] = &[
 ];
 const FILE_OPTIONS: [&str; 3] = ["max-size", "max-file", "compress"];
 
-/// Where the lines of a task go.
+/// The destination of a task's logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogGrant {
     /// To files of its node.
     Files(LogFiles),
     /// To the journal of its node, and to the files that `skep service logs` reads.
     Journald {
-        /// What the journal knows them by.
+        /// Their identifier in the journal.
         tag: String,
     },
-    /// To the collector of OpenTelemetry that its node knows, and to the files.
+    /// To its node's OpenTelemetry collector, and to the files.
     Otlp,
     /// Nowhere.
     Nowhere,
@@ -42,17 +42,17 @@ impl Default for LogGrant {
     }
 }
 
-/// How much of a task's lines its node keeps; what is not stated is as the node does it.
+/// Log retention of a task; unset fields use the node's defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogFiles {
-    /// What one file holds.
+    /// The size of one file.
     pub size: Option<Bytes>,
-    /// How many there are.
+    /// The number of files.
     pub count: Option<u32>,
 }
 
 impl LogDriver {
-    /// What the driver does. One without a name is the default, as in Docker.
+    /// Resolves the driver. An empty name means the default, as in Docker.
     pub fn resolve(&self) -> Result<LogGrant> {
         let name = if self.name.is_empty() { "json-file" } else { &self.name };
         let Some((_, known)) = DRIVERS.iter().find(|(driver, _)| *driver == name) else {

@@ -1,4 +1,4 @@
-//! What the store keeps, but for tasks, which have a file of their own.
+//! The store's objects, except tasks, which have their own module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,25 +11,25 @@ use crate::{
     WorkloadKind,
 };
 
-/// What every object has.
+/// Metadata of every object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Meta {
-    /// Raised by every write of the object; a writer presents the one it read.
+    /// Incremented by every write of the object; a writer presents the one it read.
     pub version: u64,
-    /// When it was made.
+    /// Its creation time.
     pub created_at: Time,
     /// When it was last written.
     pub updated_at: Time,
-    /// The stack that it belongs to, whose people may write and use it; empty if it is none's. Unlike a
-    /// label, managers alone write it.
+    /// The owning stack, whose users may write and use it; empty if none. Unlike a label, only
+    /// managers write it.
     pub stack: String,
 }
 
-/// The version of a service's spec that a task was made from.
+/// The version of a service's spec that a task was created from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SpecVersion(pub u64);
 
-/// The swarm itself; there is one.
+/// The swarm itself, a singleton.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     /// Its id.
@@ -40,7 +40,7 @@ pub struct Cluster {
     pub spec: ClusterSpec,
 }
 
-/// The swarm's settings (semantics part 1.2), as far as one node has use for them.
+/// The swarm's settings (semantics part 1.2) that a node uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSpec {
     /// Tasks kept for a slot, the live one included; negative keeps all.
@@ -49,32 +49,32 @@ pub struct ClusterSpec {
     pub snapshot_interval: u64,
     /// Between two heartbeats of a node. One second; Swarm's is five.
     pub heartbeat_period: Duration,
-    /// How long a node certificate is good for.
+    /// The lifetime of a node certificate.
     pub node_cert_expiry: Duration,
-    /// Where networks take their subnets from, `10.0.0.0/8`.
+    /// The address pool for subnets, `10.0.0.0/8`.
     pub default_addr_pool: String,
     /// The size of those subnets.
     pub subnet_size: u8,
-    /// Whose behaviour it has where ours departs from Swarm's on purpose.
+    /// The behaviour where Skep deliberately differs from Swarm.
     pub compat: Compat,
-    /// Whether managers seal their keys, so that a restarted one waits for `swarm unlock`.
+    /// Whether managers encrypt their keys, so that a restarted one waits for `swarm unlock`.
     pub autolock: bool,
-    /// Whether tasks reach the world outside when their service does not say where to.
+    /// The egress policy of services that list no destinations.
     pub default_egress: DefaultEgress,
 }
 
-/// Whether tasks reach the world outside when their service does not say where to.
+/// The egress policy of services that list no destinations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DefaultEgress {
-    /// They do, as in Swarm.
+    /// Allowed, as in Swarm.
     #[default]
     Allow,
-    /// They don't.
+    /// Blocked.
     Deny,
 }
 
 impl DefaultEgress {
-    /// As `swarm update --default-egress` takes it.
+    /// The value for `swarm update --default-egress`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Allow => "allow",
@@ -94,18 +94,18 @@ impl std::str::FromStr for DefaultEgress {
     }
 }
 
-/// Whose behaviour a swarm has where ours departs from Docker Swarm's on purpose.
+/// The behaviour of a swarm where Skep deliberately differs from Docker Swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Compat {
-    /// Ours; each departure is documented where it is decided.
+    /// Skep's; each difference is documented where it is decided.
     #[default]
     Skep,
-    /// Swarm's, to the letter.
+    /// Exactly Swarm's.
     Swarm,
 }
 
 impl Compat {
-    /// As `swarm update --compat` takes it.
+    /// The value for `swarm update --compat`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Skep => "skep",
@@ -130,8 +130,8 @@ impl Default for ClusterSpec {
     }
 }
 
-/// A component that users loaded into the swarm, under a name. Its bytes are the managers' image stores';
-/// what came from a registry is not listed here.
+/// A named component that users loaded into the swarm. The managers' image stores hold its bytes.
+/// Images from registries are not listed here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
     /// Its id.
@@ -140,7 +140,7 @@ pub struct Image {
     pub meta: Meta,
     /// Its name with a tag, `web:1.0`. Unique.
     pub name: String,
-    /// What it is. The tags in it are empty: the name says all.
+    /// Its metadata, without tags: `name` replaces them.
     pub info: ImageInfo,
 }
 
@@ -151,41 +151,41 @@ pub struct Node {
     pub id: Id<Node>,
     /// Version and times.
     pub meta: Meta,
-    /// What a user wants of it.
+    /// Its desired settings.
     pub spec: NodeSpec,
-    /// What it says of itself.
+    /// Its self-description.
     pub description: NodeDescription,
-    /// What managers saw of it.
+    /// Its observed status.
     pub status: NodeStatus,
-    /// What its certificates say. Follows the role that a user wants: at once when it is raised, when
-    /// the node has left the raft group where it is lowered.
+    /// The role in its certificates. It follows the desired role: immediately on promotion, and
+    /// after the node has left the Raft group on demotion.
     pub role: NodeRole,
-    /// Its seat in the raft group, while it has one.
+    /// Its Raft membership, if any.
     pub seat: Option<RaftSeat>,
 }
 
-/// A manager's seat in the raft group.
+/// A manager's Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftSeat {
-    /// Which member it is. Random, never zero, never used twice: a manager that lost its disk comes
-    /// back under another.
+    /// The member ID. Random, never zero, never reused: a manager that lost its disk rejoins under
+    /// a new one.
     pub raft_id: u64,
     /// Where the other managers reach it, `192.0.2.1:2377`.
     pub addr: String,
 }
 
-/// What a user wants of a node.
+/// A node's desired settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeSpec {
     /// Labels that constraints match, `node.labels.storage`.
     pub labels: BTreeMap<String, String>,
     /// Manager or worker.
     pub role: NodeRole,
-    /// Whether it takes tasks.
+    /// Whether it accepts tasks.
     pub availability: Availability,
 }
 
-/// What a node does.
+/// A node's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NodeRole {
     /// Runs tasks.
@@ -195,15 +195,15 @@ pub enum NodeRole {
     Manager,
 }
 
-/// Whether a node takes tasks (semantics part 3.9).
+/// Whether a node accepts tasks (semantics part 3.9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Availability {
-    /// It does.
+    /// Accepts tasks.
     #[default]
     Active,
-    /// It keeps those it has.
+    /// Only keeps its tasks.
     Pause,
-    /// It gives up those it has.
+    /// Gives up its tasks.
     Drain,
 }
 
@@ -218,7 +218,7 @@ impl Availability {
     }
 }
 
-/// What a node says of itself. Not trusted: a worker may lie.
+/// A node's self-description. Untrusted: a worker may lie.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeDescription {
     /// Its host name.
@@ -227,11 +227,11 @@ pub struct NodeDescription {
     pub os: String,
     /// `x86_64`.
     pub arch: String,
-    /// What it has.
+    /// CPU capacity.
     pub cpus: NanoCpus,
-    /// What it has.
+    /// Total memory.
     pub memory: Bytes,
-    /// How many tasks it can hold at once, whatever they reserve; none if it did not say.
+    /// Its task limit, regardless of reservations; `None` if not reported.
     pub tasks_max: Option<u64>,
     /// Skep's version there.
     pub engine_version: String,
@@ -241,28 +241,28 @@ pub struct NodeDescription {
     pub lowest_port: u16,
     /// Its generic resources by kind.
     pub generic: BTreeMap<String, Generic>,
-    /// What components it runs, as OCI images name it: `wasip2` (the `os` of a wasm image).
+    /// Supported platforms, by OCI name: `wasip2` (the `os` of a wasm image).
     pub platforms: BTreeSet<String>,
     /// The images whose compiled code it holds, by their manifests' digests; the most recent ones.
     pub compiled: BTreeSet<Digest>,
-    /// The SHA-256 digest of the root its certificate comes from, in DER: how a rotation sees who is
-    /// done. None before it is in a swarm of several.
+    /// The SHA-256 digest of its certificate's root in DER, which tracks a rotation's progress.
+    /// `None` until it is in a multi-node swarm.
     pub issuer: Option<Digest>,
-    /// The latest feature level that its version of Skep knows; 0 if it did not say.
+    /// The highest feature level that its version supports; 0 if not reported.
     pub level: u32,
 }
 
 /// Generic resources of one kind: what a node has, or what a task was given (semantics part 6.6).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Generic {
-    /// So many, one like the other.
+    /// Interchangeable units.
     Count(u64),
-    /// These, each with a name of its own.
+    /// Named units.
     Names(BTreeSet<String>),
 }
 
 impl Generic {
-    /// How many there are.
+    /// The number of units.
     pub fn amount(&self) -> u64 {
         match self {
             Self::Count(count) => *count,
@@ -271,36 +271,35 @@ impl Generic {
     }
 }
 
-/// What managers saw of a node.
+/// A node's observed status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeStatus {
     /// Up or down.
     pub state: NodeState,
     /// Why.
     pub message: String,
-    /// The address it came from.
+    /// The address it connected from.
     pub addr: String,
-    /// The port where it takes connections between tasks from other nodes; 0 if it takes none.
+    /// Its port for task connections from other nodes; 0 if it accepts none.
     pub mesh_port: u16,
-    /// When it came into that state, in cluster time; the store's to stamp.
+    /// When it entered that state, in cluster time; set by the store.
     pub since: Time,
-    /// The version of the node that the last write of its spec replaced: a user's update is in
-    /// sequence if the node was read after that, whatever managers saw of it meanwhile. The store's
-    /// to stamp.
+    /// The node version that the last spec write replaced; set by the store. A user's update is in
+    /// sequence if it read the node after that, regardless of later status changes.
     pub spec_version: SpecVersion,
-    /// How far its clock is from the swarm's calendar, if that is more than five seconds.
+    /// Its clock's skew from the swarm's calendar, if over five seconds.
     pub clock: Skew,
 }
 
-/// Whether a node is there.
+/// A node's liveness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NodeState {
-    /// A new leader has not heard of it yet.
+    /// It has not contacted the new leader yet.
     #[default]
     Unknown,
     /// It missed its heartbeats.
     Down,
-    /// It is there.
+    /// It is up.
     Ready,
     /// It left for another manager.
     Disconnected,
@@ -325,29 +324,29 @@ pub struct Service {
     pub id: Id<Service>,
     /// Version and times.
     pub meta: Meta,
-    /// What is wanted. Shared with the tasks made from it.
+    /// The desired spec, shared with tasks created from it.
     pub spec: Arc<ServiceSpec>,
     /// The version of that spec; zero when the service is new.
     pub spec_version: SpecVersion,
-    /// What was wanted before: what `service rollback` goes back to.
+    /// The previous spec, which `service rollback` restores.
     pub previous: Option<Arc<ServiceSpec>>,
     /// The specs it had, oldest first, without the current one; at most as many as the task
     /// history limit.
     pub history: Vec<Revision>,
-    /// How often a job ran; none if it is no job.
+    /// A job's iteration; `None` for other services.
     pub job: Option<JobStatus>,
-    /// What its image is, as far as its registry told.
+    /// Its image's metadata, if the registry provided it.
     pub workload: Option<Workload>,
     /// Ports and addresses it was given.
     pub endpoint: Endpoint,
-    /// How its last update went.
+    /// The status of its last update.
     pub update_status: Option<UpdateStatus>,
-    /// How much it is used, if that decides how many tasks it has.
+    /// Its load, if that determines its task count.
     pub demand: Option<Demand>,
 }
 
 impl Service {
-    /// A service that is new.
+    /// Creates a service.
     pub fn new(id: Id<Self>, spec: ServiceSpec) -> Self {
         let is_job = matches!(spec.mode, Mode::ReplicatedJob { .. } | Mode::GlobalJob);
         Self {
@@ -365,16 +364,15 @@ impl Service {
         }
     }
 
-    /// What its tasks are for: to be RUNNING, or to become COMPLETE if it is a job.
+    /// The target state of its tasks: RUNNING, or COMPLETE for a job.
     pub fn goal(&self) -> TaskState {
         if self.job.is_some() { TaskState::Complete } else { TaskState::Running }
     }
 
-    /// Which of two tasks comes first when one replaces the other, under the update or rollback
-    /// config given: what it states, else what suits the service. A request or event handler without a
-    /// writable volume starts the new task first, since it keeps nothing and starts in
-    /// milliseconds; so does none under `--compat=swarm`, as in Swarm. A service with a serial port
-    /// always stops first, because two tasks cannot share the port.
+    /// The order in which tasks are replaced: that of the update or rollback config, or else the
+    /// service's default. A request or event handler without a writable volume starts first, since
+    /// it is stateless and starts in milliseconds, except under `--compat=swarm`. A service with a
+    /// serial port always stops first, because two tasks cannot share the port.
     pub fn update_order(&self, config: Option<&UpdateConfig>, compat: Compat) -> UpdateOrder {
         if self.spec.labels.get(crate::Device::LABEL).is_some_and(|list| list.contains('/')) {
             return UpdateOrder::StopFirst;
@@ -394,34 +392,34 @@ impl Service {
     }
 }
 
-/// A spec that a service had.
+/// An earlier spec of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revision {
     /// Its version.
     pub version: SpecVersion,
     /// The spec.
     pub spec: Arc<ServiceSpec>,
-    /// When another took its place.
+    /// When it was replaced.
     pub until: Time,
 }
 
-/// How often a job ran.
+/// A job's iteration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobStatus {
     /// The current iteration, from 0; every update of the service begins another.
     pub iteration: u64,
-    /// When that began, in cluster time; the store's to stamp.
+    /// Its start, in cluster time; set by the store.
     pub last_execution: Time,
 }
 
-/// What a service's image is, which follows from its manifest.
+/// Metadata of a service's image, derived from its manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Workload {
     /// What runs.
     pub kind: WorkloadKind,
     /// The `os` of its image, such as `wasip2`, with suffixes; see [`Self::capabilities`].
     pub platform: String,
-    /// What it may want of the world around it.
+    /// The capabilities that it may need.
     pub needs: Vec<Need>,
 }
 
@@ -445,35 +443,35 @@ pub struct VirtualIp {
     pub addr: IpAddr,
 }
 
-/// How an update went.
+/// An update's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateStatus {
-    /// Where it stands.
+    /// Its state.
     pub state: UpdateState,
     /// When it began.
     pub started_at: Time,
     /// When it ended.
     pub completed_at: Option<Time>,
-    /// In words.
+    /// A description.
     pub message: String,
-    /// How many slots there were to change when it began; what a share of failures is a share of.
+    /// The number of slots to update at its start: the denominator of the failure ratio.
     pub slots: u64,
 }
 
-/// Where an update stands.
+/// An update's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateState {
-    /// Under way.
+    /// In progress.
     Updating,
     /// Stopped by a failure.
     Paused,
     /// Done.
     Completed,
-    /// Going back.
+    /// Rolling back.
     RollbackStarted,
-    /// Going back was stopped by a failure.
+    /// A failure stopped the rollback.
     RollbackPaused,
-    /// Gone back.
+    /// Rolled back.
     RollbackCompleted,
 }
 
@@ -503,43 +501,43 @@ pub struct Network {
     pub id: Id<Network>,
     /// Version and times.
     pub meta: Meta,
-    /// What is wanted.
+    /// Its spec.
     pub spec: NetworkSpec,
     /// The subnet its addresses come from, `10.0.1.0/24`; empty until it was given one.
     pub subnet: String,
 }
 
-/// What is wanted of a network. There is no update of a network.
+/// A network's spec. Networks cannot be updated.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NetworkSpec {
     /// Its name.
     pub name: String,
     /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// `overlay`, or empty for it.
+    /// `overlay`; empty means the same.
     pub driver: String,
     /// Driver options, kept and shown.
     pub options: BTreeMap<String, String>,
-    /// Whether the world outside can't be reached from it.
+    /// Whether it blocks egress.
     pub internal: bool,
     /// Whether single runs may join it.
     pub attachable: bool,
-    /// Where its addresses are to come from; all empty for the swarm's pool.
+    /// Its address configuration; empty to use the swarm's pool.
     pub ipam: Ipam,
 }
 
-/// Where a network's addresses are to come from, as a user wrote it.
+/// A network's address configuration, as the user wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ipam {
     /// The subnet, `10.1.0.0/24`.
     pub subnet: String,
-    /// The part of it that addresses are given out from.
+    /// The range that addresses are allocated from.
     pub ip_range: String,
-    /// An address that nobody is given; the first one if it is not stated.
+    /// An address that is never allocated; the first by default.
     pub gateway: String,
 }
 
-/// A secret. Its content is in no answer of the API.
+/// A secret. The API never returns its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Secret {
     /// Its id.

@@ -1,6 +1,6 @@
 //! Skep's own options of a service: `x-skep:` in a compose file, kept as service labels.
 //!
-//! Labels survive whoever reads a spec and writes it back without knowing them; Docker's client
+//! Labels survive clients that read a spec and write it back without knowing them; Docker's client
 //! drops unknown fields.
 
 mod declaration;
@@ -13,40 +13,40 @@ use std::time::Duration;
 pub use self::declaration::{OptionChange, ServiceOption};
 use crate::{Result, parse_duration};
 
-/// Our options of a service, out of its labels.
+/// Skep's options, parsed from service labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServiceOptions {
-    /// `skep.start_deadline`: a task that an update made and that is not RUNNING by then counts as
-    /// failed; zero is never.
+    /// `skep.start_deadline`: a task that an update created and that is not RUNNING by then counts
+    /// as failed; zero is never.
     pub start_deadline: Duration,
     /// `skep.rebalance`: whether tasks move to nodes that came back or are new.
     pub rebalance: bool,
-    /// `skep.strategy`: which of the nodes that fit is the best.
+    /// `skep.strategy`: how eligible nodes are ranked.
     pub strategy: PlacementStrategy,
-    /// `skep.max_concurrency`: how many requests one of its http tasks answers at once; more wait.
-    /// Zero if it is not stated: what nodes find right.
+    /// `skep.max_concurrency`: the most concurrent requests per HTTP task; further ones wait. Zero
+    /// selects the node's default.
     pub max_concurrency: u32,
     /// `skep.instance_reuse`: whether one instance of its component serves several requests (those of
     /// WASI 0.3 at once) and keeps its memory between them. If `None`, only WASI 0.3 is reused.
     pub instance_reuse: Option<bool>,
-    /// `skep.open_stdin`: whether a task's standard input stays open until the task is to end, so
-    /// that a program which reads it is told by its end.
+    /// `skep.open_stdin`: whether standard input stays open until the task is asked to stop, so
+    /// that EOF signals the stop.
     pub open_stdin: bool,
     /// `skep.keep_versions`: how many former versions of its secrets and configs a stack keeps
     /// besides those in use.
     pub keep_versions: usize,
-    /// `skep.offline_secrets`: for how long a node that no manager reaches may start its tasks with
-    /// secrets from its own disk, where they are sealed; none: they are in memory only.
+    /// `skep.offline_secrets`: how long a partitioned node may start tasks with secrets cached,
+    /// encrypted, on its disk. `None` keeps them in memory only.
     pub offline_secrets: Option<Duration>,
-    /// `skep.proxy_protocol`: whether connections through published ports begin with a PROXY protocol
-    /// header that says who the client is. Http tasks have it in each request.
+    /// `skep.proxy_protocol`: whether connections through published ports begin with a PROXY
+    /// protocol header that identifies the client. HTTP tasks have it in each request.
     pub proxy_protocol: bool,
-    /// `skep.wait_for_task`: how long a client of a published port is kept waiting while no task is
-    /// there to serve it; zero refuses it at once.
+    /// `skep.wait_for_task`: how long a client of a published port waits for an available task;
+    /// zero refuses it immediately.
     pub wait_for_task: Duration,
 }
 
-/// Which of the nodes that fit is the best.
+/// How eligible nodes are ranked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PlacementStrategy {
     /// The one with the fewest tasks.
@@ -77,9 +77,9 @@ impl ServiceOptions {
     /// The label that names the destinations outside the swarm that tasks may connect to; see
     /// [`crate::Destination`].
     pub const EGRESS: &'static str = "skep.egress";
-    /// The label of a service that has no task while nobody uses it; see [`crate::ScaleToZero`].
+    /// The label of a service that scales to zero when idle; see [`crate::ScaleToZero`].
     pub const SCALE_TO_ZERO: &'static str = "skep.scale_to_zero";
-    /// What every label of ours begins with.
+    /// The prefix of Skep's labels.
     pub const PREFIX: &'static str = "skep.";
     /// The options of the first release. [`ServiceOption::ALL`] lists all options.
     pub const KEYS: [&'static str; 13] = [
@@ -97,23 +97,23 @@ impl ServiceOptions {
         "strategy",
         "wait_for_task",
     ];
-    /// The most that [`Self::max_concurrency`] may say: what a whole node runs at once.
+    /// The maximum of [`Self::max_concurrency`]: the concurrency of a whole node.
     pub const CONCURRENCY_MAX: u32 = 1000;
-    /// The default of [`Self::keep_versions`]: as many as there are specs that a service can go back
-    /// to, each of which may refer to another version.
+    /// The default of [`Self::keep_versions`]: the number of specs that a service can roll back to,
+    /// each of which may use a different version.
     pub const KEEP_VERSIONS_DEFAULT: usize = 5;
     /// The default of [`Self::start_deadline`]: a component that is not fetched and compiled after
     /// ten minutes won't be.
     pub const START_DEADLINE_DEFAULT: Duration = Duration::from_secs(600);
-    /// The most that [`Self::offline_secrets`] may say, a year: a node that nobody reached for longer
-    /// is lost, and its secrets with it.
+    /// The maximum of [`Self::offline_secrets`], a year: a node that is unreachable for longer is
+    /// lost, and so are its secrets.
     pub const OFFLINE_SECRETS_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-    /// The default of [`Self::wait_for_task`]: one task has stopped and the next one started by then, if
-    /// nothing is wrong, and no client has given up.
+    /// The default of [`Self::wait_for_task`]: long enough for a normal task replacement, and
+    /// shorter than clients' timeouts.
     pub const WAIT_FOR_TASK_DEFAULT: Duration = Duration::from_secs(5);
 
-    /// Reads the options out of a service's labels. Labels that are none of ours are left alone;
-    /// admission refuses what does not parse, so that decisions may take the default for it.
+    /// Parses the options from a service's labels and ignores other labels. Admission rejects
+    /// invalid values, so decisions may fall back to the default.
     pub fn parse(labels: &BTreeMap<String, String>) -> Result<Self> {
         let mut options = Self::default();
         for (label, value) in labels {

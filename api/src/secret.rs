@@ -1,16 +1,16 @@
-//! Bytes that must not be seen.
+//! Confidential bytes.
 
 use std::fmt;
 use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-/// Secret content. Shared, never printed, and overwritten with zeroes when the last holder lets go.
+/// Secret content. Shared, never printed, and zeroed when the last reference is dropped.
 #[derive(Clone)]
 pub struct SecretBytes(Arc<dyn AsRef<[u8]> + Send + Sync>);
 
 impl SecretBytes {
-    /// Takes the bytes over.
+    /// Wraps the bytes.
     pub fn new(bytes: Vec<u8>) -> Self {
         Self(Arc::new(Zeroizing::new(bytes)))
     }
@@ -20,17 +20,17 @@ impl SecretBytes {
         Self(Arc::new(memory))
     }
 
-    /// The bytes. Whoever copies them answers for the copy.
+    /// The bytes. The caller is responsible for any copy.
     pub fn expose(&self) -> &[u8] {
         (*self.0).as_ref()
     }
 
-    /// How many bytes there are.
+    /// The length in bytes.
     pub fn len(&self) -> usize {
         self.expose().len()
     }
 
-    /// Whether there are none.
+    /// Whether it is empty.
     pub fn is_empty(&self) -> bool {
         self.expose().is_empty()
     }

@@ -1,7 +1,7 @@
-//! What users write: the specs of services and of the tasks they consist of.
+//! The user-written specs of services and their tasks.
 //!
-//! Names and defaults are Swarm's (semantics parts 1.4 and 11). `None` means that nothing was
-//! stated; the effective default is a constant or a method beside the field.
+//! Names and defaults are Swarm's (semantics parts 1.4 and 11). `None` means unset; the effective
+//! default is a constant or a method beside the field.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub struct ServiceSpec {
     pub name: String,
     /// Labels of the service; changing them replaces no task.
     pub labels: BTreeMap<String, String>,
-    /// What each of its tasks is.
+    /// The template of its tasks.
     pub task: TaskSpec,
     /// How many tasks, and where.
     pub mode: Mode,
@@ -30,14 +30,14 @@ pub struct ServiceSpec {
 /// How many tasks a service has, and where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// So many, anywhere.
+    /// A fixed number, anywhere.
     Replicated {
         /// How many.
         replicas: u64,
     },
     /// One on every eligible node.
     Global,
-    /// So many that run to completion.
+    /// A fixed number that run to completion.
     ReplicatedJob {
         /// How many at once.
         max_concurrent: u64,
@@ -76,9 +76,9 @@ impl Mode {
 pub struct TaskSpec {
     /// What runs.
     pub component: ComponentSpec,
-    /// What it may use at most.
+    /// Resource limits.
     pub limits: Resources,
-    /// What is kept free for it.
+    /// Resource reservations.
     pub reservations: Resources,
     /// When a task that ended is replaced.
     pub restart: RestartPolicy,
@@ -88,7 +88,7 @@ pub struct TaskSpec {
     pub networks: Vec<NetworkAttachment>,
     /// The log driver; its node's own files if not stated.
     pub log_driver: Option<LogDriver>,
-    /// Raised by `--force`, to make every task out of date.
+    /// Incremented by `--force`, to make every task out of date.
     pub force_update: u64,
 }
 
@@ -99,27 +99,27 @@ pub struct ComponentSpec {
     pub image: String,
     /// `entrypoint`: replaces the program name, argument 0 of a component; kept as given.
     pub command: Vec<String>,
-    /// Arguments behind the program name.
+    /// Arguments after the program name.
     pub args: Vec<String>,
     /// `KEY=value` lines; a bare `KEY` removes the variable.
     pub env: Vec<String>,
-    /// The working folder; the root if empty.
+    /// The working directory; the root if empty.
     pub dir: String,
     /// The host name, `{{...}}` allowed.
     pub hostname: String,
     /// Labels of the task; changing them replaces it.
     pub labels: BTreeMap<String, String>,
-    /// Folders.
+    /// Mounts.
     pub mounts: Vec<Mount>,
     /// Secrets as files.
     pub secrets: Vec<SecretRef>,
     /// Configs as files.
     pub configs: Vec<ConfigRef>,
-    /// No memory-backed `/tmp`, and every folder read-only.
+    /// No memory-backed `/tmp`, and every directory read-only.
     pub read_only: bool,
-    /// How long a task has to end by itself; ten seconds if not stated.
+    /// The grace period for stopping; ten seconds by default.
     pub stop_grace_period: Option<Duration>,
-    /// How its health is found out.
+    /// Its health check.
     pub healthcheck: Option<Healthcheck>,
     /// Registry credentials that came with the request, kept for workers' pulls; never shown.
     pub registry_auth: Option<crate::SecretBytes>,
@@ -130,10 +130,10 @@ impl ComponentSpec {
     pub const STOP_GRACE_DEFAULT: Duration = Duration::from_secs(10);
 }
 
-/// A folder of a task.
+/// A mounted directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
-    /// What it is.
+    /// Its kind.
     pub kind: MountKind,
     /// Where the task sees it; absolute.
     pub target: String,
@@ -141,22 +141,22 @@ pub struct Mount {
     pub read_only: bool,
 }
 
-/// What stands behind a mount.
+/// A mount's backing storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountKind {
     /// A volume of the node; without a source an anonymous one, removed with the task.
     Volume {
         /// The volume's name.
         source: Option<String>,
-        /// Labels for the volume if it is made.
+        /// Labels for the volume if it is created.
         labels: BTreeMap<String, String>,
     },
-    /// A folder of the host; refused unless the node allows it.
+    /// A host directory; refused unless the node allows it.
     Bind {
-        /// The folder on the host.
+        /// The path on the host.
         source: String,
     },
-    /// A folder in memory.
+    /// An in-memory directory.
     Tmpfs {
         /// How much it may hold.
         size: Option<Bytes>,
@@ -198,19 +198,19 @@ pub struct ConfigRef {
     pub target: FileTarget,
 }
 
-/// How a task's health is found out. Zero durations and retries mean the default.
+/// A task's health check. Zero durations and retries mean the default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", ...]`, `["CMD-SHELL", ...]`, `["HTTP", path]`, `["HTTP", path, port]`,
-    /// `["TCP", port]`; empty for what suits the component, see [`crate::Probe::Default`].
+    /// `["TCP", port]`; empty for the component's default, see [`crate::Probe::Default`].
     pub test: Vec<String>,
     /// Between two checks.
     pub interval: Duration,
     /// For one check.
     pub timeout: Duration,
-    /// Failures in a row that make it unhealthy.
+    /// Consecutive failures that make it unhealthy.
     pub retries: u32,
-    /// In which failures do not count.
+    /// Failures in this period do not count.
     pub start_period: Duration,
     /// Between two checks in the start period.
     pub start_interval: Duration,
@@ -232,13 +232,13 @@ pub struct Resources {
 /// When a task that ended is replaced (semantics part 5).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartPolicy {
-    /// After which ends.
+    /// Which exits cause a restart.
     pub condition: RestartCondition,
     /// How long to wait.
     pub delay: Duration,
-    /// How often at most; 0 is without limit.
+    /// The most attempts; 0 is unlimited.
     pub max_attempts: u64,
-    /// Over which time attempts are counted; 0 is over all.
+    /// The window for counting attempts; 0 is unbounded.
     pub window: Duration,
 }
 
@@ -253,12 +253,12 @@ impl Default for RestartPolicy {
     }
 }
 
-/// After which ends a task is replaced.
+/// Which exits cause a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RestartCondition {
     /// Never.
     None,
-    /// Unless it ended well.
+    /// Unless it succeeded.
     OnFailure,
     /// Always.
     #[default]
@@ -272,7 +272,7 @@ pub struct Placement {
     pub constraints: Vec<String>,
     /// How to spread among the nodes that are left.
     pub preferences: Vec<Preference>,
-    /// How many tasks of the service one node may have; 0 is without limit.
+    /// The most tasks of the service per node; 0 is unlimited.
     pub max_replicas: u64,
 }
 
@@ -306,7 +306,7 @@ pub struct LogDriver {
 pub struct UpdateConfig {
     /// Tasks at once; 0 is all.
     pub parallelism: u64,
-    /// Between two.
+    /// Between batches.
     pub delay: Duration,
     /// What to do when one fails.
     pub failure_action: UpdateFailureAction,
@@ -314,12 +314,12 @@ pub struct UpdateConfig {
     pub monitor: Duration,
     /// The share of tasks that may fail.
     pub max_failure_ratio: f32,
-    /// Whether the old one stops before the new one runs; what is best for the service if not
-    /// stated, see [`crate::Service::update_order`].
+    /// Whether the old one stops before the new one runs; for the default, see
+    /// [`crate::Service::update_order`].
     pub order: Option<UpdateOrder>,
 }
 
-// A ratio is never NaN: admission refuses what is not in 0..=1.
+// A ratio is never NaN: admission rejects values outside 0..=1.
 impl Eq for UpdateConfig {}
 
 impl Default for UpdateConfig {
@@ -341,9 +341,9 @@ pub enum UpdateFailureAction {
     /// Stop and wait for the user.
     #[default]
     Pause,
-    /// Go on.
+    /// Continue.
     Continue,
-    /// Go back to the spec before.
+    /// Roll back to the previous spec.
     Rollback,
 }
 
@@ -426,7 +426,7 @@ impl Protocol {
 /// On which nodes a published port listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum PublishMode {
-    /// On all, leading to any task.
+    /// On all, routing to any task.
     #[default]
     Ingress,
     /// On the task's own node only.

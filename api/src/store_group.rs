@@ -65,7 +65,7 @@ pub struct StoreGroupLeader {
     pub is_empty: bool,
 }
 
-/// What a node tells managers about a group.
+/// A node's report about a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -78,13 +78,13 @@ pub enum StoreGroupReport {
     Retired,
 }
 
-/// What one node is told about the group.
+/// One node's view of the group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoreGroupTable {
     /// The group. A node that only uses its stores gets the ID and the members.
     pub group: StoreGroup,
-    /// The replicated stores, as their home node would be told about them. Only members get them.
+    /// The replicated stores, as their home node would receive them. Only members get them.
     pub stores: StoreTable,
 }
 

@@ -17,31 +17,31 @@ pub struct Task {
     pub meta: Meta,
     /// The service.
     pub service: Id<Service>,
-    /// The place that it fills.
+    /// Its slot.
     pub slot: Slot,
     /// The node, once assigned; never changed after that.
     pub node: Option<Id<Node>>,
-    /// The version of the service's spec that it was made from. The store keeps the spec itself as
-    /// long as a task refers to it: a million tasks share one.
+    /// The version of the service's spec that it was created from. The store keeps the spec itself
+    /// as long as a task refers to it: a million tasks share one.
     pub spec_version: SpecVersion,
-    /// The endpoint's ports when it was made, with their numbers.
+    /// The endpoint's ports at its creation, with their numbers.
     pub ports: Vec<PortConfig>,
     /// Its address on each of its networks.
     pub addresses: Vec<TaskAddress>,
-    /// What managers want; only rises.
+    /// The desired state; only advances.
     pub desired: TaskState,
-    /// What was seen; only moves forward.
+    /// The observed status; only advances.
     pub status: TaskStatus,
-    /// Not to be started before that moment: a restart's delay.
+    /// The earliest start time, after a restart delay.
     pub start_after: Option<Time>,
-    /// Why it was made.
+    /// Why it was created.
     pub origin: Origin,
-    /// The iteration of its job; 0 if its service is none.
+    /// Its job's iteration; 0 for other services.
     pub job_iteration: u64,
     /// The generic resources it was given with its node.
     pub generic: BTreeMap<String, Generic>,
-    /// Somebody asked for its end, as a failure that managers replace it for; so long it has to end
-    /// by itself. Managers write it, and it only becomes shorter.
+    /// The grace period of a requested kill, which counts as a failure so that the task is
+    /// replaced. Managers write it, and it only decreases.
     pub kill: Option<Duration>,
 }
 
@@ -56,7 +56,7 @@ pub enum Slot {
 }
 
 impl Slot {
-    /// The first of all slots in their order.
+    /// The lowest slot.
     pub const FIRST: Self = Self::Number(0);
 
     /// The number that Docker's API shows: 0 for a global service.
@@ -86,18 +86,18 @@ impl fmt::Display for Slot {
     }
 }
 
-/// Why a task was made.
+/// Why a task was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Origin {
-    /// Its slot was to be filled.
+    /// To fill an empty slot.
     #[default]
     Fill,
-    /// An update or a rollback replaced the task before it; an update watches the tasks it made.
+    /// An update or rollback replaced its predecessor; an update monitors these tasks.
     Update,
-    /// The task before it ended by itself: this one counts as an attempt of the restart policy.
+    /// Its predecessor exited; this counts as a restart attempt.
     Restart,
-    /// The task before it lost its node or never got to run there, or was moved: no fault of its
-    /// own, and no attempt (Swarm counts these too: semantics part 15, line 19).
+    /// Its predecessor lost its node, never ran there, or was moved. This is not a restart attempt
+    /// (Swarm counts it: semantics part 15, line 19).
     Move,
 }
 
@@ -110,18 +110,18 @@ pub struct TaskAddress {
     pub addr: IpAddr,
 }
 
-/// The states of a task, in the order that they can only be walked in (semantics part 2.1).
+/// The states of a task, which only advance in this order (semantics part 2.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(u16)]
 pub enum TaskState {
-    /// Made.
+    /// Created.
     #[default]
     New = 0,
     /// Has its ports and addresses; waits for a node.
     Pending = 64,
     /// Has a node.
     Assigned = 192,
-    /// The node knows of it.
+    /// The node received it.
     Accepted = 256,
     /// The node fetches and compiles its component.
     Preparing = 320,
@@ -131,15 +131,15 @@ pub enum TaskState {
     Starting = 448,
     /// Runs.
     Running = 512,
-    /// Ended well.
+    /// Succeeded.
     Complete = 576,
-    /// Was ended.
+    /// Was stopped.
     Shutdown = 640,
-    /// Ended badly.
+    /// Failed.
     Failed = 704,
     /// Never started.
     Rejected = 768,
-    /// Desired only: end it, then forget it.
+    /// Desired only: stop it, then delete it.
     Remove = 800,
     /// Its node is gone.
     Orphaned = 832,
@@ -184,13 +184,13 @@ impl TaskState {
         }
     }
 
-    /// Whether a task in that observed state has ended for good.
+    /// Whether this observed state is final.
     pub fn is_terminal(self) -> bool {
         self > Self::Running
     }
 }
 
-/// What was seen of a task.
+/// A task's observed status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TaskStatus {
     /// The state.
@@ -203,12 +203,12 @@ pub struct TaskStatus {
     pub err: String,
     /// How it ended.
     pub exit: Option<ExitInfo>,
-    /// How often the node itself started it again: after the node's own restart, or after a
-    /// failed run while no manager could be reached.
+    /// How often its node restarted it locally: after the node's own restart, or after a failed run
+    /// while no manager could be reached.
     pub restarts: u64,
     /// How many of those followed a failed run; they count as attempts of the restart policy.
     pub failures: u64,
-    /// When RUNNING was stored first; the store's to stamp.
+    /// When RUNNING was first stored; set by the store.
     pub started_at: Option<Time>,
 }
 
@@ -220,7 +220,7 @@ pub struct ExitInfo {
 }
 
 impl Task {
-    /// A task of a service's current spec, just made: NEW, wanted, without a node.
+    /// A new task of a service's current spec: NEW, wanted, without a node.
     pub fn new(id: Id<Self>, service: &Service, slot: Slot) -> Self {
         Self {
             id,
@@ -241,18 +241,18 @@ impl Task {
         }
     }
 
-    /// Whether managers want it to live: it was not told to end, and is no job's task that did
-    /// what it was made for.
+    /// Whether managers want it alive: it was not told to stop, and is not a completed task of a
+    /// job.
     pub fn is_wanted(&self) -> bool {
         self.desired <= TaskState::Complete && !self.is_done()
     }
 
-    /// Whether it did what a job made it for. Nothing follows it in its slot.
+    /// Whether it is a completed task of a job, which is never replaced.
     pub fn is_done(&self) -> bool {
         (self.desired, self.status.state) == (TaskState::Complete, TaskState::Complete)
     }
 
-    /// The node it is on, or the one it is meant for.
+    /// The node it is on, or the one it is pinned to.
     pub fn home(&self) -> Option<Id<Node>> {
         self.node.or(self.slot.node())
     }

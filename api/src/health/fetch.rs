@@ -1,16 +1,16 @@
 //! Commands that do nothing but fetch a URL of the task itself: one `curl` or `wget`.
 //!
-//! Options that change only what is printed or how long it takes are passed over; the check's own
-//! timeout counts. Whether `curl` has `--fail` does not matter: a status from 400 on is a failure.
+//! Options that affect only output or timing are ignored; the check's own timeout applies. A status
+//! of 400 or above fails, with or without `curl --fail`.
 
 use super::flags::{self, Effect};
 use super::{FORMS, HealthRequest, Probe, path_of, port_of, refused};
 use crate::{Result, excerpt};
 
-/// What may stand behind the command in a line without changing what it says of the task.
+/// Suffixes of a shell line that do not change the check's result.
 const TAILS: [&str; 7] =
     ["exit 1", "exit 2", "exit -1", "exit 255", "false", "kill 1", "/bin/false"];
-/// Redirections of what is printed, to where it goes anyway.
+/// Output redirections that have no effect.
 const REDIRECTIONS: [&str; 6] =
     [">/dev/null", "1>/dev/null", "2>/dev/null", "&>/dev/null", "2>&1", "1>&2"];
 
@@ -36,7 +36,7 @@ pub(super) fn of_line(line: &str) -> Result<(Probe, HealthRequest)> {
     of_words(&words.into_iter().map(|word| word.text).collect::<Vec<_>>())
 }
 
-/// A command as its words.
+/// A command as an argument list.
 pub(super) fn of_words(words: &[String]) -> Result<(Probe, HealthRequest)> {
     let (program, rest) = words.split_first().map_or(("", words), |(p, rest)| (p.as_str(), rest));
     let name = program.rsplit('/').next().unwrap_or_default();
@@ -83,7 +83,7 @@ fn of_url(url: &str) -> Result<Probe> {
     let (authority, path) = rest.split_at(end);
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, Some(port_of(port)?)),
-        // Without a port it is 80, for both programs.
+        // Both tools default to port 80.
         _ => (authority, Some(80)),
     };
     if !["localhost", "127.0.0.1", "[::1]", "0.0.0.0"].contains(&host) {
