@@ -1,4 +1,4 @@
-//! Who may use the swarm, as managers keep it.
+//! The swarm's stored credentials.
 
 use skep_api::{Access, AccessSpec, Author, Deed, Role, Time};
 
@@ -48,7 +48,7 @@ impl TryFrom<pb::Access> for Access {
 impl TryFrom<pb::CreateAccessRequest> for AccessSpec {
     type Error = WireError;
 
-    /// When it ends is for who knows the time.
+    /// The caller has the clock and sets the expiry.
     fn try_from(request: pb::CreateAccessRequest) -> Result<Self, WireError> {
         Ok(Self {
             name: request.name,

@@ -1,4 +1,4 @@
-//! What a manager tells a worker.
+//! Assignments sent to workers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,7 @@ use crate::{WireError, pb, task};
 
 same_words!(Balance, pb::Balance, { LeastLoaded = LeastLoaded, RoundRobin = RoundRobin });
 
-/// Without its place in the stream, `applies_to` and `results_in`: whoever sends it counts, and seals
-/// the secrets.
+/// The sender sets the stream position (`applies_to` and `results_in`) and encrypts the secrets.
 impl From<&Assignments> for pb::AssignmentsMessage {
     fn from(assignments: &Assignments) -> Self {
         Self {

@@ -1,18 +1,18 @@
-//! What can be wrong with a message.
+//! Message conversion errors.
 
 use skep_api::Error;
 use tonic::Status;
 
-/// A message that means nothing here. The field is named with its message, `Task.service`.
+/// An invalid message. Field names include their message: `Task.service`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A message that must be there is not.
+    /// A required message is missing.
     #[error("{field} is missing")]
     Missing {
         /// The field.
         field: &'static str,
     },
-    /// A number that stands for nothing known, perhaps from a newer version of Skep.
+    /// An unknown enum value, perhaps from a newer version of Skep.
     #[error("{field} has the unknown value {number}")]
     Unknown {
         /// The field.
@@ -36,14 +36,14 @@ impl WireError {
     }
 }
 
-/// Who sent the message sent something wrong.
+/// The sender is at fault.
 impl From<WireError> for Error {
     fn from(error: WireError) -> Self {
         Self::invalid(error.to_string())
     }
 }
 
-/// Who sent the message sent something wrong.
+/// The sender is at fault.
 impl From<WireError> for Status {
     fn from(error: WireError) -> Self {
         crate::to_status(&error.into())

@@ -1,11 +1,10 @@
-//! The wire: the protobuf messages and services of `proto/`, and how they become the words of
-//! `skep-api` and back.
+//! The protobuf messages and services of `proto/`, and their conversions to and from `skep-api`
+//! types.
 //!
-//! Nothing else in Skep knows a field number. What goes out converts with `From<&Domain>`, what
-//! comes in with `TryFrom<pb::Message>`, and every "no" names the message and the field: a peer
-//! or a damaged disk may send anything, and nothing here panics on it. No debug print of a
-//! message shows a secret. The entries and snapshots of `raft.proto` are converted by the
-//! manager, whose words they are.
+//! No other crate knows a field number. Output converts with `From<&Domain>` and input with
+//! `TryFrom<pb::Message>`. A peer or a damaged disk may supply anything, so every error names the
+//! message and the field, and nothing panics. Debug output never shows a secret. The manager
+//! converts the entries and snapshots of `raft.proto`, since it owns their types.
 
 mod access;
 mod assignment;
@@ -48,14 +47,14 @@ pub use warnings::{warnings_of, with_warnings};
 pub mod pb {
     tonic::include_proto!("skep.v1");
 
-    /// What collectors of OpenTelemetry take.
+    /// Messages for OpenTelemetry collectors.
     pub mod otlp {
         tonic::include_proto!("opentelemetry");
     }
 }
 
-/// What a server reads of one request: a stack's deployment brings all its configs at once, and a
-/// dozen of full size (1 MB) fit. Tonic's own limit, 4 MiB, would refuse five.
+/// The largest request: a stack deploy sends all its configs at once, and a dozen of full size (1
+/// MB) fit. Tonic's own limit, 4 MiB, would refuse five.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A message with a store's data: its largest value or script, and the fields around that.

@@ -1,4 +1,4 @@
-//! What the store keeps, but for services and tasks, which have files of their own.
+//! The store's objects, except services and tasks, which have their own modules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -218,7 +218,7 @@ pub(crate) fn generics(all: &BTreeMap<String, Generic>) -> BTreeMap<String, pb::
     all.iter().map(|(kind, generic)| (kind.clone(), generic.into())).collect()
 }
 
-/// What [`generics`] wrote.
+/// The inverse of [`generics`].
 pub(crate) fn known_generics(
     all: BTreeMap<String, pb::Generic>,
 ) -> Result<BTreeMap<String, Generic>, WireError> {
@@ -359,7 +359,7 @@ impl TryFrom<pb::Secret> for Secret {
     }
 }
 
-/// With the content: an answer to a user clears it.
+/// Includes the content; responses to users clear it.
 impl From<&SecretSpec> for pb::SecretSpec {
     fn from(spec: &SecretSpec) -> Self {
         Self {

@@ -1,11 +1,11 @@
-//! How secrets travel to the nodes that use them: sealed, inside the connection, which is encrypted itself.
+//! Encrypts secrets sent to nodes a second time, inside the encrypted connection.
 //!
-//! What is received passes through buffers of TLS, HTTP/2 and protobuf, which nobody overwrites. A
-//! secret that is wiped when its last task ends would be left in them; sealed, it is in none.
+//! Received data passes through TLS, HTTP/2 and protobuf buffers that are never zeroed. A plaintext
+//! secret would remain there after it is wiped at the end of its last task.
 //!
-//! The two sides agree on a key when a stream of assignments begins (X25519). Each secret has a key of
-//! its own (ChaCha20-Poly1305), the hash of the one before: with what is in memory later, no older
-//! message opens. Who the other side is was proved by the connection.
+//! Both sides agree on a key (X25519) when an assignment stream starts. Each secret has its own key
+//! (ChaCha20-Poly1305), the hash of the previous one, so later memory contents cannot decrypt older
+//! messages. The connection has already authenticated the peer.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
@@ -17,26 +17,26 @@ use crate::{WireError, pb};
 
 const KEY_LEN: usize = 32;
 
-/// Seals the secrets of one stream of assignments.
+/// Encrypts the secrets of one assignment stream.
 pub struct SecretSealer {
     keys: Keys,
-    /// What the node needs to make the same keys; sent with the first message.
+    /// Lets the node derive the same keys; sent with the first message.
     public: Vec<u8>,
 }
 
-/// Opens the secrets of one stream of assignments.
+/// Decrypts the secrets of one assignment stream.
 pub struct SecretOpener {
     offered: Option<EphemeralPrivateKey>,
     keys: Option<Keys>,
 }
 
 impl SecretSealer {
-    /// Seals for the node that sent this `secrets_key`. An older one sends none, and gets its secrets
-    /// as they are.
+    /// Encrypts for the node that sent this `secrets_key`. An older node sends none and gets
+    /// plaintext secrets.
     ///
     /// # Errors
     ///
-    /// The key is none.
+    /// The key is invalid.
     pub fn new(theirs: &[u8]) -> Result<Option<Self>, WireError> {
         let Some((private, public)) = offer().filter(|_| !theirs.is_empty()) else {
             return Ok(None);
@@ -44,7 +44,7 @@ impl SecretSealer {
         Ok(Some(Self { keys: Keys::agree(private, theirs, "AssignRequest.secrets_key")?, public }))
     }
 
-    /// Seals a message's secrets. Messages are opened in the order in which they were sealed.
+    /// Encrypts a message's secrets. Messages must be decrypted in the same order.
     ///
     /// # Errors
     ///
@@ -62,19 +62,19 @@ impl SecretSealer {
 }
 
 impl SecretOpener {
-    /// An opener, and the `secrets_key` to ask for assignments with.
+    /// An opener, and the `secrets_key` for the assignments request.
     pub fn new() -> (Self, Vec<u8>) {
-        // A system without random numbers could not have made the node's own key.
+        // A system without random numbers could not have generated the node's own key.
         let (offered, public) =
             offer().map(|(key, public)| (Some(key), public)).unwrap_or_default();
         (Self { offered, keys: None }, public)
     }
 
-    /// Opens a message's secrets, where they are. Older managers don't seal them.
+    /// Decrypts a message's secrets in place. Older managers send plaintext.
     ///
     /// # Errors
     ///
-    /// Something else was sealed, or with another key: messages are missing.
+    /// The ciphertext or its key is wrong, as when messages are missing.
     pub fn open(&mut self, message: &mut pb::AssignmentsMessage) -> Result<(), WireError> {
         if !message.secrets_key.is_empty()
             && let Some(private) = self.offered.take()

@@ -7,10 +7,10 @@ use tonic::{Code, Status};
 /// Carries an error's hint; `-bin`, so that any text may be in it.
 const HINT: &str = "skep-hint-bin";
 
-/// What an error's message may have. Texts travel in header fields, of which hyper takes 16 KiB,
-/// and percent-encoding makes three bytes of one: 3 * 4096 and a hint in base64 stay below.
+/// The longest error message. It travels in headers, which hyper limits to 16 KiB, and
+/// percent-encoding can triple it: 3 * 4096 plus a base64 hint fit.
 const MESSAGE_TEXT_BYTES_MAX: usize = 4096;
-/// What an error's hint may have, see above.
+/// The longest hint; see above.
 const HINT_BYTES_MAX: usize = 2048;
 const _: () = assert!(3 * MESSAGE_TEXT_BYTES_MAX + HINT_BYTES_MAX / 3 * 4 + 1024 < 16 * 1024);
 
@@ -65,7 +65,7 @@ const fn kind(code: Code) -> ErrorKind {
     }
 }
 
-/// The text, or so much of it as fits, with an ellipsis behind.
+/// Truncates the text with an ellipsis if it is too long.
 fn cut(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();
@@ -96,7 +96,7 @@ mod tests {
         ErrorKind::Internal,
     ];
 
-    /// What the other side reads once a status was written to header fields and back.
+    /// A status after a round trip through headers.
     fn sent(status: &Status) -> Status {
         let response = status.clone().into_http::<()>();
         Status::from_header_map(response.headers()).expect("a status was sent")

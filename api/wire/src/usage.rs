@@ -1,4 +1,4 @@
-//! What is used, added up.
+//! Sums of resource usage.
 
 use std::iter::Sum;
 use std::ops::AddAssign;
@@ -7,7 +7,7 @@ use crate::pb;
 
 impl AddAssign for pb::Usage {
     fn add_assign(&mut self, other: Self) {
-        // Nodes may say anything.
+        // Nodes are untrusted.
         self.cpu_ns = self.cpu_ns.saturating_add(other.cpu_ns);
         self.memory_bytes = self.memory_bytes.saturating_add(other.memory_bytes);
         self.requests = self.requests.saturating_add(other.requests);
