@@ -1,7 +1,6 @@
 //! The CNCF wasm layout: the manifest and the config around a component.
 //!
-//! What we write has no time stamp in it: the same component gives the same digest on every
-//! machine.
+//! The output has no timestamps, so a component has the same digest on every machine.
 
 use oci_distribution::annotations::ORG_OPENCONTAINERS_IMAGE_TITLE;
 use oci_distribution::manifest::{
@@ -76,8 +75,8 @@ pub(crate) fn write(
     (manifest, config)
 }
 
-/// What a config says of its component. It is not to be trusted, but what it already rules out
-/// needs no download.
+/// A config's claims about its component. They are untrusted, but can rule out an image before it
+/// is downloaded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Claims {
     pub(crate) imports: Vec<String>,

@@ -1,9 +1,9 @@
-//! Files under their digests: `blobs/sha256/<hex>`.
+//! Content-addressed files: `blobs/sha256/<hex>`.
 //!
-//! A blob is written to `partial/`, hashed on the way, synced, and only then renamed to its
-//! digest; the rename itself is synced before anybody is told. A crash at any moment leaves a file
-//! in `partial/`, which the next start removes, never a wrong one under a digest.
-//! Downloads are written to `incoming/` instead, where they stay until they can be resumed.
+//! A blob is written to `partial/`, hashed on the way, synced, and only then renamed to its digest;
+//! the rename itself is synced before success is reported. A crash at any moment leaves a file in
+//! `partial/`, which the next start removes, never a wrong one under a digest. Downloads are
+//! written to `incoming/` instead, where they stay until they can be resumed.
 
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -19,7 +19,7 @@ use crate::ImageError;
 /// How many bytes are read at once.
 pub(crate) const READ_SIZE: usize = 64 << 10;
 
-/// The blobs below one folder.
+/// The blobs in one directory.
 pub(crate) struct Blobs {
     finished: PathBuf,
     partial: PathBuf,
@@ -27,7 +27,7 @@ pub(crate) struct Blobs {
     next: AtomicU64,
 }
 
-/// A blob on its way in. Dropped, it leaves nothing behind, unless it is resumable.
+/// A blob being written. Dropping it deletes the file, unless it is resumable.
 pub(crate) struct Partial {
     file: tokio::fs::File,
     hasher: Sha256,
@@ -36,7 +36,7 @@ pub(crate) struct Partial {
     guard: RemoveOnDrop,
 }
 
-/// A blob that is all there, but not visible yet.
+/// A complete blob that is not visible yet.
 pub(crate) struct Finished {
     pub(crate) digest: Digest,
     pub(crate) size: u64,
@@ -48,8 +48,8 @@ pub(crate) struct Finished {
 pub(crate) struct Overflow;
 
 impl Blobs {
-    /// Opens the folder and removes what a crash left half-written. The caller holds the lock on
-    /// the data folder: nobody else writes here.
+    /// Opens the directory and removes partial files left by a crash. The caller holds the data
+    /// directory's lock, so there is no other writer.
     pub(crate) fn open(root: &Path) -> Result<Self, ImageError> {
         let finished = root.join("blobs").join("sha256");
         let partial = root.join("partial");
@@ -71,7 +71,7 @@ impl Blobs {
         self.path(digest).is_file()
     }
 
-    /// The size of a blob, if it is there and still matches its digest.
+    /// The size of a blob, if it exists and still matches its digest.
     pub(crate) async fn verify(&self, digest: &Digest) -> Option<u64> {
         let path = self.path(digest);
         let (found, size) = blocking(move || hash_file(&path)).await.ok()?;
@@ -111,7 +111,7 @@ impl Blobs {
         }
     }
 
-    /// All blobs that are there.
+    /// Lists all blobs.
     pub(crate) fn all(&self) -> Result<Vec<Digest>, ImageError> {
         let names = read_dir(&self.finished)?;
         let digest = |path: &PathBuf| {
@@ -121,13 +121,13 @@ impl Blobs {
         Ok(names.iter().filter_map(digest).collect())
     }
 
-    /// What all blobs take of the disk. One that is removed meanwhile counts nothing.
+    /// The disk usage of all blobs, ignoring any removed concurrently.
     pub(crate) fn size(&self) -> Result<Bytes, ImageError> {
         let sizes = read_dir(&self.finished)?.into_iter().filter_map(|path| path.metadata().ok());
         Ok(Bytes(sizes.map(|metadata| metadata.len()).sum()))
     }
 
-    /// Removes a blob; it is fine if it is gone already.
+    /// Removes a blob, if it exists.
     pub(crate) fn remove(&self, digest: &Digest) -> Result<(), ImageError> {
         let path = self.path(digest);
         match std::fs::remove_file(&path) {
@@ -217,7 +217,7 @@ impl Blobs {
 }
 
 impl Partial {
-    /// Adds bytes. The inner error says that the limit is reached.
+    /// Appends bytes. The inner error means that the limit is reached.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<Result<(), Overflow>, ImageError> {
         if self.written + bytes.len() as u64 > self.max.0 {
             return Ok(Err(Overflow));
@@ -238,7 +238,7 @@ impl Partial {
         self.written
     }
 
-    /// No more comes: syncs it and says what it is.
+    /// Syncs the file and computes its digest.
     pub(crate) async fn finish(mut self) -> Result<Finished, ImageError> {
         self.guard.is_resumable = false;
         self.file.flush().await.map_err(ImageError::io("write", &self.guard.path))?;
@@ -254,7 +254,7 @@ impl Finished {
         self.guard.is_resumable = true;
     }
 
-    /// Where it lies until it is kept.
+    /// Its temporary path.
     pub(crate) fn path(&self) -> &Path {
         &self.guard.path
     }

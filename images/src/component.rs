@@ -1,15 +1,15 @@
-//! What a wasm file is, found without running or compiling it.
+//! Static analysis of a wasm file, without compiling it.
 //!
-//! A component says by its exports what it is. A plain module is a program of WASI preview1 if it
-//! exports `_start` and imports nothing but preview1's functions; the runtime runs it as a
-//! command. It is known by [`PREVIEW1_START`] among its exports, which no component can
-//! have: that is no name of the component model. A library module built from WIT exports functions
-//! named `interface#function`; it is described by those interfaces, like the component it becomes.
-//! So is a module of [Spin's ABI from before components](spin_abi).
+//! A component's exports determine its kind. A plain module is a WASI preview1 program if it
+//! exports `_start` and imports nothing but preview1's functions; the runtime runs it as a command.
+//! It is marked by [`PREVIEW1_START`] among its exports, which no component can have: the component
+//! model forbids that name. A library module built from WIT exports functions named
+//! `interface#function`; it is described by those interfaces, like the component it becomes. So is
+//! a module of [Spin's ABI from before components](spin_abi).
 //!
-//! Only the outer component's imports and exports are read. What is nested is skipped by seeking,
-//! so that a large component costs little memory, and the buffer has a limit, so that a hostile
-//! one costs no more. Whether the code inside is valid is for the compiler to say.
+//! Only the outer component's imports and exports are read. Nested sections are skipped by seeking
+//! and the buffer is bounded, so large or hostile components cost little memory. The compiler
+//! validates the code.
 
 use std::io::{Read, Seek, SeekFrom};
 
@@ -24,7 +24,7 @@ use crate::name::excerpt;
 /// components are some 100 KiB; code is nested and never read.
 const SECTION_MAX: usize = 8 << 20;
 
-/// The most imports, and the most exports. Worlds of today have some 50.
+/// The most imports, and the most exports. Current worlds have about 50.
 pub(crate) const ITEMS_MAX: usize = 1000;
 
 /// The longest name of an import or export: they are shown, stored and compared.
@@ -33,14 +33,14 @@ const ITEM_NAME_MAX: usize = 512;
 /// How many bytes are read at once.
 const READ_SIZE: usize = 16 << 10;
 
-/// What a program of WASI preview1 exports, and where its imports come from.
+/// The entry point and import module of a WASI preview1 program.
 pub(crate) const PREVIEW1_START: &str = "_start";
 pub(crate) const PREVIEW1: &str = "wasi_snapshot_preview1";
 
-/// How many names an error lists before it says how many more there are.
+/// The most names that an error lists; the rest are counted.
 const NAMED_MAX: usize = 8;
 
-/// What a component is.
+/// The analysis result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Findings {
     pub(crate) kind: WorkloadKind,
@@ -48,12 +48,12 @@ pub(crate) struct Findings {
     pub(crate) exports: Vec<String>,
 }
 
-/// Why the reading ended early.
+/// Why the analysis failed.
 #[derive(Debug)]
 pub(crate) enum Unread {
     /// The file could not be read.
     Io(std::io::Error),
-    /// It was read, and is not for us.
+    /// It is readable but cannot run.
     Refused(NotRunnable),
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, Unread>
     Ok(Findings { kind, imports, exports })
 }
 
-/// Refuses what imports something that the host does not offer.
+/// Rejects imports that the host does not provide.
 pub(crate) fn check_imports(
     imports: &[String],
     host_offers: fn(&str) -> bool,
@@ -99,7 +99,7 @@ pub(crate) fn entry_of(exports: &[String]) -> Option<&str> {
     TriggerKind::of_exports(exports).first().map(|(_, export)| *export)
 }
 
-/// What a node has to run for a component or module with these exports.
+/// The platform required by a component or module with these exports.
 pub(crate) fn platform_of(exports: &[String]) -> &'static str {
     if exports == [PREVIEW1_START] {
         return MODULE_PLATFORM;
@@ -130,7 +130,7 @@ pub(crate) fn kind_of(exports: &[String]) -> Option<WorkloadKind> {
     triggers_of(exports).first().map(|trigger| trigger.workload_kind())
 }
 
-/// What lies around the code.
+/// The kind of binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     Component,
@@ -167,9 +167,9 @@ struct Walk<'a, F> {
     exports: Vec<String>,
 }
 
-/// What a step of the walk came to.
+/// The result of one step.
 enum Step {
-    /// That much of the buffer is done with, and then so much of the file is skipped.
+    /// Consume `buffered` bytes, then skip `skipped` bytes of the file.
     Consumed { buffered: usize, skipped: u64 },
     /// At least that much more is needed.
     Needs(u64),
@@ -263,7 +263,7 @@ impl<'a, F: Read + Seek> Walk<'a, F> {
         Ok(Step::Consumed { buffered: consumed, skipped })
     }
 
-    /// Goes over what is nested: what of it is buffered is dropped, the rest is never read.
+    /// Skips a nested section: drops its buffered part and seeks past the rest.
     fn skip(&mut self, bytes: u64) -> Result<(), Unread> {
         let buffered = bytes.min(self.buffer.len() as u64);
         self.buffer.drain(..buffered as usize);
@@ -488,7 +488,7 @@ mod tests {
         let long = "a".repeat(ITEM_NAME_MAX + 1);
         let error = read(&format!("(component (import \"{long}\" (func)))")).expect_err("long");
         assert!(error.contains("longer than 512"), "{error}");
-        // A section of types that says, rightly, that it is 16 MiB long.
+        // A type section that really is 16 MiB long.
         let mut large = b"\0asm\x0d\0\x01\0\x07\x80\x80\x80\x08".to_vec();
         large.resize(large.len() + (16 << 20), 0);
         let error = bytes(&large).expect_err("large");

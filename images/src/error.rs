@@ -1,29 +1,29 @@
-//! Why an image could not be had, and what to do about it.
+//! Image errors and their hints.
 
 use std::path::PathBuf;
 
 use skep_api::{Bytes, Digest, Error, ErrorKind};
 
-/// Why an image could not be had.
+/// Why an image is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// The text is not a name of an image.
+    /// The image name is invalid.
     #[error("invalid reference format: `{name}`: {reason}")]
     Name {
-        /// What was given.
+        /// The input.
         name: String,
         /// The rule it breaks.
         reason: String,
     },
-    /// Nobody who was asked has it.
+    /// No queried source has it.
     #[error("No such image: {name}")]
     NoSuchImage {
         /// The name.
         name: String,
-        /// The registry that was asked too.
+        /// The registry that was also queried.
         asked: Option<String>,
     },
-    /// It is there, and can never run here.
+    /// It exists but cannot run here.
     #[error("`{name}` {reason}")]
     NotRunnable {
         /// The name.
@@ -31,7 +31,7 @@ pub enum ImageError {
         /// What is wrong with it.
         reason: NotRunnable,
     },
-    /// The registry does not answer, or not as a registry.
+    /// The registry does not respond, or is not a registry.
     #[error("registry `{registry}` cannot be reached: {reason}")]
     Unreachable {
         /// `host:port`.
@@ -39,41 +39,41 @@ pub enum ImageError {
         /// What happened.
         reason: String,
     },
-    /// The registry wants other credentials, or any.
+    /// Credentials are missing or were rejected.
     #[error("registry `{registry}` denies access to `{repository}`: {reason}")]
     Unauthorised {
         /// `host:port`.
         registry: String,
         /// The repository.
         repository: String,
-        /// Whether there were credentials, and what became of them.
+        /// Whether credentials were sent, and the result.
         reason: String,
-        /// The way out.
+        /// The fix.
         hint: String,
     },
-    /// The registry answered with something else than what was asked for.
+    /// The registry sent an unexpected response.
     #[error("registry `{registry}` failed to {act}: {reason}")]
     Registry {
         /// `host:port`.
         registry: String,
-        /// What was asked of it.
+        /// The request.
         act: String,
-        /// What it answered.
+        /// The response.
         reason: String,
     },
-    /// The file is no archive of images.
+    /// The file is not an image archive.
     #[error("the archive can't be read: {0}")]
     Archive(String),
-    /// What arrived is not what its digest says.
+    /// The content does not match its digest.
     #[error("the {what} of `{name}` has the digest {got}, not {expected}")]
     DigestMismatch {
         /// The image.
         name: String,
         /// Which part.
         what: &'static str,
-        /// What was asked for.
+        /// The expected digest.
         expected: Digest,
-        /// What came.
+        /// The actual one.
         got: Digest,
     },
     /// The blob ended early.
@@ -83,12 +83,12 @@ pub enum ImageError {
         name: String,
         /// Which part.
         what: &'static str,
-        /// What came.
+        /// Bytes received.
         got: u64,
-        /// What was announced.
+        /// Bytes announced.
         expected: u64,
     },
-    /// It is larger than we take.
+    /// It exceeds a size limit.
     #[error("the {what} of `{name}` is larger than {} bytes", max.0)]
     TooLarge {
         /// The image.
@@ -98,35 +98,35 @@ pub enum ImageError {
         /// The limit.
         max: Bytes,
     },
-    /// No other node of the swarm gave it.
+    /// No other node provided it.
     #[error("cannot fetch `{name}` from the managers: {reason}")]
     Peer {
         /// The image.
         name: String,
-        /// What the last of them said.
+        /// The last node's error.
         reason: String,
     },
     /// The credentials themselves cannot be used.
     #[error("{0}")]
     Credentials(String),
-    /// A push needs to know where to.
+    /// A push needs a registry.
     #[error("`{0}` names no registry to push to")]
     NoRegistry(String),
     /// `remove` without force.
     #[error("conflict: unable to delete {digest} (must be forced): it has the names {names}")]
     SeveralNames {
-        /// The beginning of its digest.
+        /// Its digest prefix.
         digest: String,
         /// Its names.
         names: String,
     },
-    /// The beginning of a digest that several images share.
+    /// A digest prefix matches several images.
     #[error("the digest prefix `{0}` matches several images")]
     Ambiguous(String),
-    /// The store holds as much as its index may.
+    /// The store's index is full.
     #[error("the image store has reached its limit of {0} images or names")]
     StoreFull(usize),
-    /// The store's own files are not as we left them.
+    /// The store's files are corrupt.
     #[error("the image store's `{}` is damaged: {reason}", path.display())]
     Damaged {
         /// The file.
@@ -137,20 +137,20 @@ pub enum ImageError {
     /// A setting of the store cannot be used.
     #[error("{0}")]
     Setting(String),
-    /// The machine said no.
+    /// An I/O error.
     #[error("cannot {act} `{}`", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         act: &'static str,
         /// On which file.
         path: PathBuf,
-        /// What the machine said.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
 }
 
-/// Why something that is there can never run here. Each reads as the end of "`name` ...".
+/// Why an existing image cannot run here. Each reads as the end of "`name` ...".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotRunnable {
     /// A container image, or an index of such.
@@ -177,7 +177,7 @@ pub enum NotRunnable {
     /// The bytes are not wasm.
     #[error("is not WebAssembly: {0}")]
     NotWasm(String),
-    /// A module, and no program of WASI preview1.
+    /// A module that is not a WASI preview1 program.
     #[error("is neither a component nor a module with a `_start` function")]
     NoStart,
     /// Wasm that cannot be read.
@@ -186,7 +186,7 @@ pub enum NotRunnable {
     /// Nothing to run in it.
     #[error("exports neither `wasi:cli/run@0.2` nor `wasi:http/incoming-handler@0.2` ({0})")]
     NoEntry(String),
-    /// It needs what this host does not have.
+    /// It has imports that this host lacks.
     #[error("imports {0}, which this host does not provide")]
     Imports(String),
 }

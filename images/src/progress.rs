@@ -1,10 +1,10 @@
-//! How far a pull or a push has come, for whoever watches it.
+//! Progress of a pull or push.
 
 use skep_api::{Bytes, Digest};
 
-/// Somebody who watches a pull or a push.
+/// An observer of a pull or push.
 pub trait Progress: Send + Sync {
-    /// A blob has come this far. Called for every part that arrives, so it must be quick.
+    /// Reports a blob's progress. Called for every chunk, so it must be fast.
     fn report(&self, step: &ProgressStep);
 }
 
@@ -13,30 +13,30 @@ pub trait Progress: Send + Sync {
 pub struct ProgressStep {
     /// The blob.
     pub digest: Digest,
-    /// What happens to it.
+    /// Its state.
     pub transfer: Transfer,
-    /// How much of it is done.
+    /// Bytes transferred.
     pub done: Bytes,
-    /// How large it is.
+    /// Its size.
     pub total: Bytes,
 }
 
-/// What happens to a blob.
+/// A blob's transfer state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transfer {
-    /// It comes from the registry.
+    /// Being downloaded.
     Downloading,
-    /// It is here and its digest is right.
+    /// Downloaded and verified.
     Downloaded,
-    /// It goes to the registry.
+    /// Being uploaded.
     Uploading,
     /// The registry has it.
     Uploaded,
-    /// It was there already.
+    /// Already present.
     Exists,
 }
 
-/// Watches nothing.
+/// Ignores progress.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Silent;
 

@@ -16,7 +16,7 @@ use crate::name::excerpt;
 /// The whiteout that deletes everything that lower layers have in its directory.
 const OPAQUE: &str = ".wh..wh..opq";
 
-/// What an entry takes on disk besides its content, at most: one block.
+/// The most disk overhead of an entry: one block.
 const ENTRY_BYTES: u64 = 4096;
 
 /// What one image has unpacked so far.
@@ -78,7 +78,7 @@ impl<'a> Unpacker<'a> {
         io::copy(&mut content.take(size), &mut self.root.create(path)?).map(drop)
     }
 
-    /// Applies a tar layer on top of what is there.
+    /// Applies a tar layer on top of the existing files.
     pub(crate) fn layer(&mut self, layer: &Path) -> io::Result<()> {
         if self.root.entries()?.next().is_some() {
             // Whiteouts apply to lower layers only, wherever they are in this one.

@@ -20,12 +20,12 @@ use skep_api::is_loopback_host;
 use crate::name::ImageName;
 use crate::{ImageError, ImagesConfig, Proxies, RegistryOptions};
 
-/// How long a connection, with its encryption, may take.
+/// The timeout for connecting, including TLS.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// The largest response that is neither a manifest nor a blob: tokens and errors are some KiB.
 pub(crate) const REPLY_MAX: Bytes = Bytes::kib(64);
 
-/// What is the same for all sessions.
+/// Settings shared by all sessions.
 #[derive(Clone)]
 pub(crate) struct Settings {
     insecure: Vec<String>,
@@ -42,12 +42,12 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Reads the certificate authorities, and gives TLS its one provider.
+    /// Reads the CA certificates and installs the TLS provider.
     pub(crate) fn new(
         config: &ImagesConfig,
         options: &RegistryOptions,
     ) -> Result<Self, ImageError> {
-        // An error says that somebody did it before, with the same provider: there is only one.
+        // An error means that it is already installed; there is only one provider.
         let _ = skep_tls::provider().install_default();
         let mut authorities = Vec::new();
         for file in &config.ca_files {
@@ -90,13 +90,13 @@ impl Settings {
         self.mirrors.iter().filter_map(|mirror| mirror.locate(name)).collect()
     }
 
-    /// Whether that `host[:port]` may be spoken to without encryption.
+    /// Whether `host[:port]` may be contacted in plaintext.
     pub(crate) fn plain_allowed(&self, host: &str) -> bool {
         plain_allowed(&self.insecure, host)
     }
 
-    /// Whether a session with `registry` may go to that address: encrypted anywhere, plain only
-    /// from one plain host to another. So no registry of the internet leads us to this machine.
+    /// Whether a session with `registry` may follow this URL: any with TLS, but plaintext only
+    /// between plaintext hosts. A public registry thus cannot redirect to this machine.
     pub(crate) fn may_follow(&self, registry: &str, url: &Url) -> bool {
         may_follow(&self.insecure, registry, url)
     }
@@ -141,7 +141,7 @@ impl Settings {
     }
 }
 
-/// The part of an error that says what happened: reqwest's own words only say where.
+/// The root cause of an error; reqwest's own message only gives the location.
 pub(crate) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
@@ -150,7 +150,7 @@ pub(crate) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     crate::name::excerpt(&last.to_string())
 }
 
-/// `host[:port]` of an address, as names of images have it.
+/// The `host[:port]` of a URL, as in image names.
 pub(crate) fn host_of(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))

@@ -1,9 +1,8 @@
-//! Which images go by themselves: those that nothing has used for long, and the longest unused ones when
-//! all of them take too much of the disk, or its free space is below twice the reserve.
+//! Garbage collection of images: those unused for long, and the least recently used ones when the
+//! store is too large or free space is below twice the reserve.
 //!
-//! When an image was used last is the time of its manifest's file: it is set whenever the store is tidied
-//! while something uses the image. Images that a user loaded here have no other place to come from, and
-//! stay.
+//! An image's last use is the mtime of its manifest, which collection refreshes while the image is
+//! in use. Images that a user loaded here cannot be fetched again, so they are kept.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,32 +15,32 @@ use super::{ImageStore, Inner, Pruned, on_files};
 use crate::ImageError;
 use crate::index::{Index, Key, Origin};
 
-/// What came or was used so recently stays whatever there is: a task may be on its way to it.
+/// Images added or used this recently are always kept: a task may be about to use them.
 const RECENT: Duration = Duration::from_secs(600);
 
 /// How long an interrupted download is kept for a device that is off.
 const INCOMING_AGE_MAX: Duration = Duration::from_secs(3 * 24 * 3600);
 
-/// How long images stay, and how many.
+/// Limits on image retention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tidy {
-    /// One that nothing used for so long goes.
+    /// An image unused for this long is removed.
     pub unused_max: Duration,
-    /// What all images may take of the disk, with their compiled code; those in use don't go for it.
+    /// The disk limit for all images and their compiled code; images in use are never evicted.
     pub bytes_max: Bytes,
 }
 
-/// An image as far as tidying is concerned.
+/// An image as the collector sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Lying {
     image: Digest,
     bytes: u64,
-    /// For how long nothing used it; none if something does.
+    /// How long it has been unused; `None` if in use.
     unused: Option<Duration>,
 }
 
 impl Tidy {
-    /// The images that go, the longest unused first.
+    /// The images to remove, least recently used first.
     fn outdated(self, mut images: Vec<Lying>) -> Vec<Digest> {
         let mut total: u64 = images.iter().map(|image| image.bytes).sum();
         images.sort_by_key(|lying| (std::cmp::Reverse(lying.unused), lying.image));
@@ -63,8 +62,8 @@ impl ImageStore {
         self.inner.reserve_bytes.store(reserve.0, Ordering::Relaxed);
     }
 
-    /// Tells for how long the machine's clock has run without a step. Until that reaches a limit on
-    /// age, [`Self::tidy`] deletes nothing for exceeding the limit.
+    /// Sets how long the machine's clock has run without a step. Until that reaches a limit on age,
+    /// [`Self::tidy`] deletes nothing for exceeding the limit.
     pub fn set_clock_steady_for(&self, steady_for: Duration) {
         self.inner.steady_secs.store(steady_for.as_secs(), Ordering::Relaxed);
     }
@@ -80,8 +79,8 @@ impl ImageStore {
         self.inner.rollbacks.lock().insert((image, previous));
     }
 
-    /// Takes away what nothing uses, by age and size. `is_used` knows images, `code_bytes` how much code
-    /// is kept of a component.
+    /// Removes unused images by age and size. `is_used` takes an image; `code_bytes` gives the size
+    /// of a component's compiled code.
     pub async fn tidy(
         &self,
         rule: Tidy,

@@ -1,4 +1,4 @@
-//! What happens in the store without a registry: loading, tagging, removing.
+//! Local operations: loading, tagging, removing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::name::{ImageName, excerpt};
 use crate::{ImageError, NotRunnable, artifact};
 
 impl ImageStore {
-    /// Takes a component from a wasm file under the name `tag`. The same file gives the same
-    /// digest in every store.
+    /// Loads a component from a wasm file under the name `tag`. The same file gives the same digest
+    /// in every store.
     pub async fn load(
         &self,
         tag: &str,
@@ -47,7 +47,7 @@ impl ImageStore {
         self.inner.settle(pins, loaded).await
     }
 
-    /// Gives an image another name, which stands for it alone from now on.
+    /// Adds a name to an image, moving it from any other image.
     pub async fn tag(&self, source: &str, target: &str) -> Result<(), ImageError> {
         let name = ImageName::parse(target)?;
         let Some(tagged) = name.tagged().filter(|_| name.digest.is_none()) else {
@@ -66,7 +66,7 @@ impl ImageStore {
         .await
     }
 
-    /// Takes the images away that `is_used` does not name, and answers what is gone.
+    /// Removes the images for which `is_used` is false, and returns them.
     pub async fn prune(
         &self,
         which: Prune,
@@ -105,8 +105,8 @@ impl ImageStore {
         .await
     }
 
-    /// Takes a name away, and the image with its last name. An image that tasks still run is the
-    /// caller's to protect.
+    /// Removes a name, and the image with its last name. The caller must protect images that tasks
+    /// still run.
     pub async fn remove(&self, name: &str, force: Force) -> Result<Removed, ImageError> {
         let name = name.to_owned();
         on_files(&self.inner, move |inner| {
@@ -119,7 +119,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Ends what brought blobs in: nothing of a failure stays.
+    /// Finishes an import, and cleans up if it failed.
     pub(super) async fn settle<T>(
         self: &Arc<Self>,
         pins: Pins,

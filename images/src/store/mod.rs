@@ -1,8 +1,8 @@
-//! The store that the rest of the node sees.
+//! The image store's public interface.
 //!
-//! Readers take a snapshot of the index and never wait. Writers queue: each changes a copy, writes
-//! it, and then shows it. Blobs that no image needs are swept after every removal and failure;
-//! what a pull has fetched but not yet entered is pinned, so that no sweep takes it away.
+//! Readers take a snapshot of the index and never wait. Writers are serialized: each edits a copy,
+//! persists it, then publishes it. Unreferenced blobs are swept after every removal and failure; a
+//! pull pins its blobs until they are indexed.
 
 mod archive;
 mod assemble;
@@ -42,18 +42,18 @@ pub use self::requirements::Requirements;
 pub use self::runnable::{RunnableImage, RunnablePart};
 pub use self::transfer::{Downloader, Outbox};
 
-/// How many pulls go on at once, as in Docker: more only share the same line, and each may need
+/// The most concurrent pulls, as in Docker: more would only share the bandwidth, and each may need
 /// its component's size on disk.
 const PULLS_MAX: usize = 3;
 
-/// How a store behaves.
+/// A store's settings.
 #[derive(Debug, Clone)]
 pub struct ImagesConfig {
     /// Whether the host offers that import, `wasi:http/types@0.2.3`.
     pub host_offers: fn(&str) -> bool,
-    /// What goes in front of a name without a host that is not in the store, `ghcr.io/me`.
+    /// The prefix for names that have no host and are not in the store, `ghcr.io/me`.
     pub default_registry: Option<String>,
-    /// Registries, `host:port`, that may be spoken to without encryption. Loopback always may.
+    /// Registries, `host:port`, that may be contacted in plaintext. Loopback always may.
     pub insecure_registries: Vec<String>,
     /// PEM files with certificate authorities to trust beside the system's.
     pub ca_files: Vec<PathBuf>,
@@ -71,14 +71,14 @@ pub struct ImageStore {
 impl std::panic::UnwindSafe for ImageStore {}
 impl std::panic::RefUnwindSafe for ImageStore {}
 
-/// What a name stands for at this moment.
+/// The current target of a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
     /// The name with its digest, `name:tag@sha256:...`: what a task's spec keeps.
     pub pinned: String,
     /// The digest of the manifest.
     pub digest: Digest,
-    /// What it is, as far as its manifest and config tell.
+    /// Its metadata, from its manifest and config.
     pub workload: Option<Workload>,
 }
 
@@ -89,20 +89,20 @@ pub struct LocalComponent {
     pub digest: Digest,
     /// The wasm file.
     pub path: PathBuf,
-    /// What is known of its image.
+    /// Its image's metadata.
     pub info: ImageInfo,
 }
 
-/// Whether `remove` takes an image away that has several names.
+/// Whether `remove` deletes an image with several names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Force {
     /// Refuse.
     No,
-    /// Take all its names away.
+    /// Remove all its names.
     Yes,
 }
 
-/// Which images `prune` takes away, of those that nobody uses.
+/// Which unused images `prune` removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prune {
     /// Those without a name.
@@ -114,20 +114,20 @@ pub enum Prune {
 /// What `prune` did.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pruned {
-    /// The names that are gone.
+    /// The removed names.
     pub untagged: Vec<String>,
-    /// The images that are gone.
+    /// The removed images.
     pub deleted: Vec<Digest>,
-    /// How much of the disk is free again.
+    /// The disk space freed.
     pub freed: Bytes,
 }
 
 /// What `remove` did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Removed {
-    /// The names that are gone.
+    /// The removed names.
     pub untagged: Vec<String>,
-    /// The image that is gone with its last name.
+    /// The image removed with its last name.
     pub deleted: Option<Digest>,
 }
 
@@ -154,7 +154,7 @@ struct Shared {
     index: RwLock<Arc<Index>>,
     /// Held while the index is changed and written. Never taken on an async thread.
     writing: Mutex<()>,
-    /// Blobs that somebody is bringing in, and how many do.
+    /// Blobs being imported, with reference counts.
     pins: Mutex<BTreeMap<Digest, usize>>,
     /// One lock per job in progress: twenty tasks of one image fetch and unpack it once.
     flights: Mutex<BTreeMap<Job, Weak<Flight>>>,
@@ -173,7 +173,7 @@ struct Shared {
     abandoned: Mutex<BTreeMap<PathBuf, Instant>>,
 }
 
-/// Work that is not done twice at the same time.
+/// Work that never runs twice concurrently.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     Pull(String),
@@ -190,8 +190,8 @@ enum Job {
 type Flight = tokio::sync::Mutex<Option<Digest>>;
 
 impl ImageStore {
-    /// Opens the store under `root`, making it if it is not there. One process at a time: the
-    /// caller holds the lock on the data folder.
+    /// Opens or creates the store under `root`. One process at a time: the caller holds the data
+    /// directory's lock.
     pub fn open(root: &Path, config: ImagesConfig) -> Result<Self, ImageError> {
         Self::open_with(root, config, &RegistryOptions::default())
     }
@@ -261,14 +261,14 @@ impl ImageStore {
         all
     }
 
-    /// The image of that name, digest or beginning of a digest.
+    /// Finds an image by name, digest or digest prefix.
     pub fn inspect(&self, name: &str) -> Result<ImageInfo, ImageError> {
         let index = self.inner.index();
         let digest = self.inner.find(&index, name)?;
         index.info(digest).ok_or_else(|| no_such_image(name))
     }
 
-    /// The name and the image of what was loaded here, as against pulled.
+    /// The name and metadata of an image that was loaded here, not pulled.
     pub fn loaded(&self, name: &str) -> Option<(String, ImageInfo)> {
         let index = self.inner.index();
         let name = self.inner.known_name(&index, &ImageName::parse(name).ok()?)?;
@@ -277,18 +277,18 @@ impl ImageStore {
         (target.origin == Origin::Loaded).then_some((name, info))
     }
 
-    /// What an image of the local store is. Asks no registry.
+    /// The metadata of a local image. Contacts no registry.
     pub fn workload(&self, name: &str) -> Option<Workload> {
         let index = self.inner.index();
         index.workload(self.inner.find(&index, name).ok()?)
     }
 
-    /// What all images take of the disk, each blob once.
+    /// The disk usage of all images, counting each blob once.
     pub async fn size(&self) -> Result<Bytes, ImageError> {
         on_files(&self.inner, |inner| inner.blobs.size()).await
     }
 
-    /// The component of an image of the local store; a pinned name needs no tag to be there.
+    /// The component of a local image; the tag of a pinned name need not exist.
     pub fn component(&self, name: &str) -> Option<LocalComponent> {
         let index = self.inner.index();
         let digest = self.inner.find(&index, name).ok()?;
@@ -328,7 +328,7 @@ impl Inner {
         Ok(done)
     }
 
-    /// Removes the blobs that no image needs and nobody is bringing in. Blocks.
+    /// Removes unreferenced, unpinned blobs. Blocks.
     fn sweep(&self) -> Result<(), ImageError> {
         let _writing = self.writing.lock();
         self.keep_only(&self.index())
@@ -346,7 +346,7 @@ impl Inner {
         Ok(())
     }
 
-    /// The image that a user means: by name, by digest, or by the beginning of one.
+    /// Finds an image by name, digest or digest prefix.
     fn find(&self, index: &Index, text: &str) -> Result<Digest, ImageError> {
         let parsed = ImageName::parse(text);
         if let Some(digest) = parsed.as_ref().ok().and_then(|name| self.find_name(index, name)) {
@@ -364,7 +364,7 @@ impl Inner {
         parsed.and_then(|_| Err(no_such_image(text)))
     }
 
-    /// The image of a name, as it is or behind the default registry.
+    /// Finds a name as given or under the default registry.
     fn find_name(&self, index: &Index, name: &ImageName) -> Option<Digest> {
         if let Some(digest) = name.digest {
             return index.by_digest(digest);
@@ -382,7 +382,7 @@ impl Inner {
             .find(|tagged| index.names.contains_key(tagged))
     }
 
-    /// The name with the registry that has it; none if there is none to ask.
+    /// The name qualified with its registry; `None` if it has none.
     fn remote_name(&self, name: &ImageName) -> Option<ImageName> {
         match (&name.host, &self.default_registry) {
             (Some(_), _) => Some(name.clone()),
@@ -404,7 +404,7 @@ impl Inner {
     }
 }
 
-/// Blobs that are on their way in: no sweep removes them while this lives.
+/// Protects blobs being imported from sweeps until dropped.
 struct Pins {
     inner: Arc<Inner>,
     digests: Vec<Digest>,
@@ -435,7 +435,7 @@ impl Drop for Pins {
     }
 }
 
-/// Forgets images whose blobs somebody took away: they are fetched or loaded again then.
+/// Forgets images with missing blobs, so that they are fetched or loaded again.
 fn forget_incomplete(index: &mut Index, blobs: &Blobs) {
     let incomplete: Vec<Key> = index
         .images

@@ -1,7 +1,7 @@
-//! What the store does with the other stores of its swarm: it gives blobs, and takes images over.
+//! Transfers between the stores of a swarm: serving blobs and fetching images.
 //!
-//! A peer is believed no more than a registry: every blob is checked against its digest, and what
-//! can't run here does not enter.
+//! A peer is trusted no more than a registry: every blob is checked against its digest, and images
+//! that cannot run here are rejected.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use crate::index::{Key, Origin};
 use crate::layout::{Blob, IMAGE_MAX};
 use crate::name::ImageName;
 
-/// Where an image is taken from.
+/// A source of image blobs.
 #[async_trait]
 pub trait BlobSource: Send + Sync {
-    /// The blob of that digest, piece by piece. What it says it is, is checked by who reads it.
+    /// Streams the blob with this digest. The reader verifies it.
     async fn read(&self, digest: Digest) -> std::io::Result<Pieces>;
 }
 
-/// A blob, piece by piece.
+/// A blob's chunks.
 pub type Pieces = BoxStream<'static, std::io::Result<Bytes>>;
 
 impl ImageStore {
@@ -76,8 +76,8 @@ impl ImageStore {
         blobs.keep(finished).await
     }
 
-    /// Takes the image of that digest from a peer, under a name if there is one. One that is here
-    /// already is only named.
+    /// Fetches an image from a peer, with an optional name. An image that is already present is
+    /// only tagged.
     pub async fn adopt(
         &self,
         image: Digest,
