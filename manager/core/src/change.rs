@@ -1,4 +1,4 @@
-//! Changes: the only way that the store moves, as data.
+//! Changes as data: the only way to modify the store.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,27 +12,27 @@ use skep_api::{
 use crate::store::{is_record, record_level};
 use crate::tenancy::names::{NAMES_LEVEL, needs_names_level};
 
-/// How many changes one raft entry holds at most. Swarm's number: an entry must stay small enough
-/// to be sent and applied in one go.
+/// The most changes per Raft entry, as in Swarm: an entry must be small enough to send and apply at
+/// once.
 pub const ENTRY_CHANGES_MAX: usize = 200;
-/// How many bytes one raft entry holds at most, as Swarm's.
+/// The most bytes per Raft entry, as in Swarm.
 pub const ENTRY_BYTES_MAX: usize = 3 << 19;
 
-/// The latest feature level: what this version can read, and writes once all managers can. It
-/// rises with every release that writes what the one before could not read or would leave out.
+/// The latest feature level: what this version can read, and writes once all managers can. It rises
+/// with every release that writes data that the previous one would reject or drop.
 pub const FEATURE_LEVEL: u32 = skep_api::membership::FEATURE_LEVEL;
 
-/// The changes of one raft entry: applied all or not at all, at one moment of cluster time.
+/// The changes of one Raft entry, applied atomically at one cluster time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Entry {
     /// When; never earlier than the entry before.
     pub time: Time,
-    /// What.
+    /// The changes.
     pub changes: Vec<Change>,
 }
 
 impl Entry {
-    /// The feature level that a manager must know to apply it.
+    /// The feature level that a manager must support to apply it.
     pub fn level(&self) -> u32 {
         self.changes.iter().map(Change::level).max().unwrap_or(1)
     }
@@ -40,39 +40,39 @@ impl Entry {
 
 /// One change of the store.
 ///
-/// Objects that users write are replaced whole and checked against the version that the writer read.
-/// A task's parts have one writer each and only move forward, so they need no version and two
-/// writers never fail each other: its status is the node's, its desired state the orchestrator's,
-/// its place the scheduler's.
+/// Objects that users write are replaced whole and checked against the version that the writer
+/// read. A task's parts have one writer each and only move forward, so they need no version and two
+/// writers never conflict: its status is the node's, its desired state the orchestrator's, its
+/// placement the scheduler's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// A new object. Fails if the id or, where names are unique, the name is taken.
     Create(Object),
-    /// An object written again. Its `meta.version` is the one that the writer read; the change fails
-    /// if the stored one is another.
+    /// Replaces an object. Fails unless its `meta.version`, which the writer read, matches the
+    /// stored one.
     Update(Object),
-    /// An object gone. Nothing happens if it is gone already.
+    /// Removes an object, if it exists.
     Remove(Key),
-    /// What a node saw of a task. Without effect if it would move the state back.
+    /// A task's observed status. Ignored if it would move the state back.
     TaskStatus {
         /// The task.
         task: Id<Task>,
-        /// What was seen.
+        /// The status.
         status: TaskStatus,
     },
-    /// What managers want of a task. Without effect if it would lower the desired state.
+    /// A task's desired state. Ignored if it is lower than the current one.
     TaskDesired {
         /// The task.
         task: Id<Task>,
         /// The state wanted.
         desired: TaskState,
     },
-    /// A task is to be ended as a failure, because a user asked for that. Without effect if it ended,
-    /// is told to end anyway, or has less time left for it.
+    /// Kills a task at a user's request, as a failure. Ignored if it has ended, is already told to
+    /// stop, or has a shorter grace period.
     TaskKill {
         /// The task.
         task: Id<Task>,
-        /// How long it has to end by itself.
+        /// The grace period.
         grace: Duration,
     },
     /// The ports, addresses and node of a task that had no node. Without effect if it has one.
@@ -85,29 +85,28 @@ pub enum Change {
         ports: Vec<PortConfig>,
         /// Its addresses.
         addresses: Vec<TaskAddress>,
-        /// The node's generic resources that it has for itself.
+        /// The generic resources reserved for it.
         generic: BTreeMap<String, Generic>,
         /// PENDING with the reason, or ASSIGNED.
         status: TaskStatus,
     },
-    /// How many tasks the clients of a service have use for, if it sleeps while there are none. The store
-    /// stamps when, and leaves the version alone: whoever writes the service does not write this.
+    /// The task count that the clients of a scale-to-zero service need. The store sets the time and
+    /// keeps the version, since service updates do not write this field.
     ServiceDemand {
         /// The service.
         service: Id<Service>,
-        /// How many; none: it sleeps.
+        /// Zero while it is idle.
         tasks: u64,
     },
-    /// The swarm's feature level from now on: all managers know it. Without effect if it would lower
-    /// it.
+    /// Raises the swarm's feature level, which all managers support. Never lowers it.
     Level(u32),
 }
 
 impl Change {
-    /// The feature level that a manager must know to apply it.
+    /// The feature level that a manager must support to apply it.
     ///
     /// A new kind of change or object has its level here, and so has a change whose object uses a
-    /// new field: an older manager would leave it out, and have another state than the others.
+    /// new field: an older manager would drop it and diverge.
     pub fn level(&self) -> u32 {
         match self {
             Self::Level(level) => *level,
@@ -162,13 +161,13 @@ pub enum Object {
     Authority(Authority),
     /// An image that was loaded.
     Image(Image),
-    /// What somebody uses the swarm with.
+    /// A user's credential.
     Access(Access),
-    /// A line of the audit log.
+    /// An audit log entry.
     Deed(Deed),
 }
 
-/// What an object is known by.
+/// The key of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
     /// The swarm.
@@ -189,14 +188,14 @@ pub enum Key {
     Authority(Id<Authority>),
     /// An image that was loaded.
     Image(Id<Image>),
-    /// What somebody uses the swarm with.
+    /// A user's credential.
     Access(Id<Access>),
-    /// A line of the audit log.
+    /// An audit log entry.
     Deed(Id<Deed>),
 }
 
 impl Object {
-    /// What the object is known by.
+    /// The object's key.
     pub fn key(&self) -> Key {
         match self {
             Self::Cluster(o) => Key::Cluster(o.id),
@@ -215,7 +214,7 @@ impl Object {
 }
 
 impl Key {
-    /// What kind of object it is, in words, and its id.
+    /// The name of the object's kind, and its ID.
     pub fn parts(self) -> (&'static str, String) {
         match self {
             Self::Cluster(id) => ("swarm", id.to_string()),
@@ -241,7 +240,7 @@ impl fmt::Display for Key {
 }
 
 impl Object {
-    /// What users call it; empty if its id is all.
+    /// Its name; empty if it has only an ID.
     pub fn name(&self) -> &str {
         match self {
             Self::Cluster(_) | Self::Authority(_) | Self::Task(_) | Self::Deed(_) => "",
@@ -274,7 +273,7 @@ impl Object {
         }
     }
 
-    /// Version and times, to be written.
+    /// Mutable version and times.
     pub(crate) fn meta_mut(&mut self) -> &mut Meta {
         match self {
             Self::Cluster(o) => &mut o.meta,

@@ -1,4 +1,4 @@
-//! Changes that are being thought out, and the store as it would be with them.
+//! Pending changes, and the store with them applied.
 
 use std::collections::BTreeMap;
 
@@ -7,40 +7,39 @@ use skep_api::{Id, Origin, Service, Slot, Task, TaskState, Time};
 use crate::change::{Change, Key, Object};
 use crate::store::{Event, Trial, View};
 
-/// Changes that are being thought out. Each step sees what the steps before it will have done, and
-/// what several steps do to one object becomes one change: a task that is made, given an address
-/// and a node in one pass is one `Create`.
+/// The pending changes of a pass. Each step sees the effects of earlier steps, and changes to one
+/// object are merged: creating a task and giving it an address and a node is one `Create`.
 #[derive(Debug)]
 pub(crate) struct Draft {
     trial: Trial,
     now: Time,
     changes: Vec<Change>,
     moves: usize,
-    // Where in `changes` an object is made or written, so that the next write goes there too.
+    // Each object's index in `changes`, where later writes are merged.
     places: BTreeMap<Key, usize>,
-    // Behind the last change by which a task lets go of what it holds.
+    // The index after the last change that releases a task's resources.
     freed: usize,
 }
 
 impl Draft {
     pub(crate) fn new(view: &View, now: Time) -> Self {
         let trial = Trial::new(view, now);
-        // The moment that its changes will be stamped with, if they are applied right away.
+        // The timestamp that its changes get if applied immediately.
         let now = trial.view().time();
         Self { trial, now, changes: Vec::new(), moves: 0, places: BTreeMap::new(), freed: 0 }
     }
 
-    /// The store with all changes so far. Let go of it before adding the next.
+    /// The store with all changes so far. Drop it before adding the next.
     pub(crate) fn view(&self) -> View {
         self.trial.view()
     }
 
-    /// The moment that is decided for.
+    /// The time of the decisions.
     pub(crate) fn now(&self) -> Time {
         self.now
     }
 
-    /// How many changes there are so far.
+    /// The number of changes so far.
     pub(crate) fn len(&self) -> usize {
         self.changes.len()
     }
@@ -50,7 +49,7 @@ impl Draft {
         self.moves
     }
 
-    /// Adds changes; returns what they do.
+    /// Adds changes and returns their events.
     pub(crate) fn add(&mut self, changes: Vec<Change>) -> Vec<Event> {
         let mut events = Vec::with_capacity(changes.len());
         self.changes.reserve(changes.len());
@@ -62,17 +61,17 @@ impl Draft {
                     events.push(event);
                 }
                 Ok(None) => {}
-                // Steps decide from the view they were given, so this is our own mistake. Left out,
-                // the change does no harm: the next pass decides again.
+                // Steps decide from the given view, so this is a bug. Dropping the change is
+                // harmless: the next pass decides again.
                 Err(error) => debug_assert!(false, "a decision does not apply: {error}"),
             }
         }
         events
     }
 
-    /// Adds changes that nobody looks at any more in this pass: they are written down, not tried.
-    /// Each of them must have an effect. What they give away may have been let go in this pass: none comes
-    /// before that, since a list that is cut into entries may end with any of them.
+    /// Records final changes without applying them, since this pass reads them no more. Each must
+    /// have an effect. They may reuse resources released in this pass, so they are ordered after
+    /// the release: the list may be split into entries at any point.
     pub(crate) fn close(&mut self, changes: Vec<Change>) {
         changes.into_iter().for_each(|change| self.record(change));
     }
@@ -90,7 +89,7 @@ impl Draft {
             Change::TaskDesired { task, .. }
             | Change::TaskStatus { task, .. }
             | Change::TaskKill { task, .. } => {
-                // Not a place for later changes: what else happens to the task stands on its own.
+                // Not a merge target: later changes to the task stay separate.
                 if !self.fold_task(*task, &change) {
                     self.push(change);
                 }
@@ -120,8 +119,8 @@ impl Draft {
         }
     }
 
-    /// Writes an object again where it was made or written before, keeping the version that the
-    /// first write was based on.
+    /// Merges a write into the object's earlier change, keeping the version that the first write
+    /// was based on.
     fn fold_object(&mut self, object: &Object) -> bool {
         let Some(place) = self.places.get(&object.key()) else { return false };
         match &mut self.changes[*place] {
@@ -136,7 +135,7 @@ impl Draft {
         true
     }
 
-    /// Writes a part of a task into the change that made or placed it.
+    /// Merges a task update into the change that created or placed it.
     fn fold_task(&mut self, task: Id<Task>, change: &Change) -> bool {
         let Some(place) = self.places.get(&Key::Task(task)) else { return false };
         match (&mut self.changes[*place], change) {
@@ -174,17 +173,17 @@ fn write_part(made: &mut Task, change: &Change) {
     }
 }
 
-/// What a task is made for.
+/// A new task's parameters.
 pub(crate) struct Making {
     pub(crate) slot: Slot,
     pub(crate) origin: Origin,
     /// RUNNING or COMPLETE; READY if it is held.
     pub(crate) desired: TaskState,
-    /// When it may be started at the earliest, if it is held.
+    /// Its earliest start time, if it is held.
     pub(crate) start_after: Option<Time>,
 }
 
-/// A task just made, from the service's spec as it is now.
+/// Creates a task from the service's current spec.
 pub(crate) fn new_task(id: Id<Task>, service: &Service, making: Making) -> Change {
     let Making { slot, origin, desired, start_after } = making;
     Change::Create(Object::Task(Task {

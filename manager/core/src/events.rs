@@ -1,10 +1,10 @@
-//! What happened to which object, told as Docker tells it (semantics part 13.2, `GET /events`).
+//! Object events in Docker's format (semantics part 13.2, `GET /events`).
 //!
-//! | in the store                    | told                                            |
+//! | in the store                    | event                                           |
 //! |---------------------------------|-------------------------------------------------|
-//! | object made, gone               | `create`, `remove` with its name                |
+//! | object created, removed         | `create`, `remove` with its name                |
 //! | service, node written           | `update`, with what changed as `.old` and `.new`|
-//! | service noted                   | `update` if its update went on                  |
+//! | service noted                   | `update` if its update advanced                 |
 //! | service scaled by its load      | `update`, with the counts and a `reason`        |
 //! | scheduled run begun or ended    | `run` of the service, with `due` and `state`    |
 //! | task placed away from its volume| `warning` of the service, with a `message`      |
@@ -16,7 +16,7 @@
 //! | task ended                      | `die` with its exit code                        |
 //! | task gone                       | `destroy`                                       |
 //!
-//! In Docker, tasks are told of by their own nodes alone, as containers. Here managers know of all.
+//! In Docker, only a task's node emits its events, as a container's. Here managers emit them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ use crate::cron::zoned_time;
 use crate::decide::autoscale;
 use crate::store::{Event, Happened, TaskEvent, TaskHappened, View};
 
-/// Something that happened to an object.
+/// An event of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
     /// What kind of object it is: `service`, `node`, `network`, `secret`, `config`, or `container`
@@ -39,14 +39,14 @@ pub struct Told {
     pub id: String,
     /// Its name, and what changed.
     pub attributes: BTreeMap<String, String>,
-    /// The stack that the object belongs to, empty if it is none's.
+    /// The object's stack; empty if none.
     pub stack: String,
     /// When, in cluster time.
     pub at: Time,
 }
 
 impl Told {
-    /// Whose affair it is: the swarm's, or a node's own.
+    /// Its scope: the swarm or one node.
     pub fn scope(&self) -> &'static str {
         if self.kind == TASK { "local" } else { "swarm" }
     }
@@ -54,9 +54,9 @@ impl Told {
 
 const TASK: &str = "container";
 
-/// What the events of one entry tell, in their order. `before` and `after` are the views around it.
+/// The user-visible events of one entry, in order. `before` and `after` are the views around it.
 pub fn tell(before: &View, after: &View, events: &[Event]) -> Vec<Told> {
-    // An object that is written twice in one entry is told of once.
+    // An object written twice in one entry yields one event.
     let mut seen = BTreeSet::new();
     let told = events.iter().filter_map(|event| {
         let (kind, action, id, attributes) = match *event {
@@ -116,7 +116,7 @@ fn object(before: &View, after: &View, key: Key, happened: Happened) -> Option<P
     };
     let is_update = action == "update";
     let (kind, id, name, changed) = match key {
-        // Docker tells of images where they are, which is no matter of the swarm.
+        // Docker's image events are local to a node, not swarm-wide.
         Key::Cluster(_) | Key::Authority(_) | Key::Task(_) | Key::Image(_) => return None,
         Key::Access(_) | Key::Deed(_) => return None,
         Key::Node(id) => {
@@ -137,7 +137,7 @@ fn object(before: &View, after: &View, key: Key, happened: Happened) -> Option<P
             }
             ("service", id.to_string(), service.spec.name.clone(), changed)
         }
-        // A network is written when it is given its subnet, which nobody asked about.
+        // A network is only updated to allocate its subnet, which is internal.
         Key::Network(_) if is_update => return None,
         Key::Network(id) => ("network", id.to_string(), view.network(id)?.spec.name.clone(), None),
         Key::Secret(id) => ("secret", id.to_string(), view.secret(id)?.spec.name.clone(), None),
@@ -160,7 +160,7 @@ fn attributes(name: String, changes: Vec<Changed>) -> BTreeMap<String, String> {
     attributes
 }
 
-/// What may change, as it was and as it is, and whether it is the same.
+/// An attribute, its old and new values, and whether they are equal.
 type Changed = (&'static str, String, String, bool);
 
 fn changed(what: &'static str, [old, new]: [String; 2]) -> Changed {
@@ -252,7 +252,7 @@ mod tests {
     use crate::testing::cluster;
     use crate::{Change, Entry, Object, Store};
 
-    /// What an entry on top of a small swarm tells, a line each.
+    /// The events of an entry applied to a small swarm, one per line.
     fn told(make: impl FnOnce(&View) -> Vec<Change>) -> Vec<String> {
         let text = "node n1\nsvc web replicas=1\ntask web.1 starting n1\ntask web.2 failed n1";
         let view = cluster(text).view();

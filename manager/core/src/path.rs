@@ -1,4 +1,4 @@
-//! Paths of a task's one tree.
+//! Paths in a task's file system.
 
 /// Where secrets are unless their target is absolute.
 pub(crate) const SECRETS_DIR: &str = "/run/secrets";
@@ -7,7 +7,7 @@ pub(crate) const CONFIGS_DIR: &str = "/";
 /// As in Linux.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// Why a text is no path that a file or folder could be at; goes on after its name.
+/// Why a path is invalid; the message follows the path's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PathError {
     #[error("must not contain `..`")]
@@ -20,8 +20,8 @@ pub(crate) enum PathError {
     TooLong,
 }
 
-/// The absolute path of `name` under `base`, or by itself if it begins with a slash; without double
-/// slashes, dots, or a slash at the end.
+/// The absolute path of `name` under `base`, or `name` itself if it begins with a slash; without
+/// double slashes, dots, or a slash at the end.
 pub(crate) fn absolute(base: &str, name: &str) -> Result<String, PathError> {
     let base = if name.starts_with('/') { "" } else { base };
     let mut path = String::with_capacity(base.len() + name.len() + 1);

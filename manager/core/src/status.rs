@@ -1,4 +1,4 @@
-//! How many tasks of a service there are, as `service ls` shows it (semantics part 14, line 101).
+//! A service's task counts, as `service ls` shows them (semantics part 14, line 101).
 
 use skep_api::{Id, Mode, Service, Task, TaskState};
 
@@ -7,18 +7,18 @@ use crate::store::View;
 /// The numbers of a service: `running/desired`, and `completed` for a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ServiceStatus {
-    /// Tasks seen RUNNING, whatever is wanted of them: `4/2` while two are still to stop. Tasks on
-    /// a node that is down or gone do not count.
+    /// Tasks observed RUNNING, whatever their desired state: `4/2` while two are stopping. Tasks on
+    /// down or removed nodes do not count.
     pub running: u64,
-    /// How many are wanted: replicas, or none of a service that sleeps; tasks a job runs at once (not what remains of it); for a
-    /// global service its tasks with desired state RUNNING, for a global job those to be completed
-    /// that are not yet.
+    /// The desired count: replicas (zero when scaled to zero); a job's concurrency (not its
+    /// remainder); for a global service, tasks with desired state RUNNING; for a global job, tasks
+    /// yet to complete.
     pub desired: u64,
     /// Tasks that completed; for a job, those of its current iteration.
     pub completed: u64,
 }
 
-/// Counts the tasks of a service. A job's count only if they are of its current iteration.
+/// Counts a service's tasks; for a job, only those of the current iteration.
 pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
     let iteration = service.job.map(|job| job.iteration);
     let counts = |task: &&Task| iteration.is_none_or(|current| task.job_iteration == current);
@@ -44,8 +44,8 @@ pub fn service_status(view: &View, service: &Service) -> ServiceStatus {
     status
 }
 
-/// Counts the tasks of a service that may be gone: then nothing is desired, and what still runs is
-/// counted. An id that nobody knows has none.
+/// Counts the tasks of a service that may have been removed, in which case none are desired but
+/// running ones count. An unknown ID has none.
 pub fn service_status_of(view: &View, service: Id<Service>) -> ServiceStatus {
     if let Some(service) = view.service(service) {
         return service_status(view, service);

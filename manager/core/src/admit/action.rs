@@ -1,36 +1,36 @@
-//! Requests that change several objects, and tell what they do to each.
+//! Requests that change several objects and report an action for each.
 
 use super::diff;
 use crate::change::{Change, Key, Object};
 use crate::draft::Draft;
 use crate::store::View;
 
-/// Something that is done to an object, as it is told: `Creating service x`.
+/// A reported action on an object: `Creating service x`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Action {
-    /// What is done.
+    /// The operation.
     pub verb: Verb,
-    /// What it is done to.
+    /// Its target.
     pub key: Key,
     /// Its name.
     pub name: String,
-    /// What an update changes, in the words of compose files; nothing if all is as it was.
+    /// The compose keys that an update changes; empty if none.
     pub changes: Vec<&'static str>,
 }
 
-/// What is done to an object.
+/// An operation on an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// It is made.
+    /// It is created.
     Create,
-    /// It is updated, if only to what it is.
+    /// It is updated, possibly without change.
     Update,
     /// It is removed.
     Remove,
 }
 
 impl Verb {
-    /// The word that Docker's client says: `Creating`, `Updating`, `Removing`.
+    /// The word that Docker's client prints: `Creating`, `Updating`, `Removing`.
     pub const fn progressive(self) -> &'static str {
         match self {
             Self::Create => "Creating",
@@ -40,7 +40,7 @@ impl Verb {
     }
 }
 
-/// What a request does so far.
+/// A request's actions so far.
 pub(super) struct Actions {
     draft: Draft,
     told: Vec<Action>,
@@ -51,12 +51,12 @@ impl Actions {
         Self { draft: Draft::new(view, view.time()), told: Vec::new() }
     }
 
-    /// The store with all of it. Let go of it before adding the next.
+    /// The store with all actions applied. Drop it before adding the next.
     pub(super) fn view(&self) -> View {
         self.draft.view()
     }
 
-    /// Adds what is done to an object.
+    /// Adds an action on an object.
     pub(super) fn write(&mut self, verb: Verb, key: Key, name: &str, changes: Vec<Change>) {
         let view = self.view();
         let differs = |change: &Change| match change {
@@ -75,12 +75,12 @@ impl Actions {
         self.told.push(Action { verb, key, name: name.to_owned(), changes: told });
     }
 
-    /// Adds changes that nobody needs to be told of.
+    /// Adds changes that are not reported.
     pub(super) fn add(&mut self, changes: Vec<Change>) {
         self.draft.add(changes);
     }
 
-    /// What to propose, in this order, and what to tell.
+    /// The changes to propose, in order, and the actions to report.
     pub(super) fn finish(self) -> (Vec<Change>, Vec<Action>) {
         (self.draft.finish(), self.told)
     }

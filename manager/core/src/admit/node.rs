@@ -1,4 +1,4 @@
-//! What users may want of a node, and when it may go (semantics parts 1.3 and 9).
+//! Admission of node updates and removals (semantics parts 1.3 and 9).
 
 use std::collections::BTreeSet;
 
@@ -10,20 +10,19 @@ use crate::change::{Change, Key, Object};
 use crate::store::{View, check_heartbeat, not_found};
 use crate::volumes::inventory::NodeVolumes;
 
-/// Whether a node may be removed although it is there.
+/// Whether a node may be removed while it is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Force {
-    /// Only one that is not READY goes.
+    /// Only if it is not READY.
     #[default]
     No,
-    /// It goes all the same.
+    /// In any state.
     Yes,
 }
 
 /// Admits a node's new labels, availability and role. `version` is one that the user read since the
 /// node's spec was last written; its state and its description may have changed meanwhile.
-/// `reachable` are the members of the raft group that the leader hears from, by raft id; it counts
-/// itself.
+/// `reachable` holds the Raft IDs of the members that the leader can reach, including its own.
 pub fn admit_update_node(
     view: &View,
     id: Id<Node>,
@@ -46,8 +45,8 @@ pub fn admit_update_node(
     Ok(vec![Change::Update(Object::Node(Node { spec, ..node.clone() }))])
 }
 
-/// Whether a worker may become a manager. Swarm promotes one that is down too, and it counts as a
-/// manager while nobody knows whether it ever comes back.
+/// Whether a worker may be promoted. Swarm also promotes a down node, which then counts as a
+/// manager although it may never return.
 fn check_promotion(node: &Node) -> Result<()> {
     if node.description.has(WORKER_ONLY) {
         let message = format!("node {} runs the worker-only build and can't be promoted", node.id);
@@ -64,8 +63,8 @@ fn check_promotion(node: &Node) -> Result<()> {
 
 /// Whether a manager may become a worker: Swarm's checks in Swarm's order.
 ///
-/// What is stored may be a step behind the raft group itself, and so may `reachable`: the leader asks
-/// the group once more before it takes the seat away.
+/// The stored state and `reachable` may lag behind the Raft group, so the leader checks the group
+/// again before it removes the member.
 fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result<()> {
     let mut managers = view.nodes().filter(|node| node.spec.role == NodeRole::Manager);
     if managers.all(|manager| manager.id == node.id) {
@@ -74,12 +73,12 @@ fn check_demotion(view: &View, node: &Node, reachable: &BTreeSet<u64>) -> Result
         ));
     }
     let Some(seat) = &node.seat else {
-        // A released manager promoted it, and it will never come in.
+        // A released manager promoted it, and it will never join.
         if node.description.has(WORKER_ONLY) {
             return Ok(());
         }
-        // It was promoted and did not come in yet. Swarm refuses that too, so that a promotion and
-        // its opposite can't overtake each other on the node.
+        // It was promoted but has not joined yet. Swarm also refuses this, so that a promotion and
+        // a demotion cannot be reordered on the node.
         return Err(Error::not_found("can't find manager in raft memberlist")
             .hint("it is still joining: retry when `skep node ls` shows it as Reachable"));
     };
@@ -102,7 +101,7 @@ fn precondition(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::FailedPrecondition, message)
 }
 
-/// Admits that a node goes. What runs there becomes ORPHANED by the leader's loop.
+/// Admits a node's removal. The leader's loop then marks its tasks ORPHANED.
 pub fn admit_remove_node(view: &View, id: Id<Node>, force: Force) -> Result<Vec<Change>> {
     let node = view.node(id).ok_or_else(|| not_found("node", &id.to_string()))?;
     let refuse = |message| Err(Error::new(ErrorKind::FailedPrecondition, message));

@@ -1,7 +1,7 @@
-//! Our own options of a service, `x-skep:` in a compose file: labels that begin with `skep.`.
+//! Skep's service options, `x-skep:` in a compose file: labels that begin with `skep.`.
 //!
-//! A label with a slip of the pen in it would be kept and do nothing, so that what begins like ours
-//! must be ours. Labels of others, `com.docker.*` among them, are none of our business.
+//! A misspelled label would be stored and have no effect, so every label with that prefix must be
+//! known. Other labels, including `com.docker.*`, are ignored.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use skep_api::{
     excerpt,
 };
 
-/// How many letters may be wrong for a hint to be a help.
+/// The largest edit distance for a useful hint.
 const TYPOS_MAX: usize = 3;
 
-/// Refuses options that are none of ours, or whose values say nothing.
+/// Rejects unknown options and invalid values.
 pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
     for label in labels.keys() {
         let Some(key) = label.strip_prefix(ServiceOptions::PREFIX) else { continue };
@@ -28,7 +28,7 @@ pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
     ServiceOptions::parse(labels).map(drop)
 }
 
-/// Refuses that a service sleeps which nothing could wake, or whose tasks are not counted.
+/// Rejects scale-to-zero for a service that nothing could wake or that has no replica count.
 pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
     let label = match spec.autoscale() {
         Some(policy) if policy.min == 0 => skep_api::Autoscale::LABEL,
@@ -60,7 +60,7 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-/// The option that was meant, if one is close; else all there are.
+/// Suggests the closest option, or else lists all.
 fn way_out(key: &str) -> String {
     let nearest =
         ServiceOption::ALL.iter().map(|known| (distance(key, known.name), known.name)).min();

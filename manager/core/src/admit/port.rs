@@ -12,7 +12,7 @@ use crate::change::{Change, Object};
 use crate::explain::name_some;
 use crate::store::View;
 
-/// Checks an endpoint by itself.
+/// Checks an endpoint in isolation.
 pub(super) fn check(endpoint: &EndpointSpec) -> Result<()> {
     let mut seen = BTreeSet::new();
     for port in &endpoint.ports {
@@ -32,7 +32,7 @@ pub(super) fn check(endpoint: &EndpointSpec) -> Result<()> {
             )
             .hint(format!("say `published={0},target={0},mode=host`", port.target)));
         }
-        // Ports that are still to be chosen can't be the same.
+        // Unallocated ports cannot conflict.
         if port.published != 0 && !seen.insert((port.published, port.protocol)) {
             return Err(Error::invalid("EndpointSpec: duplicate published ports provided"));
         }
@@ -40,7 +40,7 @@ pub(super) fn check(endpoint: &EndpointSpec) -> Result<()> {
     Ok(())
 }
 
-/// What a user is to know of ports that every node opens but those whose user may not.
+/// Warnings about published ports that some nodes lack the privilege to open.
 pub fn closed_ports(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let published = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     let published = published.map(|port| port.published).filter(|port| *port != 0);

@@ -1,6 +1,6 @@
-//! Ending single tasks. There is no such thing in Swarm, where `docker rm -f` of a task's container
-//! does it behind the managers' back; what follows is the same: the task failed, and its restart
-//! policy says what replaces it.
+//! Killing individual tasks. Swarm has no such request; there, `docker rm -f` on a task's container
+//! bypasses the managers. The result is the same: the task fails, and its restart policy decides
+//! about a replacement.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use skep_api::{Error, ErrorKind, Id, Result, Task};
 use crate::change::Change;
 use crate::store::{View, not_found};
 
-/// Admits that a task is ended as a failure, within that time. It must be on a node: one that waits
-/// for a node has nothing to end.
+/// Admits killing a task within `grace`, as a failure. It must be on a node: a pending task has
+/// nothing to stop.
 pub fn admit_kill_task(view: &View, id: Id<Task>, grace: Duration) -> Result<Vec<Change>> {
     let task = view.task(id).ok_or_else(|| not_found("task", &id.to_string()))?;
     if !task.is_active() || task.node.is_none() {

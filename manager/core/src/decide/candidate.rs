@@ -1,5 +1,4 @@
-//! Nodes as the scheduler sees them in one pass: what is left of them, with what the pass itself put
-//! there.
+//! The remaining capacity of nodes during one scheduler pass, including that pass's placements.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +8,18 @@ use super::filter::Want;
 use super::generic::Offer;
 use crate::store::{Load, Room, View};
 
-/// What is taken of a node.
+/// A node's used capacity.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Seat {
     pub(super) load: Load,
     /// Tasks of the service that is being placed.
     pub(super) of_service: u64,
-    /// How many of those are to stop once the task that replaces them runs.
+    /// How many of those will stop once the task that replaces them runs.
     pub(super) leaving: u64,
 }
 
-/// All nodes, by id, in one pass. There may be ten thousand, for one task: what is asked of each is
-/// side by side, and what few of them have is kept apart.
+/// All nodes of one pass, by ID. One task may scan ten thousand, so hot fields are contiguous and
+/// rare ones are stored separately.
 pub(super) struct Seats<'a> {
     view: &'a View,
     rooms: &'a [Room],
@@ -28,11 +27,11 @@ pub(super) struct Seats<'a> {
     /// The service whose tasks are counted in `of_service`, and the nodes that have any.
     service: Option<Id<Service>>,
     occupied: Vec<u32>,
-    /// Ports that this pass gave away on nodes.
+    /// Ports that this pass allocated on nodes.
     ports: BTreeMap<usize, Vec<(Protocol, u16)>>,
-    /// Serial ports that this pass gave away on nodes.
+    /// Serial ports that this pass allocated on nodes.
     devices: BTreeMap<usize, Vec<Device>>,
-    /// What nobody has of nodes' generic resources, once somebody asked.
+    /// Unclaimed generic resources per node, computed on demand.
     offers: BTreeMap<usize, Offer>,
     /// Where this pass put tasks.
     placed: BTreeMap<Id<Service>, Vec<u32>>,
@@ -43,7 +42,7 @@ impl<'a> Seats<'a> {
         let rooms = view.rooms();
         let mut loads = view.loads().peekable();
         let seat = |room: &Room| {
-            // Both are in the order of ids; nodes that are gone may still have loads.
+            // Both are sorted by ID; removed nodes may still have loads.
             while loads.next_if(|(id, _)| *id < room.id).is_some() {}
             let load = loads.next_if(|(id, _)| *id == room.id).map(|(_, load)| load);
             Seat { load: load.unwrap_or_default(), ..Seat::default() }
@@ -66,7 +65,7 @@ impl<'a> Seats<'a> {
         &self.all[at]
     }
 
-    /// The node, with what it has.
+    /// The node and its capacity.
     pub(super) fn room(&self, at: usize) -> &'a Room {
         &self.rooms[at]
     }
@@ -80,7 +79,7 @@ impl<'a> Seats<'a> {
         &self.occupied
     }
 
-    /// The place of a node.
+    /// The index of a node.
     pub(super) fn find(&self, node: Id<Node>) -> Option<usize> {
         self.rooms.binary_search_by_key(&node, |room| room.id).ok()
     }
@@ -95,7 +94,7 @@ impl<'a> Seats<'a> {
             let seat = &mut self.all[at as usize];
             (seat.of_service, seat.leaving) = (0, 0);
         }
-        // Both are in the order of ids: of a service that is everywhere, each node is beside the one before.
+        // Both are sorted by ID, so for a service on all nodes each match follows the previous one.
         let mut next = 0;
         for (node, count) in self.view.spread_of(service) {
             let beside = self.rooms.get(next).filter(|room| room.id == node).map(|_| next);
@@ -161,27 +160,27 @@ impl<'a> Seats<'a> {
         }
     }
 
-    /// How many hold a port of a node.
+    /// The number of holders of a node's port.
     pub(super) fn holders(&self, at: usize, (protocol, port): (Protocol, u16)) -> u64 {
         let given = self.ports.get(&at).into_iter().flatten();
         let given = given.filter(|held| **held == (protocol, port)).count() as u64;
         self.view.host_port_holders(self.rooms[at].id, protocol, port) + given
     }
 
-    /// The serial ports of a node that this pass gave away.
+    /// The serial ports of a node that this pass allocated.
     pub(super) fn devices_given(&self, at: usize) -> &[Device] {
         self.devices.get(&at).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// What nobody has of a node's generic resources.
+    /// A node's unclaimed generic resources.
     pub(super) fn offer(&mut self, at: usize) -> &mut Offer {
         let (room, view) = (&self.rooms[at], self.view);
         let active = || view.tasks_on(room.id).filter(|task| task.is_active());
         self.offers.entry(at).or_insert_with(|| Offer::new(&room.node, active()))
     }
 
-    /// Counts one task of the service less on a node. What it alone held there, ports and generic
-    /// resources, is not given back: whoever asks does not put it there again.
+    /// Subtracts one task of the service from a node. Its ports and generic resources are not
+    /// released, since the caller does not place it there again.
     pub(super) fn free(&mut self, at: usize, want: &Want<'_>) {
         let reserved = &want.spec.task.reservations;
         let seat = &mut self.all[at];

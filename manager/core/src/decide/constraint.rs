@@ -13,7 +13,7 @@ pub(crate) struct Constraint<'a> {
     value: &'a str,
 }
 
-/// What a constraint looks at.
+/// The attribute to compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Subject<'a> {
     Id,
@@ -56,7 +56,7 @@ enum Operator {
     NotEqual,
 }
 
-/// Why a text is no constraint, in Swarm's words.
+/// Why a constraint is invalid, in Swarm's words.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConstraintError {
     #[error("constraint expected one operator from ==, !=")]
@@ -93,8 +93,7 @@ impl<'a> Constraint<'a> {
         Ok(Self { subject: Subject::parse(key), operator, value })
     }
 
-    /// Whether the node meets it. A key that nobody knows is never met; neither is a malformed
-    /// address.
+    /// Whether the node satisfies it. An unknown key or a malformed address never matches.
     pub(crate) fn holds(&self, node: &Node) -> bool {
         let label = |labels: &BTreeMap<String, String>, name| {
             self.compare(labels.get(name).map_or("", String::as_str))
@@ -128,8 +127,8 @@ impl<'a> Constraint<'a> {
     }
 }
 
-/// Whether a node meets all constraints of a spec. One that can't be read is none: admission
-/// refuses it (semantics part 6.2).
+/// Whether a node meets all constraints of a spec. Invalid ones are ignored: admission rejects them
+/// (semantics part 6.2).
 pub(crate) fn all_hold(spec: &ServiceSpec, node: &Node) -> bool {
     let constraints = spec.task.placement.constraints.iter();
     constraints.filter_map(|text| Constraint::parse(text).ok()).all(|one| one.holds(node))

@@ -2,15 +2,15 @@
 //!
 //! | situation | change |
 //! |---|---|
-//! | a service's endpoint is of another spec, or lacks an address on a network | it is written: ports and addresses it had are kept, the rest is chosen |
+//! | a service's endpoint is from another spec, or lacks an address on a network | it is updated: existing ports and addresses are kept, the rest allocated |
 //! | a tenant's policy no longer allows a port that was chosen for its service | another one is chosen |
 //! | a service in dnsrr mode | no virtual addresses |
 //! | a new task whose service has its endpoint | PENDING, with the service's ports and an address on each network |
-//! | a new task, but a port or an address can't be had, or another service was given the port | it stays NEW and says why; tried again in every pass |
+//! | a new task, but a port or an address is unavailable, or another service was given the port | it stays NEW with the reason; retried in every pass |
 //!
-//! What is chosen follows the highest one in use, so that what was just let go is not given out at
-//! once; once the top is reached, the lowest gap is taken. Unlike Swarm's, services get no address
-//! on the ingress network: nothing would listen there, and 253 of them would use it up.
+//! Allocation continues after the highest value in use, so that a released value is not reused
+//! immediately; at the top it takes the lowest gap. Unlike in Swarm, services get no address on the
+//! ingress network: nothing would listen there, and 253 services would exhaust it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -26,10 +26,10 @@ use crate::change::{Change, Object};
 use crate::store::{View, networks};
 use crate::tenancy::policy::allows_port;
 
-/// The ports that are chosen from where a spec publishes 0, as Swarm's.
+/// The range for specs that publish port 0, as in Swarm.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 
-/// Why something can't be had; shown in `service ps`.
+/// Why an allocation failed; shown in `service ps`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum Shortage {
     #[error("no dynamic {} port left between 30000 and 32767", .0.name())]
@@ -54,14 +54,14 @@ pub(crate) fn allocate(view: &View, service: Id<Service>) -> Vec<Change> {
     service.and_then(|service| plan(view, service).ok().flatten()).into_iter().collect()
 }
 
-/// What a new task was given.
+/// A new task's allocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Given {
     pub(crate) ports: Vec<PortConfig>,
     pub(crate) addresses: Vec<TaskAddress>,
 }
 
-/// What the new tasks were given, and what those are told that were not.
+/// The allocations of new tasks, and the reasons for failed ones.
 #[derive(Debug, Default)]
 pub(crate) struct Allocation {
     /// In the order of [`View::fresh`].
@@ -152,8 +152,8 @@ fn ports(service: &Service, chooser: &mut Chooser<'_>) -> Result<Vec<PortConfig>
     Ok(ports)
 }
 
-/// The service that was given a port which another one's spec names too: two requests that came at
-/// the same moment are each admitted without the other. Ports of hosts are the scheduler's business.
+/// The other service that holds a port of this spec. Concurrent requests are admitted
+/// independently, so both may name it. The scheduler handles host ports.
 fn holder(view: &View, service: &Service, port: &PortConfig) -> Option<Id<Service>> {
     let others = view.publishers(port.protocol, port.published).map(|(_, other)| other);
     let given = |other: &Service| {
@@ -176,7 +176,7 @@ fn addresses(
     networks(spec).map(one).collect()
 }
 
-/// Chooses what is free, and remembers what it chose.
+/// Allocates free values and remembers them.
 struct Chooser<'a> {
     view: &'a View,
     addresses: BTreeSet<Ipv4Addr>,

@@ -2,26 +2,26 @@
 //!
 //! | the node offers | a task that reserves two is given |
 //! |---|---|
-//! | so many | two, which have no names |
-//! | some by name | the first two names that nobody has |
+//! | a count | two unnamed units |
+//! | named units | the first two free names |
 //!
-//! A node may change from numbers to names and back under its tasks: names that a task has are taken
-//! from a number as so many, and a number that it has is taken from the names, the last ones first.
+//! A node may switch between counts and names while it has tasks. Claimed names then reduce the
+//! count, and a claimed count removes names, last first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Generic, Node, Task};
 
-/// What of a node's generic resources nobody has, by kind.
+/// A node's unclaimed generic resources, by kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Offer(BTreeMap<String, Generic>);
 
 impl Offer {
-    /// What a node offers beside what these tasks have.
+    /// A node's resources minus the claims of `tasks`.
     pub(super) fn new<'a>(node: &Node, tasks: impl Iterator<Item = &'a Task>) -> Self {
         let mut offer = Self(node.description.generic.clone());
         let claims: Vec<_> = tasks.flat_map(|task| &task.generic).collect();
-        // Names first, so that numbers don't take a name that somebody has.
+        // Names first, so that counts do not consume a claimed name.
         let is_named = |(_, claim): &(&String, &Generic)| matches!(claim, Generic::Names(_));
         let (named, counted): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_named);
         for (kind, claim) in named.into_iter().chain(counted) {
@@ -32,13 +32,13 @@ impl Offer {
         offer
     }
 
-    /// Whether there is that much of each kind.
+    /// Whether enough of each kind is free.
     pub(super) fn covers(&self, wanted: &BTreeMap<String, u64>) -> bool {
         let free = |kind: &String| self.0.get(kind).map_or(0, Generic::amount);
         wanted.iter().all(|(kind, amount)| free(kind) >= *amount)
     }
 
-    /// Gives that much of each kind away, if there is that much.
+    /// Claims the wanted amount of each kind, if available.
     pub(super) fn claim(&mut self, wanted: &BTreeMap<String, u64>) -> BTreeMap<String, Generic> {
         let mut claims = BTreeMap::new();
         for (kind, amount) in wanted.iter().filter(|(_, amount)| **amount > 0) {

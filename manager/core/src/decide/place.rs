@@ -3,19 +3,19 @@
 //! | situation | change |
 //! |---|---|
 //! | a task waits whose slot had its serial ports last | ASSIGNED to that node, if it passes, before any other task: see [`super::devices`] |
-//! | a task waits that is meant for one node, and the node passes all filters | ASSIGNED to it, before all others |
-//! | ... and the node fails | PENDING, with what it fails at |
+//! | a pending task is pinned to a node, and the node passes all filters | ASSIGNED to it, before all others |
+//! | ... and the node fails | PENDING, with the failed filter |
 //! | a task waits for a node and one passes all filters | ASSIGNED to the best one, with the generic resources it has there |
 //! | ... and the task before it in its slot holds a host port that it wants | ASSIGNED to that node, if it passes (not in Swarm) |
 //! | ... and it has named volumes | ASSIGNED to the node with their data, or PENDING for it: see [`super::affinity`] |
-//! | ... and some of these nodes have a condition, such as a full disk | those get a task only if no other node takes it |
+//! | ... and some of these nodes have a condition, such as a full disk | those get a task only if no other node accepts it |
 //! | a task waits and no node passes | PENDING, with how many nodes failed at which filter |
 //! | a task without a node is not wanted any more | SHUTDOWN |
 //!
 //! A task is placed once and never moved. All tasks of one service and spec version are placed
-//! together; each placement counts for the next. Swarm explains what is left of a group by the nodes
-//! that failed since the last one passed; here all nodes count, as they are once everything is
-//! placed, so that whoever decides next says the same.
+//! together; each placement counts for the next. Swarm explains a group's unplaced tasks by the
+//! nodes that failed since the last one passed; here all nodes count, as they are once everything
+//! is placed, so that the next pass gives the same explanation.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,11 +35,11 @@ use crate::change::Change;
 use crate::store::{Room, View};
 use crate::volumes::mounts::has_volumes;
 
-/// How many tasks a pass places, or says why not, before it leaves the rest to the next one: as many
-/// as a pass makes changes.
+/// The most tasks that one pass places or explains, equal to its limit on changes. The rest wait
+/// for the next pass.
 const PLACED_MAX: usize = 10_000;
 
-/// A task that waits for a node, and what it was given in this pass, if it is new.
+/// A pending task, with this pass's allocation if it is new.
 struct Waiting<'a> {
     task: &'a Task,
     given: Option<Given>,
@@ -48,7 +48,7 @@ struct Waiting<'a> {
 /// The tasks that are placed together.
 type Groups<'a> = BTreeMap<(Id<Service>, SpecVersion), Vec<Waiting<'a>>>;
 
-/// What the scheduler decided.
+/// The scheduler's decisions.
 #[derive(Debug, Default)]
 pub(crate) struct Scheduled {
     /// Each task is written once.
@@ -57,7 +57,7 @@ pub(crate) struct Scheduled {
     pub(crate) left: Option<SlotKey>,
 }
 
-/// Ends the tasks without a node that nobody wants: no node and nobody else would ever end them.
+/// Shuts down unwanted tasks that have no node, since nothing else would.
 pub(crate) fn end(view: &View) -> Vec<Change> {
     let lost = view.unplaced().filter(|t| !t.is_wanted() && t.desired < TaskState::Remove);
     lost.map(|task| {
@@ -96,7 +96,7 @@ pub(crate) fn schedule(view: &View, allocation: Allocation, now: Time) -> Schedu
     for tasks in preassigned.into_values() {
         pass.confirm(tasks);
     }
-    // First, so that no task that could go anywhere takes their room.
+    // First, so that unconstrained tasks do not take their capacity.
     let groups: Vec<_> = groups.into_values().map(|tasks| pass.return_home(tasks)).collect();
     let mut waiting = Vec::new();
     for tasks in groups.into_iter().filter(|tasks| !tasks.is_empty()) {
@@ -106,7 +106,7 @@ pub(crate) fn schedule(view: &View, allocation: Allocation, now: Time) -> Schedu
         let left = pass.place(tasks);
         waiting.extend((!left.is_empty()).then_some(left));
     }
-    // Only now, since what one service took may be why another found nothing.
+    // Last, since one service's placements may be why another found no node.
     for tasks in waiting {
         if pass.is_over(&tasks) {
             break;
@@ -126,7 +126,7 @@ struct Pass<'a, 's> {
 }
 
 impl<'a> Pass<'a, '_> {
-    /// Whether the pass made as many changes as it may; then it leaves these tasks for the next.
+    /// Whether the pass reached its change limit; if so, it defers these tasks to the next.
     fn is_over(&mut self, tasks: &[Waiting<'_>]) -> bool {
         let is_over = self.changes.len() >= PLACED_MAX;
         if is_over {
@@ -135,7 +135,7 @@ impl<'a> Pass<'a, '_> {
         is_over
     }
 
-    /// What the tasks of a group want, with the seats ready to be asked about it.
+    /// Returns a group's requirements and prepares the node counts for it.
     fn begin(&mut self, tasks: &[Waiting<'a>]) -> Option<Want<'a>> {
         let first = tasks.first()?;
         let spec = self.view.spec_of(first.task)?;
@@ -174,13 +174,13 @@ impl<'a> Pass<'a, '_> {
         }
     }
 
-    /// Confirms tasks of one service and spec version on the nodes that they are meant for. One that
-    /// fails says why without any wrapper, and is no failure of the node.
+    /// Confirms tasks of one service and spec version on their pinned nodes. A failure is reported
+    /// unwrapped and does not count against the node.
     fn confirm(&mut self, tasks: Vec<Waiting<'a>>) {
         let Some(want) = self.begin(&tasks) else { return };
         for waiting in tasks {
             let at = waiting.task.slot.node().and_then(|node| self.seats.find(node));
-            // Whoever made it for a node that is gone takes it back.
+            // If its node is gone, the reconciler that created it removes it.
             let Some(at) = at else { continue };
             let heir_of = want.predecessor(self.view, waiting.task);
             match want.first_failure(self.seats, at, heir_of) {
@@ -282,7 +282,7 @@ impl<'a> Pass<'a, '_> {
         None
     }
 
-    /// Says why no node takes these tasks: what most nodes failed at comes first.
+    /// Explains why no node accepts these tasks, most common failure first.
     fn explain(&mut self, tasks: Vec<Waiting<'a>>) {
         let Some(want) = self.begin(&tasks) else { return };
         let mut failures: BTreeMap<Filter, Vec<&Node>> = BTreeMap::new();
@@ -354,7 +354,7 @@ impl Waiting<'_> {
     }
 }
 
-/// Every node, by id, with the first filter that it fails for a task that waits; none where it fits.
+/// Every node, by ID, with the first filter that it fails for a pending task, if any.
 pub(crate) fn verdicts<'a>(view: &'a View, task: &Task) -> Vec<(&'a Node, Option<Filter>)> {
     let Some(spec) = view.spec_of(task) else { return Vec::new() };
     let want = Want::new(view, spec, task, &task.ports);
@@ -368,7 +368,7 @@ pub(crate) fn verdicts<'a>(view: &'a View, task: &Task) -> Vec<(&'a Node, Option
     view.rooms().iter().enumerate().map(verdict).collect()
 }
 
-/// Whether a task that waits is never tried again: see [`is_stranded`].
+/// Whether a pending task is never retried: see [`is_stranded`].
 pub(crate) fn is_forgotten(view: &View, task: &Task) -> bool {
     let waits = task.node.is_none() && task.status.state == TaskState::Pending;
     waits && task.is_wanted() && is_stranded(view, task)

@@ -1,37 +1,37 @@
-//! Slots whose task ended, or whose node can't be counted on (semantics part 5).
+//! Slots whose task ended, or whose node is unavailable (semantics part 5).
 //!
-//! A task is never started again: another one takes its slot. The new one is placed and prepared at
+//! A task is never restarted: a replacement takes its slot. The new one is placed and prepared at
 //! once and held in desired READY; only its start waits.
 //!
 //! | situation | change |
 //! |---|---|
 //! | a wanted task ended, or its node is gone, down or drained | it is told to stop, unless it stays ([`super::disconnect`]) or hands over ([`super::drain`]) |
-//! | ... and the policy lets another one follow | a new task in the slot, to start after the delay ([`super::backoff`]) |
-//! | ... and it ended while its own start was still held | nothing until that moment: no tight loop |
+//! | ... and the policy allows a replacement | a new task in the slot, to start after the delay ([`super::backoff`]) |
+//! | ... and it ended while its own start was still held | nothing until its start time: no tight loop |
 //! | ... and another wanted task of the slot is as new, or up to date | nothing more: the slot has its task |
 //! | ... and the slot's node may get no new task | nothing more: a global service fills it again later |
-//! | a held task's moment came, and the tasks told to stop ended, or are on lost nodes, or a minute passed | desired RUNNING, COMPLETE for a job |
+//! | a held task is due, and the tasks told to stop ended, or are on lost nodes, or a minute passed | desired RUNNING, COMPLETE for a job |
 //! | ... and it fetched its image beside the old task ([`super::prefetch`]) | the old task is told to stop first |
 //! | ... and the service waits for others ([`super::gate`]) | nothing until then |
 //! | an up-to-date task runs, or finished as a one-shot, beside older or out-of-date wanted ones | these are told to stop: start-first |
 //! | a job's task is COMPLETE | nothing |
-//! | a task failed under a spec that its service is going back from | nothing: the rollback replaces it |
+//! | a task failed under a spec that its service is rolling back from | nothing: the rollback replaces it |
 //!
-//! What became of a task decides whether and how another one follows:
+//! A task's outcome determines whether and how it is replaced:
 //!
 //! | | condition | counts as an attempt | delay |
 //! |---|---|---|---|
-//! | COMPLETE or FAILED | asked | yes | yes |
-//! | REJECTED: by its node, which could not run it, or since its node no longer met its constraints | asked | no | yes |
-//! | told to stop, ORPHANED, or on a node that is gone, down or drained | not asked | no | only if the node is still good |
+//! | COMPLETE or FAILED | checked | yes | yes |
+//! | REJECTED: by its node, which could not run it, or since its node no longer met its constraints | checked | no | yes |
+//! | told to stop, ORPHANED, or on a node that is gone, down or drained | not checked | no | only if the node is still available |
 //!
-//! With `--compat=swarm` it is as in Swarm: the condition is always asked (so that `none` shrinks a
-//! service whose node is lost), everything counts, and only drained nodes spare the delay.
+//! With `--compat=swarm` it is as in Swarm: the condition is always checked (so that `none` shrinks
+//! a service whose node is lost), everything counts, and only drained nodes skip the delay.
 //!
-//! Attempts are counted from the stored tasks of the slot, which the reaper keeps for that, and from
-//! what their nodes restarted themselves; so every leader counts the same. A new spec version counts
-//! from zero. An older task that served on beside them is followed by one of the new spec, and only if
-//! that one has attempts left.
+//! Attempts are counted from the slot's stored tasks, which the reaper keeps for this, and from
+//! local restarts, so every leader gets the same count. A new spec version counts from zero. An
+//! older task that kept serving beside them is replaced by one of the new spec, and only if that
+//! spec has attempts left.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,15 +51,14 @@ use crate::store::{View, held_until};
 /// How long a new task waits for the one before it to stop, as in Swarm.
 pub(crate) const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Decides about one slot.
+/// Reconciles one slot.
 pub(crate) fn reconcile(
     view: &View,
     (service, slot): SlotKey,
     now: Time,
     ids: &mut IdGen,
 ) -> Vec<Change> {
-    // The tasks of a service that is gone are told to end elsewhere, and so are those of a job's
-    // older iterations.
+    // Tasks of removed services and of a job's older iterations are stopped elsewhere.
     let Some(service) = view.service(service) else { return Vec::new() };
     let iteration = service.job.map_or(0, |job| job.iteration);
     let wanted = view
@@ -103,13 +102,13 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     let mut next: Option<Time> = None;
     let mut gates = Gates::default();
     for (time, task) in view.held() {
-        // Held tasks come in the order of their earliest moments.
+        // Held tasks are sorted by earliest start time.
         if next.is_some_and(|next| next <= time) {
             break;
         }
         let moment = match task.status.state.is_terminal() {
             true => Some(time),
-            // What opens a gate is an event.
+            // Only an event opens a gate.
             false if gates.hold(view, task) => None,
             false => start_at(view, task),
         };
@@ -118,9 +117,9 @@ pub(crate) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
     next.map(|time| (time, "a held task may start"))
 }
 
-/// From when a held task may start, at the latest: after its restart's delay, and once the tasks
-/// before it stopped or a minute passed. None if it is not held, or if its service waits for others,
-/// or while it fetches its image beside the old task.
+/// The latest time from which a held task may start: after its restart delay, and once its
+/// predecessors have stopped or a minute has passed. `None` if it is not held, its service waits
+/// for dependencies, or it is fetching its image beside the old task.
 pub fn start_at(view: &View, task: &Task) -> Option<Time> {
     let earliest = held_until(task)?;
     if Gates::default().hold(view, task) {
@@ -140,9 +139,8 @@ pub fn start_at(view: &View, task: &Task) -> Option<Time> {
     Some(stopping.map(|old| told_at(old).after(STOP_WAIT_MAX)).fold(earliest, Time::max))
 }
 
-/// Those of these slots that have what they are to have: one task, which is wanted, lives and is not
-/// held. Nothing follows from them then, here or elsewhere; most slots are so, whatever was reported
-/// of them.
+/// The slots that have exactly one task, which is wanted, live and not held. No reconciler has work
+/// for them. This holds for most slots, whatever was reported.
 pub(crate) fn filled(view: &View, slots: &BTreeSet<SlotKey>, now: Time) -> BTreeSet<SlotKey> {
     let is_good = |task: &&Task| {
         task.is_wanted()
@@ -155,7 +153,7 @@ pub(crate) fn filled(view: &View, slots: &BTreeSet<SlotKey>, now: Time) -> BTree
     filled.map(|task| (task.service, task.slot)).collect()
 }
 
-/// Whether nothing of a slot runs any more, as far as managers can know.
+/// Whether no task of a slot is still running, as far as managers know.
 pub(crate) fn is_clear(view: &View, service: Id<Service>, slot: Slot) -> bool {
     !view.tasks_in(service, slot).any(|task| may_run(view, task))
 }
@@ -170,8 +168,7 @@ pub(crate) fn crowded(view: &View, service: Id<Service>) -> impl Iterator<Item =
         .map(move |slot| (service, slot))
 }
 
-/// Whether a slot has no wanted task and was not given up either: its service is to fill it, or to
-/// clear it away.
+/// Whether a slot has no wanted task and was not abandoned, so its service must fill or remove it.
 pub(crate) fn is_bare(view: &View, (service, slot): SlotKey, now: Time) -> bool {
     let Some(service) = view.service(service).filter(|s| s.job.is_none()) else { return false };
     if view.tasks_in(service.id, slot).any(|task| task.is_wanted()) {
@@ -193,7 +190,7 @@ fn stops(view: &View, task: &Task) -> bool {
     !task.is_wanted() && may_run(view, task)
 }
 
-/// Whether the policy lets another task follow this one in its slot.
+/// Whether the restart policy allows replacing this task.
 pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
     let Some(spec) = view.spec_of(task) else { return false };
     let policy = &spec.task.restart;
@@ -201,10 +198,10 @@ pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
     let by_condition = match policy.condition {
         RestartCondition::None => false,
         RestartCondition::OnFailure => !complete,
-        // A job that is done is done.
+        // Completed jobs never restart.
         RestartCondition::Any => !spec.mode.is_job() || !complete,
     };
-    // What follows is of the service's present spec, which may have been tried in vain beside this task.
+    // The replacement uses the current spec, which may already have failed beside this task.
     let may_try = || {
         let present = view.service(task.service).and_then(|service| {
             let version = rollout::fallback(view, service, task.slot, Some(task));
@@ -223,7 +220,7 @@ pub(crate) fn is_restarted(view: &View, task: &Task, now: Time) -> bool {
     }
 }
 
-/// Whether the slot of a task that ended has tries left of a spec.
+/// Whether an ended task's slot has attempts left for a spec.
 fn has_tries(
     view: &View,
     task: &Task,
@@ -231,25 +228,25 @@ fn has_tries(
     now: Time,
 ) -> bool {
     let policy = &spec.task.restart;
-    // Swarm looks a global job's attempts up under another key than it notes them, and finds none.
+    // Swarm records and looks up a global job's attempts under different keys, so it finds none.
     let is_unlimited = view.compat() == Compat::Swarm && spec.mode == Mode::GlobalJob;
     policy.max_attempts == 0
         || is_unlimited
         || attempts(view, task, (version, policy), now) < policy.max_attempts
 }
 
-/// Whether a task failed under a spec that its service is going back from. What follows it is the
-/// rollback's, which does not wait for the restart's delay and watches what it makes.
+/// Whether a task failed under a spec that is being rolled back. The rollback replaces it, without
+/// the restart delay, and monitors the replacement.
 fn is_left_behind(view: &View, task: &Task) -> bool {
     let Some(service) = view.service(task.service) else { return false };
     let state = service.update_status.as_ref().map(|update| update.state);
     state == Some(UpdateState::RollbackStarted) && Outdated::new(view, service).is_outdated(task)
 }
 
-/// What became of a task that another one is to follow.
+/// The outcome of a task that needs replacing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It ended by itself.
+    /// It exited on its own.
     Ended,
     /// Its node could not run it, or no longer met its constraints.
     Rejected,
@@ -257,7 +254,7 @@ pub(crate) enum Fate {
     Moved,
 }
 
-/// What became of a task that ended or whose node can't be counted on.
+/// The outcome of a task that ended or whose node is unavailable.
 pub(crate) fn fate(task: &Task) -> Fate {
     match task.status.state {
         TaskState::Complete | TaskState::Failed => Fate::Ended,
@@ -274,13 +271,13 @@ pub(crate) fn is_finished(view: &View, task: &Task) -> bool {
         && view.spec_of(task).is_some_and(|s| s.task.restart.condition != RestartCondition::Any)
 }
 
-/// Whether managers ended a task since its node no longer met its constraints.
+/// Whether managers stopped a task because its node no longer met its constraints.
 pub(crate) fn is_thrown_out(task: &Task) -> bool {
     task.status.state == TaskState::Rejected && task.status.message == nodes::UNFIT.0
 }
 
-/// How many attempts of a spec version the slot of a task has seen, within that one's window before the
-/// task's end.
+/// The attempts of a spec version in a task's slot, within that spec's window before the task
+/// ended.
 pub(crate) fn attempts(
     view: &View,
     task: &Task,
@@ -296,15 +293,15 @@ pub(crate) fn attempts(
     let counts = same.map(|other| {
         let made = other.meta.created_at;
         let attempt = is_attempt(view, other) && made <= end && in_window(made);
-        // When its node restarted it is not known; it was before its end.
+        // The times of local restarts are unknown, but precede its end.
         let failures = if in_window(other.status.at) { other.status.failures } else { 0 };
         u64::from(attempt) + failures
     });
     counts.sum()
 }
 
-/// When a task that did not end was lost: with its node. Never a moment that moves on with the
-/// time: what is decided now would be decided otherwise later, and nothing would say when.
+/// When an unfinished task was lost with its node. This must not advance with the clock, or the
+/// decision would change later with no timer to trigger it.
 fn lost_at(view: &View, task: &Task, now: Time) -> Time {
     let node = task.home().and_then(|node| view.node(node));
     node.map_or(now, |node| match node.status.state {
@@ -313,7 +310,7 @@ fn lost_at(view: &View, task: &Task, now: Time) -> Time {
     })
 }
 
-/// Whether a task is one that the policy's attempts count.
+/// Whether a task counts as a restart attempt.
 pub(crate) fn is_attempt(view: &View, task: &Task) -> bool {
     match task.origin {
         Origin::Restart => true,
@@ -322,8 +319,8 @@ pub(crate) fn is_attempt(view: &View, task: &Task) -> bool {
     }
 }
 
-/// Whether a wanted task ended or its node can't be counted on. One that ended while it was still
-/// held counts only once its own moment came.
+/// Whether a wanted task ended or its node is unavailable. One that ended while held counts only
+/// from its start time.
 fn is_lost(view: &View, task: &Task, now: Time) -> bool {
     if task.status.state.is_terminal() {
         return held_until(task).is_none_or(|time| time <= now);
@@ -337,8 +334,8 @@ fn is_drained(view: &View, node: Id<Node>) -> bool {
     view.node(node).is_some_and(|node| node.spec.availability == Availability::Drain)
 }
 
-/// Whether a wanted task of the slot stands in for one that was lost: it is as new, or up to date
-/// though older, as when a service went back to what it was in the middle of a start-first update.
+/// Whether a wanted task of the slot replaces a lost one: it is as new, or older but up to date, as
+/// after a rollback during a start-first update.
 fn has_successor(view: &View, service: &Service, lost: &Task, live: &[&Task]) -> bool {
     let stays = |task: &&&Task| !task.node.is_some_and(|node| is_drained(view, node));
     live.iter().filter(stays).any(|other| {
@@ -374,7 +371,7 @@ fn succeeded<'a>(
     over.copied().collect::<Vec<_>>().into_iter()
 }
 
-/// The task that follows the last one of those that were lost.
+/// The replacement of the last lost task.
 fn follow(
     view: &View,
     service: &Service,
@@ -384,12 +381,12 @@ fn follow(
     ids: &mut IdGen,
 ) -> Change {
     let start_after = now.after(delay(view, last));
-    // Wanted tasks beside it are no reason to wait: it is to take over from them.
+    // It does not wait for other wanted tasks: it will take over from them.
     let stops = |task: &Task| stops(view, task) || lost.iter().any(|lost| lost.id == task.id);
     let waits = view.tasks_in(service.id, last.slot).any(|t| stops(t) && may_run(view, t));
     let fetches = prefetch::stops_first(view, service)
         && prefetch::kept(view, service, last.slot, &service.spec).is_some();
-    // If nothing holds it, a task that may start at once is not held to begin with.
+    // A task that may start immediately is not held at all.
     let free = start_after <= now && !waits && !fetches && !gate::is_closed(view, service);
     let desired = if free { service.goal() } else { TaskState::Ready };
     let origin = if fate(last) == Fate::Ended { Origin::Restart } else { Origin::Move };
@@ -397,8 +394,7 @@ fn follow(
     gate::successor(view, service, last, ids.next(), making)
 }
 
-/// The delay before the task that follows `task`; none where its node can't be counted on, but in
-/// Swarm only drained nodes spare it.
+/// The delay before replacing `task`; zero if its node is unavailable (in Swarm, only if drained).
 fn delay(view: &View, task: &Task) -> Duration {
     let spared = task.home().is_some_and(|node| {
         is_drained(view, node) || (view.is_lost(node) && view.compat() == Compat::Skep)

@@ -1,17 +1,17 @@
-//! Which role a node's certificates say, and which managers leave the raft group (semantics part 9).
+//! The role in a node's certificates, and which managers leave the Raft group (semantics part 9).
 //!
 //! | situation | change |
 //! |---|---|
-//! | a worker is to be a manager | its certificates say so at once: it joins the raft group with one |
-//! | a manager is to be a worker, and has a seat in the raft group | none: the leader takes the seat away first ([`unseated`]) |
-//! | a manager is to be a worker, and has no seat | its certificates say worker |
+//! | a worker is promoted | its certificate role changes immediately: it needs that to join the Raft group |
+//! | a demoted manager is still a Raft member | none: the leader removes it from the group first ([`unseated`]) |
+//! | a demoted manager is not a Raft member | its certificate role becomes worker |
 
 use skep_api::{Id, Node, NodeRole, RaftSeat};
 
 use crate::change::{Change, Object};
 use crate::store::View;
 
-/// What becomes of the role of a node.
+/// Reconciles a node's role.
 pub(super) fn reconcile(view: &View, node: Id<Node>) -> Vec<Change> {
     let Some(node) = view.node(node) else { return Vec::new() };
     let role = match (node.spec.role, node.role) {
@@ -22,7 +22,7 @@ pub(super) fn reconcile(view: &View, node: Id<Node>) -> Vec<Change> {
     vec![Change::Update(Object::Node(Node { role, ..node.clone() }))]
 }
 
-/// The seats that are to be taken away: their nodes are to be workers.
+/// The Raft members to remove because their nodes were demoted.
 pub fn unseated(view: &View) -> impl Iterator<Item = (Id<Node>, &RaftSeat)> {
     let workers = view.nodes().filter(|node| node.spec.role == NodeRole::Worker);
     workers.filter_map(|node| Some((node.id, node.seat.as_ref()?)))

@@ -2,11 +2,11 @@
 //!
 //! | situation | change |
 //! |---|---|
-//! | every node says that its certificate comes from the next root | the next root is the root, its rotation is over, and the join tokens are others |
-//! | a node does not, or is down | none: it is told to renew once its batch has its turn |
+//! | every node reports a certificate from the next root | that root becomes current, the rotation ends, and the join tokens change |
+//! | a node does not, or is down | none: it is told to renew when its batch is due |
 //!
-//! A node that is down for good keeps a rotation from ending, as in Swarm: `node rm` lets it go on.
-//! Who renews when follows from when the rotation began, so that no leader has to remember it.
+//! A permanently down node blocks a rotation, as in Swarm, until `node rm`. The renewal schedule
+//! derives from the rotation's start, so no leader has to remember it.
 
 use std::time::Duration;
 
@@ -15,13 +15,12 @@ use skep_api::{Authority, Digest, Id, IdGen, Node, SecretBytes, Time};
 use crate::change::{Change, Object};
 use crate::store::View;
 
-/// How many nodes are told to renew at a time; Swarm's number. Each of them costs the leader a
-/// signature.
+/// Nodes per renewal batch, as in Swarm. Each costs the leader a signature.
 const BATCH: u32 = 30;
-/// How long it is between two batches; Swarm's number.
+/// The time between batches, as in Swarm.
 const BATCH_PERIOD: Duration = Duration::from_secs(3);
 
-/// How far a rotation is.
+/// A rotation's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RotationProgress {
     /// Nodes whose certificate comes from the next root.
@@ -30,19 +29,19 @@ pub struct RotationProgress {
     pub all: u64,
 }
 
-/// What a root is known by: the SHA-256 digest of its certificate in DER.
+/// A root's identifier: the SHA-256 digest of its certificate in DER.
 pub fn root_digest(cert: &[u8]) -> Digest {
     Digest::of(cert)
 }
 
-/// How far the rotation under way is; none if there is none.
+/// The progress of the current rotation, if any.
 pub fn rotation_progress(view: &View) -> Option<RotationProgress> {
     let next = next_root(view)?;
     let done = view.nodes().filter(|node| node.description.issuer == Some(next)).count();
     Some(RotationProgress { done: done as u64, all: view.nodes().count() as u64 })
 }
 
-/// From when on a node is told to renew its certificate because of a rotation; none if it need not.
+/// When a rotation requires a node to renew its certificate, if at all.
 pub fn renew_at(view: &View, node: Id<Node>) -> Option<Time> {
     let (rotation, next) = (view.authority()?.rotation.as_ref()?, next_root(view)?);
     if view.node(node)?.description.issuer == Some(next) {
@@ -60,7 +59,7 @@ pub(crate) fn finish(view: &View, ids: &mut IdGen) -> Vec<Change> {
     if rotation_progress(view).is_none_or(|progress| progress.done < progress.all) {
         return Vec::new();
     }
-    // The secrets too, as in Swarm: who rotates the root may have lost the tokens with it.
+    // The secrets too, as in Swarm: the tokens may have leaked along with the root.
     let mut secret = || SecretBytes::new(ids.next::<()>().as_u128().to_be_bytes().to_vec());
     let next = Authority {
         root: rotation.root.clone(),

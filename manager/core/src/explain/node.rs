@@ -1,4 +1,4 @@
-//! What nodes lack for a task that waits for one.
+//! Why nodes cannot run a pending task.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,17 +15,17 @@ use crate::store::{View, host_ports};
 use crate::volumes::mounts::Mounts;
 use crate::volumes::warning::waits_for_volume;
 
-/// How many nodes are told of; those that lack the least come first.
+/// The most nodes listed, closest match first.
 const NODES_MAX: usize = 10;
 
 /// What to do about a task that waits for a node that is lost.
 const WAY_OUT: &str = "to start it on another node without its data, set the service's label \
                        `skep.volume_affinity=preferred`";
 
-/// A node, and what it fails at first.
+/// A node and its first failed filter.
 type Verdict<'a> = (&'a Node, Option<Filter>);
 
-/// What nodes said already: all tasks of one service and spec version wait for the same.
+/// Cached verdicts, shared by all tasks of one service and spec version.
 #[derive(Default)]
 pub(super) struct Asked<'a> {
     verdicts: BTreeMap<SpecVersion, Vec<Verdict<'a>>>,
@@ -33,7 +33,7 @@ pub(super) struct Asked<'a> {
 }
 
 impl<'a> Asked<'a> {
-    /// What each node fails at first: `n2: insufficient memory (needs 2GiB, 1.2GiB free)`. Only the
+    /// Each node's first failure: `n2: insufficient memory (needs 2GiB, 1.2GiB free)`. Only the
     /// slot's own node for a task of a global service.
     pub(super) fn lines(&mut self, view: &'a View, task: &Task) -> Vec<String> {
         if is_forgotten(view, task) {
@@ -64,13 +64,13 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// The nodes that lack the least, and how many there are besides.
+/// The closest matches, and the number of other nodes.
 fn nearest(view: &View, task: &Task, verdicts: &[Verdict<'_>]) -> Vec<String> {
     if verdicts.is_empty() {
         return vec!["no node is available".to_owned()];
     }
     let mut nodes: Vec<_> = verdicts.iter().collect();
-    // The filters are asked in order: who fails at a later one has more of what is wanted.
+    // Filters run in order, so a node that fails a later one is a closer match.
     nodes.sort_by_key(|(node, filter)| {
         (Reverse(filter.unwrap_or(LAST)), &node.description.hostname, node.id)
     });
@@ -90,7 +90,7 @@ fn line(view: &View, task: &Task, (node, filter): &Verdict<'_>) -> String {
     format!("{}: {reason}", node.description.hostname)
 }
 
-/// The last filter that is asked.
+/// The last filter to run.
 const LAST: Filter = Filter::MaxReplicas;
 
 fn reason(view: &View, task: &Task, spec: &ServiceSpec, node: &Node, filter: Filter) -> String {
@@ -180,7 +180,7 @@ fn not_ready(node: &Node) -> String {
     }
 }
 
-/// What of a node's resources is short.
+/// The resources that a node lacks.
 fn lacking(view: &View, spec: &ServiceSpec, node: &Node) -> Vec<String> {
     let (has, load) = (&node.description, view.load(node.id));
     let wants = &spec.task.reservations;

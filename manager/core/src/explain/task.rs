@@ -1,4 +1,4 @@
-//! What a single task waits for, why none follows it, why it is on its node.
+//! Why a task is waiting, is not replaced, or is on its node.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::node;
 use crate::decide::{disconnect, drain, gate, global, prefetch, restart};
 use crate::store::{View, held_until};
 
-/// Whether the scheduler looks for a node for it.
+/// Whether it is waiting to be scheduled.
 pub(super) fn waits_for_a_node(task: &Task) -> bool {
     task.node.is_none() && task.is_wanted() && task.status.state == TaskState::Pending
 }
 
-/// What there is none of for it: addresses, ports.
+/// The addresses or ports that it lacks.
 pub(super) fn unallocated(task: &Task) -> Option<String> {
     let waits = task.is_wanted() && task.status.state == TaskState::New;
     let said = waits && !task.status.err.is_empty();
@@ -47,7 +47,7 @@ pub(super) fn held(view: &View, task: &Task, now: Time) -> Option<String> {
     }
 }
 
-/// Why no task follows one that ended by itself.
+/// Why a task that exited is not replaced.
 pub(super) fn given_up(view: &View, task: &Task, now: Time) -> Option<String> {
     let ended =
         matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
@@ -71,7 +71,7 @@ pub(super) fn given_up(view: &View, task: &Task, now: Time) -> Option<String> {
     Some(format!("not restarted: {why}{job}"))
 }
 
-/// What of the policy leaves a slot as it is.
+/// The policy rule that prevents a restart.
 fn policy(view: &View, spec: &ServiceSpec, task: &Task, now: Time) -> Option<String> {
     let policy = &spec.task.restart;
     let name = match policy.condition {
@@ -92,7 +92,7 @@ fn policy(view: &View, spec: &ServiceSpec, task: &Task, now: Time) -> Option<Str
     })
 }
 
-/// Why a task is on its node, and what became of it there without managers.
+/// Why a task is on its node, and what happened to it there without managers.
 pub(super) fn on_its_node(view: &View, task: &Task, now: Time) -> Vec<String> {
     let is_live = task.is_wanted() && !task.status.state.is_terminal();
     let (Some(node), Some(spec)) = (task.node.filter(|_| is_live), view.spec_of(task)) else {
@@ -129,7 +129,7 @@ pub(super) fn on_its_node(view: &View, task: &Task, now: Time) -> Vec<String> {
     lines
 }
 
-/// How long it is until then, in whole seconds, rounded up from the millisecond.
+/// The remaining time, in whole seconds, rounded up from the millisecond.
 pub(super) fn left(until: Time, now: Time) -> String {
     let seconds = until.since(now).as_millis().div_ceil(1000);
     format_duration(Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX)))

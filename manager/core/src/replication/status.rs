@@ -1,4 +1,4 @@
-//! What users are told about the group and its stores.
+//! The user-visible status of the group and its stores.
 
 use skep_api::{Error, ErrorKind, Id, Node, NodeCondition, StoreRecord};
 

@@ -1,10 +1,10 @@
-//! A sorted map that shares its parts with its copies.
+//! A sorted map with structural sharing.
 //!
-//! The store is copied for every view and for every entry (which is applied all or not at all), and
-//! holds a million tasks. So a copy costs one counter, and a write copies what lies on the way to
-//! one entry, once, if a copy still looks at it: a B+ tree whose nodes are counted. A plain
-//! `BTreeMap` would be copied whole; the persistent maps on crates.io are under the MPL and bring
-//! far more than this needs.
+//! The store holds a million tasks and is cloned for every view and every entry (which applies
+//! atomically). This B+ tree has reference-counted nodes, so a clone costs one increment, and a
+//! write copies the path to one entry only if it is still shared. A plain `BTreeMap` would be
+//! copied whole; the persistent maps on crates.io are under the MPL and offer far more than is
+//! needed.
 
 mod diff;
 
@@ -15,11 +15,11 @@ use std::sync::Arc;
 pub(crate) use self::diff::Versions;
 
 /// Entries in a leaf, and children of an inner node. A write after a copy clones one leaf (a
-/// kilobyte, or 32 counters if the values are counted) and three inner nodes at a million entries;
-/// larger ones make that dearer, smaller ones cost more memory and more steps.
+/// kilobyte, or 32 reference counts) and three inner nodes at a million entries; larger ones make
+/// that slower, smaller ones cost more memory and more steps.
 const NODE_MAX: usize = 32;
-/// Places that a full list grows by: doubling would leave a quarter of a million tasks' indexes
-/// empty.
+/// The growth step of a full list: doubling would waste a quarter of the indexes of a million
+/// tasks.
 const GROWTH: usize = 4;
 
 /// A sorted map with cheap copies.
@@ -71,7 +71,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Some(&leaf[slot].1)
     }
 
-    /// The value of a key, to be written. Copies the way to where the key would be if it is not there.
+    /// The mutable value of a key. Copies the path even if the key is absent.
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let mut node = &mut self.root;
         loop {
@@ -92,7 +92,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         let (old, split) = self.root.insert(key, value);
         if let Some(upper) = split {
             let lower = std::mem::replace(&mut self.root, Node::Leaf(Arc::new(Vec::new())));
-            // The first child's key is never asked for.
+            // The first child's key is never read.
             let lower = Child { from: upper.from.clone(), node: lower };
             self.root = Node::Inner(Arc::new(vec![lower, upper]));
         }
@@ -104,7 +104,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
     where
         K: Borrow<Q>,
     {
-        // Looked up first: what is not there copies nothing.
+        // Look up first, so that a missing key copies nothing.
         self.get(key)?;
         let gone = self.root.remove(key)?;
         self.len -= 1;
@@ -131,7 +131,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Entries { map: self, leaf: leaf[skip..].iter(), next }
     }
 
-    /// Looks for keys that come in order.
+    /// A cursor for ascending lookups.
     pub(crate) fn finder(&self) -> Finder<'_, K, V> {
         Finder { map: self, leaf: &[], next: None }
     }
@@ -143,8 +143,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Node<K, V> {
-    /// The leaf where the key is or would go, the first one without a key; and from where on the
-    /// next leaf holds keys.
+    /// The leaf for `key` (the first leaf for `None`), and the lower bound of the next leaf.
     fn leaf<Q: Ord + ?Sized>(&self, key: Option<&Q>) -> (&[(K, V)], Option<&K>)
     where
         K: Borrow<Q>,
@@ -176,7 +175,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Puts an entry in. Returns what was there, and the upper half of the node if it was split.
+    /// Inserts an entry. Returns the old value, and the node's upper half if it split.
     fn insert(&mut self, key: K, value: V) -> (Option<V>, Option<Child<K, V>>) {
         match self {
             Self::Leaf(entries) => {
@@ -236,7 +235,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Takes the entries of the next node over.
+    /// Absorbs the entries of the next node.
     fn append(&mut self, next: Self) {
         match (self, next) {
             (Self::Leaf(entries), Self::Leaf(next)) => {
@@ -256,8 +255,7 @@ fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q)
     children[1..].partition_point(|child| child.from.borrow().cmp(key).is_le())
 }
 
-/// Puts an item into a list; returns the upper half if it became too long. A list that is written
-/// from the lowest to the highest is left full.
+/// Inserts an item; returns the upper half if the list split. Ascending inserts leave lists full.
 fn put<T>(list: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
     if list.len() < NODE_MAX {
         if list.len() == list.capacity() {
@@ -277,8 +275,7 @@ fn put<T>(list: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
     Some(upper)
 }
 
-/// Joins a child that became small with a neighbour, so that a map that shrank is not a long list of
-/// crumbs.
+/// Merges a small child with a neighbour, so that a shrinking map does not fragment.
 fn tidy<K: Ord + Clone, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
     if children[at].node.len() == 0 {
         children.remove(at);
@@ -294,8 +291,8 @@ fn tidy<K: Ord + Clone, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
     }
 }
 
-/// Entries from some place on. It goes down from the root again for every leaf, so that it is small
-/// and easily copied.
+/// An iterator over entries. It descends from the root for every leaf, which keeps it small and
+/// cheap to clone.
 struct Entries<'a, K, V> {
     map: &'a Map<K, V>,
     leaf: std::slice::Iter<'a, (K, V)>,
@@ -322,8 +319,7 @@ impl<'a, K: Ord + Clone, V: Clone> Iterator for Entries<'a, K, V> {
     }
 }
 
-/// Looks for keys that come in order: what lies behind the one before is found without going down
-/// from the root again.
+/// A cursor for ascending lookups, which finds nearby keys without descending from the root.
 pub(crate) struct Finder<'a, K, V> {
     map: &'a Map<K, V>,
     /// The rest of a leaf, from the last key on.
@@ -354,7 +350,7 @@ impl<'a, K: Ord + Clone, V: Clone> Finder<'a, K, V> {
 }
 
 impl<K: Ord + Clone + PartialEq, V: Clone + PartialEq> PartialEq for Map<K, V> {
-    /// The same entries; how they are cut into nodes depends on how they came and says nothing.
+    /// Compares entries only: the tree's shape depends on insertion order.
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
@@ -389,7 +385,7 @@ impl<K: Ord + Clone> Set<K> {
         self.0.get(key).is_some()
     }
 
-    /// Takes one key out and puts another in, unless they are the same.
+    /// Replaces one key with another, unless they are equal.
     pub(crate) fn shift(&mut self, before: Option<K>, after: Option<K>) {
         if before == after {
             return;
@@ -419,8 +415,8 @@ impl<K: Ord + Clone + fmt::Debug> fmt::Debug for Set<K> {
     }
 }
 
-/// How often each key is there: for indexes in which several objects may have put the same, so that
-/// what one takes out leaves what another put in.
+/// A multiset, for indexes where several objects may add the same key and one's removal must not
+/// affect the others.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Counts<K: Ord + Clone>(Map<K, u32>);
 
@@ -458,7 +454,7 @@ impl<K: Ord + Clone> Counts<K> {
         self.0.from(key).map(|(key, _)| key)
     }
 
-    /// The keys from `key` on, in order, and how often each is there.
+    /// The keys from `key` on, in order, with their counts.
     pub(crate) fn counts_from<'a>(
         &'a self,
         key: &K,

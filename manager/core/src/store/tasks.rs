@@ -1,8 +1,8 @@
 //! Tasks: by service and slot, and by id.
 //!
-//! There are a million of them, and an id only tells which came first. So they lie by service and
-//! slot, where those that are decided about together are together, and an id only says where; that is
-//! written when a task comes and goes, not each time something becomes of it.
+//! There may be a million, and IDs only give their creation order. Tasks are therefore stored by
+//! service and slot, which keeps those reconciled together adjacent. The ID index is written only
+//! on creation and removal, not on every update.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::map::{Finder, Map, Set, Versions};
 use super::table::{begins_with, check_version, pick};
 use crate::change::Key;
 
-/// Where a task lies.
+/// A task's location.
 pub(crate) type Place = (Id<Service>, Slot, Id<Task>);
 
 /// The service and slot of tasks, by id.
@@ -23,11 +23,11 @@ type Places = Map<Id<Task>, (Id<Service>, Slot)>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Tasks {
     places: Places,
-    /// Where those are that a draft made. It makes thousands and is thrown away: in `places`, each of
-    /// them would be another leaf to look into, and to copy.
+    /// The locations of tasks that a draft created. It creates thousands and is discarded; in
+    /// `places`, each would visit and copy another leaf.
     drafted: Option<Places>,
     services: Map<Id<Service>, Arc<Slots>>,
-    /// What a service without tasks has.
+    /// The value for a service without tasks.
     none: Slots,
 }
 
@@ -35,8 +35,8 @@ pub(crate) struct Tasks {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Slots {
     tasks: Map<(Slot, Id<Task>), Arc<Task>>,
-    /// Slots by the spec version of their newest task: what an update has still to do, without
-    /// looking at what it has done.
+    /// Slots by the spec version of their newest task, so that an update finds its remaining work
+    /// without scanning finished slots.
     heads: Set<(SpecVersion, Slot)>,
 }
 
@@ -45,7 +45,7 @@ impl Tasks {
         self.places.len()
     }
 
-    /// Begins a draft: what comes and goes from now on leaves `places` as it is.
+    /// Starts a draft: later additions and removals leave `places` unchanged.
     pub(crate) fn draft(&mut self) {
         self.drafted = Some(Map::default());
     }
@@ -56,7 +56,7 @@ impl Tasks {
         self.of(*service).tasks.get(&(*slot, id))
     }
 
-    /// All of them, by id; those that a draft made come last.
+    /// All tasks by ID; those created by a draft come last.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Task>> + Clone {
         let places = self.places.iter().chain(self.drafted.iter().flat_map(Map::iter));
         places.filter_map(|(id, (service, slot))| self.of(*service).tasks.get(&(*slot, *id)))
@@ -68,22 +68,22 @@ impl Tasks {
         services.flat_map(|[old, new]| new.tasks.changed_since(&old.tasks)).collect()
     }
 
-    /// Those of a service.
+    /// The tasks of a service.
     pub(crate) fn of(&self, service: Id<Service>) -> &Slots {
         self.services.get(&service).map_or(&self.none, Arc::as_ref)
     }
 
-    /// The services that have any.
+    /// The services that have tasks.
     pub(crate) fn services(&self) -> impl Iterator<Item = (Id<Service>, &Slots)> {
         self.services.iter().map(|(service, slots)| (*service, slots.as_ref()))
     }
 
-    /// Looks for slots that come in order.
+    /// A cursor for ascending slot lookups.
     pub(crate) fn finder(&self) -> SlotFinder<'_> {
         SlotFinder { tasks: self, service: None, finder: self.none.tasks.finder() }
     }
 
-    /// Those at these places, which come in order.
+    /// The tasks at these sorted locations.
     pub(crate) fn at<'a>(
         &'a self,
         places: impl Iterator<Item = &'a Place> + Clone,
@@ -97,12 +97,12 @@ impl Tasks {
         check_version(self.get(task.id), task)
     }
 
-    /// Stores a new task, unless its id is taken. A draft asks its own tasks only: it makes ids that
-    /// nobody has.
+    /// Stores a new task, unless its ID is taken. A draft generates unused IDs, so it checks only
+    /// its own tasks.
     pub(crate) fn add(&mut self, task: Arc<Task>) -> Result<(), ApplyError> {
         let (id, service) = (task.id, task.service);
         let places = self.drafted.as_mut().unwrap_or(&mut self.places);
-        // Written at once, and put back if need be: ids are random, and to look first is as dear.
+        // Insert first and undo on conflict: IDs are random, so a lookup would cost as much.
         if let Some(taken) = places.insert(id, (service, task.slot)) {
             places.insert(id, taken);
             return Err(ApplyError::IdTaken { key: Key::Task(id) });
@@ -118,7 +118,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Stores a task again.
+    /// Replaces a task.
     pub(crate) fn put(&mut self, task: Arc<Task>) {
         if let Some(slots) = self.services.get_mut(&task.service) {
             Arc::make_mut(slots).tasks.insert((task.slot, task.id), task);
@@ -136,7 +136,7 @@ impl Tasks {
         Some(gone)
     }
 
-    /// The task that a user means: by its id, or by the first characters of its id.
+    /// Finds a task by ID or ID prefix.
     pub(crate) fn find(&self, input: &str) -> Result<&Arc<Task>, Error> {
         let exact = input.parse().ok().and_then(|id| self.get(id));
         let is_meant = begins_with(input);
@@ -152,7 +152,7 @@ impl Slots {
         self.tasks.iter().map(|(_, task)| task)
     }
 
-    /// Where they are.
+    /// Their keys.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &(Slot, Id<Task>)> {
         self.tasks.iter().map(|(key, _)| key)
     }
@@ -206,7 +206,7 @@ fn age(task: &Task) -> (Time, Id<Task>) {
     (task.meta.created_at, task.id)
 }
 
-/// Looks for slots that come in order, or nearly so: beside those before.
+/// A cursor for slot lookups in roughly ascending order.
 #[derive(Clone)]
 pub(crate) struct SlotFinder<'a> {
     tasks: &'a Tasks,

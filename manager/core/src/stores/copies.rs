@@ -21,7 +21,7 @@ pub struct StoreCopy {
     pub id: Id<StoreRecord>,
     /// The node that holds it.
     pub node: Id<Node>,
-    /// What the directory says. The name is empty if it says nothing.
+    /// The identity recorded in the directory. The name is empty if there is none.
     pub identity: StoreIdentity,
     pub(super) state: CopyState,
     /// Whether it appeared after its node had answered the last survey, so that no restore explains it.
@@ -106,7 +106,7 @@ impl StoreCopy {
         self.location().is_replicated() || view.node(self.node).is_some()
     }
 
-    /// The store that it says it is.
+    /// The store that it claims to be.
     pub fn name(&self) -> Option<StoreName> {
         StoreName::parse(&self.identity.name).ok()
     }
@@ -251,7 +251,7 @@ impl StoreDisk {
 }
 
 impl StoreName {
-    /// What the directory of this store says about itself.
+    /// The identity recorded in this store's directory.
     pub(crate) fn identity(&self, view: &View) -> StoreIdentity {
         let swarm = view.cluster().map(|cluster| cluster.id.to_string());
         let tenant = view.tenant_of_stack(self.stack()).map(|tenant| tenant.id.clone());
