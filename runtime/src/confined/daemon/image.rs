@@ -165,7 +165,7 @@ impl ConfinedImage {
         Arc::new(Self { kind, app, parts, _owner: owner })
     }
 
-    /// What it is.
+    /// Its kind.
     pub fn kind(&self) -> WorkloadKind {
         self.kind
     }
