@@ -1,24 +1,24 @@
-//! When a task's health is asked for, and what the answers make of it: Docker's rules.
+//! The timing of health checks and the resulting states, by Docker's rules.
 //!
-//! | state     | answer  | when                     | then                                       |
+//! | state     | result  | when                     | then                                       |
 //! |-----------|---------|--------------------------|--------------------------------------------|
 //! | any       | healthy | any                      | HEALTHY, no failures in a row              |
 //! | STARTING  | failed  | within the start period  | STARTING: it does not count                |
 //! | any other | failed  | any                      | one more in a row; at `retries`, UNHEALTHY |
 //!
-//! The first check comes one interval after the start, as all others after the answer before. Until
-//! the first healthy answer within the start period the interval is the start interval. UNHEALTHY is
-//! final here: the task is ended then (semantics part 2.1).
+//! The first check runs one interval after the start, and each later one an interval after the
+//! previous result. The start interval applies within the start period, until the first success.
+//! UNHEALTHY is final: the task is then stopped (semantics part 2.1).
 
 use skep_api::{HealthGrant, Time};
 
-/// What is known of a task's health.
+/// A task's health state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum HealthState {
     /// Not healthy yet.
     #[default]
     Starting,
-    /// The last answers were not bad enough for anything else.
+    /// It passed a check and is below the failure limit.
     Healthy,
     /// It failed too often.
     Unhealthy,
@@ -27,21 +27,21 @@ pub enum HealthState {
 /// The health of one run of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
-    /// What is known.
+    /// The state.
     pub state: HealthState,
-    /// Failures in a row that count.
+    /// Consecutive counted failures.
     pub failures: u32,
     began: Time,
     last: Time,
 }
 
 impl Health {
-    /// Of a run that began at that moment.
+    /// For a run that started at `began`.
     pub fn new(began: Time) -> Self {
         Self { state: HealthState::Starting, failures: 0, began, last: began }
     }
 
-    /// When to ask next; never again once it is unhealthy.
+    /// When the next check is due; never once unhealthy.
     pub fn ask_at(&self, grant: &HealthGrant) -> Option<Time> {
         let pause = match self.state {
             HealthState::Unhealthy => return None,
@@ -51,7 +51,7 @@ impl Health {
         Some(self.last.after(pause))
     }
 
-    /// Takes an answer in, to a question of the moment `asked`, which came `now`.
+    /// Records the result of a check that started at `asked` and finished `now`.
     pub fn answered(&mut self, grant: &HealthGrant, is_healthy: bool, asked: Time, now: Time) {
         self.last = now;
         if is_healthy {
@@ -95,8 +95,8 @@ mod tests {
         }
     }
 
-    /// Asks as often as there are answers (`+` healthy, `-` failed), each of which takes a second.
-    /// Says when each question came and what was known after its answer.
+    /// Runs one check per result (`+` healthy, `-` failed), each taking a second. Returns each
+    /// check's time and the state after it.
     fn run(grant: &HealthGrant, answers: &str) -> String {
         let mut health = Health::new(BEGAN);
         let mut text = Vec::new();
@@ -127,14 +127,14 @@ mod tests {
                 "30 healthy 0, 61 healthy 1, 92 healthy 2, 123 healthy 0, 154 healthy 1, 185 healthy 2",
             ),
             (0, "+---", "30 healthy 0, 61 healthy 1, 92 healthy 2, 123 unhealthy 3"),
-            // In the start period failures do not count, and questions come faster.
+            // In the start period failures do not count, and checks run more often.
             (20, "---", "5 starting 0, 11 starting 0, 17 starting 0"),
             (
                 20,
                 "------+",
                 "5 starting 0, 11 starting 0, 17 starting 0, 23 starting 1, 54 starting 2, 85 unhealthy 3, no more",
             ),
-            // The first healthy answer ends it.
+            // The first success ends it.
             (20, "+--", "5 healthy 0, 36 healthy 1, 67 healthy 2"),
             (20, "-+-", "5 starting 0, 11 healthy 0, 42 healthy 1"),
         ] {

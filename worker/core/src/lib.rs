@@ -1,17 +1,17 @@
-//! What a worker decides, as functions: the next step of a task, and what a message of the
+//! A worker's decisions, as pure functions: the next step of a task, and what a message of the
 //! assignments stream changes.
 //!
-//! Nothing here does anything. [`step`] looks at what managers want of a task and at what was seen
-//! of it, and names the one thing to do next; the shell does it, writes down what it saw, and asks
-//! again until the answer is [`Step::Wait`]. [`WantedSet`] holds the node's assignments as typed
-//! items and reports which tasks a message affects. A node caches it for starts without a manager.
+//! This crate has no effects. [`step`] compares a task's desired and observed state and returns the
+//! next action; the shell performs it, records the result, and repeats until it gets
+//! [`Step::Wait`]. [`WantedSet`] holds the node's assignments as typed items and reports which
+//! tasks a message affects. A node caches it for starts without a manager.
 //!
 //! Invariants:
-//! - a task's reported state only rises, and a task that ended is never started again;
-//! - at most one run of a task is under way;
-//! - a run that managers no longer list is ended before anything of it is removed.
+//! - a task's reported state only advances, and a task that ended is never restarted;
+//! - at most one run of a task is active;
+//! - a run that managers no longer list is stopped before its resources are removed.
 //!
-//! It knows no clock, no file, no sandbox and no connection.
+//! It uses no clock, file, sandbox or connection.
 
 mod health;
 mod pressure;

@@ -1,28 +1,28 @@
-//! What holds a running task back: its limits, as they are felt from outside.
+//! Detects which limits are throttling a running task.
 //!
-//! A task that is slow because it may not be faster looks like one that is broken. So it is looked at
-//! every few seconds, and what was the same twice in a row is said, or not said any more: each word is a
-//! write of the managers'.
+//! A throttled task looks like a broken one. It is sampled every few seconds, and a notice is set
+//! or cleared only after two equal samples in a row, because each change costs the managers a
+//! write.
 
 use std::time::Duration;
 
 use skep_api::{Limits, Time};
 
-/// How often in a row something must be seen.
+/// The consecutive samples needed for a change.
 const SEEN_MIN: u8 = 2;
 
-/// What a run has used and met since it began.
+/// A run's cumulative usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
     /// The CPU time of its guests.
     pub cpu: Duration,
     /// Whether it waits to write more output.
     pub waits_to_write: bool,
-    /// How many requests were turned away.
+    /// The number of rejected requests.
     pub refused: u64,
 }
 
-/// What is known of one run.
+/// The state of one run.
 #[derive(Debug, Default)]
 pub struct Pressure {
     last: Option<(Time, Usage)>,
@@ -48,12 +48,12 @@ impl Cause {
 }
 
 impl Pressure {
-    /// Looks at the run, and says what holds it back; empty if nothing does.
+    /// Samples the run and describes what throttles it; empty if nothing.
     pub fn look(&mut self, now: Time, usage: Usage, limits: &Limits) -> String {
         let Some((before, last)) = self.last.replace((now, usage)) else { return String::new() };
         let passed = now.since(before).as_nanos();
         let used = usage.cpu.saturating_sub(last.cpu).as_nanos();
-        // Nine tenths of what it may have: quotas are kept over longer times than a look.
+        // 90 % of its limit: quotas are enforced over longer periods than one sample.
         let allowed = passed * u128::from(limits.cpus.0) / 1_000_000_000;
         let is_full = limits.cpus.0 > 0 && passed > 0 && used * 10 >= allowed * 9;
         let mut said = Vec::new();
@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    /// What is said at each look, ten seconds apart.
+    /// The notice after each sample, ten seconds apart.
     fn said(limit: u64, looks: &[Usage]) -> Vec<String> {
         let limits = Limits { cpus: NanoCpus(limit), ..Limits::default() };
         let mut pressure = Pressure::default();

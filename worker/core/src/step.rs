@@ -1,39 +1,39 @@
 //! The step machine of one task (semantics part 2.1).
 //!
-//! | managers want        | run           | status         | step                                    |
+//! | desired state        | run           | status         | step                                    |
 //! |----------------------|---------------|----------------|-----------------------------------------|
-//! | nothing, not listed  | under way     | any            | `Stop`, then `Remove`                   |
-//! | a standby task, not woken | under way | any           | `Stop`                                  |
-//! | a standby task, not woken | over | any                | `Hold` at ACCEPTED, so that it can be woken again |
-//! | SHUTDOWN or REMOVE   | under way     | any            | `Stop`                                  |
-//! | to be killed         | under way     | any            | `Stop`, within the time it was given    |
+//! | nothing, not listed  | active        | any            | `Stop`, then `Remove`                   |
+//! | a standby task, not woken | active | any           | `Stop`                                  |
+//! | a standby task, not woken | ended | any                | `Hold` at ACCEPTED, so that it can be woken again |
+//! | SHUTDOWN or REMOVE   | active        | any            | `Stop`                                  |
+//! | to be killed         | active        | any            | `Stop`, within the time it was given    |
 //! | to be killed         | stopped, none | not ended      | report FAILED, 137                      |
 //! | SHUTDOWN or REMOVE   | none          | not ended      | report SHUTDOWN                         |
 //! | any                  | none          | ended          | `Wait`: it is history                   |
-//! | to go on             | none yet      | below ACCEPTED | report ACCEPTED                         |
-//! | to go on             | none yet      | below PREPARING| report PREPARING                        |
-//! | to go on             | none yet      | PREPARING…     | `Prepare`                               |
-//! | to go on             | prepared      | below READY    | report READY                            |
+//! | to run               | none yet      | below ACCEPTED | report ACCEPTED                         |
+//! | to run               | none yet      | below PREPARING| report PREPARING                        |
+//! | to run               | none yet      | PREPARING…     | `Prepare`                               |
+//! | to run               | prepared      | below READY    | report READY                            |
 //! | READY                | prepared      | READY          | `Wait`: the pause point                 |
 //! | more than READY      | prepared      | READY          | report STARTING                         |
 //! | more than READY      | prepared      | STARTING…      | `Start`                                 |
-//! | to go on             | refused       | below STARTING | report REJECTED                         |
-//! | to go on             | refused       | STARTING…      | report FAILED, or retry a passing cause |
-//! | to go on             | running       | below RUNNING  | report RUNNING                          |
-//! | to go on             | running       | RUNNING before this process | report RUNNING, `restarts` + 1 |
-//! | to go on             | running, not healthy yet | any | `Wait`: it is STARTING until it is      |
-//! | to go on             | running, unhealthy | any       | `Stop`                                  |
+//! | to run               | refused       | below STARTING | report REJECTED                         |
+//! | to run               | refused       | STARTING…      | report FAILED, or retry if transient    |
+//! | to run               | running       | below RUNNING  | report RUNNING                          |
+//! | to run               | running       | RUNNING before this process | report RUNNING, `restarts` + 1 |
+//! | to run               | running, not healthy yet | any | `Wait`: it is STARTING until it is      |
+//! | to run               | running, unhealthy | any       | `Stop`                                  |
 //! | any                  | stopped for being unhealthy | not ended | report FAILED                 |
-//! | to go on             | failed, no manager in reach, the policy allows it | RUNNING | `Wait` for the delay, then `Restart` |
-//! | to go on, without its secrets | under way | any       | `Stop`                                 |
-//! | to go on, without its secrets | none, stopped | not ended | `Hold`, then `Wait`                |
+//! | to run               | failed, no manager reachable, the policy allows it | RUNNING | `Wait` for the delay, then `Restart` |
+//! | to run, without its secrets | active | any       | `Stop`                                 |
+//! | to run, without its secrets | none, stopped | not ended | `Hold`, then `Wait`                |
 //! | any                  | ended by itself | not ended    | report COMPLETE or FAILED               |
 //! | any                  | stopped       | not ended      | report SHUTDOWN                         |
 //!
-//! The last row but two is ours: Swarm's agent leaves a failed task alone while it is cut off
-//! (semantics part 8). Managers say with the task whether a node may do better; under
-//! `--compat=swarm` they don't. So are the two about secrets: a node that started while no manager was
-//! in reach has them of few services, and for a time.
+//! The `Restart` row is specific to Skep: Swarm's agent does not restart a failed task while
+//! partitioned (semantics part 8). Managers allow it per task, except under `--compat=swarm`. The
+//! two rows about secrets are also Skep's: a node that starts with no manager reachable has the
+//! secrets of only some services, for a limited time.
 
 use std::time::Duration;
 
@@ -43,75 +43,75 @@ use skep_api::{
 
 use crate::{HealthState, Withheld, is_standby};
 
-/// How long after a passing trouble a task is prepared again. Swarm's number.
+/// The delay before preparing again after a transient failure, as in Swarm.
 pub const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The exit code of what was killed: 128 and the number of the signal, as everywhere.
+/// The conventional exit code of a killed task: 128 plus the signal number.
 const KILLED: i32 = 137;
 /// How many restarts of a task are remembered for its policy's window. A policy that allows more
-/// within one is without limit for a node on its own.
+/// per window is unlimited on a partitioned node.
 const RESTARTS_KEPT_MAX: usize = 1000;
 
-/// What managers want of a task.
+/// A task's desired state.
 #[derive(Debug, Clone, Copy)]
 pub enum Wanted<'a> {
-    /// What they said last.
+    /// The latest assignment.
     Listed(&'a Assignment),
-    /// The same, but it can't go on before they are back, for that reason.
+    /// The same, but blocked for this reason until managers are reachable.
     Withheld(&'a Assignment, Withheld),
-    /// They list it no more: it is to be ended and forgotten.
+    /// No longer assigned: stop and forget it.
     Unlisted,
 }
 
-/// What was seen of a task.
+/// A task's observed state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
-    /// What managers knew when this process first heard of the task.
+    /// The managers' status when this process first received the task.
     pub stored: TaskStatus,
     /// The newest status; the shell reports it.
     pub status: TaskStatus,
-    /// Where its run stands.
+    /// The state of its run.
     pub run: Run,
-    /// What is wrong around a task that runs, such as a port that can't be opened; empty if nothing.
+    /// A problem of a running task, such as a port that cannot be opened; empty if none.
     pub notice: String,
-    /// What is known of its health; none if it is not checked.
+    /// Its health, if it has a check.
     pub health: Option<HealthState>,
-    /// What the last check that failed said.
+    /// The output of the last failed check.
     pub health_said: String,
-    /// How long it has to end by itself.
+    /// The grace period for stopping.
     pub stop_grace: Duration,
-    /// Whether managers can be reached; the shell says so whenever that changes.
+    /// Whether managers are reachable; updated by the shell.
     pub contact: Contact,
-    /// When this process started it again after failed runs, as far as its policy counts back.
+    /// The times of this process's local restarts, within the policy's window.
     pub restarted: Vec<Time>,
 }
 
 /// Whether a node has a session with a manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Contact {
-    /// It has: what becomes of a task is the managers' matter.
+    /// It has one, so managers decide about tasks.
     #[default]
     Managed,
     /// It has none, and could not open one.
     CutOff,
 }
 
-/// Where a task's run stands in this process.
+/// The state of a task's run in this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Run {
     /// Nothing was done yet.
     Idle,
-    /// Its component is fetched and compiled.
+    /// Its component is being fetched and compiled.
     Preparing,
     /// It could not be prepared or started.
     Refused {
         /// Why, for `service ps`.
         why: String,
-        /// Whether the same may go well later.
+        /// Whether a retry may succeed.
         cause: Cause,
         /// When.
         at: Time,
     },
-    /// It could start.
+    /// Ready to start.
     Prepared,
     /// It runs.
     Running,
@@ -119,7 +119,7 @@ pub enum Run {
     Stopping,
     /// It stopped because it was told to; with its exit code if it had started.
     Stopped(Option<ExitInfo>),
-    /// It ended by itself.
+    /// It exited on its own.
     Ended {
         /// How.
         how: Ending,
@@ -128,21 +128,21 @@ pub enum Run {
     },
 }
 
-/// Whether something that went wrong may go well later without anybody's help.
+/// Whether a failure is transient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// It may: the registry could not be reached.
+    /// Transient, such as an unreachable registry.
     Passing,
-    /// It won't.
+    /// Permanent.
     Lasting,
 }
 
-/// How a run ended by itself.
+/// How a run exited on its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ending {
     /// It returned, with that code.
     Exited(i32),
-    /// It was ended: a trap, or a limit.
+    /// A trap or a limit terminated it.
     Broken {
         /// The code shown for it.
         code: i32,
@@ -158,27 +158,27 @@ pub enum Step {
     Prepare,
     /// Start its sandbox.
     Start,
-    /// Tell its sandbox to end, or give its preparation up; the run is then stopping.
+    /// Stop its sandbox or cancel its preparation; the run is then stopping.
     Stop {
-        /// How long it has to end by itself.
+        /// The grace period.
         grace: Duration,
     },
-    /// Remove all that is left of it on the node, and forget it.
+    /// Remove its resources from the node and forget it.
     Remove,
     /// Make this its status, and report it.
     Report(TaskStatus),
     /// [`Observed::restart`] with this status, and report it: a run failed while no manager could
     /// be reached, and another one begins.
     Restart(TaskStatus),
-    /// [`Observed::hold`] with this status, let go of what was prepared, and report it: the task waits
-    /// for managers.
+    /// [`Observed::hold`] with this status, release what was prepared, and report it: the task
+    /// waits for managers.
     Hold(TaskStatus),
-    /// Nothing, until something is seen, or that moment comes.
+    /// Wait for a new observation, or until this time.
     Wait(Option<Time>),
 }
 
 impl Observed {
-    /// What is seen of a task that this process has just heard of.
+    /// The initial state of a newly assigned task.
     pub fn new(task: &Assignment) -> Self {
         Self {
             stored: task.status.clone(),
@@ -193,19 +193,19 @@ impl Observed {
         }
     }
 
-    /// Notes that it was started; its health is to be checked or not.
+    /// Records that it started, with or without a health check.
     pub fn started(&mut self, is_checked: bool) {
         self.run = Run::Running;
         self.health = is_checked.then(HealthState::default);
         self.health_said.clear();
     }
 
-    /// Notes that it is over because it was told to stop. One that was stopped for being unhealthy
-    /// failed (semantics part 2.1).
+    /// Records a requested stop. A task stopped for being unhealthy has failed (semantics part
+    /// 2.1).
     pub fn stopped(&mut self, code: i32, now: Time) {
         self.run = match self.health {
             Some(HealthState::Unhealthy) => {
-                // One that serves requests ends well when it is told to, ill as it is.
+                // A request handler exits cleanly when stopped, even if unhealthy.
                 let exit = if code == 0 { "" } else { &format!("non-zero exit ({code}): ") };
                 let why = format!("task: {exit}unhealthy: {}", self.health_said);
                 Run::Ended { how: Ending::Broken { code, why }, at: now }
@@ -214,7 +214,7 @@ impl Observed {
         };
     }
 
-    /// Notes that the task is started again by its own node.
+    /// Records a local restart.
     pub fn restart(&mut self, status: TaskStatus) {
         self.restarted.push(status.at);
         let surplus = self.restarted.len().saturating_sub(RESTARTS_KEPT_MAX);
@@ -223,14 +223,14 @@ impl Observed {
         self.run = Run::Idle;
     }
 
-    /// Notes that the task waits until managers are back, and begins anew then.
+    /// Records that the task waits for managers and then starts over.
     pub fn hold(&mut self, status: TaskStatus) {
         self.status = status;
         self.run = Run::Idle;
     }
 
-    /// Managers are back, and know that of a task which the node started, or held, without them. What
-    /// is further on counts; that it was started in between is told once.
+    /// Merges the managers' status of a task that the node started or held while partitioned. The
+    /// more advanced state wins; a start in between is reported once.
     pub fn meet(&mut self, known: &TaskStatus) {
         let (restarts, failures) = (self.status.restarts, self.status.failures);
         if known.state > self.status.state {
@@ -241,8 +241,8 @@ impl Observed {
         self.stored = known.clone();
     }
 
-    /// Where the task stands on its node at this moment. What managers are told only rises, and so says
-    /// RUNNING of one that is about to run again.
+    /// The task's current local state. The reported state only advances, so it is RUNNING for a
+    /// task that is about to restart.
     pub fn state_here(&self) -> TaskState {
         match &self.run {
             _ if self.status.state.is_terminal() => self.status.state,
@@ -255,7 +255,7 @@ impl Observed {
         }
     }
 
-    /// The next state, reached without trouble.
+    /// The next state, reached without error.
     fn reached(&self, state: TaskState, message: &'static str, now: Time) -> TaskStatus {
         TaskStatus {
             state,
@@ -269,7 +269,7 @@ impl Observed {
         }
     }
 
-    /// A state with trouble: the message stays that of the state before, as Swarm's agent has it.
+    /// A state with an error. It keeps the previous message, as Swarm's agent does.
     fn troubled(&self, state: TaskState, err: &str, now: Time) -> TaskStatus {
         TaskStatus { state, at: now, err: err.to_owned(), exit: None, ..self.status.clone() }
     }
@@ -305,7 +305,7 @@ pub fn step(wanted: Wanted<'_>, seen: &Observed, now: Time) -> Step {
             } else if let Some(status) = killed(task, seen, now) {
                 Step::Report(status)
             } else if let Some(status) = ended(seen, now) {
-                // Also of a run that ended by itself before it could be stopped.
+                // Also for a run that exited before it could be stopped.
                 Step::Report(status)
             } else if is_over(task) {
                 Step::Report(seen.reached(TaskState::Shutdown, "shutdown", now))
@@ -329,7 +329,7 @@ pub fn shortened_grace(wanted: Wanted<'_>, seen: &Observed, left: Duration) -> O
     grace.filter(|grace| *grace < left)
 }
 
-/// What becomes of a task that can't go on without managers. For them it stays what it was.
+/// The step for a task that cannot run without managers. Its reported state is unchanged.
 fn withheld(why: Withheld, seen: &Observed, now: Time) -> Step {
     let why = why.to_string();
     match seen.run {
@@ -339,13 +339,13 @@ fn withheld(why: Withheld, seen: &Observed, now: Time) -> Step {
     }
 }
 
-/// Whether managers want the task no more, or hold it for ended: ORPHANED, after a long absence.
+/// Whether managers no longer want the task or consider it ended (ORPHANED, after a long absence).
 fn is_over(task: &Assignment) -> bool {
     task.desired >= TaskState::Shutdown || task.status.state.is_terminal()
 }
 
-/// What a node that is on its own does about a failed run, if the policy leaves it an attempt. The
-/// delay passes first: a manager that is back by then decides as usual.
+/// A partitioned node's step for a failed run, if the policy leaves an attempt. It waits out the
+/// delay first; a manager that is back by then decides as usual.
 fn start_again(task: &Assignment, seen: &Observed, now: Time) -> Option<Step> {
     let Run::Ended { how, at } = &seen.run else { return None };
     let (code, why) = how.failure()?;
@@ -393,8 +393,8 @@ fn has_attempts(policy: &RestartPolicy, seen: &Observed, failed_at: Time) -> boo
     policy.max_attempts == 0 || made < policy.max_attempts
 }
 
-/// What is reported of a task that a user had killed: a failure, so that managers replace it. A run
-/// that ended by itself before it could be told is what it was.
+/// The status of a task that a user killed: a failure, so that managers replace it. A run that
+/// exited before the kill keeps its outcome.
 fn killed(task: &Assignment, seen: &Observed, now: Time) -> Option<TaskStatus> {
     let spared = task.kill.is_none() || is_over(task) || matches!(seen.run, Run::Ended { .. });
     let (code, why) = Ending::Exited(KILLED).failure().filter(|_| !spared)?;
@@ -404,7 +404,7 @@ fn killed(task: &Assignment, seen: &Observed, now: Time) -> Option<TaskStatus> {
     })
 }
 
-/// What is reported of a run that is over.
+/// The status of a finished run.
 fn ended(seen: &Observed, now: Time) -> Option<TaskStatus> {
     let status = match &seen.run {
         Run::Stopped(exit) => {
@@ -426,7 +426,7 @@ fn ended(seen: &Observed, now: Time) -> Option<TaskStatus> {
 }
 
 impl Ending {
-    /// The exit code and the words for it, unless it ended well.
+    /// The exit code and message, unless it succeeded.
     fn failure(&self) -> Option<(i32, String)> {
         match self {
             Self::Exited(0) => None,
@@ -460,8 +460,8 @@ fn go_on(desired: TaskState, seen: &Observed, now: Time) -> Step {
 }
 
 /// A task that never started is rejected at once, whatever the cause, so that managers can put its
-/// replacement on another node. One that ran before the node's restart belongs here: what may pass,
-/// such as a network that is not up yet, must not cost it a restart.
+/// replacement on another node. One that ran before the node's restart belongs here: a transient
+/// failure, such as a network that is not up yet, must not cost it a restart.
 fn refused(seen: &Observed, why: &str, cause: Cause, at: Time, now: Time) -> Step {
     let state = seen.status.state;
     let retry_at = at.after(RETRY_DELAY);
@@ -487,7 +487,7 @@ fn running(seen: &Observed, now: Time) -> Step {
         let (restarts, exit) = (seen.stored.restarts + 1, seen.status.exit);
         Step::Report(TaskStatus { restarts, exit, ..started })
     } else if seen.status.err != seen.notice {
-        // How the run before it ended stays to be seen.
+        // The previous run's exit status stays visible.
         let exit = seen.status.exit;
         Step::Report(TaskStatus { exit, ..seen.troubled(TaskState::Running, &seen.notice, now) })
     } else {
