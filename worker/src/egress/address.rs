@@ -1,11 +1,10 @@
-//! What an address means, whatever way it is written, and which ones nobody is connected to.
+//! Address normalization, and the addresses that are always blocked.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The address that a connection to `addr` ends at, as far as its bits tell: IPv4 addresses are
-/// written into IPv6 ones in several ways. None for ways that lead nowhere today, or that would need
-/// another machine's help to be understood: 6to4, Teredo, ISATAP, IPv4-compatible and -translated
-/// addresses, and local prefixes of NAT64.
+/// The effective destination of `addr`: IPv6 can embed IPv4 addresses in several ways. `None` for
+/// encodings that are obsolete or depend on another machine: 6to4, Teredo, ISATAP, IPv4-compatible
+/// and -translated addresses, and local NAT64 prefixes.
 pub(super) fn meant(addr: IpAddr) -> Option<IpAddr> {
     let IpAddr::V6(v6) = addr else { return Some(addr) };
     let low = || {
@@ -13,7 +12,7 @@ pub(super) fn meant(addr: IpAddr) -> Option<IpAddr> {
         Some(IpAddr::V4(Ipv4Addr::new(a, b, c, d)))
     };
     match v6.segments() {
-        // Mapped (::ffff:0:0/96), and the prefix of NAT64 that all networks know (64:ff9b::/96).
+        // Mapped (::ffff:0:0/96), and the well-known NAT64 prefix (64:ff9b::/96).
         [0, 0, 0, 0, 0, 0xffff, _, _] | [0x64, 0xff9b, 0, 0, 0, 0, _, _] => low(),
         [0, 0, 0, 0, 0 | 0xffff, 0, _, _]
         | [0x64, 0xff9b, 1, ..]
@@ -24,8 +23,8 @@ pub(super) fn meant(addr: IpAddr) -> Option<IpAddr> {
     }
 }
 
-/// Whether that is no place of the world outside: "this" network, loopback, link-local addresses,
-/// many receivers at once, what is reserved, and where clouds tell a machine its credentials.
+/// Whether an address is not external: "this" network, loopback, link-local, multicast, broadcast,
+/// reserved ranges and cloud metadata services.
 pub(super) fn is_reserved(addr: IpAddr) -> bool {
     match addr {
         IpAddr::V4(addr) => {
@@ -35,7 +34,7 @@ pub(super) fn is_reserved(addr: IpAddr) -> bool {
                 || addr.is_loopback()
                 || addr.is_link_local()
                 || METADATA.contains(&addr)
-                // What the protocol itself uses, one cloud's metadata among it.
+                // IETF protocol assignments, including one cloud's metadata.
                 || matches!(addr.octets(), [192, 0, 0, _])
         }
         IpAddr::V6(addr) => {

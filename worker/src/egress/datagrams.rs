@@ -1,8 +1,7 @@
-//! Datagrams to the world outside.
+//! UDP egress.
 //!
-//! A task's socket has one of the node behind it as soon as it sends outside, and until nothing came or
-//! went for a while. Only those can answer that the task sent to lately, as with a router that
-//! translates addresses.
+//! A task's socket gets a host socket on its first external send, and keeps it until it is idle. As
+//! with NAT, only recent destinations can reply.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,12 +20,12 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Permits;
 use crate::fabric::{CLIENT_IDLE, Member, Table};
 
-/// How many others a socket can be answered by, before the least recent is forgotten.
+/// The most peers that may reply to a socket; the least recent is evicted.
 const PEERS_MAX: usize = 4096;
 
-/// What stands behind a task's socket; closed when dropped.
+/// The host socket of a task's socket; closed on drop.
 pub(super) struct Socket {
-    /// The receiving task has it, and ends when it was idle.
+    /// Owned by the receiving task, which exits when idle.
     shared: Weak<Shared>,
     _receiving: AbortOnDropHandle<()>,
 }
@@ -66,7 +65,7 @@ impl Socket {
         Ok(Self { shared: weak, _receiving: AbortOnDropHandle::new(receiving) })
     }
 
-    /// Whether it was used lately.
+    /// Whether it was used recently.
     pub(super) fn is_open(&self) -> bool {
         self.shared.strong_count() > 0
     }
@@ -86,16 +85,16 @@ impl Socket {
             state.used = Instant::now();
             state.peers.set(to, ());
         }
-        // Asked of the kernel itself: tokio takes a new socket for one that has no room.
+        // Call the kernel directly: tokio treats a new socket as not writable.
         match sendto(&shared.io, data, SendFlags::empty(), &to) {
-            // What the kernel has no room for is lost.
+            // Dropped if the kernel's buffer is full.
             Ok(_) | Err(Errno::AGAIN | Errno::NOBUFS) => Ok(true),
             Err(error) => Err(super::error(&error.into())),
         }
     }
 }
 
-/// Hands over what comes back, until the task's socket is closed or both were idle.
+/// Forwards replies until the task's socket closes or both sides are idle.
 async fn receive(shared: Arc<Shared>, member: Weak<Member>, at: SocketAddr) {
     loop {
         match timeout(CLIENT_IDLE, shared.io.readable()).await {
@@ -104,7 +103,7 @@ async fn receive(shared: Arc<Shared>, member: Weak<Member>, at: SocketAddr) {
             Err(_) if shared.state.lock().used.elapsed() >= CLIENT_IDLE => return,
             Err(_) => continue,
         }
-        // Held while there is something to read only.
+        // Allocated only while there is data to read.
         let mut buffer = BytesMut::with_capacity(DATAGRAM_MAX);
         while let Ok((_, peer)) = shared.io.try_recv_buf_from(&mut buffer) {
             let data = Bytes::copy_from_slice(&buffer);

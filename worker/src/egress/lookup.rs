@@ -1,8 +1,7 @@
-//! Names that no network of the swarm knows, asked of the node's own resolver.
+//! Resolves names outside the swarm's networks with the node's resolver.
 //!
-//! That is the system's, so that a task is told what any program on the node is told: hosts files,
-//! search domains, whatever stands in `nsswitch.conf`. It has no way to be asked without a thread that
-//! waits, so few may ask at once.
+//! Using the system resolver gives tasks the same results as any process on the node: hosts files,
+//! search domains and `nsswitch.conf`. Each lookup blocks a thread, so concurrency is limited.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,15 +10,15 @@ use std::sync::Arc;
 use skep_runtime::NetworkError;
 use tokio::sync::Semaphore;
 
-/// How many names all tasks of a node look up at once: each takes one of the process's 512 threads for
-/// blocking work, for ten seconds and more where no server answers.
+/// The most concurrent lookups per node: each holds one of the 512 blocking threads, for ten
+/// seconds or more if no server responds.
 pub(super) const LOOKUPS_MAX: usize = 64;
-/// How many of them one task may have, so that others can ask too.
+/// The limit per task, so that one cannot starve the others.
 pub(super) const TASK_LOOKUPS_MAX: usize = 8;
-/// How many addresses of a name are passed on.
+/// The most addresses returned per name.
 const ADDRS_MAX: usize = 32;
 
-/// Asks for a name; waits while the task, or the node, has too many questions open.
+/// Resolves a name; waits while the task or node is at its lookup limit.
 pub(super) async fn resolve(
     name: &str,
     task: &Arc<Semaphore>,
@@ -28,7 +27,7 @@ pub(super) async fn resolve(
     let own = task.clone().acquire_owned().await;
     let shared = node.clone().acquire_owned().await;
     let name = name.to_owned();
-    // A question can't be taken back: it counts until it is answered, though nobody waits any more.
+    // A lookup cannot be cancelled: it counts until it finishes, even if the caller is gone.
     let asked = tokio::spawn(async move {
         let found = tokio::net::lookup_host((name.as_str(), 0)).await;
         drop((own, shared));
@@ -41,7 +40,7 @@ pub(super) async fn resolve(
     }
 }
 
-/// The system's library tells "there is no such name" and "nobody answers" apart in words alone.
+/// The system library distinguishes an unknown name from no response only in its message.
 fn kind(error: &io::Error) -> NetworkError {
     match error.to_string().contains("Temporary failure") {
         true => NetworkError::NameUnavailable,

@@ -1,14 +1,14 @@
-//! The world outside the swarm, as tasks reach it: names, connections and datagrams that leave from
-//! the node, as far as a task's grant allows.
+//! Egress: DNS lookups, connections and datagrams from tasks to destinations outside the swarm, as
+//! their grants allow.
 //!
-//! The fabric comes here with what none of a task's networks knows. Whether it goes out is decided by
-//! [`rule`] alone, at every connection and for every datagram, about the address that is used then.
+//! The fabric passes on anything outside a task's networks. [`rule`] alone decides, for every
+//! connection and datagram, based on the address actually used.
 //!
 //! Invariants:
-//! - no spelling of an address and no answer of a name server leads to what is the node's own, except
-//!   published and allowed host ports, nor to the swarm's managers;
+//! - no address encoding or DNS response reaches the swarm's managers or the node itself, except
+//!   its published and allowed host ports;
 //! - a socket stays open only while the grant lists its destination, unless its task is being removed;
-//! - a task has no more sockets out there than its grant says, and all tasks together stay within
+//! - a task has no more external sockets than its grant allows, and all tasks together stay within
 //!   their share of the node's file descriptors.
 
 mod address;
@@ -52,12 +52,11 @@ use crate::agent::membership::Standing;
 use crate::clock;
 use crate::fabric::{Member, Table};
 
-/// How many addresses are remembered with the names that led a task there.
+/// The most addresses remembered with the names that resolved to them.
 const NAMED_MAX: usize = 1024;
-/// How many names of one address.
+/// The most names per address.
 const NAMES_MAX: usize = 16;
-/// How long a name counts for an address since the two were last used: programs keep addresses for as
-/// long as they like.
+/// How long an address keeps a name after their last use: guests may cache addresses indefinitely.
 const NAMED_IDLE: Duration = Duration::from_secs(24 * 3600);
 /// TCP keep-alive finds a vanished peer after two minutes of silence. The kernel's default takes two
 /// hours, during which a handler that waits for a database would stall its subscription.
@@ -65,7 +64,7 @@ const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_PROBES: u32 = 6;
 
-/// The way out of a node.
+/// A node's egress.
 pub(crate) struct Outside {
     node: ThisNode,
     sockets: Arc<Semaphore>,
@@ -73,7 +72,7 @@ pub(crate) struct Outside {
     exits: Mutex<BTreeMap<Id<Task>, Weak<Exit>>>,
 }
 
-/// One task's way out.
+/// One task's egress.
 pub(crate) struct Exit {
     outside: Arc<Outside>,
     task: Id<Task>,
@@ -82,7 +81,7 @@ pub(crate) struct Exit {
     review: watch::Sender<Arc<[Destination]>>,
     /// The number of networks that the task started with.
     networks: usize,
-    /// Which names led the task to an address.
+    /// The names that resolved to each address.
     names: Mutex<Table<IpAddr, BTreeSet<Arc<str>>>>,
     sockets: Arc<Semaphore>,
     lookups: Arc<Semaphore>,
@@ -95,7 +94,7 @@ pub(crate) struct Exit {
     denials: Mutex<Denials>,
 }
 
-/// The right to a socket of the node: the task's share, and the node's.
+/// The task's and the node's permits for one host socket.
 struct Permits {
     _task: OwnedSemaphorePermit,
     _node: OwnedSemaphorePermit,
@@ -112,18 +111,17 @@ impl Outside {
         })
     }
 
-    /// The address that other nodes reach this one by, and where its managers are told.
+    /// Sets the node's advertised address and the source of its managers' addresses.
     pub(crate) fn know(&self, advertised: Option<IpAddr>, standing: watch::Receiver<Standing>) {
         self.node.know(advertised, standing);
     }
 
-    /// Where other nodes take connections between tasks: no task goes there by itself.
+    /// Sets the mesh addresses of other nodes, which tasks may not connect to directly.
     pub(crate) fn set_peers<'a>(&self, peers: impl Iterator<Item = &'a PeerNode>) {
         self.node.set_peers(peers);
     }
 
-    /// These ports are open on these addresses because services publish them: tasks may
-    /// connect there, as everybody may.
+    /// Sets the published ports and their addresses. Tasks may connect to them like any client.
     pub(crate) fn set_published(&self, ports: BTreeMap<(Protocol, u16), IpAddr>) {
         self.node.set_published(ports);
     }
@@ -133,7 +131,7 @@ impl Outside {
         self.node.allow_host_ports(ports);
     }
 
-    /// The way out of a task that is about to run.
+    /// The egress of a task that is about to run.
     pub(crate) fn exit(self: &Arc<Self>, task: Id<Task>, grant: &Grant) -> Arc<Exit> {
         let sockets = usize::try_from(grant.limits.sockets).unwrap_or(Semaphore::MAX_PERMITS);
         let exit = Arc::new(Exit {
@@ -157,7 +155,7 @@ impl Outside {
         exit
     }
 
-    /// A task's grant is another one: what it opens from now on goes by that.
+    /// Replaces a task's grant for the sockets that it opens from now on.
     pub(crate) fn regrant(&self, task: Id<Task>, grant: &Grant) {
         if let Some(exit) = self.exits.lock().get(&task).and_then(Weak::upgrade) {
             *exit.allowed.write() = allowed(grant);
@@ -194,7 +192,7 @@ impl Exit {
         Some(entries.map(|(_, addr)| *addr).collect::<Vec<_>>()).filter(|addrs| !addrs.is_empty())
     }
 
-    /// The addresses of a name in lower case that no network of the task knows.
+    /// Resolves a lower-case name that is not on the task's networks.
     pub(crate) async fn resolve(&self, name: &str) -> Result<Vec<IpAddr>, NetworkError> {
         // The task's own serial ports were looked up before.
         if name.ends_with(skep_api::Device::DOMAIN) {
@@ -217,7 +215,7 @@ impl Exit {
             return Err(NetworkError::NameUnknown);
         }
         let mut addrs = lookup::resolve(name, &self.lookups, &self.outside.lookups).await?;
-        // They could not be connected to; what is on this machine is none of the task's business.
+        // These are blocked anyway, and would reveal details of this machine.
         addrs.retain(|addr| meant(*addr).is_some_and(|addr| !is_reserved(addr)));
         if addrs.is_empty() {
             self.log_denial(name.to_owned(), Refusal::Reserved);
@@ -265,7 +263,7 @@ impl Exit {
         {
             return Ok(());
         }
-        // Before the new one: it may need what the old one held.
+        // Drop the old socket first: the new one may need its permits.
         sockets.remove(&from);
         sockets.retain(|_, socket| socket.is_open());
         let socket = Socket::open(from, member, self.permits()?)?;
@@ -308,12 +306,12 @@ impl Exit {
         self.allowed.read().clone()
     }
 
-    /// The names that led the task to an address.
+    /// The names that resolved to an address.
     fn names_of(&self, to: SocketAddr) -> Option<BTreeSet<Arc<str>>> {
         self.names.lock().recent(&meant(to.ip())?, NAMED_IDLE).cloned()
     }
 
-    /// A name led the task to an address.
+    /// Records that `name` resolved to `addr`.
     fn led(&self, name: &Arc<str>, addr: IpAddr) {
         let mut table = self.names.lock();
         let mut names = table.recent(&addr, NAMED_IDLE).cloned().unwrap_or_default();
@@ -370,7 +368,7 @@ fn allowed(grant: &Grant) -> Allowed {
     Allowed { egress: grant.egress.clone().into(), subnets: subnets.collect() }
 }
 
-/// What a guest is told of an error of the node's own sockets.
+/// Maps a host socket error to the guest's error.
 fn error(error: &io::Error) -> NetworkError {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => NetworkError::ConnectionRefused,

@@ -1,5 +1,5 @@
-//! What this node is, for those who must not reach it: its addresses, its published ports, and where
-//! its managers listen.
+//! The facts that egress rules need about this node: its addresses, its published ports and its
+//! managers' addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -18,11 +18,11 @@ pub(super) struct ThisNode(RwLock<Known>);
 
 #[derive(Default)]
 struct Known {
-    /// The address that others reach it by, which may be that of a router before it.
+    /// Its advertised address, which may be that of a router in front of it.
     advertised: Option<IpAddr>,
-    /// Tells where managers are.
+    /// The managers' addresses.
     standing: Option<watch::Receiver<Standing>>,
-    /// Where other nodes take connections between tasks.
+    /// The mesh addresses of other nodes.
     peers: BTreeSet<SocketAddr>,
     /// Where published ports listen.
     published: BTreeMap<(Protocol, u16), IpAddr>,
@@ -76,7 +76,7 @@ impl Surroundings for ThisNode {
 
     fn publishes(&self, protocol: Protocol, at: SocketAddr) -> bool {
         let known = self.known();
-        // Another program may have the port at an address where the entrance does not listen.
+        // Another process may hold the port on an address where the node does not listen.
         match known.published.get(&(protocol, at.port())).copied() {
             Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => at.is_ipv4(),
             Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => at.is_ipv6() || is_dual_stack(),
@@ -101,8 +101,7 @@ impl Surroundings for ThisNode {
     }
 }
 
-/// Whether a socket that is bound to all addresses of IPv6 has those of IPv4 too. Connecting one for
-/// datagrams sends nothing.
+/// Whether a wildcard IPv6 socket also covers IPv4. Connecting a UDP socket sends nothing.
 pub fn is_dual_stack() -> bool {
     let both = || -> std::io::Result<()> {
         let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
@@ -111,18 +110,18 @@ pub fn is_dual_stack() -> bool {
     both().is_ok()
 }
 
-/// Whether the machine has an address: only to those can a socket be bound. Asked of the kernel each
-/// time, since addresses come and go, and not all are an interface's (`ip route add local`).
+/// Whether an address is local, tested by binding to it. Not cached, since addresses change and not
+/// all belong to an interface (`ip route add local`).
 fn is_local(addr: IpAddr) -> bool {
     match UdpSocket::bind((addr, 0)) {
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => false,
-        // Nobody knows: no socket to spare, for one. Then it is better not to connect either.
+        // Unknown, for example when out of sockets: fail closed.
         Err(_) => true,
         Ok(_) => !binds_anything(addr) || is_listed(addr),
     }
 }
 
-/// Whether the machine lets sockets be bound to addresses of others (`ip_nonlocal_bind`).
+/// Whether the machine allows binding to non-local addresses (`ip_nonlocal_bind`).
 fn binds_anything(like: IpAddr) -> bool {
     let nobodys: IpAddr = match like {
         IpAddr::V4(_) => Ipv4Addr::new(192, 0, 2, 1).into(),

@@ -1,8 +1,8 @@
-//! Whether a task may connect to an address outside the swarm: a function of its grant and of what
-//! its node is.
+//! Whether a task may connect to an address outside the swarm: a function of its grant and its
+//! node's addresses.
 //!
-//! Asked at every connection and for every datagram, about the address that is then used. So it makes
-//! no difference what a name meant before, or means to others.
+//! Evaluated for every connection and datagram on the address actually used, so earlier or
+//! different DNS results do not matter.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,11 +17,11 @@ use super::address::{is_reserved, meant};
 pub(super) struct Allowed {
     /// Where it may connect to.
     pub(super) egress: Arc<[Destination]>,
-    /// What its own networks' addresses come from.
+    /// The subnets of its networks.
     pub(super) subnets: Arc<[Subnet]>,
 }
 
-/// What a node knows of itself and of its swarm.
+/// Facts about a node and its swarm.
 pub(super) trait Surroundings {
     /// Whether the address is the node's own.
     fn holds(&self, addr: IpAddr) -> bool;
@@ -33,7 +33,7 @@ pub(super) trait Surroundings {
     fn is_swarms(&self, at: SocketAddr) -> bool;
 }
 
-/// Why not.
+/// Why it is denied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error(
@@ -56,7 +56,7 @@ pub(super) enum Refusal {
     NotNamed,
 }
 
-/// Answers the address to connect to. `names` are those that led the task to it.
+/// Returns the address to connect to. `names` are the names that resolved to it.
 pub(super) fn judge(
     protocol: Protocol,
     to: SocketAddr,
@@ -71,7 +71,7 @@ pub(super) fn judge(
     let addr = meant(to.ip()).filter(|addr| is_gateway || !is_reserved(*addr));
     let addr = addr.ok_or(Refusal::Reserved)?;
     let (to, at) = (
-        // An IPv4 address that is written as an IPv6 one is an IPv4 address.
+        // An IPv4-mapped address counts as IPv4.
         SocketAddr::new(to.ip().to_canonical(), to.port()),
         SocketAddr::new(addr, to.port()),
     );
@@ -205,12 +205,12 @@ mod tests {
             ("api.example.com:443", "198.51.100.7:443", None),
             ("api.example.com:443", "[::ffff:198.51.100.7]:443", Some(NotNamed)),
             ("api.example.com:443", "198.51.100.7:80", Some(NotNamed)),
-            // No name led there.
+            // No name resolved to it.
             ("api.example.com:443", "198.51.100.8:443", Some(NotNamed)),
             ("*.example.com:*", "198.51.100.7:80", None),
             ("198.51.100.8:443", "198.51.100.8:443", None),
             ("198.51.100.8:443", "[64:ff9b::198.51.100.8]:443", None),
-            // What is named is no way around the rules.
+            // Listing an address does not bypass the rules.
             ("127.0.0.1:80,*:22", "127.0.0.1:80", Some(Reserved)),
             ("192.0.2.1:22", "192.0.2.1:22", Some(OwnNode)),
             ("192.0.2.9:2377", "192.0.2.9:2377", Some(Swarm)),

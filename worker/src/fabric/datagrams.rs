@@ -1,10 +1,9 @@
-//! A task's datagram sockets, as places that datagrams come to.
+//! The receiving side of a task's datagram sockets.
 //!
-//! There are no connections here, but there are answers: who sent to a virtual address sees the
-//! answer come from there, whichever task took the datagram; and a task answers whoever sent it
-//! something lately: another task, which managers may not have listed yet, or a client outside the
-//! networks, through the published port that it asked at. This is remembered for each socket, in
-//! tables that forget what was used least recently.
+//! Each socket tracks reply paths in LRU tables. A reply to a datagram sent to a virtual address
+//! appears to come from that address, whichever task received it. A task can reply to any recent
+//! sender: another task, even one that managers have not listed yet, or an external client, through
+//! the published port that it used.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,11 +18,11 @@ use tokio::net::UdpSocket;
 use super::Member;
 use crate::mesh::To;
 
-/// How many virtual addresses a socket sends to, before the least recent is chosen a task for anew.
+/// The most virtual addresses tracked per socket; the least recent is then balanced again.
 const FLOWS_MAX: usize = 256;
-/// How many others a socket can answer, before the least recent is forgotten.
+/// The most senders that a socket can reply to; the least recent is evicted.
 const SENDERS_MAX: usize = 4096;
-/// How long after its last datagram the sender can be answered: what Linux's connection tracking allows.
+/// How long after its last datagram a sender can get replies, as in Linux's connection tracking.
 pub(crate) const CLIENT_IDLE: Duration = Duration::from_secs(120);
 
 /// A datagram socket of a task.
@@ -33,7 +32,7 @@ pub(super) struct Port {
     senders: Table<SocketAddr, Sender>,
 }
 
-/// Who takes what this socket sends to a virtual address.
+/// The task that receives this socket's datagrams to a virtual address.
 #[derive(Clone, Copy)]
 pub(super) struct Flow {
     pub(super) task: Id<Task>,
@@ -41,18 +40,18 @@ pub(super) struct Flow {
     pub(super) real: SocketAddr,
 }
 
-/// Who sent a datagram.
+/// A datagram's sender.
 #[derive(Clone)]
 enum Sender {
     /// A task, to this address.
     Task { member: Weak<Member>, asked: SocketAddr },
-    /// A client outside, at a published port, where it has this address.
+    /// An external client with this address, at a published port.
     Client { entrance: Weak<UdpSocket>, addr: SocketAddr },
-    /// A task or a client of another node, which is answered that way.
+    /// A task or client of another node, with its reply path.
     Afar { node: Id<Node>, back: To },
 }
 
-/// How a datagram goes back to who sent one.
+/// The reply path to a sender.
 pub(super) enum Answer {
     Task { member: Arc<Member>, asked: SocketAddr },
     Client { entrance: Arc<UdpSocket>, addr: SocketAddr },
@@ -64,7 +63,7 @@ impl Port {
         Self { inbox, flows: Table::new(FLOWS_MAX), senders: Table::new(SENDERS_MAX) }
     }
 
-    /// Who took what was sent to a virtual address last.
+    /// The last receiver for a virtual address.
     pub(super) fn flow(&mut self, to: SocketAddr) -> Option<Flow> {
         self.flows.get(&to).copied()
     }
@@ -73,7 +72,7 @@ impl Port {
         self.flows.set(to, flow);
     }
 
-    /// A datagram that the task `from` sent to `to`; says whether it was taken.
+    /// Delivers a datagram from the task `from` to `to`; true if accepted.
     pub(super) fn take(
         &mut self,
         to: SocketAddr,
@@ -83,7 +82,7 @@ impl Port {
         self.hand(peer, Sender::Task { member: Arc::downgrade(from), asked: to }, data)
     }
 
-    /// A datagram from another node; says whether it was taken.
+    /// Delivers another node's datagram; true if accepted.
     pub(super) fn take_from_afar(
         &mut self,
         peer: SocketAddr,
@@ -99,21 +98,21 @@ impl Port {
     fn hand(&mut self, peer: SocketAddr, sender: Sender, data: Bytes) -> bool {
         let asked = self.flows.find(|flow| flow.real == peer);
         let taken = self.inbox.offer(Datagram { data, peer: asked.unwrap_or(peer) });
-        // An answer needs no way back of its own.
+        // A reply needs no reply path.
         if taken && asked.is_none() {
             self.senders.set(peer, sender);
         }
         taken
     }
 
-    /// A datagram from outside; says whether it was taken.
+    /// Delivers an external datagram; true if accepted.
     pub(super) fn take_from_client(
         &mut self,
         data: Bytes,
         addr: SocketAddr,
         entrance: &Arc<UdpSocket>,
     ) -> bool {
-        // A client of an entrance for both families has its IPv4 address written as an IPv6 one.
+        // A dual-stack listener reports IPv4 clients as IPv4-mapped addresses.
         let peer = SocketAddr::new(addr.ip().to_canonical(), addr.port());
         if peer.is_ipv4() != self.inbox.addr().is_ipv4() {
             return false;
@@ -126,7 +125,7 @@ impl Port {
         taken
     }
 
-    /// The way back to who sent something lately.
+    /// The reply path to a recent sender.
     pub(super) fn answer(&mut self, to: SocketAddr) -> Option<Answer> {
         match self.senders.recent(&to, CLIENT_IDLE)? {
             Sender::Task { member, asked } => {
@@ -140,7 +139,7 @@ impl Port {
     }
 }
 
-/// A map that has so many entries at most, and forgets the least recently used.
+/// A bounded map that evicts the least recently used entries.
 pub(crate) struct Table<K, V> {
     max: usize,
     entries: BTreeMap<K, (V, Instant)>,
@@ -178,7 +177,7 @@ impl<K: Ord + Clone, V> Table<K, V> {
 
     pub(crate) fn set(&mut self, key: K, value: V) {
         if !self.entries.contains_key(&key) && self.entries.len() >= self.max {
-            // A quarter at once: a flood of new ones costs each of them little.
+            // Evict a quarter at once, to amortize the cost under a flood.
             let mut used: Vec<Instant> = self.entries.values().map(|(_, used)| *used).collect();
             let (_, cut, _) = used.select_nth_unstable(self.max / 4);
             let cut = *cut;

@@ -1,4 +1,4 @@
-//! A task of this node as a place that connections come to.
+//! A local task as a network endpoint.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,9 +22,9 @@ use crate::ingress::balance::Load;
 use crate::mesh::To;
 use crate::tasks::engine::{Running, Visit};
 
-/// How many connections wait for a guest to accept them, until it says otherwise. Linux's default.
+/// The accept backlog until a guest sets one; Linux's default.
 const BACKLOG_DEFAULT: usize = 128;
-/// Ports that are given out where a guest asks for none, as the IANA has them.
+/// The IANA range of ephemeral ports.
 const EPHEMERAL_PORTS: std::ops::RangeInclusive<u16> = 49152..=65535;
 /// Where an http task is reached when its service publishes no port.
 const HTTP_PORT: u16 = 80;
@@ -38,7 +38,7 @@ pub(crate) struct Member {
     http_ports: Vec<u16>,
     /// The ports that its service publishes.
     ports: Vec<PortConfig>,
-    /// What is open with it.
+    /// Its current load.
     pub(crate) load: Arc<Load>,
     pub(super) diagnostics: Diagnostics,
     /// Signals a new listener.
@@ -100,7 +100,7 @@ impl Member {
         listening::mismatch(&targets, &listeners)
     }
 
-    /// Whether every node leads clients from a published port to that port of this task.
+    /// Whether every node routes clients from a published port to that port of this task.
     pub(crate) fn is_published(&self, protocol: Protocol, published: u16, target: u16) -> bool {
         let of = |port: &PortConfig| (port.protocol, port.published, port.target);
         let mut ports = self.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
@@ -128,7 +128,7 @@ impl Member {
         drop(left);
     }
 
-    /// A place to listen, on an address of its own.
+    /// Listens on one of its addresses.
     pub(crate) fn listen(&self, at: SocketAddr) -> Result<Listener, NetworkError> {
         let ip = at.ip();
         let mut state = self.bindable(ip)?;
@@ -144,7 +144,7 @@ impl Member {
         Ok(listener)
     }
 
-    /// A place for datagrams, on an address of its own.
+    /// Binds a datagram socket to one of its addresses.
     pub(crate) fn receive_at(&self, at: SocketAddr) -> Result<Inbox, NetworkError> {
         let ip = at.ip();
         let mut state = self.bindable(ip)?;
@@ -159,13 +159,13 @@ impl Member {
         Ok(inbox)
     }
 
-    /// A datagram that the task `from`, whose address is `peer`, sent to `to`, an address of this one;
-    /// says whether a socket took it.
+    /// Delivers a datagram from the task `from` at `peer` to this task's address `to`; true if a
+    /// socket accepted it.
     pub(super) fn take(&self, to: SocketAddr, from: (&Arc<Self>, SocketAddr), data: Bytes) -> bool {
         self.state.lock().inbox(to).is_some_and(|port| port.take(to, from, data))
     }
 
-    /// A datagram from a client outside, to a port that is published at `entrance`.
+    /// A datagram from an external client, to a port that is published at `entrance`.
     pub(crate) fn take_from_client(
         &self,
         port: u16,
@@ -178,16 +178,16 @@ impl Member {
         state.inbox(to).is_some_and(|port| port.take_from_client(data, client, entrance))
     }
 
-    /// A datagram from outside the swarm, for the socket at `at`; says whether that is still there.
+    /// Delivers an external datagram to the socket at `at`; true if that socket still exists.
     pub(crate) fn hear(&self, at: SocketAddr, datagram: Datagram) -> bool {
         let mut state = self.state.lock();
         let socket = state.own_inbox(at).filter(|port| !port.inbox.is_closed());
-        // What has no room is lost.
+        // Dropped if the inbox is full.
         socket.is_some_and(|port| port.inbox.offer(datagram) || !port.inbox.is_closed())
     }
 
-    /// A datagram that came from `node`, whose sender has the address `peer` for this task and is
-    /// answered by `back`; says whether a socket took it.
+    /// Delivers a datagram from `node`, with sender address `peer` and reply path `back`; true if a
+    /// socket accepted it.
     pub(super) fn take_from_afar(
         &self,
         to: SocketAddr,
@@ -199,12 +199,12 @@ impl Member {
         state.inbox(to).is_some_and(|port| port.take_from_afar(peer, (node, back), data))
     }
 
-    /// The way back to `to`, who sent something to the socket at `from` lately.
+    /// The reply path to `to`, a recent sender to the socket at `from`.
     pub(super) fn answer(&self, from: SocketAddr, to: SocketAddr) -> Option<Answer> {
         self.state.lock().own_inbox(from)?.answer(to)
     }
 
-    /// Who takes what its socket at `from` sends to a virtual address.
+    /// The task that receives datagrams from its socket `from` to a virtual address.
     pub(super) fn flow(&self, from: SocketAddr, to: SocketAddr) -> Option<Flow> {
         self.state.lock().own_inbox(from)?.flow(to)
     }
@@ -215,7 +215,7 @@ impl Member {
         }
     }
 
-    /// A connection from `peer` to `to`, an address of this task; none if nobody answers there.
+    /// A connection from `peer` to `to`, an address of this task; none if nothing listens there.
     pub(crate) fn accept(&self, to: SocketAddr, peer: SocketAddr) -> Option<Pipe> {
         let (near, far) = Pipe::pair();
         if let Some(handle) = self.state.lock().listener(to) {
@@ -246,8 +246,8 @@ impl Member {
         self.diagnostics.refused_client(to.port(), &listeners);
     }
 
-    /// The way into a handler, for what needs no pipe; none if it is stopping. A handler has no
-    /// port of its own, so it takes every one on which the task has no socket.
+    /// A permit to call a handler without a pipe; `None` if it is stopping. A handler has no port
+    /// of its own, so it serves every port on which the task has no socket.
     pub(crate) fn http(&self, port: u16) -> Option<Box<dyn Visit>> {
         let state = self.state.lock();
         let mut sockets = state.listeners.get(&port).into_iter().flatten();
@@ -257,8 +257,7 @@ impl Member {
         http?.enter()
     }
 
-    /// The port that it is there for: the first one that its service publishes, else where it is
-    /// found to listen.
+    /// Its main port: the first that its service publishes, or else one that it listens on.
     pub(crate) fn main_port(&self, kind: WorkloadKind) -> Option<u16> {
         let listening = || self.state.lock().listening();
         match kind {
@@ -297,7 +296,7 @@ impl Member {
         self.networks.iter().any(|network| network.addr == ip)
     }
 
-    /// What is bound already, if this is an address that a socket may be bound to.
+    /// Locks the socket state, if `ip` may be bound.
     fn bindable(&self, ip: IpAddr) -> Result<MutexGuard<'_, State>, NetworkError> {
         if !ip.is_unspecified() && !ip.is_loopback() && !self.has_addr(ip) {
             return Err(NetworkError::AddressNotBindable);
@@ -308,7 +307,7 @@ impl Member {
 }
 
 impl State {
-    /// Who listens at an address: loopback listeners hear the task itself alone.
+    /// The listener for an address. Loopback listeners accept only the task itself.
     fn listener(&self, to: SocketAddr) -> Option<&ListenerHandle> {
         let open = self.listeners.get(&to.port())?.iter().filter(|handle| !handle.is_closed());
         receiver(open, |handle| handle.addr().ip(), to.ip())
@@ -320,21 +319,21 @@ impl State {
         open.map(ListenerHandle::addr).collect()
     }
 
-    /// The lowest port that somebody listens at.
+    /// The lowest port with a listener.
     fn listening(&self) -> Option<u16> {
         let mut ports = self.listeners.iter();
         let (port, _) = ports.find(|(_, all)| all.iter().any(|handle| !handle.is_closed()))?;
         Some(*port)
     }
 
-    /// The socket that datagrams to an address come to.
+    /// The socket that receives datagrams for `to`.
     fn inbox(&mut self, to: SocketAddr) -> Option<&mut Port> {
         let at_port = self.inboxes.get_mut(&to.port())?;
         let open = at_port.iter_mut().filter(|port| !port.inbox.is_closed());
         receiver(open, |port| port.inbox.addr().ip(), to.ip())
     }
 
-    /// The socket that was bound to exactly that.
+    /// The socket bound to exactly `at`.
     fn own_inbox(&mut self, at: SocketAddr) -> Option<&mut Port> {
         self.inboxes.get_mut(&at.port())?.iter_mut().find(|port| port.inbox.addr() == at)
     }

@@ -1,12 +1,12 @@
 //! The network between tasks: names, addresses, and connections in memory between those of this node.
 //!
-//! There is no host network in here. A task resolves the names of the services it shares a network
-//! with, and connects to their addresses and its own; what these do not know is the matter of
-//! [`egress`](crate::egress). What the names mean comes from the managers' tables alone, and is replaced whole when one changes. A connection
-//! leads to the task that [`balance`](crate::ingress::balance) chooses, or to another one of its service if that
-//! does not take it: by a pipe, or by a stream to another node. Datagrams go the same ways: those of one
-//! socket to one virtual address go to one task as long as it takes them. What other nodes lead here is
-//! in [`remote`].
+//! This does not use the host network. A task resolves the services that it shares a network with,
+//! and connects to their addresses and its own; everything else goes to [`egress`](crate::egress).
+//! Names come only from the managers' tables, each replaced whole on a change. A connection goes to
+//! the task that [`balance`](crate::ingress::balance) chooses, or to another task of the service if
+//! that one refuses, over a pipe or a stream to another node. Datagrams from one socket to one
+//! virtual address stay with one task while it accepts them. [`remote`] handles traffic from other
+//! nodes.
 
 mod busy;
 mod datagrams;
@@ -53,14 +53,14 @@ pub(crate) struct Fabric {
     outside: Arc<Outside>,
     state: RwLock<State>,
     loads: Loads,
-    /// What the tasks here have to do with services.
+    /// Traffic from local tasks, by service.
     calls: Meters,
-    /// Tells when names changed.
+    /// Signals changed names.
     tables: watch::Sender<()>,
     entrances: Entrances,
 }
 
-/// The way to a task that takes a connection.
+/// A connection that a task accepted.
 pub(crate) enum Way {
     /// Into an http task of this node.
     Http(Box<dyn Visit>),
@@ -78,13 +78,13 @@ struct State {
     routed: BTreeMap<Id<Service>, BTreeSet<u16>>,
 }
 
-/// A task's way into the fabric.
+/// A task's handle to the fabric.
 pub(crate) struct TaskNetwork {
     fabric: Arc<Fabric>,
     member: Arc<Member>,
     exit: Arc<Exit>,
     service: Id<Service>,
-    /// Whose services it means first.
+    /// The stack that it resolves first.
     stack: String,
 }
 
@@ -98,27 +98,27 @@ impl Fabric {
         Arc::new(Self { mesh, outside, state, loads, calls, tables, entrances })
     }
 
-    /// The way to tasks on other nodes.
+    /// Connects to tasks on other nodes.
     pub(crate) fn mesh(&self) -> &dyn Mesh {
         &*self.mesh
     }
 
-    /// What this node has open with tasks.
+    /// This node's load on each task.
     pub(crate) const fn loads(&self) -> &Loads {
         &self.loads
     }
 
-    /// The meters of what the tasks here have to do with services.
+    /// Traffic from local tasks, by service.
     pub(crate) const fn calls(&self) -> &Meters {
         &self.calls
     }
 
-    /// The way to the world outside the swarm.
+    /// The node's egress.
     pub(crate) fn outside(&self) -> &Arc<Outside> {
         &self.outside
     }
 
-    /// What the names of a network mean from now on.
+    /// Replaces a network's name table.
     pub(crate) fn set_names(&self, table: &NameTable) {
         let names = Arc::new(Names::new(table, &self.loads, &self.calls));
         let before = self.state.write().names.insert(table.network, names);
@@ -162,13 +162,13 @@ impl Fabric {
         members
     }
 
-    /// A member was chosen for datagrams, which are over as soon as they are taken.
+    /// Records that a member was chosen for datagrams, which add no lasting load.
     pub(crate) fn choose(&self, member: &Member) {
         drop(self.loads.begin(&member.load));
     }
 
-    /// Has a task take a connection, which is open with it as long as the turn is kept. One that does
-    /// not was touched by nothing.
+    /// Connects to a task; this counts as load until the returned guard is dropped. A task that
+    /// refuses has received nothing.
     pub(crate) async fn reach(
         &self,
         target: &Target,
@@ -189,7 +189,7 @@ impl Fabric {
         Ok((way?, turn))
     }
 
-    /// Has a task answer a request, and says what it has to do until the answer has ended.
+    /// Sends a request to a task; this counts as load until the response ends.
     pub(crate) async fn ask(
         &self,
         target: &Target,
@@ -235,12 +235,12 @@ impl TaskNetwork {
         &self.exit
     }
 
-    /// The task as a place that connections come to.
+    /// The task as a network endpoint.
     pub(crate) fn member(&self) -> &Arc<Member> {
         &self.member
     }
 
-    /// The tables of its networks, the first network's first; none for one that has not come yet.
+    /// The tables of its networks, in order; `None` for one not yet received.
     fn names(&self) -> Vec<(&NetworkGrant, Option<Arc<Names>>)> {
         let state = self.fabric.state.read();
         let networks = self.member.networks.iter();
@@ -256,7 +256,7 @@ impl TaskNetwork {
         Ok(Connection { pipe, local, peer: to })
     }
 
-    /// The network that other tasks have an address on, and what that knows.
+    /// The network that has this address, and its name table.
     fn find(&self, ip: IpAddr) -> Option<(&NetworkGrant, Arc<Names>)> {
         if self.is_own(ip) {
             return None;
@@ -278,8 +278,8 @@ impl TaskNetwork {
         ip.is_loopback() || self.member.has_addr(ip)
     }
 
-    /// Has one of the tasks behind an address take a connection, or a request. A service that sleeps is
-    /// woken, and waited for.
+    /// Passes a connection or request to a task behind an address. Wakes a service that is scaled
+    /// to zero, and waits for it.
     async fn reach(
         &self,
         targets: &Targets,
@@ -293,7 +293,7 @@ impl TaskNetwork {
         if let (Err(_), Some(sleeper)) = (&reached, &targets.sleeper) {
             let mut patience = Patience::new(sleeper.wait(), Some(sleeper.clone()));
             while reached.is_err() && patience.next(tables.changed()).await.is_some() {
-                // Its tasks are others by now.
+                // Its tasks have changed.
                 let Some((network, names)) = self.find(to.ip()) else { break };
                 let Some(targets) = names.targets(to.ip()) else { break };
                 reached = self.try_reach(targets, network, to).await;
@@ -333,7 +333,7 @@ impl TaskNetwork {
     }
 }
 
-/// A guest's end of a connection, which ends the turn.
+/// The guest's end of a connection, which holds the load guard.
 fn pipe(way: Way, turn: Turn, local: SocketAddr) -> Pipe {
     match way {
         Way::Pipe(pipe) => {
@@ -359,7 +359,7 @@ fn pipe(way: Way, turn: Turn, local: SocketAddr) -> Pipe {
     }
 }
 
-/// A task that was let in by an http task of this node, with one request.
+/// A caller that a local HTTP task admitted for one request.
 struct Guest {
     visit: Box<dyn Visit>,
     turn: Turn,
@@ -379,7 +379,7 @@ impl Answerer for Guest {
 
 /// Datagrams.
 impl TaskNetwork {
-    /// Sends to one of the tasks behind an address. Nobody is told if none takes it.
+    /// Sends to one of the tasks behind an address. Silently drops it if none accepts.
     fn send_to(
         &self,
         targets: &Targets,
@@ -393,7 +393,7 @@ impl TaskNetwork {
         let here = targets.all.iter().filter(|target| target.place == Place::Here);
         let here: BTreeMap<_, _> = here.map(|t| (t.task, t.addr.unwrap_or(to.ip()))).collect();
         if !from.ip().is_unspecified() && from.ip() != network.addr {
-            // Its address means nothing on that network.
+            // Its address is invalid on that network.
             return Err(NetworkError::Unreachable);
         }
         let peer = SocketAddr::new(network.addr, from.port());
@@ -422,10 +422,10 @@ impl TaskNetwork {
             }
             return Ok(());
         }
-        // Nobody says whether another node's task takes it: its flow stays there as long as it runs.
+        // Remote delivery is not acknowledged, so the flow stays with that task while it runs.
         let target = self.fabric.loads.order(targets).find(is_afar);
         let Some(target) = target else {
-            // Datagrams don't wait; who expects an answer sends another.
+            // Datagrams are not queued; a sender that expects a reply retries.
             targets.sleeper.iter().for_each(|sleeper| drop(sleeper.wake()));
             return Err(NetworkError::ConnectionRefused);
         };
@@ -450,7 +450,7 @@ impl TaskNetwork {
     }
 
     fn send_own(&self, from: SocketAddr, to: SocketAddr, data: Bytes) -> Result<(), NetworkError> {
-        // The sender's address as the receiver sees it: where it has none of its own, the receiver's.
+        // The source address that the receiver sees; an unspecified one becomes the receiver's.
         let ip = if from.ip().is_unspecified() { to.ip() } else { from.ip() };
         let peer = SocketAddr::new(ip, from.port());
         let taken = self.member.take(to, (&self.member, peer), data);
@@ -463,7 +463,7 @@ impl TaskNetwork {
                 member.take(to, (&self.member, asked), data);
             }
             Answer::Client { entrance, addr } => {
-                // What the kernel has no room for is lost.
+                // Dropped if the kernel's buffer is full.
                 let _ = entrance.try_send_to(&data, addr);
             }
             // Lost, if that node is gone meanwhile.
@@ -495,7 +495,7 @@ impl skep_runtime::Network for TaskNetwork {
             }
             found
         };
-        // Its own stack's services first: others on a shared network may be called the same.
+        // Its own stack's services first: others on a shared network may have the same name.
         let own = Some(&self.stack).filter(|stack| !stack.is_empty());
         match own.and_then(|stack| among(stack)).or_else(|| among("")) {
             Some(mut addrs) if !addrs.is_empty() => {
@@ -526,7 +526,7 @@ impl skep_runtime::Network for TaskNetwork {
             let (way, turn, local) = self.reach(targets, network, to).await?;
             return Ok(Connection { pipe: pipe(way, turn, local), local, peer: to });
         }
-        // Its end has an address of the task's; of IPv6 it has none.
+        // The local end uses a task address; the task has no IPv6 one.
         let own = if to.is_ipv4() { self.member.any_addr() } else { Ipv6Addr::UNSPECIFIED.into() };
         let pipe = self.exit.connect(to).await?;
         Ok(Connection { pipe, local: self.member.ephemeral(own), peer: to })
@@ -567,7 +567,7 @@ impl skep_runtime::Network for TaskNetwork {
         if to.ip().is_loopback() || self.member.has_addr(to.ip()) {
             return self.send_own(from, to, data);
         }
-        // From its loopback a socket reaches nobody else.
+        // A loopback socket reaches only its own task.
         if from.ip().is_loopback() {
             return Err(NetworkError::Unreachable);
         }

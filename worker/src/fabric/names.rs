@@ -1,4 +1,4 @@
-//! What the names of one network mean, and who stands behind its addresses.
+//! One network's names, and the tasks behind its addresses.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,15 +19,15 @@ type Records = BTreeMap<Arc<str>, Arc<[IpAddr]>>;
 /// The names and addresses of one network.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
-    /// By stack: what its own services are called. That of no name has all services.
+    /// Service names by stack. The empty stack name has all services.
     addrs: BTreeMap<String, Records>,
     targets: BTreeMap<IpAddr, Targets>,
-    /// Who may speak to the tasks of this network: where each runs, and its address.
+    /// The tasks that may call on this network, with their nodes and addresses.
     callers: BTreeMap<Id<Task>, (Id<Node>, IpAddr)>,
 }
 
 impl Names {
-    /// What a table says, with the meters of its services. Names are compared in lower case.
+    /// Indexes a table, with the meters of its services. Names are compared in lower case.
     pub(crate) fn new(table: &NameTable, loads: &Loads, meters: &Meters) -> Self {
         let mut names = Self::default();
         let callers =
@@ -62,9 +62,9 @@ impl Names {
         names
     }
 
-    /// The addresses behind a name in lower case among the services of a stack, or among all if that
-    /// has no name; none if none is called that. A service that has no running task is known by its
-    /// virtual address, or by no address at all.
+    /// Resolves a lower-case name among a stack's services, or among all if `stack` is empty;
+    /// `None` if unknown. A service without running tasks resolves to its virtual address, or to an
+    /// empty list.
     pub(crate) fn resolve(&self, stack: &str, name: &str) -> Option<&[IpAddr]> {
         self.addrs.get(stack)?.get(name).map(Arc::as_ref)
     }

@@ -1,9 +1,8 @@
-//! What other nodes want of the tasks here, and what is led to theirs by a published port for datagrams.
+//! Traffic from other nodes to local tasks, and datagrams from published ports to remote tasks.
 //!
-//! The tables of this node decide, whatever the caller says: a task that calls must run on the node that
-//! the call came from, and be on a network with the task that it calls; a client must have come by a port
-//! that the task's service publishes, or by one of its routes. So a node that was taken over reaches what
-//! its own tasks reach.
+//! This node's tables authorize each call, whatever the caller claims. A calling task must run on
+//! the calling node and share a network with its target; a client must have used a published port
+//! or route of the target's service. A compromised node thus reaches only what its own tasks can.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,13 +21,13 @@ use crate::ingress::balance::Turn;
 use crate::mesh::{Call, Origin, Packet, To};
 use crate::tasks::engine::Visit;
 
-/// How long a call waits for a table that lists the caller: managers may have told its node first.
+/// How long a call waits for a table that lists the caller: its node may have been updated first.
 const TABLE_WAIT: Duration = Duration::from_secs(2);
-/// How many clients of one published port may wait for answers of other nodes' tasks; the least recent
-/// one is forgotten.
+/// The most clients per published port awaiting replies from remote tasks; the least recent is
+/// evicted.
 const CLIENTS_MAX: usize = 4096;
 
-/// A connection that a task here took, and what it has to do by it.
+/// A connection that a local task accepted, with its load guard.
 pub(crate) enum Taken {
     /// An http task serves it.
     Http { visit: Box<dyn Visit>, peer: SocketAddr, turn: Turn },
@@ -36,16 +35,16 @@ pub(crate) enum Taken {
     Listener { pipe: Pipe, turn: Turn },
 }
 
-/// Why no task took a connection.
+/// Why no task accepted a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Nobody listens there.
+    /// No listener.
     NobodyThere,
-    /// The caller may not speak to that task.
+    /// The caller may not reach that task.
     NotAllowed,
 }
 
-/// What the tables say of a call.
+/// The tables' verdict on a call.
 enum Verdict {
     Allowed {
         member: Arc<Member>,
@@ -53,11 +52,11 @@ enum Verdict {
         peer: SocketAddr,
     },
     Refused(Refusal),
-    /// They don't know the caller.
+    /// The caller is not listed.
     Unknown,
 }
 
-/// Clients outside that were led to other nodes' tasks, by the published port.
+/// External clients forwarded to remote tasks, by published port.
 #[derive(Default)]
 pub(super) struct Entrances(Mutex<BTreeMap<u16, Entrance>>);
 
@@ -125,7 +124,7 @@ impl Fabric {
         }
     }
 
-    /// Leads a datagram of a client outside, which came to a published port, to a task of another node.
+    /// Forwards an external client's datagram from a published port to a remote task.
     pub(crate) fn send_for_client(
         &self,
         (route, task): (&PortRoute, RoutedTask),
@@ -190,7 +189,7 @@ impl Entrances {
         task: RoutedTask,
     ) {
         let mut all = self.0.lock();
-        // Ports that were closed are forgotten by the way: there are few.
+        // Prune closed ports here: there are few.
         all.retain(|_, entrance| entrance.socket.strong_count() > 0);
         let new = || Entrance { socket: Weak::new(), clients: Table::new(CLIENTS_MAX) };
         let entrance = all.entry(published).or_insert_with(new);
@@ -198,14 +197,14 @@ impl Entrances {
         entrance.clients.set(client, task);
     }
 
-    /// Sends an answer to a client, if that asked this task lately.
+    /// Replies to a client, if it recently sent to this task.
     fn answer(&self, published: u16, client: SocketAddr, from: RoutedTask, data: &[u8]) {
         let mut all = self.0.lock();
         let Some(entrance) = all.get_mut(&published) else { return };
         if entrance.clients.recent(&client, CLIENT_IDLE) == Some(&from)
             && let Some(socket) = entrance.socket.upgrade()
         {
-            // What the kernel has no room for is lost.
+            // Dropped if the kernel's buffer is full.
             let _ = socket.try_send_to(data, client);
         }
     }

@@ -2,15 +2,15 @@
 //!
 //! | tasks | chosen |
 //! |---|---|
-//! | some have nothing to do for this node | of these the one that was chosen least recently |
-//! | all have something to do | the one with the least, which on another node counts twice |
+//! | some have no load from this node | the least recently chosen of these |
+//! | all have load | the least loaded; remote load counts twice |
 //! | one refused a moment ago | it is tried after all others |
 //! | its node does not respond | it comes after even those ([`attempts`](super::attempts)) |
-//! | under `--compat=swarm` | the one that was chosen least recently, whatever it has to do |
+//! | under `--compat=swarm` | the least recently chosen, regardless of load |
 //!
-//! What a task has to do is what this node has open with it, through all ports and addresses; nodes tell
-//! each other nothing. So four calls in a row show four replicas, wherever they run, and a busy node
-//! gives its own tasks more than those that it reaches over the network.
+//! A task's load is the connections and requests that this node has open with it, over all ports
+//! and addresses; nodes do not share it. Four sequential calls thus reach four replicas, wherever
+//! they run, and a busy node favours its own tasks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,16 +26,16 @@ use crate::ingress::scale_to_zero::{Sleeper, Sleepers, Using};
 use crate::mesh::Doubts;
 use crate::telemetry::traffic::Meter;
 
-/// How much more something costs that is open with a task of another node.
+/// The weight of a remote task's load.
 const ELSEWHERE_COST: usize = 2;
-/// How long a task that refused is tried last: it is stopping, or does not listen yet, or its node is
-/// not reached.
+/// How long a task that refused is tried last: it is stopping, or does not listen yet, or its node
+/// is unreachable.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
 
-/// What speaks for a task, and against it.
+/// The inputs for ranking a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// Connections and requests that are open with it.
+    /// Its open connections and requests.
     pub(crate) open: usize,
     /// When it was last chosen: a count of all choices.
     pub(crate) used: u64,
@@ -52,7 +52,7 @@ pub(crate) enum Place {
 }
 
 impl Candidate {
-    /// The least of these is the best.
+    /// The lowest cost wins.
     pub(crate) fn cost(&self, balance: Balance) -> impl Ord + Copy + use<> {
         let open = match (balance, self.place) {
             (Balance::RoundRobin, _) => 0,
@@ -63,7 +63,7 @@ impl Candidate {
     }
 }
 
-/// What this node has open with each task. A task that no table and no connection names is forgotten.
+/// This node's load on each task. A task is dropped once no table or connection refers to it.
 pub(crate) struct Loads {
     node: Id<Node>,
     began: Instant,
@@ -76,22 +76,22 @@ pub(crate) struct Loads {
 #[derive(Default)]
 struct Tasks {
     loads: BTreeMap<Id<Task>, Weak<Load>>,
-    /// How many there may be before those that are gone are taken out.
+    /// The size at which dead entries are pruned.
     full: usize,
 }
 
-/// What this node has open with a task.
+/// This node's load on a task.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     open: AtomicUsize,
     used: AtomicU64,
     /// Until when it is tried last, in milliseconds since the fabric began.
     refused_until: AtomicU64,
-    /// Its service, if that sleeps while nobody uses it.
+    /// Its service, if that scales to zero.
     sleeper: OnceLock<Arc<Sleeper>>,
 }
 
-/// A task that a port or an address leads to.
+/// A task behind a port or address.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     pub(crate) task: Id<Task>,
@@ -103,18 +103,18 @@ pub(crate) struct Target {
     load: Arc<Load>,
 }
 
-/// All tasks that a port or an address leads to.
+/// All tasks behind a port or address.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Targets {
     pub(crate) balance: Balance,
     pub(crate) all: Vec<Target>,
-    /// What is counted of the way there.
+    /// Their traffic counters.
     pub(crate) meter: Arc<Meter>,
-    /// The service, if it sleeps while nobody uses it.
+    /// The service, if it scales to zero.
     pub(crate) sleeper: Option<Arc<Sleeper>>,
 }
 
-/// Something that is open with a task, until it is dropped.
+/// Counts as load on a task until dropped.
 #[derive(Debug)]
 pub(crate) struct Turn {
     load: Arc<Load>,
@@ -128,7 +128,7 @@ impl Drop for Turn {
 }
 
 impl Loads {
-    /// Nothing is open yet on `node`.
+    /// Starts without load on `node`.
     pub(crate) fn new(node: Id<Node>) -> Self {
         let (began, choices, tasks) = (Instant::now(), AtomicU64::new(0), Mutex::default());
         Self { node, began, choices, tasks, sleepers: Arc::default(), doubts: Arc::default() }
@@ -149,18 +149,18 @@ impl Loads {
         self.doubts.nodes().contains(&target.node)
     }
 
-    /// The services that sleep while nobody uses them.
+    /// The services that scale to zero.
     pub(crate) const fn sleepers(&self) -> &Arc<Sleepers> {
         &self.sleepers
     }
 
-    /// A task as a target, with what is open with it already.
+    /// A task as a target, with its current load.
     pub(crate) fn target(&self, task: Id<Task>, node: Id<Node>, addr: Option<IpAddr>) -> Target {
         let place = if node == self.node { Place::Here } else { Place::Elsewhere };
         Target { task, node, addr, place, load: self.load(task) }
     }
 
-    /// What is open with a task.
+    /// A task's load.
     pub(crate) fn load(&self, task: Id<Task>) -> Arc<Load> {
         let mut tasks = self.tasks.lock();
         if let Some(load) = tasks.loads.get(&task).and_then(Weak::upgrade) {
@@ -168,7 +168,7 @@ impl Loads {
         }
         if tasks.loads.len() >= tasks.full {
             tasks.loads.retain(|_, load| load.strong_count() > 0);
-            // Each look at all of them is paid for by as many that came since the last.
+            // Doubling amortizes each scan over the insertions since the last.
             tasks.full = 64 + 2 * tasks.loads.len();
         }
         let load = Arc::<Load>::default();
@@ -176,8 +176,8 @@ impl Loads {
         load
     }
 
-    /// The tasks in the order in which they are to be tried. The first is found by one look at each;
-    /// the others are put in order only if it refuses.
+    /// The tasks in the order to try them. A linear scan finds the first; the rest are sorted only
+    /// if it refuses.
     pub(crate) fn order<'a>(&self, targets: &'a Targets) -> impl Iterator<Item = &'a Target> {
         let now = self.now();
         let doubted = self.doubts.nodes();
@@ -194,14 +194,14 @@ impl Loads {
         first.into_iter().chain(others.flatten())
     }
 
-    /// A task is chosen: it has something more to do for as long as the answer is kept.
+    /// Adds load to a chosen task until the result is dropped.
     pub(crate) fn begin(&self, load: &Arc<Load>) -> Turn {
         load.open.fetch_add(1, Ordering::Relaxed);
         load.used.store(self.choices.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
         Turn { load: load.clone(), _using: load.sleeper.get().map(Sleeper::enter) }
     }
 
-    /// A task that was chosen took nothing: others come first for a moment.
+    /// Briefly deprioritizes a task that refused.
     pub(crate) fn refused(&self, target: &Target) {
         let until = self.now() + u64::try_from(REFUSED_FOR.as_millis()).unwrap_or(u64::MAX);
         target.load.refused_until.store(until, Ordering::Relaxed);
@@ -213,7 +213,7 @@ impl Loads {
 }
 
 impl Targets {
-    /// Says how their service sleeps, if it does: what is open with them keeps it awake.
+    /// Sets their service's scale-to-zero settings; load on them keeps it awake.
     pub(crate) fn may_sleep(&mut self, loads: &Loads, service: Id<Service>, how: Option<Sleeps>) {
         self.sleeper = how.map(|how| loads.sleepers.of(service, how));
         let Some(sleeper) = &self.sleeper else { return };
@@ -256,8 +256,8 @@ mod tests {
 
     const HERE: u128 = 1;
 
-    /// `h3@7` is a task of this node with three things open that was chosen as the seventh; `e` is one of
-    /// another node, and an `!` says that it refused.
+    /// `h3@7` is a local task with load 3 that was the seventh choice; `e` marks a remote task, and
+    /// `!` one that refused.
     fn candidate(text: &str) -> Candidate {
         let (place, rest) = text.split_at(1);
         let (rest, refused) = match rest.strip_suffix('!') {
@@ -282,7 +282,7 @@ mod tests {
             ("h3@2 e1@1", "e1@1", "e1@1"),
             ("h2@3 e1@1", "e1@1", "e1@1"),
             ("h2@1 e1@3", "h2@1", "h2@1"),
-            // Who refused is left for last.
+            // A task that refused comes last.
             ("h0@1! e5@2", "e5@2", "e5@2"),
             ("h3@1! e0@2!", "e0@2!", "h3@1!"),
         ] {

@@ -1,6 +1,5 @@
-//! Who has to go when a port has as many connections as it may: of the clients that ask nothing, the one
-//! that did so for the longest time. Thousands that connect and say nothing, or half of something, keep
-//! nobody out.
+//! Evicts the longest idle client when a port reaches its connection limit, so that thousands of
+//! silent clients or partial requests cannot lock others out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +8,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// The clients of a port whose requests are led one by one.
+/// The clients of a port that balances per request.
 #[derive(Default)]
 pub(super) struct Clients {
     all: Mutex<BTreeMap<u64, Arc<State>>>,
-    /// Counts what happens: the order is all that matters.
+    /// A logical clock: only the order matters.
     moments: AtomicU64,
 }
 
@@ -24,7 +23,7 @@ pub(super) struct Client {
     among: Arc<Clients>,
 }
 
-/// A request that is not answered to its end.
+/// A request whose response is unfinished.
 pub(super) struct Asking {
     state: Arc<State>,
     among: Arc<Clients>,
@@ -33,7 +32,7 @@ pub(super) struct Asking {
 #[derive(Default)]
 struct State {
     asking: AtomicUsize,
-    /// Since when it asks nothing.
+    /// When it became idle.
     silent: AtomicU64,
     dismissed: CancellationToken,
 }
@@ -46,7 +45,7 @@ impl Clients {
         Client { id, state, among: self.clone() }
     }
 
-    /// Has the one go that was silent for the longest time.
+    /// Evicts the longest idle client.
     pub(super) fn dismiss_one(&self) {
         let all = self.all.lock();
         let silent =
@@ -62,18 +61,18 @@ impl Clients {
 }
 
 impl Client {
-    /// It asks something.
+    /// Starts a request.
     pub(super) fn ask(&self) -> Asking {
         self.state.asking.fetch_add(1, Ordering::Relaxed);
         Asking { state: self.state.clone(), among: self.among.clone() }
     }
 
-    /// Whether it has to wait for an answer.
+    /// Whether it awaits a response.
     pub(super) fn asks(&self) -> bool {
         self.state.asks()
     }
 
-    /// Waits until its place is needed.
+    /// Waits until it is evicted.
     pub(super) async fn dismissed(&self) {
         self.state.dismissed.cancelled().await;
     }

@@ -1,9 +1,8 @@
-//! Requests to http services, each led to a task by itself.
+//! Per-request balancing for HTTP services.
 //!
-//! The node speaks HTTP with the client, so that a connection that is kept alive outlives any task. One
-//! request goes to one task, and to another one when it is refused. Once it may have done something it is
-//! never sent again, but for those that ask for something, have no body and change nothing: they are
-//! repeated once when their task is lost before it answered.
+//! The node terminates HTTP, so a keep-alive connection outlives any task. A request goes to one
+//! task, and to another if refused. It is never resent once it may have had an effect, except that
+//! a safe request without a body is retried once if its task is lost before responding.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,7 +36,7 @@ const WAITING_MAX: usize = 4096;
 /// How many unanswered requests of a port are logged at once; after that, one a second.
 const FAILURES_LOGGED_MAX: u64 = 10;
 
-/// An answer's body, which ends the turn of the task that gives it, if one does.
+/// A response body that holds the responding task's load guard, if any.
 pub(super) type AnswerBody = Held<HttpBody, Option<Turn>>;
 
 /// The requests for one published port, or for the routes of one service.
@@ -68,13 +67,13 @@ pub(super) struct Delivery {
 #[derive(Clone, Copy)]
 pub(super) struct ServedBy(pub(super) Id<Task>);
 
-/// Why a request was not answered.
+/// Why a request got no response.
 enum Unanswered {
-    /// No task took it: here it is, untouched.
+    /// No task accepted it; returned unchanged.
     Refused(Box<Request<HttpBody>>),
-    /// Every task that could take it has too many already.
+    /// Every eligible task is at its limit.
     Busy,
-    /// Its task was lost, and it may have done something.
+    /// Its task was lost, and it may have had an effect.
     Lost,
 }
 
@@ -169,7 +168,7 @@ impl Requests {
         tracing::warn!(service = route.port.name, method, path, "a request failed: {reason}");
     }
 
-    /// Asks again and again, as long as the service has its clients wait for a task.
+    /// Retries for as long as the service lets clients wait for a task.
     async fn wait(
         &self,
         mut request: Request<HttpBody>,
@@ -187,7 +186,7 @@ impl Requests {
         Err(Unanswered::Refused(Box::new(request)))
     }
 
-    /// Has the first task that takes the request answer it.
+    /// Sends the request to the first task that accepts it.
     async fn ask(
         &self,
         route: &Route,

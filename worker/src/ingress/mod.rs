@@ -1,20 +1,19 @@
-//! The published ports: where the world outside reaches tasks.
+//! Published ports, through which external clients reach tasks.
 //!
-//! The node listens on a port exactly as long as managers say that it is published. What comes in goes
-//! to the task that [`balance`](crate::ingress::balance) chooses, on whichever node that runs: each request by
-//! itself where the service answers http ([`http`]), else each connection whole ([`stream`]), else a
-//! client's datagrams as long as they keep coming ([`udp`]). The HTTP and HTTPS ports choose the service by
-//! host name ([`routes`]).
+//! The node listens on a port exactly while managers publish it. Traffic goes to the task that
+//! [`balance`](crate::ingress::balance) chooses, on any node: per request for HTTP services
+//! ([`http`]), otherwise per connection ([`stream`]) or per active client for datagrams ([`udp`]).
+//! The HTTP and HTTPS ports choose the service by host name ([`routes`]).
 //!
-//! | what is led to a task | outcome |
+//! | situation | outcome |
 //! |---|---|
-//! | the task refuses, or its node is not reached | another one is tried: nothing was sent yet |
-//! | none takes it | the client waits for one, as long as its service says |
-//! | the task stops | it has its grace period to finish what it took |
-//! | the node stops | its tasks end; what is under way through it to others has some seconds |
+//! | the task refuses, or its node is unreachable | another one is tried: nothing was sent yet |
+//! | no task accepts | the client waits, up to its service's limit |
+//! | the task stops | it has its grace period to finish accepted work |
+//! | the node stops | its tasks stop; traffic through it to other nodes gets a few seconds |
 //!
-//! A port that can't be opened is a trouble of the tasks behind it, told in their status, and is
-//! tried again; it never keeps a task from running.
+//! A port that cannot be opened is reported in its tasks' status and retried; it never keeps a task
+//! from running.
 
 mod access_log;
 pub(crate) mod attempts;
@@ -64,19 +63,18 @@ use crate::sockets::Listener;
 use crate::telemetry::otlp::Tracer;
 use crate::telemetry::traffic::{Metered, Meters};
 
-/// How many connections one port has at once; more wait in the kernel, unless one that asks nothing
-/// makes room ([`clients`]). Each costs some 20 KB with its buffers, and a file descriptor.
+/// The most connections per port; more wait in the kernel, unless an idle client is evicted
+/// ([`clients`]). Each costs some 20 KB with its buffers, and a file descriptor.
 const CONNECTIONS_MAX: usize = if cfg!(test) { 64 } else { 4096 };
 /// How many failed ports a task's status names: a whole range can fail for one reason.
 const TROUBLES_SHOWN_MAX: usize = 4;
-/// How soon it is looked again for one that makes room.
+/// The interval between eviction attempts.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
-/// How long to pause when the machine can't give another descriptor.
+/// The pause after running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a node that stops waits for answers to requests that it passed on: tasks have as long to end
-/// by default.
+/// How long a stopping node waits for forwarded requests: the default grace period of tasks.
 const REQUESTS_END_MAX: Duration = Duration::from_secs(10);
-/// How long it waits for other connections: nobody knows what is under way on them.
+/// How long it waits for other connections, whose activity is unknown.
 const STREAMS_END_MAX: Duration = Duration::from_secs(1);
 
 /// The published ports of a node.
@@ -96,16 +94,16 @@ pub(crate) struct Publisher {
 /// A published port.
 type PortKey = (Protocol, u16);
 
-/// Whether what is wrong with ports is another thing than before.
+/// Whether the ports' errors changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Troubles {
-    /// It is.
+    /// They did.
     Changed,
-    /// It is not.
+    /// They did not.
     Same,
 }
 
-/// Where connections come in.
+/// State shared by listeners.
 #[derive(Clone)]
 struct Entrance {
     fabric: Arc<Fabric>,
@@ -116,10 +114,10 @@ struct Entrance {
     tracer: Option<Tracer>,
     access_log: Option<AccessLog>,
     proxies: watch::Sender<TrustedProxies>,
-    /// Connections whose requests are led one by one, and all others.
+    /// Connections balanced per request, and all others.
     requests: TaskTracker,
     streams: TaskTracker,
-    /// Nothing is led any more.
+    /// Aborts all forwarding.
     cut: CancellationToken,
 }
 
@@ -131,7 +129,7 @@ struct OpenPort {
 }
 
 impl Publisher {
-    /// No port yet; those to come are opened on `addr`.
+    /// Starts without ports; later ones listen on `addr`.
     pub(crate) fn new(addr: IpAddr, fabric: Arc<Fabric>, tracer: Option<Tracer>) -> Self {
         let descriptors = DescriptorShares::of(getrlimit(Resource::Nofile).current);
         let entrance = Entrance {
@@ -208,12 +206,12 @@ impl Publisher {
             ports.map(|port| ((port.protocol, port.at.port()), port.at.ip())).collect();
     }
 
-    /// What came through the ports of each service.
+    /// Traffic on each service's ports.
     pub(crate) fn meters(&self) -> Meters {
         self.entrance.meters.clone()
     }
 
-    /// These are the published ports now. Says whether their troubles are others than before.
+    /// Replaces the published ports. Returns whether their errors changed.
     pub(crate) async fn set(&mut self, routes: impl Iterator<Item = PortRoute>) -> Troubles {
         let keyed = routes.map(|route| ((route.protocol, route.published), Arc::new(route)));
         self.routes = keyed.collect();
@@ -222,7 +220,7 @@ impl Publisher {
         self.retry().await
     }
 
-    /// Closes what is published no more, and opens what is not open yet.
+    /// Closes unpublished ports and opens missing ones.
     pub(crate) async fn retry(&mut self) -> Troubles {
         self.close_unpublished().await;
         let (published, reserved) = (&self.routes, &self.reserved);
@@ -237,14 +235,14 @@ impl Publisher {
         if before == self.troubles && !has_news { Troubles::Same } else { Troubles::Changed }
     }
 
-    /// The node's tasks have ended and its ports are closed: waits for what is still under way to tasks
-    /// elsewhere, and cuts off what does not end.
+    /// Drains traffic to remote tasks, then aborts the rest. Called after the node's tasks have
+    /// stopped and its ports are closed.
     pub(crate) async fn finish(self) {
         let Entrance { requests, streams, cut, .. } = self.entrance;
         let ends = [(requests, REQUESTS_END_MAX), (streams, STREAMS_END_MAX)];
         let ends = ends.map(|(connections, limit)| async move {
             connections.close();
-            // What has not ended by then is cut off.
+            // Anything still open is aborted.
             let _ = timeout(limit, connections.wait()).await;
         });
         futures_util::future::join_all(ends).await;
@@ -266,7 +264,7 @@ impl Publisher {
         troubles.take(TROUBLES_SHOWN_MAX).map(String::as_str).collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether a port may be opened later that can't be now.
+    /// Whether a failed port should be retried.
     pub(crate) fn wants_retry(&self) -> bool {
         !self.troubles.is_empty() || !self.http_routes.listeners.error().is_empty()
     }
@@ -277,11 +275,11 @@ impl Publisher {
                 || addr != self.addresses.get(port).unwrap_or(&self.addr)
         });
         let gone: Vec<_> = gone.collect();
-        // Before they are closed: another program may have them next.
+        // Before they are closed: another process may bind them next.
         self.tell_tasks();
         for (_, (_, port)) in gone {
             port.accepting.abort();
-            // Once that has ended, the port is closed: the next to open it must find it free.
+            // Wait until the port is closed, so that the next bind finds it free.
             let _ = port.accepting.await;
         }
     }
@@ -299,7 +297,7 @@ impl Publisher {
         for (key, route) in &self.routes {
             let led = || Arc::new(Route::new(route.clone(), &self.entrance));
             if let Some((_, open)) = self.open.get(key) {
-                // Whoever waits for a task looks again when it is told of a change.
+                // Each notification makes waiting clients retry.
                 if open.route.borrow().port != *route {
                     open.route.send_replace(led());
                 }
@@ -346,8 +344,8 @@ impl Entrance {
         Ok(OpenPort::new(route, closed, port.accept(listener)))
     }
 
-    /// Leads a connection until it ends, or nothing is led any more. What leads it comes in a box: a task
-    /// would hold it twice, and thousands wait.
+    /// Forwards a connection until it ends or is aborted. The future is boxed because the spawned
+    /// task would hold it twice, and thousands may be waiting.
     fn lead(
         &self,
         mut led: Pin<Box<impl Future<Output = ()> + Send + 'static>>,
@@ -388,7 +386,7 @@ impl Port {
         }
     }
 
-    /// Waits for room for one more connection, and makes some if there is none.
+    /// Waits for a connection permit, evicting a client if needed.
     async fn room(&self, connections: &Arc<Semaphore>) -> impl Send + 'static + use<> {
         loop {
             // A port takes at most five sixths of the connections that other ports left free, so a
@@ -408,13 +406,13 @@ impl Port {
         }
     }
 
-    /// Leads a connection, which outlives the listener: what is under way when a port closes is the
-    /// task's to end.
+    /// Forwards a connection. It outlives the listener: after a port closes, the task ends its open
+    /// connections.
     fn take(&self, socket: TcpStream, peer: SocketAddr, permit: impl Send + 'static) {
-        // Small answers must not wait for more to come.
+        // Do not delay small responses.
         let _ = socket.set_nodelay(true);
         let Ok(at) = socket.local_addr() else { return };
-        // An entrance for both families has IPv4 addresses written as IPv6 ones.
+        // A dual-stack listener reports IPv4-mapped addresses.
         let plain = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
         let ends = (plain(peer), plain(at));
         match &self.server.destination {

@@ -1,15 +1,15 @@
-//! The header of the PROXY protocol, version 2: who a connection is from, for servers that ask for it.
+//! The PROXY protocol v2 header, which identifies the client to servers that opt in.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// What it begins with, which is no beginning of any other protocol.
+/// The signature, which no other protocol starts with.
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
-/// Version 2, passed on for somebody else.
+/// Version 2, command PROXY.
 const VERSION_AND_COMMAND: u8 = 0x21;
 const TCP_OVER_IPV4: u8 = 0x11;
 const TCP_OVER_IPV6: u8 = 0x21;
 
-/// Says that a connection to the address `at` came from `client`.
+/// The header for a connection from `client` to `at`.
 pub(super) fn header(client: SocketAddr, at: SocketAddr) -> Vec<u8> {
     let (family, addresses) = match (client.ip().to_canonical(), at.ip().to_canonical()) {
         (IpAddr::V4(client), IpAddr::V4(at)) => {

@@ -1,4 +1,5 @@
-//! One request to one task: what may become of it, and how it is put to a task that speaks http itself.
+//! One request to one task: its possible outcomes, and how it is sent to a task that serves HTTP
+//! itself.
 
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Body;
@@ -13,13 +14,13 @@ use super::response::plain;
 use super::websocket::{Handshake, set_upgrade_headers};
 use crate::tasks::engine::Stream;
 
-/// Why a task gave no answer. The request comes back where it may go to another one.
+/// Why a task did not respond. The request is returned if another task may get it.
 pub(crate) enum Silence {
-    /// It takes none, and this one is untouched.
+    /// It refused; the request is unchanged.
     Refused(Box<Request<HttpBody>>),
-    /// It has too many already; untouched as well.
+    /// It is at its limit; the request is unchanged.
     Busy(Box<Request<HttpBody>>),
-    /// It was lost, and may have done something. What [`is_repeatable`] comes back.
+    /// It was lost, possibly after an effect. Returns a request that [`is_repeatable`].
     Lost(Option<Box<Request<HttpBody>>>),
 }
 
@@ -27,7 +28,7 @@ pub(crate) enum Silence {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Repeated;
 
-/// Whether a request can be said twice: it has no body, and changes nothing.
+/// Whether a request is safe to retry: it has no body, and changes nothing.
 pub(crate) fn is_repeatable(request: &Request<HttpBody>) -> bool {
     request.method().is_safe() && request.body().is_end_stream()
 }
@@ -40,7 +41,7 @@ pub(crate) async fn ask_over(
     let Ok((mut sender, connection)) = http1::handshake(TokioIo::new(pipe)).await else {
         return Err(Silence::Refused(Box::new(request)));
     };
-    // It ends with the answer, or when either end goes away.
+    // It ends with the response, or when either side closes.
     tokio::spawn(connection.with_upgrades());
     let copy = is_repeatable(&request).then(|| Box::new(copy(&request)));
     readdress(&mut request);
@@ -71,7 +72,7 @@ pub(crate) async fn ask_over(
     }
 }
 
-/// Makes it a request for the server itself, over HTTP/1.1, whatever the client spoke.
+/// Rewrites it as an origin-form HTTP/1.1 request, whatever the client used.
 fn readdress(request: &mut Request<HttpBody>) {
     let authority = request.uri().authority().map(|authority| authority.as_str().to_owned());
     let path = request.uri().path_and_query().map(|path| path.as_str().parse::<Uri>());
@@ -79,7 +80,7 @@ fn readdress(request: &mut Request<HttpBody>) {
     *request.version_mut() = Version::HTTP_11;
     let headers = request.headers_mut();
     if headers.contains_key(header::TRANSFER_ENCODING) {
-        // Whoever says both means the other one; what is sent on is measured again.
+        // `Transfer-Encoding` takes precedence; the forwarded body is framed again.
         headers.remove(header::CONTENT_LENGTH);
     }
     remove_hop_by_hop(headers);

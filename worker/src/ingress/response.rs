@@ -1,4 +1,4 @@
-//! Answers of http tasks.
+//! Responses of HTTP tasks.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,10 +10,10 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use skep_runtime::HttpBody;
 
-/// What a client is told whose request no task has room for.
+/// The response body when every task's queue is full.
 pub(crate) const TOO_MANY: &str = "too many queued requests\n";
 
-/// An answer that no task gave.
+/// A response from the node itself.
 pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<HttpBody> {
     let body = Full::new(text.into()).map_err(|never| match never {}).boxed_unsync();
     let mut answer = Response::new(body);
@@ -22,7 +22,7 @@ pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Http
     answer
 }
 
-/// An answer's body, with what is over when it has ended.
+/// A response body that holds a guard until it ends.
 pub(crate) struct Held<B, T> {
     body: B,
     _held: T,

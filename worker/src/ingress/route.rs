@@ -1,4 +1,4 @@
-//! Where a published port leads.
+//! The targets of a published port.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::Entrance;
 use crate::ingress::balance::Targets;
 use crate::ingress::scale_to_zero::Patience;
 
-/// Where a published port leads now.
+/// A published port's current targets.
 pub(super) struct Route {
     pub(super) port: Arc<PortRoute>,
     pub(super) targets: Targets,
@@ -36,14 +36,14 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// It begins now, for as long as the route says.
+    /// Starts the wait, with the route's timeout.
     pub(super) fn new(route: watch::Receiver<Arc<Route>>) -> Self {
         let now = route.borrow().clone();
         let wait = now.port.wait.max(crate::sockets::resume_left());
         Self { route, patience: Patience::new(wait, now.targets.sleeper.clone()) }
     }
 
-    /// Waits until the port may lead somewhere, and says where; none once it was long enough, or the
+    /// Waits until the port may have a target, and returns its route; `None` on timeout or if the
     /// port is closed.
     pub(super) async fn next(&mut self) -> Option<Arc<Route>> {
         self.patience.next(self.route.changed()).await?;

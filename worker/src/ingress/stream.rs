@@ -1,4 +1,4 @@
-//! Connections that are led whole: to the one task that takes them.
+//! Connections that are forwarded whole to one task.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,8 +18,7 @@ use crate::ingress::balance::Turn;
 use crate::mesh::{Origin, copy_both};
 use crate::telemetry::traffic::Metered;
 
-/// Leads a connection of a client, which asked for an address of this node, to a task. If none takes it
-/// in time, it is closed.
+/// Forwards a client's connection from this node to a task. Closes it if no task accepts in time.
 pub(super) async fn lead(
     fabric: Arc<Fabric>,
     route: watch::Receiver<Arc<Route>>,
@@ -42,7 +41,7 @@ pub(super) async fn lead(
             None => return now.targets.meter.failure(),
         }
     };
-    // Whoever has a task does not wait for one.
+    // The client has a task and no longer waits.
     drop(waiting);
     if let Some(line) = line {
         line.accepted();
@@ -78,6 +77,6 @@ async fn join(
     {
         return;
     }
-    // Either end may break off; there is nobody to tell.
+    // Either side may disconnect; there is nothing to report.
     let _ = copy_both(&mut socket, &mut task).await;
 }

@@ -1,9 +1,8 @@
 //! Published ports for datagrams.
 //!
-//! The first datagram of a client chooses a task; those that follow go to the same one, as with a
-//! connection, until it takes none any more or the client was silent for some time. The task answers
-//! through the same port. What nobody here takes is led to a task of another node; what that does not
-//! take is lost.
+//! A client's first datagram selects a task. Later ones follow it, like a connection, until the
+//! task stops accepting or the client goes idle. The task replies through the same port. If no
+//! local task accepts a datagram, it goes to a remote task, and is dropped if that refuses.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +19,7 @@ use super::{ACCEPT_PAUSE, Entrance, OpenPort, Route};
 use crate::fabric::{CLIENT_IDLE, Table};
 use crate::ingress::balance::{Place, Target};
 
-/// How many clients of one port keep their task; the least recent one is chosen a task for anew.
+/// The most clients per port that keep their task; the least recent is then balanced again.
 const CLIENTS_MAX: usize = 4096;
 
 impl Entrance {
@@ -89,7 +88,7 @@ impl Entrance {
             drop(loads.begin(target.load()));
             clients.set(client, target.task);
         } else if let Some(sleeper) = &route.targets.sleeper {
-            // Datagrams don't wait; the client will send another.
+            // Datagrams are not queued; the client will retry.
             drop(sleeper.wake());
         }
     }

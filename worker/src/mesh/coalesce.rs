@@ -1,4 +1,4 @@
-//! Has links send what several connections say in one packet, if they say it at once.
+//! Coalesces concurrent writes of a link's connections into one packet.
 
 use std::io;
 use std::pin::Pin;
@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 
-/// As [`TokioRuntime`], but whoever is woken lets those go first who are ready already.
+/// Like [`TokioRuntime`], but a woken task first yields to those already runnable.
 ///
-/// tokio runs next whom a task woke: a link would send each request the moment that it was written, in a
-/// packet to itself, while others are about to write theirs.
+/// tokio runs a just-woken task next, so a link would send each request immediately in its own
+/// packet, while others are about to be written.
 #[derive(Debug)]
 pub(super) struct Unhurried;
 
@@ -35,7 +35,7 @@ impl Runtime for Unhurried {
 
 struct LetOthersFirst {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
-    /// Since it was woken last.
+    /// Since its last wake-up.
     did: bool,
 }
 
@@ -45,7 +45,7 @@ impl Future for LetOthersFirst {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         self.did = !self.did;
         if self.did {
-            // Who wakes itself stands in the queue behind all others.
+            // A task that wakes itself goes to the back of the queue.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -66,7 +66,7 @@ mod tests {
         const WRITERS: usize = 8;
         let (written, word) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
         let (sent, sending) = oneshot::channel();
-        // On the worker's own thread, so that nobody starts before all are ready.
+        // On the worker's own thread, so that none starts before all are ready.
         let all = async move {
             let (count, woken) = (written.clone(), word.clone());
             Unhurried.spawn(Box::pin(async move {

@@ -1,9 +1,9 @@
-//! One http request to a task of another node, and its answer.
+//! One HTTP request to a remote task, and its response.
 //!
-//! Each has a stream to itself, on which no http is spoken: the other node hands the request to the task
-//! as one of its own. What can be said twice goes out together with the call, and the answer comes with
-//! the word that it was taken, so that both take a packet as a rule. Any other request waits until a task
-//! took it, and goes untouched to another one if none did.
+//! Each request has its own stream, without HTTP framing: the remote node passes it to the task
+//! like a local one. A request that is safe to retry is sent with the call, and its response comes
+//! with the acceptance, so each usually takes one packet. Any other request waits for acceptance,
+//! and goes unchanged to another task if refused.
 
 mod body;
 #[cfg(test)]
@@ -28,12 +28,12 @@ use crate::ingress::request::{Silence, ask_over, empty, is_repeatable};
 use crate::ingress::response::{TOO_MANY, plain};
 use crate::tasks::engine::Stream;
 
-/// How long the head of a request may take, which the caller has at hand.
+/// The timeout for a request's head, which the caller already has.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection that another node opened.
 pub(super) trait Called: Stream + Sized + 'static {
-    /// Waits until the caller wants no answer any more.
+    /// Waits until the caller cancels.
     fn given_up(&self) -> impl Future<Output = ()> + Send + use<Self>;
 
     /// The health of its path.
@@ -47,7 +47,7 @@ pub(super) trait Called: Stream + Sized + 'static {
     }
 }
 
-/// What a connection for a request is opened for.
+/// The purpose of a request's connection.
 pub(super) fn purpose(request: &Request<HttpBody>) -> Purpose {
     if is_repeatable(request) { Purpose::RequestAtOnce } else { Purpose::Request }
 }
@@ -63,7 +63,7 @@ pub(super) async fn ask(
     let mut heard = Heard::new(from);
     head::put_request(&request, &mut out);
     if purpose(&request) == Purpose::Request {
-        // It is sent while the answer comes, or for as long as anybody wants that.
+        // The body is sent concurrently, for as long as the response is wanted.
         let sending = tokio::spawn(send(to, out, request.into_body()));
         heard.keep(AbortOnDropHandle::new(sending));
         return hear(heard).await.map_err(|error| lost(&error, None));
@@ -99,8 +99,8 @@ fn lost(error: &io::Error, request: Option<Box<Request<HttpBody>>>) -> Silence {
     Silence::Lost(request)
 }
 
-/// Has a task that took a connection answer the request that comes over it. The caller is told of a task
-/// that is lost by the end of the connection.
+/// Passes the request on an accepted connection to its task. If the task is lost, the caller sees
+/// the connection close.
 pub(super) async fn answer(
     taken: Taken,
     purpose: Purpose,
@@ -108,7 +108,7 @@ pub(super) async fn answer(
 ) -> io::Result<()> {
     let mut out = BytesMut::new();
     match purpose {
-        // The word goes out with the answer.
+        // The acceptance is sent with the response.
         Purpose::RequestAtOnce => out.put_u8(TAKEN),
         Purpose::Request | Purpose::Connection => {
             stream.write_u8(TAKEN).await?;
@@ -130,7 +130,7 @@ pub(super) async fn answer(
             Taken::Listener { pipe, turn } => (ask_over(pipe, request).await, turn),
         }
     };
-    // The task has it to do until the answer is sent.
+    // It counts as load until the response is sent.
     let (answered, _turn) = tokio::select! {
         answered = asking => answered,
         () = given_up => return Ok(()),
@@ -147,7 +147,7 @@ pub(super) async fn answer(
         }
     };
     head::put_response(&answer, &mut out);
-    // As on a wire, whatever the task writes.
+    // HEAD has no body, whatever the task writes.
     let body = if is_head { empty() } else { answer.into_body() };
     send(to, out, body).await
 }

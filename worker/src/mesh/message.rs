@@ -1,4 +1,4 @@
-//! What nodes say to each other about their tasks' connections: `mesh.proto`.
+//! Messages between nodes about task connections: `mesh.proto`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,35 +16,35 @@ use super::{Call, Origin, Packet, To};
 /// How long a call may be: two ids, an address and some numbers take half of this.
 const CALL_BYTES_MAX: usize = 256;
 
-/// The longest datagram, with what is said about it.
+/// The longest datagram, including its metadata.
 pub(super) const PACKET_BYTES_MAX: usize = DATAGRAM_MAX + CALL_BYTES_MAX;
 
-/// A task took the connection.
+/// A task accepted the connection.
 pub(super) const TAKEN: u8 = 1;
 /// None did.
 pub(super) const REFUSED: u8 = 0;
 /// The task has too many requests already.
 pub(super) const BUSY: u8 = 2;
 
-/// What stands where a call has its length, if datagrams follow instead: each with its own length, in
-/// four bytes. Only where they can't go as datagrams.
+/// Replaces a call's length if datagrams follow, each with a four-byte length. Used only where
+/// native datagrams are unavailable.
 pub(super) const PACKETS: u16 = 0;
 
 /// Stands in place of a store's ID.
 const REPLICAS: &[u8] = b"group";
 
-/// What a node wants of another one with a connection.
+/// The request that opens a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Asked {
-    /// To be led to a task.
+    /// To connect to a task.
     Task(Call, Purpose),
     /// To send datagrams.
     Packets,
-    /// Nothing: it tells where a manager is.
+    /// To announce a manager's address.
     Manager(SocketAddr),
     /// To use a store whose home is the called node.
     Store(Id<StoreRecord>),
-    /// Something of the group of replicated stores, which the stream goes on to say.
+    /// To reach the group of replicated stores; details follow on the stream.
     Replicas,
     /// To send the rest of a stream, or to report that the link with this key is broken.
     Continues(Key),
@@ -53,15 +53,15 @@ pub(super) enum Asked {
 /// What a connection is opened for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Whatever the tasks say to each other.
+    /// A byte stream between tasks.
     Connection,
-    /// One request, which is sent once a task took it.
+    /// One request, sent once a task accepts.
     Request,
-    /// One request that comes along with the call.
+    /// One request, sent with the call.
     RequestAtOnce,
 }
 
-/// A call as it goes on the wire, with its length before it.
+/// Encodes a call with a length prefix.
 pub(super) fn call_bytes(call: &Call, purpose: Purpose) -> Vec<u8> {
     let purpose = match purpose {
         Purpose::Connection => pb::MeshPurpose::Connection,
@@ -110,7 +110,7 @@ fn bytes_of(call: &pb::MeshCall) -> Vec<u8> {
     [&len.to_be_bytes()[..], &call].concat()
 }
 
-/// Reads how a connection begins.
+/// Reads the opening request.
 pub(super) async fn read_asked(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Asked> {
     let len = usize::from(from.read_u16().await?);
     if len == usize::from(PACKETS) {
@@ -142,7 +142,7 @@ pub(super) async fn read_asked(from: &mut (impl AsyncRead + Unpin)) -> io::Resul
     Ok(Asked::Task(call.try_into()?, purpose))
 }
 
-/// A datagram as it goes on the wire.
+/// Encodes a datagram.
 pub(super) fn packet_bytes(packet: &Packet) -> Bytes {
     let to = match packet.to {
         To::Task(call) => pb::mesh_packet::To::Task((&call).into()),

@@ -47,21 +47,21 @@ pub(crate) use self::reach::{Doubts, Reach};
 use crate::ingress::request::Silence;
 use crate::tasks::engine::Stream;
 
-/// What is spoken over the links, as TLS names it.
+/// The ALPN protocol name of links.
 pub const MESH_ALPN: &[u8] = b"skep-mesh/1";
-/// Where nodes take connections between tasks, unless that is taken: Swarm's port for the same.
+/// The mesh port, unless it is in use; Swarm uses the same one.
 pub const MESH_PORT: u16 = 7946;
 
-/// Where and as whom a node takes part in the mesh.
+/// A node's mesh address and identity.
 #[derive(Clone)]
 pub struct MeshConfig {
     /// The address to listen on.
     pub addr: IpAddr,
     /// The port to listen on; another one if it is taken.
     pub port: u16,
-    /// Who the node is.
+    /// Its credentials.
     pub passport: Arc<dyn Passport>,
-    /// Hears from other nodes where a manager is. Whoever is there has to prove to be one.
+    /// Receives manager addresses from peers. The manager must still authenticate.
     pub hear_of: Arc<dyn Fn(SocketAddr) + Send + Sync>,
 }
 
@@ -89,16 +89,16 @@ impl fmt::Debug for RelayDialer {
     }
 }
 
-/// How the node proves who it is, and finds out who others are. Asked for each new link: certificates
-/// are renewed, and roots exchanged.
+/// The node's credentials, and how it authenticates peers. Consulted for each new link, since
+/// certificates are renewed and roots rotated.
 pub trait Passport: Send + Sync + 'static {
-    /// How others are let in: with a certificate of the swarm, for [`MESH_ALPN`].
+    /// The server config: requires a swarm certificate, for [`MESH_ALPN`].
     fn server(&self) -> Arc<ServerConfig>;
 
-    /// How it shows itself to others, whose names are their ids, for [`MESH_ALPN`].
+    /// The client config for [`MESH_ALPN`]; peers' server names are their IDs.
     fn client(&self) -> Arc<ClientConfig>;
 
-    /// The node of this swarm whose certificate that is, X.509 DER.
+    /// The swarm node that owns this X.509 DER certificate.
     fn node_of(&self, certificate: &[u8]) -> Option<Id<Node>>;
 
     /// Refuses a signature unless a manager of this swarm made it over these bytes, whenever that was.
@@ -117,23 +117,23 @@ pub trait Passport: Send + Sync + 'static {
 pub(crate) struct Call {
     /// The task.
     pub(crate) task: Id<Task>,
-    /// The port that it is to listen on.
+    /// The task's port.
     pub(crate) port: u16,
-    /// On whose behalf.
+    /// The caller.
     pub(crate) origin: Origin,
 }
 
-/// Who connects.
+/// A call's origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// A task of the calling node, over a network that both tasks are on, where it has that address.
     Task { task: Id<Task>, network: Id<Network>, addr: SocketAddr },
-    /// A client outside, through a published port of the calling node.
+    /// An external client, through a published port of the calling node.
     Client { addr: SocketAddr, protocol: Protocol, published: u16 },
 }
 
 impl Origin {
-    /// The address that connects.
+    /// The source address.
     pub(crate) const fn addr(&self) -> SocketAddr {
         match self {
             Self::Task { addr, .. } | Self::Client { addr, .. } => *addr,
@@ -148,24 +148,24 @@ pub(crate) struct Packet {
     pub(crate) data: Bytes,
 }
 
-/// Whom a datagram is for.
+/// A datagram's recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum To {
     /// A task.
     Task(Call),
-    /// A client outside, which asked that task at a published port of the receiving node.
+    /// An external client that reached this task through the receiving node's published port.
     Client { task: Id<Task>, published: u16, addr: SocketAddr },
 }
 
 /// Connections to other nodes.
 #[async_trait]
 pub(crate) trait Mesh: Send + Sync {
-    /// Opens a connection to a task of `node`. [`NetworkError::ConnectionRefused`] says that the node
-    /// took no such call, [`NetworkError::Unreachable`] that it can't be reached: neither the task nor
-    /// the caller's bytes were touched then.
+    /// Opens a connection to a task of `node`. [`NetworkError::ConnectionRefused`] means that the
+    /// node rejected the call, [`NetworkError::Unreachable`] that it cannot be reached. In both
+    /// cases no payload was consumed or delivered.
     async fn open(&self, node: Id<Node>, call: Call) -> Result<Box<dyn Stream>, NetworkError>;
 
-    /// Has a task of `node` answer a request.
+    /// Sends a request to a task of `node`.
     async fn ask(
         &self,
         node: Id<Node>,
@@ -173,10 +173,10 @@ pub(crate) trait Mesh: Send + Sync {
         request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, Silence>;
 
-    /// Sends a datagram. Never waits; what gets lost is lost without a word.
+    /// Sends a datagram. Never blocks; losses are silent.
     fn send(&self, node: Id<Node>, packet: Packet) -> Result<(), NetworkError>;
 
-    /// These are the other nodes that tasks here have to do with, and those that were removed.
+    /// Sets the peers that local tasks communicate with, and the removed nodes.
     fn set_peers(&self, peers: Vec<PeerNode>);
 
     /// Whether a call to `node` can be made now. By default there is nothing to wait for.

@@ -1,8 +1,8 @@
-//! The way around what lets no UDP through: TCP, on the port of the same number.
+//! The fallback where UDP is blocked: TCP on the same port number.
 //!
-//! Each connection of a task has a TLS connection of its own, with the certificates and the call that a
-//! link's streams have; a node's datagrams share one. That costs a handshake each time, so nodes try to
-//! go straight again from time to time.
+//! Each task connection gets its own TLS connection, with the same certificates and call as a
+//! link's streams; a node's datagrams share one. Each costs a handshake, so nodes periodically
+//! retry UDP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,18 +26,18 @@ use super::message::{PACKET_BYTES_MAX, PACKETS, Purpose};
 use super::socket::Socket;
 use super::{Call, Passport, message};
 
-/// How long the other node may leave what was sent without an acknowledgement, as long as a link may be
-/// silent, and how often a quiet connection is tried.
+/// How long sent data may stay unacknowledged (a link's silence limit), and how often an idle
+/// connection is probed.
 const SILENCE_MAX_MS: u32 = 5_000;
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Keeps firewalls from forgetting a connection whose peer is watched by a link.
 const WATCHED_KEEP_ALIVE: Duration = Duration::from_secs(60);
-/// Datagrams that wait to be sent; the next ones are lost.
+/// The datagram queue length; any more are dropped.
 const WAITING_MAX: usize = 64;
-/// How long a connection for datagrams stays when there are none.
+/// The idle timeout of a datagram connection.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// What breaks connections: the node is gone, or this one stops. Shared with each that is open.
+/// Aborts connections when the peer is gone or this node stops. Shared by all open ones.
 #[derive(Clone, Default)]
 pub(super) struct Lifeline {
     gone: CancellationToken,
@@ -45,7 +45,7 @@ pub(super) struct Lifeline {
 }
 
 impl Lifeline {
-    /// Breaks all of them.
+    /// Aborts all of them.
     pub(super) fn cut(&self) {
         self.gone.cancel();
     }
@@ -63,7 +63,7 @@ pub(super) struct Detour {
     _held: Arc<()>,
 }
 
-/// Listens at an address. Without it the node can't be reached where UDP does not come through.
+/// Listens at an address. Without it the node can't be reached where UDP is blocked.
 pub(super) fn listen(at: SocketAddr) -> Option<TcpListener> {
     let listener = std::net::TcpListener::bind(at).and_then(|listener| {
         listener.set_nonblocking(true)?;
@@ -88,7 +88,7 @@ pub(super) async fn connect(
     Ok(Detour::new(io.into(), line))
 }
 
-/// Shakes hands with who connected, and says whose certificate was shown.
+/// Completes the handshake and identifies the peer by its certificate.
 pub(super) async fn accept(
     socket: TcpStream,
     passport: &dyn Passport,
@@ -131,8 +131,8 @@ impl Detour {
         Ok(Self::new(self.io, line))
     }
 
-    /// Asks the other node to lead it to one of its tasks; says whether one took it, which a request at
-    /// once learns with its answer.
+    /// Calls a task of the peer; true if accepted. A request sent with the call learns that from
+    /// its response.
     pub(super) async fn call(&mut self, call: &Call, purpose: Purpose) -> io::Result<bool> {
         let asked = message::call_bytes(call, purpose);
         if purpose == Purpose::RequestAtOnce {
@@ -141,14 +141,14 @@ impl Detour {
         self.ask(&asked).await
     }
 
-    /// Says what it is for; answers whether the other node took that.
+    /// Sends the opening request; true if the peer accepts it.
     pub(super) async fn ask(&mut self, asked: &[u8]) -> io::Result<bool> {
         self.write_all(asked).await?;
         self.flush().await?;
         Ok(self.read_u8().await? == message::TAKEN)
     }
 
-    /// Sends datagrams until there are none for some time.
+    /// Sends datagrams until idle.
     async fn carry(mut self, mut packets: mpsc::Receiver<Bytes>) -> io::Result<()> {
         self.write_u16(PACKETS).await?;
         while let Ok(Some(packet)) = tokio::time::timeout(IDLE, packets.recv()).await {
@@ -167,7 +167,7 @@ impl Detour {
     }
 }
 
-/// A way for datagrams to a node, until it breaks or falls idle.
+/// A datagram channel to a node, until it breaks or falls idle.
 pub(super) fn carrier(
     to: (Id<Node>, SocketAddr),
     passport: Arc<dyn Passport>,
@@ -183,7 +183,7 @@ pub(super) fn carrier(
     sender
 }
 
-/// Takes the datagrams that come over a connection.
+/// Receives datagrams from a connection.
 pub(super) async fn receive(
     mut from: impl AsyncRead + Unpin,
     take: impl Fn(&[u8]),
@@ -201,7 +201,7 @@ pub(super) async fn receive(
 }
 
 impl Called for Detour {
-    /// TLS does not tell it from the end of the request: what is sent then fails.
+    /// Over TLS, cancellation looks like the request's end; later writes fail.
     fn given_up(&self) -> impl Future<Output = ()> + Send + use<> {
         std::future::pending()
     }
@@ -218,7 +218,7 @@ impl AsyncRead for Detour {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check(cx)?;
-        // An end that was not said is a connection that broke.
+        // EOF without a TLS close means a broken connection.
         Pin::new(&mut self.io).poll_read(cx, buf).map_err(broken)
     }
 }

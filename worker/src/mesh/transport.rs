@@ -1,4 +1,4 @@
-//! How links behave: what they hold, and when they are given up.
+//! The buffer limits and timeouts of links.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -14,35 +14,34 @@ use skep_runtime::PIPE_BUFFER_MAX;
 use super::coalesce::Unhurried;
 use super::{MeshConfig, Passport, keep_alive};
 
-/// How many bytes of one connection may be on their way or unread: as many as wait in a pipe. A task
-/// that never reads holds up its own connection and no memory beyond this.
+/// The in-flight or unread bytes per connection, as for a pipe. A task that never reads stalls only
+/// its own connection and uses no more memory than this.
 const STREAM_WINDOW: u32 = 64 << 10;
-/// How many connections another node may have open to this one's tasks: what one published port has
-/// at once. The next ones wait.
+/// The most connections from one peer to local tasks, as for a published port. Further ones wait.
 const STREAMS_MAX: u32 = 4096;
-/// How many long datagrams of another node may be on their way.
+/// The most long datagrams in flight from one peer.
 pub(super) const LONG_PACKETS_MAX: u32 = 64;
-/// How many bytes of all connections of a link may be unread: so many that no connection can hold up
-/// another. 260 MiB, if a node's tasks read none of 4096 full connections.
+/// The unread bytes per link: enough that no connection can stall another. That is 260 MiB if tasks
+/// read none of 4096 full connections.
 const LINK_WINDOW: u64 = STREAM_WINDOW as u64 * (STREAMS_MAX + LONG_PACKETS_MAX) as u64;
-/// How many bytes may be sent before they are acknowledged: a gigabit link of 60 ms. All connections of
-/// a link share it; what the other side acknowledged and its tasks did not read is not in it.
+/// The unacknowledged bytes per link, sized for 1 Gbit/s at 60 ms. All its connections share it;
+/// acknowledged but unread data does not count.
 const SEND_WINDOW: u64 = 8 << 20;
-/// How many bytes of datagrams wait to be sent, and to be taken. Older ones are dropped first.
+/// The size of the datagram send and receive buffers. The oldest are dropped first.
 const PACKETS_BYTES_MAX: usize = 1 << 20;
 /// QUIC's idle timeout. It is only a backstop: [`keep_alive`] detects a dead peer first.
 const SILENCE_MAX_MS: u32 = 2 * (keep_alive::INTERVAL_MAX + keep_alive::PROBES_MAX) * 1000;
-/// What a round trip is taken for before one was measured. Nodes of a swarm are near; QUIC's own guess,
-/// a third of a second, would cost a second for each packet that a handshake loses.
+/// The initial RTT estimate. Swarm nodes are close together; QUIC's default, a third of a second,
+/// would cost a second per lost handshake packet.
 const FIRST_RTT: Duration = Duration::from_millis(100);
 
-/// How many packets may come before one is sent only to acknowledge them: an answer says it as well, and
-/// each packet costs both nodes as much as a small request does.
+/// The packets received before a bare ACK is sent. A response acknowledges them too, and each
+/// packet costs both nodes as much as a small request.
 const UNACKNOWLEDGED_MAX: u32 = 4;
 
 const _: () = assert!(STREAM_WINDOW as usize >= PIPE_BUFFER_MAX, "a full write goes out at once");
 
-/// Opens the port for the mesh: the one that is wished for, else any.
+/// Opens the configured mesh port, or else any.
 pub(super) fn open(config: &MeshConfig) -> io::Result<Endpoint> {
     let bind = |port| UdpSocket::bind(SocketAddr::new(config.addr, port));
     let socket = bind(config.port).or_else(|error| {
@@ -53,7 +52,7 @@ pub(super) fn open(config: &MeshConfig) -> io::Result<Endpoint> {
     Endpoint::new(EndpointConfig::default(), Some(server), socket, Arc::new(Unhurried))
 }
 
-/// How others are let in now.
+/// The current server config.
 pub(super) fn server(passport: &dyn Passport) -> io::Result<ServerConfig> {
     let tls = QuicServerConfig::try_from(passport.server()).map_err(io::Error::other)?;
     let mut config = ServerConfig::with_crypto(Arc::new(tls));
@@ -61,7 +60,7 @@ pub(super) fn server(passport: &dyn Passport) -> io::Result<ServerConfig> {
     Ok(config)
 }
 
-/// How others are connected to now.
+/// The current client config.
 pub(super) fn client(passport: &dyn Passport) -> io::Result<ClientConfig> {
     let tls = QuicClientConfig::try_from(passport.client()).map_err(io::Error::other)?;
     let mut config = ClientConfig::new(Arc::new(tls));

@@ -1,7 +1,7 @@
-//! Folders of the host that tasks may be given: those that the node's own user allowed.
+//! The host directories that the node's operator allows tasks to bind.
 //!
-//! What counts is where a path leads when it is opened: the folder is opened first, and then the
-//! kernel is asked which one that is. No link that is changed meanwhile makes it another.
+//! The directory is opened first, and its real path is then read from the kernel and checked, so a
+//! concurrently changed symlink cannot redirect it.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use cap_std::ambient_authority;
 use cap_std::fs::Dir;
 use skep_api::Error;
 
-/// The folders that may be bound, with all below them. None unless the node is told so.
+/// The directory trees that may be bound; none by default.
 #[derive(Debug, Clone, Default)]
 pub struct Binds {
     allowed: Arc<Vec<PathBuf>>,
@@ -21,8 +21,8 @@ pub struct Binds {
 }
 
 impl Binds {
-    /// These folders. One that holds the node's own data, or is held by it, is refused: a task that
-    /// has it would have all the node's secrets and keys, or write its code.
+    /// Allows these directories. Rejects one that contains or is inside the node's data directory,
+    /// where a task could read all secrets and keys or modify compiled code.
     pub fn new(allowed: &[PathBuf], data_root: &Path) -> Result<Self, Error> {
         let data_root = fs::canonicalize(data_root).unwrap_or_else(|_| data_root.to_owned());
         let checked: Result<_, Error> =
@@ -36,7 +36,7 @@ impl Binds {
         Self { refuses_links: true, ..self }
     }
 
-    /// A folder for a task, if it lies in one that is allowed.
+    /// Opens a directory for a task, if it is in an allowed tree.
     pub(crate) fn open(&self, source: &str, target: &str) -> Result<Dir, Error> {
         if self.allowed.is_empty() {
             return Err(refused(&format!(
@@ -93,7 +93,7 @@ fn check(path: &Path, data_root: &Path) -> Result<PathBuf, Error> {
     Ok(real)
 }
 
-/// Which folder that is, whatever it was opened by.
+/// The real path of an open directory.
 fn real_path(dir: &Dir) -> io::Result<PathBuf> {
     fs::read_link(format!("/proc/self/fd/{}", dir.as_raw_fd()))
 }

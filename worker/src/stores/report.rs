@@ -1,4 +1,4 @@
-//! Tells the leader which store directories this node holds, and follows its answer.
+//! Reports this node's store directories to the leader, and acts on the response.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What runs tasks, as the supervisor sees it: the image store and the runtime, or a fake in tests.
+//! The supervisor's interface for running tasks: the image store and the runtime, or a fake in
+//! tests.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -25,11 +26,11 @@ use super::fetch::Fetcher;
 use crate::clock;
 use crate::telemetry::otlp::Tracer;
 
-/// How many images a node says that it has compiled: managers keep it of every node, and prefer such
-/// nodes among equals only.
+/// The most compiled images that a node reports. Managers store the list for every node, and use it
+/// only to break ties.
 const COMPILED_MAX: usize = 64;
 
-/// Makes tasks ready.
+/// Prepares tasks.
 #[async_trait]
 pub(crate) trait Engine: Send + Sync + 'static {
     /// Downloads a task's image unless it is here.
@@ -72,26 +73,26 @@ pub(crate) trait Engine: Send + Sync + 'static {
     fn compiled(&self) -> BTreeSet<Digest>;
 }
 
-/// A component at hand.
+/// A prepared component.
 pub(crate) trait Ready: Send + Sync {
-    /// What kind of workload it is.
+    /// Its workload kind.
     fn kind(&self) -> WorkloadKind;
 
-    /// Starts it with all that it may touch.
+    /// Starts it with its granted resources.
     fn start(&self, plan: Plan, extension: PlanExtension) -> Result<Arc<dyn Running>, Error>;
 }
 
-/// A task that runs. Dropping it cuts it off.
+/// A running task. Dropping it kills it.
 #[async_trait]
 pub(crate) trait Running: Send + Sync {
     /// Waits for its end.
     async fn wait(&self) -> Outcome;
 
-    /// Lets it end by itself within `grace`, then ends it.
+    /// Lets it exit within `grace`, then kills it.
     async fn stop(&self, grace: Duration) -> Outcome;
 
-    /// Runs its component once more with these arguments, in the same sandbox. What is wrong, unless
-    /// that ends with exit code 0.
+    /// Runs its component again with these arguments, in the same sandbox. Fails unless it exits
+    /// with 0.
     async fn check(&self, args: Vec<String>) -> Result<(), String>;
 
     /// The health check that its trigger chooses. [`Probe::Default`] connects to its main port.
@@ -99,11 +100,11 @@ pub(crate) trait Running: Send + Sync {
         Probe::Default
     }
 
-    /// The right to one connection, or to one request; none if the task is stopping, or is none that
-    /// answers http.
+    /// A permit for one connection or request; `None` if the task is stopping or is not an HTTP
+    /// handler.
     fn enter(&self) -> Option<Box<dyn Visit>>;
 
-    /// What it used so far, and what it meets.
+    /// Its usage and the limits that it hits.
     fn usage(&self) -> Usage;
 
     /// Like [`Self::enter`], without queueing behind the task's traffic.
@@ -130,13 +131,13 @@ pub(crate) trait Running: Send + Sync {
     }
 }
 
-/// The right to have one connection served, or one request: the task does not end before.
+/// A permit for one connection or request; the task does not exit while it is held.
 #[async_trait]
 pub(crate) trait Visit: Send {
     /// Serves http on a connection, until that or the task ends.
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr);
 
-    /// Answers a request. It comes back untouched if too many wait already.
+    /// Handles a request. Returns it unchanged if the queue is full.
     async fn answer(
         self: Box<Self>,
         request: Request<HttpBody>,
@@ -155,12 +156,12 @@ pub(crate) struct Sandboxes {
     pub(crate) runtime: Runtime,
     pub(crate) tenants: Tenants,
     pub(crate) fetcher: Arc<Fetcher>,
-    /// Knows whether it was managers who made the code that they send.
+    /// Verifies that managers signed the code that they send.
     #[cfg(not(feature = "compiler"))]
     pub(crate) passport: Option<Arc<dyn crate::mesh::Passport>>,
     /// How long it took to fetch images.
     pub(crate) pulls: Arc<Durations>,
-    /// Tells a collector, if there is one.
+    /// Exports traces, if a collector is set.
     pub(crate) tracer: Option<Tracer>,
 }
 
@@ -250,7 +251,7 @@ impl Sandboxes {
         Ok(())
     }
 
-    /// A step of a task's start that began then is over.
+    /// Records a finished step of a task's start.
     pub(super) fn trace(&self, task: &Assignment, step: &str, began: Time) {
         if let Some(tracer) = &self.tracer {
             tracer.step(task, step, began);
@@ -373,7 +374,7 @@ impl Running for Sandbox {
 impl Visit for skep_runtime::Visit {
     async fn serve(self: Box<Self>, io: Box<dyn Stream>, peer: SocketAddr) {
         if let Err(error) = skep_runtime::Visit::serve(*self, io, peer).await {
-            // A client's fault as a rule; what is the task's is in its own output.
+            // Usually the client's fault; the task's own errors are in its output.
             tracing::debug!(%peer, %error, "connection ended");
         }
     }

@@ -1,4 +1,4 @@
-//! Asks a running task for its health, as often as the core's rules say.
+//! Runs a task's health checks on the core's schedule.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use crate::fabric::Member;
 use crate::tasks::engine::Running;
 use crate::telemetry::otlp::UNRECORDED;
 
-/// How much of an answer is read: a check is about the status, and a body that is read to its end
-/// lets the task end its answer as it would for anybody.
+/// The most response bytes read. Only the status matters, but draining the body lets the task
+/// finish its response normally.
 const BODY_MAX: usize = 64 << 10;
-/// How much of what a check said is kept: Docker keeps as much.
+/// The most check output kept, as in Docker.
 const SAID_MAX: usize = 4096;
-/// How much of the first line of a bad answer is told: it stands in a column of `service ps`.
+/// The most characters shown of a failed response's first line, in a `service ps` column.
 const LINE_CHARS_MAX: usize = 200;
 
-/// A task that is asked.
+/// The task being checked.
 pub(crate) struct Patient {
     pub(crate) kind: WorkloadKind,
     pub(crate) member: Arc<Member>,
@@ -36,8 +36,8 @@ pub(crate) struct Patient {
     pub(crate) running: Arc<dyn Running>,
 }
 
-/// Asks until the task is unhealthy, and tells each change of its state, with what the last check
-/// that failed said.
+/// Checks until the task is unhealthy. Reports each state change with the output of the last failed
+/// check.
 pub(crate) async fn watch(
     grant: HealthGrant,
     patient: Patient,
@@ -80,7 +80,7 @@ impl Patient {
         found.ok_or_else(|| "it is not listening on any port".to_owned())
     }
 
-    /// A connection, as one that the task opens to itself.
+    /// Connects as if the task were calling itself.
     fn connect(&self, port: u16) -> Result<Pipe, String> {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let peer = self.member.ephemeral(loopback);
@@ -158,7 +158,7 @@ fn http_request(
     request.body(Full::from(check.body.clone()))
 }
 
-/// The first line of an answer that is plain text: there a task says what is wrong with it.
+/// The first line of a plain-text response, where a task explains its failure.
 fn reason(headers: &HeaderMap, body: &[u8]) -> Option<String> {
     let kind = headers.get(CONTENT_TYPE)?.to_str().ok()?;
     let line = std::str::from_utf8(body).ok()?.lines().next()?;

@@ -1,4 +1,4 @@
-//! The things that a task's grant names: its files and its folders.
+//! Provides the files and directories that a task's grant names.
 //!
 //! A task gets what its own grant names and nothing else, whatever else this node was sent for
 //! other tasks.
@@ -62,7 +62,7 @@ fn plan_file(file: &FileGrant, set: &WantedSet) -> Result<PlanFile, Error> {
     Ok(PlanFile { path: file.path.clone(), mode: file.mode, data })
 }
 
-/// The folders of a task. Volumes that are not there are made, which waits for the disk.
+/// The directories of a task. Creates missing volumes, which blocks on the disk.
 pub(crate) fn dirs(
     task: &Assignment,
     volumes: &Volumes,

@@ -1,4 +1,4 @@
-//! What a node without a compiler runs: managers compile it, and sign what they made.
+//! Code for nodes without a compiler, compiled and signed by managers.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use skep_wire::pb;
 use super::fetch::{Fetcher, Reporter, digest_of};
 use crate::mesh::Passport;
 
-/// The managers, as those who compile an image.
+/// The managers as compilers of an image.
 pub(crate) struct Managers {
     pub(crate) fetcher: Arc<Fetcher>,
     pub(crate) runtime: Runtime,
     pub(crate) image: String,
     /// Earlier images whose compiled code is here.
     pub(crate) bases: Vec<Digest>,
-    /// Knows whose signatures are managers'.
+    /// Verifies managers' signatures.
     pub(crate) passport: Arc<dyn Passport>,
 }
 

@@ -1,8 +1,8 @@
-//! What this node and its tasks use: now, and in each minute of the last hour.
+//! Resource usage of this node and its tasks: live, and per minute for the last hour.
 //!
-//! A reading has all that was used since the node was started; what is told is the difference of two.
-//! Managers keep nothing of it: who wants to see it asks all nodes. An hour takes some 6 KB for each service
-//! that has tasks here.
+//! Readings are cumulative since the node started, and reports are differences between two.
+//! Managers store none of this; each query goes to all nodes. An hour takes about 6 KB per service
+//! with local tasks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -23,13 +23,13 @@ use crate::telemetry::traffic::Meters;
 const MINUTE: Duration = Duration::from_secs(60);
 /// How many minutes are kept.
 const MINUTES_MAX: usize = 60;
-/// How many go into one message: with all that each may have, some 350 KB.
+/// The minutes per message: at most about 350 KB.
 const MINUTES_AT_ONCE: usize = 5;
-/// How long what is used is counted before it is told to who looks at the moment.
+/// The sampling interval of live usage.
 const NOW: Duration = Duration::from_secs(2);
-/// How many services are told at most, and how many pairs of them that talk: an hour takes 6 MB then.
+/// The most services, and pairs of communicating services, reported: 6 MB per hour.
 const SERVICES_MAX: usize = 500;
-/// How many tasks: more than anybody looks at.
+/// The most tasks; more than a user reads.
 const TASKS_MAX: usize = 1000;
 
 /// See the module. Cheap to copy.
@@ -47,11 +47,11 @@ pub(crate) struct History {
 #[derive(Debug, Default)]
 struct Hour {
     minutes: VecDeque<pb::NodeUsage>,
-    /// How many there were, with those that are forgotten.
+    /// The total count, including evicted minutes.
     count: usize,
 }
 
-/// All that was used up to a moment, and what is held then.
+/// Cumulative counters and current gauges at one time.
 #[derive(Debug, Clone)]
 struct Reading {
     at: Instant,
@@ -88,7 +88,7 @@ impl History {
         usage
     }
 
-    /// Keeps one minute after the other, for as long as it is polled.
+    /// Records each minute, for as long as it is polled.
     pub(crate) async fn keep(self) -> Infallible {
         let mut before = self.read();
         loop {
@@ -106,7 +106,7 @@ impl History {
         }
     }
 
-    /// What is used from now on, once or as it goes on.
+    /// Live usage, once or continuously.
     pub(crate) fn now(&self, follows: bool) -> impl Stream<Item = Vec<pb::NodeUsage>> + use<> {
         let told = stream::unfold((self.clone(), self.read()), |(history, before)| async move {
             tokio::time::sleep(NOW).await;
@@ -125,7 +125,7 @@ impl History {
         })
     }
 
-    /// The minutes of the last hour; who follows gets those that come, too.
+    /// The minutes of the last hour, and later ones if `follows`.
     pub(crate) fn hour(&self, follows: bool) -> impl Stream<Item = Vec<pb::NodeUsage>> + use<> {
         let mut hour = self.hour.subscribe();
         let (past, seen) = hour.borrow_and_update().since(0);
@@ -156,7 +156,7 @@ impl History {
         }
     }
 
-    /// What was used between two readings. Services that used nothing are left out: most of these have
+    /// The usage between two readings. Services that used nothing are left out: most of these have
     /// tasks here that ended long ago.
     fn between(&self, before: &Reading, now: &Reading) -> pb::NodeUsage {
         let services = now.services.iter();
@@ -204,15 +204,15 @@ impl Hour {
         self.minutes.drain(..surplus);
     }
 
-    /// The minutes that came after the first so many, as far as they are kept, and how many there were.
+    /// The retained minutes after the first `seen`, and the total count.
     fn since(&self, seen: usize) -> (Vec<pb::NodeUsage>, usize) {
         let old = self.minutes.len().saturating_sub(self.count - seen);
         (self.minutes.iter().skip(old).cloned().collect(), self.count)
     }
 }
 
-/// The end of the minute that is at least half to come: the same on all nodes, so that their minutes can
-/// be added up. A clock that is set back or forth makes none that is much too short.
+/// The next minute boundary at least half a minute away. It is the same on all nodes, so their
+/// minutes can be summed, and a clock step never yields a very short minute.
 fn next_minute(now: Time) -> Time {
     let minutes = now.after(MINUTE / 2).as_nanos() / nanos(MINUTE);
     Time::from_secs((minutes + 1) * MINUTE.as_secs())
@@ -247,7 +247,7 @@ fn since(before: Option<&pb::Usage>, now: pb::Usage) -> pb::Usage {
     }
 }
 
-/// How much more a count is. One that is less than before was forgotten meanwhile, and began anew.
+/// A counter's increase. A lower value means that it was reset.
 const fn more(before: u64, now: u64) -> u64 {
     if now < before { now } else { now - before }
 }

@@ -1,21 +1,21 @@
 //! The tasks' output on this node: written line by line, read back in time order, followed.
 //!
-//! A task has a folder with a few files of at most a configured size each. Their names are numbers: when
-//! the last one is full, the next one is begun and the first one goes. They outlive the task and the
-//! daemon, and go when managers list the task no more. A line is one record:
+//! Each task has a directory of a few numbered files of bounded size. When the last is full, a new
+//! one starts and the oldest is deleted. They outlive the task and the daemon, and are removed when
+//! the task is no longer assigned. Each line is one record:
 //!
 //! ```text
 //! 01732174323000000000 o what the task wrote
 //! ```
 //!
-//! nanoseconds since 1970, `o` or `e` for stdout or stderr, and the bytes as they came. They can't
-//! hold a newline, so that no other byte needs a meaning; a record torn by a crash is one bad line.
+//! Unix nanoseconds, `o` or `e` for stdout or stderr, and the raw bytes. These contain no newline,
+//! so nothing needs escaping; a record torn by a crash is one bad line.
 //!
-//! A follower is told which tasks wrote, not what: it reads the files on from where it was, so that
-//! a slow one misses nothing but what rotation took, and costs writers nothing.
+//! Followers are only notified which tasks wrote, and resume reading the files. A slow follower
+//! thus misses only rotated lines and never delays writers.
 //!
-//! A log driver that leads elsewhere is told each line beside that, so that `skep service logs` reads the
-//! same whatever the driver; only with `none` there is nothing to read.
+//! External log drivers get a copy of each line, so `skep service logs` works with every driver
+//! except `none`.
 
 mod cursor;
 mod follow;
@@ -47,9 +47,9 @@ use writer::{LogLimits, TaskLog};
 
 use crate::telemetry::otlp::Tracer;
 
-/// How much one of a task's files holds unless the daemon is told otherwise.
+/// The default size of one log file.
 pub const LOG_MAX_DEFAULT: Bytes = Bytes::mib(1);
-/// How many a task has unless its service says otherwise: with two there is always one file's worth.
+/// The default number of files per task: two always retain one file's worth.
 const FILES_DEFAULT: u32 = 2;
 
 /// How many tasks one request may read: each keeps up to three files open.
@@ -72,9 +72,9 @@ pub struct LogLine {
     pub service: Id<Service>,
     /// When, by this node's clock.
     pub at: Time,
-    /// Where to.
+    /// The stream.
     pub stream: LogStream,
-    /// What, without the end of the line. Any bytes.
+    /// The raw bytes, without the newline.
     pub text: Vec<u8>,
 }
 
@@ -87,7 +87,7 @@ pub enum LogStream {
     Stderr,
 }
 
-/// Whose lines are read.
+/// The tasks to read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogSelection {
     /// These tasks.
@@ -101,7 +101,7 @@ pub struct LogSelection {
 pub struct LogOptions {
     /// Whether to wait for more.
     pub follow: Follow,
-    /// Only the last so many of each task.
+    /// Only the last N lines of each task.
     pub tail: Option<u64>,
     /// Only those since that moment.
     pub since: Option<Time>,
@@ -112,10 +112,10 @@ pub struct LogOptions {
 /// Whether a read waits for more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Follow {
-    /// It ends with what there is.
+    /// Stop at the current end.
     #[default]
     No,
-    /// It goes on until its stream is dropped.
+    /// Continue until the stream is dropped.
     Yes,
 }
 
@@ -140,7 +140,7 @@ impl<T: Output> Output for Both<T> {
     }
 }
 
-/// Lines that nobody wants.
+/// Discards all lines.
 struct Nowhere;
 
 impl Output for Nowhere {
@@ -148,7 +148,7 @@ impl Output for Nowhere {
 }
 
 impl Logs {
-    /// The logs under `root`, which is made if it is not there.
+    /// Opens or creates the logs under `root`.
     pub(crate) fn open(root: &Path, file_max: Bytes, node: Id<Node>) -> io::Result<Self> {
         std::fs::create_dir_all(root)?;
         Ok(Self(Arc::new(Inner {
@@ -167,7 +167,7 @@ impl Logs {
         selection: LogSelection,
         options: LogOptions,
     ) -> Result<ReceiverStream<io::Result<Vec<LogLine>>>, Error> {
-        // Before the tasks are looked up: one that comes in between is then seen as a follower.
+        // Subscribe before listing tasks, so that one added in between is not missed.
         let follower = self.0.followers.add(selection.clone());
         let tasks = self.selected(&selection);
         if tasks.len() > READ_TASKS_MAX {
@@ -187,7 +187,7 @@ impl Logs {
         server::server(self.clone())
     }
 
-    /// The lines that such a request asks for.
+    /// The lines that a request selects.
     pub fn messages(
         &self,
         request: pb::LogsRequest,
@@ -195,7 +195,7 @@ impl Logs {
         server::messages(self, request)
     }
 
-    /// Where the lines of a task go, as its grant says.
+    /// The log output that a task's grant selects.
     pub(crate) fn output(
         &self,
         task: &Assignment,
@@ -231,7 +231,7 @@ impl Logs {
         Arc::new(TaskLog::new(self.dir(task), limits, (task, service), followers))
     }
 
-    /// A task that managers list here, whose lines may be there from before.
+    /// Registers an assigned task, which may have earlier logs.
     pub(crate) fn know(&self, task: Id<Task>, service: Id<Service>) {
         self.0.services.lock().insert(task, service);
     }
@@ -244,14 +244,14 @@ impl Logs {
         }
     }
 
-    /// Removes the lines of all tasks but these, the only ones that managers list here.
+    /// Removes the logs of all tasks except these assigned ones.
     pub(crate) fn retain(&self, tasks: &BTreeSet<Id<Task>>) {
         let entries = match std::fs::read_dir(&self.0.root) {
             Ok(entries) => entries,
             Err(error) => return tracing::warn!(%error, "the logs can't be listed"),
         };
         for entry in entries.flatten() {
-            // What is no task's folder is not ours to remove.
+            // Keep anything that is not a task's directory.
             let task = entry.file_name().to_str().and_then(|name| name.parse().ok());
             if let Some(task) = task.filter(|task| !tasks.contains(task)) {
                 self.remove(task);

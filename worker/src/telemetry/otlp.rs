@@ -1,17 +1,17 @@
-//! What a collector of OpenTelemetry is told (`skep daemon --otlp`): how tasks were started, which requests
-//! they answered, and the lines of those whose log driver is `otlp`.
+//! OpenTelemetry export (`skep daemon --otlp`): task starts, requests, and the logs of tasks whose
+//! driver is `otlp`.
 //!
 //! | span | from | to |
 //! |---|---|---|
-//! | `start` | the task was made | it runs, or can't |
+//! | `start` | the task was created | it runs, or fails |
 //! | `schedule`, `pull`, `compile`, below it | | |
-//! | `GET` of `skep` | a request came in at a published port | its answer began |
-//! | `GET` of a service | one of its tasks took the request | its answer began |
+//! | `GET` of `skep` | a request arrived at a published port | its response began |
+//! | `GET` of a service | one of its tasks accepted the request | its response began |
 //!
-//! A task's id is the id of its start's trace. Requests are part of the trace that their client names in
-//! `traceparent`, or begin one; a client that does not want its trace recorded is heeded.
+//! A task's ID is the trace ID of its start. A request joins the trace in its `traceparent`, or
+//! starts one; a client's unsampled flag is respected.
 //!
-//! Nobody waits for the collector. Without the flag nothing of this is made.
+//! Nothing blocks on the collector. Without the flag, nothing is recorded.
 
 mod context;
 mod exporter;
@@ -36,7 +36,7 @@ pub use self::exporter::{Exported, Exporter};
 use self::guests::GuestTelemetry;
 use crate::clock;
 
-/// Tells of one node.
+/// Traces one node.
 #[derive(Debug, Clone)]
 pub(crate) struct Tracer {
     exporter: Exporter,
@@ -44,7 +44,7 @@ pub(crate) struct Tracer {
     resource: Arc<Resource>,
 }
 
-/// Tells of one task: what it answers, and what it writes.
+/// Exports one task's requests and logs.
 pub(crate) struct TaskTracer {
     exporter: Exporter,
     resource: Arc<Resource>,
@@ -77,15 +77,15 @@ impl Tracer {
         ]
     }
 
-    /// A step towards the task's start that began then and is over now.
+    /// Records a finished step of the task's start.
     pub(crate) fn step(&self, task: &Assignment, name: &str, began: Time) {
         self.part_of_start(task, name, (began, clock::now()));
     }
 
-    /// Managers are told of a task's state: its start is over once it runs, or does not.
+    /// Observes a status report: the start span ends once the task runs or fails to.
     pub(crate) fn reported(&self, task: &Assignment, before: TaskState, status: &TaskStatus) {
         let is_over = before < TaskState::Running && status.state >= TaskState::Running;
-        // What this node starts once more was made long ago.
+        // A locally restarted task was created long ago.
         if !is_over || status.restarts > 0 {
             return;
         }
@@ -104,7 +104,7 @@ impl Tracer {
         self.exporter.span(&self.resource, span);
     }
 
-    /// A request came in for a service.
+    /// Traces a request to a service.
     pub(crate) fn request(
         &self,
         service: &str,
@@ -148,7 +148,7 @@ impl Output for TaskTracer {
     }
 }
 
-/// Makes a request's headers name a span of its own, which is told once there is an answer.
+/// Puts a new span in the request's headers, and exports it on the response.
 fn request(
     (exporter, resource): (&Exporter, &Arc<Resource>),
     mut attributes: Vec<KeyValue>,
@@ -186,7 +186,7 @@ fn start(task: &Assignment, name: &str, time: (Time, Time)) -> Span {
     span(task.task.as_u128().to_be_bytes(), context::new_span(), name, time)
 }
 
-/// The span that the steps of a task's start are below: known to all who tell of one.
+/// The parent span of a task's start steps, which every exporter can derive.
 fn start_span(task: &Assignment) -> [u8; 8] {
     (task.task.as_u128() as u64).max(1).to_be_bytes()
 }

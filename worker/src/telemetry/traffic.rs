@@ -14,20 +14,20 @@ use parking_lot::{Mutex, MutexGuard};
 use skep_api::{DurationCounts, Durations, Id, Service};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What this node led to the tasks of a service.
+/// This node's traffic to a service's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
     /// Connections that were opened.
     pub connections: u64,
-    /// Http requests, where these are led one by one.
+    /// HTTP requests, if balanced individually.
     pub requests: u64,
-    /// Connections and requests that no task took, or that were broken off before an answer.
+    /// Connections and requests that no task accepted, or that broke before a response.
     pub failures: u64,
-    /// Bytes that came from clients of published ports.
+    /// Bytes received from clients of published ports.
     pub received: u64,
-    /// Bytes that went to them.
+    /// Bytes sent to them.
     pub sent: u64,
-    /// How long it took until a request's answer began, or until a task had the connection.
+    /// The time until a response began, or until a task accepted the connection.
     pub took: DurationCounts,
 }
 
@@ -46,7 +46,7 @@ impl AddAssign for Traffic {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Meters(Arc<Mutex<BTreeMap<Id<Service>, Arc<Meter>>>>);
 
-/// How many callers of a service are told apart. Those that called least are forgotten for others.
+/// The most callers tracked per service; the least active are evicted.
 const CALLERS_MAX: usize = 100;
 
 /// Counts for one service.
@@ -64,17 +64,17 @@ pub(crate) struct Meter {
 }
 
 impl Meters {
-    /// What each service has seen, by its name.
+    /// Traffic by service name.
     pub(crate) fn read(&self) -> BTreeMap<String, Traffic> {
         let mut all: BTreeMap<String, Traffic> = BTreeMap::new();
         for meter in self.lock().values() {
-            // A service that was made anew under its name is another one.
+            // A recreated service has the same name but another meter.
             *all.entry(meter.name.clone()).or_default() += meter.read();
         }
         all
     }
 
-    /// How often the tasks of one service called those of another: from whom, to whom.
+    /// Call counts by calling and called service.
     pub(crate) fn callers(&self) -> BTreeMap<(Id<Service>, Id<Service>), u64> {
         let mut all = BTreeMap::new();
         for (to, meter) in &*self.lock() {
@@ -93,7 +93,7 @@ impl Meters {
         self.lock().retain(|service, _| services.contains(service));
     }
 
-    /// Forgets the services that nothing leads to any more.
+    /// Drops meters that are no longer referenced.
     pub(crate) fn retain_used(&self) {
         self.lock().retain(|_, meter| Arc::strong_count(meter) > 1);
     }

@@ -1,4 +1,4 @@
-//! Bodies on their way between two nodes.
+//! HTTP bodies between two nodes.
 
 use std::io;
 use std::pin::Pin;
@@ -17,18 +17,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::head;
 
-/// How long a head may be: longer than any that comes in at a published port.
+/// The largest head; more than a published port accepts.
 const HEAD_BYTES_MAX: usize = 512 << 10;
-/// What a head takes as a rule, with a short body behind it: room for it is quickly had.
+/// The size of a typical head and short body, which is cheap to allocate.
 const SHORT_BYTES: usize = 1 << 10;
-/// How much is read at once of what is longer.
+/// The read size for longer messages.
 const READ_BYTES: usize = 8 << 10;
-/// Less room than that is not worth reading into.
+/// The least free space worth reading into.
 const ROOM_MIN: usize = 64;
-/// Pieces that are there together go out together, until there is so much of them.
+/// Chunks that are ready are batched up to this size.
 const OUT_BYTES: usize = 16 << 10;
 
-/// Sends a body behind what is to go out before it, and ends the stream.
+/// Sends the buffered prefix and the body, then ends the stream.
 pub(super) async fn send(
     mut to: impl AsyncWrite + Unpin,
     mut out: BytesMut,
@@ -75,20 +75,20 @@ pub(super) async fn send(
     to.shutdown().await
 }
 
-/// What another node says.
+/// Reads from another node.
 pub(super) struct Heard {
     from: Box<dyn AsyncRead + Unpin + Send>,
     buffer: BytesMut,
-    /// How much of the body is to come, if that is known.
+    /// The remaining body length, if known.
     length: Option<u64>,
     at: At,
     _kept: Option<AbortOnDropHandle<io::Result<()>>>,
 }
 
-/// What comes next of a body.
+/// The position in a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum At {
-    /// So much of a piece; the length of the next one if that is nothing.
+    /// The bytes left in a chunk; at zero, the next length follows.
     Piece(usize),
     Trailers,
     End,
@@ -100,7 +100,7 @@ impl Heard {
         Self { from, buffer, length: None, at: At::Piece(0), _kept: None }
     }
 
-    /// Ends that with the body.
+    /// Aborts `sending` with the body.
     pub(super) fn keep(&mut self, sending: AbortOnDropHandle<io::Result<()>>) {
         self._kept = Some(sending);
     }
@@ -110,7 +110,7 @@ impl Heard {
         Ok(self.buffer.get_u8())
     }
 
-    /// What the request or the answer begins with.
+    /// Reads the request or response head.
     pub(super) async fn head(&mut self) -> io::Result<MeshHead> {
         self.fill(4).await?;
         let length = self.buffer.get_u32() as usize;
@@ -123,7 +123,7 @@ impl Heard {
         Ok(head)
     }
 
-    /// What follows the head.
+    /// The body after the head.
     pub(super) fn into_body(self) -> HttpBody {
         if self.length == Some(0) { crate::ingress::request::empty() } else { self.boxed_unsync() }
     }
@@ -145,14 +145,14 @@ impl Heard {
         }
     }
 
-    /// Reads more; says whether there was any.
+    /// Reads more; false at EOF.
     fn poll_more(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, HttpError>> {
         self.make_room();
         let read = ready!(poll_read_buf(Pin::new(&mut self.from), cx, &mut self.buffer));
         Poll::Ready(read.map(|length| length > 0).map_err(|_| HttpError::ConnectionTerminated))
     }
 
-    /// A part of the piece that is at hand, if any is.
+    /// Takes the buffered part of the current chunk.
     fn take(&mut self, left: usize, cx: &mut Context<'_>) -> Bytes {
         let data = self.buffer.split_to(left.min(self.buffer.len())).freeze();
         self.at = At::Piece(left - data.len());
@@ -247,7 +247,7 @@ mod tests {
 
     #[tokio::test]
     async fn pieces_arrive_in_order_and_trailers_behind_them() {
-        // So little at once that everything is read in parts.
+        // Small buffers force partial reads.
         for room in [1, 5, 1024] {
             let (near, far) = tokio::io::duplex(room);
             let sum = HeaderValue::from_static("7");

@@ -1,4 +1,4 @@
-//! What requests and answers begin with, and what is said behind a body.
+//! The encoding of request heads, response heads and trailers.
 
 use std::io;
 
@@ -21,7 +21,7 @@ pub(super) fn put_request(request: &Request<HttpBody>, out: &mut BytesMut) {
     put(&head, out);
 }
 
-/// Writes the head of an answer.
+/// Writes a response head.
 pub(super) fn put_response(answer: &Response<HttpBody>, out: &mut BytesMut) {
     let status = answer.status().as_u16().into();
     let head = head(answer.headers(), answer.body());
@@ -51,12 +51,12 @@ fn said(headers: &HeaderMap) -> Vec<MeshHeader> {
 fn put(head: &MeshHead, out: &mut BytesMut) {
     let length = head.encoded_len();
     out.reserve(4 + length);
-    // The reader has its own opinion of how long one may be.
+    // The reader enforces its own length limit.
     out.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
     out.put_slice(&head.encode_to_vec());
 }
 
-/// The request that begins so.
+/// Decodes a request head.
 pub(super) fn request(head: MeshHead, body: HttpBody) -> io::Result<Request<HttpBody>> {
     let mut request = Request::new(body);
     *request.method_mut() = Method::from_bytes(head.method.as_bytes()).map_err(odd)?;
@@ -68,7 +68,7 @@ pub(super) fn request(head: MeshHead, body: HttpBody) -> io::Result<Request<Http
     Ok(request)
 }
 
-/// The answer that begins so.
+/// Decodes a response head.
 pub(super) fn response(head: MeshHead, body: HttpBody) -> io::Result<Response<HttpBody>> {
     let mut answer = Response::new(body);
     let status = u16::try_from(head.status).map_err(odd)?;
@@ -77,7 +77,7 @@ pub(super) fn response(head: MeshHead, body: HttpBody) -> io::Result<Response<Ht
     Ok(answer)
 }
 
-/// Headers as they were said.
+/// Decodes headers.
 pub(super) fn headers(said: Vec<MeshHeader>) -> io::Result<HeaderMap> {
     let mut headers = HeaderMap::try_with_capacity(said.len()).map_err(odd)?;
     for MeshHeader { name, value } in said {

@@ -1,4 +1,4 @@
-//! What this node had to do with each other one.
+//! Traffic statistics per peer.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -9,24 +9,24 @@ use skep_api::{DurationCounts, Durations, Id, Node};
 
 use super::{Inner, Link, Links, Other};
 
-/// What this node had to do with another one, since it knows it.
+/// This node's traffic with a peer since it became known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PeerLoad {
-    /// How long it took until tasks there had the connections that were opened here.
+    /// The time until its tasks accepted connections from here.
     pub calls: DurationCounts,
-    /// Connections that came to nothing.
+    /// Failed connections.
     pub failures: u64,
-    /// Bytes that were sent there and came from there, with all that belongs to the link.
+    /// Bytes sent and received, including link overhead.
     pub sent: u64,
     /// See `sent`.
     pub received: u64,
-    /// Packets that were lost on the way there.
+    /// Outgoing packets lost.
     pub lost: u64,
-    /// How long a packet takes there and back, if there is a link.
+    /// The round-trip time, if there is a link.
     pub round_trip: Option<Duration>,
 }
 
-/// What is counted of calls, and of links that are closed.
+/// Counters of calls and closed links.
 #[derive(Debug, Default)]
 pub(super) struct Counted {
     calls: Durations,
@@ -48,14 +48,14 @@ impl AddAssign for PeerLoad {
 }
 
 impl Links {
-    /// What this node had to do with the others that it knows.
+    /// The statistics of all known peers.
     pub(crate) fn peers(&self) -> BTreeMap<Id<Node>, PeerLoad> {
         self.0.nodes.lock().iter().map(|(node, other)| (*node, other.load())).collect()
     }
 }
 
 impl Inner {
-    /// A connection to a task of a node was opened within that time, or was not.
+    /// Records the time to connect to a node's task; `None` is a failure.
     pub(super) fn count_call(&self, node: Id<Node>, took: Option<Duration>) {
         let mut nodes = self.nodes.lock();
         let Some(other) = nodes.get_mut(&node) else { return };
@@ -67,7 +67,7 @@ impl Inner {
 }
 
 impl Counted {
-    /// A link is closed.
+    /// Adds a closed link.
     pub(super) fn add(&mut self, link: &Link) {
         let stats = link.connection.stats();
         self.sent += stats.udp_tx.bytes + link.bulk_sent.load(Ordering::Relaxed);

@@ -14,20 +14,20 @@ use crate::mesh::link::Path;
 use crate::mesh::message;
 use crate::mesh::tcp_fallback::{self, Lifeline};
 
-/// How many nodes are tried at once: each costs a handshake.
+/// How many nodes are probed at once: each costs a handshake.
 const TRIES_MAX: usize = 64;
 /// How long a node may take to accept a TCP connection.
 const TCP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Links {
-    /// The nodes whose tasks are reached over TCP, because UDP does not get there.
+    /// The nodes whose tasks are reached over TCP, because UDP is blocked.
     pub(crate) fn around(&self) -> Vec<Id<Node>> {
         let is_around = |other: &Other| other.is_udp_blocked && other.tcp.is_some();
         let nodes = self.0.nodes.lock();
         nodes.iter().filter(|(_, other)| is_around(other)).map(|(node, _)| *node).collect()
     }
 
-    /// Tries the way from here to each of these nodes.
+    /// Probes the path to each of these nodes.
     pub(crate) async fn try_ways(&self, others: Vec<PeerNode>) -> Vec<pb::Way> {
         let tries = self.places(others).map(|(node, addr)| async move {
             let kind = self.try_way(node, addr).await;
@@ -48,7 +48,7 @@ impl Links {
         stream::iter(probes).buffer_unordered(TRIES_MAX).collect().await
     }
 
-    /// Tells these nodes that a manager is there.
+    /// Announces a manager to these nodes.
     pub(crate) async fn tell_manager(&self, others: Vec<PeerNode>, manager: SocketAddr) {
         let told = &message::manager_bytes(manager);
         let telling = self.places(others).map(|place| async move {
@@ -56,7 +56,7 @@ impl Links {
             let telling = async {
                 tcp_fallback::connect(place, &*self.0.passport, &line).await?.ask(told).await
             };
-            // Whoever does not answer is off, most likely.
+            // A node that does not respond is probably off.
             let _ = tokio::time::timeout(CONNECT_TIMEOUT, telling).await;
         });
         stream::iter(telling).buffer_unordered(TRIES_MAX).collect().await

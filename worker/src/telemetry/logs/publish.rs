@@ -1,5 +1,5 @@
-//! Brings what is read of this node's logs to managers, who ask for it in the session, its volumes, its
-//! ways to other nodes, and what it uses.
+//! Serves the managers' session requests for this node's logs, volumes, reachability of peers and
+//! usage.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,18 +20,18 @@ use crate::storage::volumes::Volumes;
 use crate::stores::NodeStores;
 use crate::telemetry::history::History;
 
-/// How many readings one node serves at once: all that the leader admits, so that tenants cannot
-/// crowd each other out.
+/// How many subscriptions one node serves at once: all that the leader admits, so that tenants
+/// cannot crowd each other out.
 const READINGS_MAX: usize = 256 + 2048;
 /// How many volumes one message has: far below gRPC's 4 MiB.
 const VOLUMES_MAX: usize = 1000;
 
-/// What managers may ask for.
+/// The data that managers can request.
 #[derive(Clone)]
 pub(crate) struct Kept {
     logs: Logs,
     volumes: Volumes,
-    /// None if nothing leads to other nodes.
+    /// `None` without a mesh.
     pub(crate) links: Option<Links>,
     history: History,
     stores: Arc<NodeStores>,
@@ -51,7 +51,7 @@ impl Kept {
     }
 }
 
-/// Serves what managers ask for, for as long as it is polled.
+/// Serves managers' requests, for as long as it is polled.
 pub(crate) async fn serve(
     kept: &Kept,
     mut broker: LogBrokerClient<Channel>,
@@ -85,7 +85,7 @@ pub(crate) async fn serve(
                     }
                 };
                 if let Err(error) = published {
-                    // As a rule the reader went away meanwhile.
+                    // Usually the reader has disconnected.
                     tracing::debug!(id, error = %from_status(&error), "a log stream closed");
                 }
             });
@@ -101,7 +101,7 @@ async fn publish(
     id: u64,
     request: pb::LogsRequest,
 ) -> Result<(), Status> {
-    // Said at once: a node without a line must say that it has none.
+    // Sent immediately: a node without lines must still respond.
     let first = pb::PublishRequest { subscription: id, ..Default::default() };
     let lines = match server::messages(&logs, request) {
         Ok(lines) => lines,
@@ -173,7 +173,7 @@ async fn publish_usage(
     mut broker: LogBrokerClient<Channel>,
     id: u64,
 ) -> Result<(), Status> {
-    // Said at once: a node that keeps nothing yet must say so.
+    // Sent immediately: a node without data must still respond.
     let first = pb::PublishRequest { subscription: id, ..Default::default() };
     let told =
         told.map(move |usage| pb::PublishRequest { subscription: id, usage, ..Default::default() });

@@ -18,7 +18,7 @@ const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// How many batches may wait for a slow reader; its files hold the rest.
 const BATCHES_MAX: usize = 2;
 
-/// Starts to read. Ends when all is read, or when nobody takes the lines any more.
+/// Starts reading. Stops at the end or when the receiver is dropped.
 pub(super) fn start(
     logs: Logs,
     tasks: Vec<(Id<Task>, Id<Service>)>,
@@ -29,7 +29,7 @@ pub(super) fn start(
     let reader = Reader { logs, options, cursors: BTreeMap::new(), heads: BinaryHeap::new() };
     tokio::spawn(async move {
         if let Err(error) = run(reader, tasks, follower, &sender).await {
-            // Nobody may be there to hear it.
+            // The receiver may be gone.
             let _ = sender.send(Err(error)).await;
         }
     });
@@ -95,7 +95,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Looks again at the tasks that wrote; one that is new is read from its beginning.
+    /// Rechecks the tasks that wrote; a new one is read from the start.
     fn wrote(&mut self, written: &BTreeMap<Id<Task>, Id<Service>>) -> io::Result<()> {
         for (task, service) in written {
             if !self.cursors.contains_key(task) {
@@ -104,12 +104,12 @@ impl Reader {
             }
             self.advance(*task)?;
         }
-        // What is gone can't write any more; its files must not stay open.
+        // Removed tasks write no more; close their files.
         self.cursors.retain(|task, _| self.logs.0.services.lock().contains_key(task));
         Ok(())
     }
 
-    /// What there is to read, earliest first, up to a batch.
+    /// The next batch of lines, earliest first.
     fn batch(&mut self) -> io::Result<Vec<LogLine>> {
         let mut batch = Vec::new();
         let mut bytes = 0;

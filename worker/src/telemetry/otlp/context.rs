@@ -5,12 +5,12 @@ use hyper::header::{HeaderName, HeaderValue};
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
-/// The flag of traces that somebody records.
+/// The sampled flag.
 const RECORDED: u8 = 1;
-/// The header's value for what nobody wants to see.
+/// The header value for unsampled requests.
 pub(crate) const UNRECORDED: &str = "00-00000000000000000000000000000001-0000000000000001-00";
 
-/// Which span of which trace something is part of.
+/// A trace ID and a span ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Context {
     trace: u128,
@@ -19,7 +19,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// That which a request names, if it is one.
+    /// A request's context, if valid.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         Self::parse(headers.get(TRACEPARENT)?.to_str().ok()?)
     }
@@ -29,27 +29,27 @@ impl Context {
         let version = hex(parts.next()?, 2)?;
         let (trace, span) = (hex(parts.next()?, 32)?, hex(parts.next()?, 16)? as u64);
         let flags = hex(parts.next()?, 2)? as u8;
-        // Later versions may say more behind it.
+        // Later versions may append fields.
         let is_known = version != 0xff && (version > 0 || parts.next().is_none());
         (is_known && trace != 0 && span != 0).then_some(Self { trace, span, flags })
     }
 
-    /// A new span, below that one or of a trace of its own.
+    /// A child of `parent`, or the root of a new trace.
     pub(super) fn below(parent: Option<Self>) -> Self {
         let trace =
             parent.map_or_else(|| (u128::from(random()) << 64) | u128::from(random()), |p| p.trace);
         Self { trace, span: random(), flags: RECORDED }
     }
 
-    /// Has a request name it.
+    /// Sets it in the headers.
     pub(super) fn write(self, headers: &mut HeaderMap) {
         if Self::of(headers).is_none() {
-            // It was about another trace.
+            // It belongs to another trace.
             headers.remove(TRACESTATE);
         }
         let Self { trace, span, flags } = self;
         let text = format!("00-{trace:032x}-{span:016x}-{flags:02x}");
-        // Digits and dashes are a value.
+        // Digits and dashes are always valid.
         if let Ok(value) = HeaderValue::try_from(text) {
             headers.insert(TRACEPARENT, value);
         }
@@ -73,13 +73,13 @@ pub(super) fn new_span() -> [u8; 8] {
     random().to_be_bytes()
 }
 
-/// A number that is not zero: that stands for none.
+/// A non-zero number: zero means no ID.
 fn random() -> u64 {
-    // Without a random source two spans may be taken for one, which harms nobody.
+    // Without randomness, span IDs may collide, which is harmless.
     getrandom::u64().unwrap_or_default().max(1)
 }
 
-/// A number in so many digits, in lower case as the rules want it.
+/// Parses exactly `len` hex digits, in lower case as the spec requires.
 fn hex(text: &str, len: usize) -> Option<u128> {
     let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     let is_number = text.len() == len && text.bytes().all(is_digit);

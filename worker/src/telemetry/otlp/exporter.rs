@@ -1,4 +1,4 @@
-//! The way to the collector: what comes is gathered for a moment, and sent over HTTP as protobuf.
+//! Batches records and sends them to the collector as protobuf over HTTP.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,19 +26,19 @@ use tokio_util::task::TaskTracker;
 use super::guests::GuestQueue;
 use super::retry;
 
-/// How much may wait to be sent: some ten thousand spans. As much again is under way. Collectors take
+/// The queue limit, about ten thousand spans. As much again may be in flight. Collectors accept
 /// messages five times as large.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
-/// What a record costs beside its own bytes.
+/// The overhead per record.
 const RECORD_COST: usize = 128;
-/// How long is gathered what is sent at once.
+/// The batching interval.
 const GATHER: Duration = Duration::from_secs(1);
-/// How long a collector may take for an answer.
+/// The collector's response timeout.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How long a node that stops waits for the collector to take the rest.
+/// How long a stopping node waits for the final flush.
 const FINISH_MAX: Duration = Duration::from_secs(2);
 
-/// The way to a collector. Clones share it.
+/// A collector client. Clones share it.
 #[derive(Clone)]
 pub struct Exporter(Arc<Inner>);
 
@@ -46,12 +46,12 @@ pub struct Exporter(Arc<Inner>);
 impl std::panic::UnwindSafe for Exporter {}
 impl std::panic::RefUnwindSafe for Exporter {}
 
-/// What became of records of one kind.
+/// Export counts of one record kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Exported {
-    /// The collector took them.
+    /// Accepted by the collector.
     pub sent: u64,
-    /// There was no room for them, or the collector refused them.
+    /// The queue was full, or the collector rejected them.
     pub dropped: u64,
 }
 
@@ -86,10 +86,10 @@ struct Collector {
     base: String,
 }
 
-/// Why a collector did not take something.
+/// Why an export failed.
 struct Refusal {
     why: String,
-    /// Whether it may take it later.
+    /// Whether a retry may succeed.
     is_passing: bool,
     retry_after: Option<Duration>,
 }
@@ -110,24 +110,24 @@ impl Exporter {
         Collector::new(address).map(drop)
     }
 
-    /// Sends what waits, if the collector takes it soon.
+    /// Flushes the queue, with a short timeout.
     pub async fn finish(&self) {
         self.0.stop.cancel();
-        // What is late is lost with the node.
+        // Records unsent by then are lost.
         let _ = tokio::time::timeout(FINISH_MAX, self.0.sending.wait()).await;
     }
 
-    /// What became of spans.
+    /// Counts of spans.
     pub fn spans(&self) -> Exported {
         self.0.spans.read()
     }
 
-    /// What became of tasks' lines.
+    /// Counts of log lines.
     pub fn lines(&self) -> Exported {
         self.0.lines.read()
     }
 
-    /// What became of the records that components passed to `wasi:otel`.
+    /// Counts of the records that components passed to `wasi:otel`.
     pub fn guest_records(&self) -> Exported {
         self.0.guests.read()
     }
@@ -201,7 +201,7 @@ impl Inner {
         }
     }
 
-    /// Sends records until the collector takes or refuses them; once the node stops, they are sent once.
+    /// Retries until the collector accepts or rejects the records; a stopping node tries only once.
     async fn send(
         &self,
         collector: &Collector,
@@ -221,7 +221,7 @@ impl Inner {
                 counts.sent.fetch_add(count, Ordering::Relaxed);
                 return;
             };
-            // The first failure is news; that it goes on is not.
+            // Log only the first failure.
             if failures == 0 {
                 tracing::warn!(signal, "cannot export to the OpenTelemetry collector: {why}");
             }
@@ -255,12 +255,12 @@ impl Collector {
             Error::invalid(format!("`{address}` is not a valid OpenTelemetry collector address"))
                 .hint("use its OTLP/HTTP address, such as `http://127.0.0.1:4318`")
         })?;
-        // An error says that somebody did it before, with the same provider: there is only one.
+        // An error means that it is already installed; there is only one provider.
         let _ = skep_tls::provider().install_default();
         // A redirect could take the address's password and the tasks' logs to another origin.
         let builder = Client::builder().timeout(ANSWER_MAX).redirect(Policy::none());
         let builder = match url.scheme() {
-            // Nobody's certificates are needed: they would take some MB.
+            // Skip the root certificates, which take several MB.
             "http" => builder.no_proxy().tls_certs_only([]),
             _ => Proxies::from_env().configure(builder, &url)?,
         };
@@ -307,7 +307,7 @@ fn logs(lines: Vec<(Arc<Resource>, LogRecord)>) -> ExportLogsServiceRequest {
     ExportLogsServiceRequest { resource_logs: resource_logs.collect() }
 }
 
-/// The records with what they are about, which is sent once for all of them.
+/// Groups records by resource, which is sent once per group.
 fn by_resource<T>(
     records: Vec<(Arc<Resource>, T)>,
 ) -> impl Iterator<Item = (Option<Resource>, Vec<T>)> {
