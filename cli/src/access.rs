@@ -1,6 +1,6 @@
-//! `skep access`: who may use the swarm besides the users of its managers' sockets.
+//! `skep access`: credentials for users without access to a manager's socket.
 //!
-//! Tokens and certificates are made here, and managers are told their digests alone.
+//! Tokens and certificates are generated here; managers get only their digests.
 
 mod certificate;
 
@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{self, Column, List, row};
 
-/// What tokens begin with, so that people and scanners know one when they see it.
+/// The token prefix, by which users and secret scanners recognize one.
 const TOKEN_PREFIX: &str = "skep_";
 
 const COLUMNS: &[Column] = &[
@@ -110,7 +110,7 @@ pub(crate) fn random_bytes<const N: usize>() -> CliResult<[u8; N]> {
     Ok(random)
 }
 
-/// Reads `30d`, or what Go takes for a duration, in nanoseconds.
+/// Parses `30d` or a Go duration into nanoseconds.
 pub(crate) fn lifetime(text: &str) -> CliResult<u64> {
     let lifetime = parse_long_duration(text).map_err(|error| {
         CliError::flag("--expires", text, &error).hint("use days or hours, such as 30d or 12h")

@@ -1,4 +1,4 @@
-//! What only the nodes themselves know, asked of all of them through a manager.
+//! Queries all nodes for their local data, through a manager.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::error::CliResult;
 use crate::out;
 
-/// What all nodes answer, and the nodes' names by their ids. Says which are not there.
+/// All nodes' responses, and node names by ID. Warns about absent nodes.
 pub(crate) async fn ask(
     client: &Client,
     request: pb::LogsRequest,

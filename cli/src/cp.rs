@@ -20,7 +20,7 @@ enum Side<'a> {
 }
 
 impl<'a> Side<'a> {
-    /// As Docker's client tells them apart: what begins like a path is one, whatever colons it has.
+    /// As in Docker's client, text that starts like a path is local, even with colons.
     fn read(text: &'a str) -> Self {
         let is_path = text.starts_with(['/', '.']);
         match text.split_once(':') {

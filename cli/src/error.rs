@@ -1,11 +1,11 @@
-//! Errors at the terminal: the message, a blank line, then the way out.
+//! Errors at the terminal: the message, a blank line, then the hint.
 
 use std::fmt;
 use std::io::Write;
 
 use crate::escape;
 
-/// Why a command failed, and the exit code that says so (Docker's: 1, or 125 for a bad flag).
+/// Why a command failed, and its exit code (Docker's: 1, or 125 for a bad flag).
 #[derive(Debug)]
 pub(crate) struct CliError {
     pub(crate) message: String,
@@ -20,7 +20,7 @@ impl CliError {
         Self { message: message.into(), hint: None, code: 1 }
     }
 
-    /// An end with that code of which all is said.
+    /// Exits with `code`, without a message.
     pub(crate) fn silent(code: u8) -> Self {
         Self::new("").code(code)
     }
@@ -43,12 +43,12 @@ impl CliError {
         Self::new(format!("{action} {}: {}{cause}", path.display(), os_text(error)))
     }
 
-    /// A flag's value that can't be read, in the words of Docker's client.
+    /// An invalid flag value, in the words of Docker's client.
     pub(crate) fn flag(flag: &str, value: &str, why: &dyn fmt::Display) -> Self {
         Self::new(format!("invalid argument {value:?} for \"{flag}\" flag: {why}")).code(125)
     }
 
-    /// What the daemon answered, the way Docker's client puts it.
+    /// A daemon error, formatted as by Docker's client.
     pub(crate) fn from_daemon(error: &skep_api::Error) -> Self {
         Self {
             message: format!("Error response from daemon: {}", error.message),

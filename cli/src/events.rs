@@ -1,4 +1,4 @@
-//! `events`: what happens to services, nodes and other objects, as it happens.
+//! `events`: streams the events of services, nodes and other objects.
 
 use std::ops::RangeInclusive;
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(client: &Client, args: &Events) -> CliResult<()> {
     Ok(())
 }
 
-/// Prints what users changed in that time, and ends.
+/// Prints the audit log for that period.
 async fn audit(client: &Client, time: RangeInclusive<u64>, format: Option<&str>) -> CliResult<()> {
     let deeds = client.control().list_deeds(pb::ListDeedsRequest {}).await?.into_inner().deeds;
     for deed in deeds {
@@ -92,7 +92,7 @@ fn plain(event: &pb::Event) -> String {
     }
 }
 
-/// As Docker's API has it.
+/// In Docker's API format.
 fn value(event: &pb::Event) -> Value {
     json!({
         "Type": event.kind,

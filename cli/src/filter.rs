@@ -1,4 +1,4 @@
-//! `--filter KEY=VALUE`: which keys a verb knows, and what they become in the request.
+//! `--filter KEY=VALUE`: each command's keys, and their conversion to a request.
 
 use skep_wire::pb;
 

@@ -1,4 +1,4 @@
-//! `skep image`: the store of the node that is asked.
+//! `skep image`: the connected node's image store.
 
 use std::io::{IsTerminal, Seek, Write};
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::{filter, inspect, pretty, registry_auth, system};
 
 /// How much of a component goes into one message of the upload.
 const CHUNK_BYTES: usize = 256 << 10;
-/// What every wasm file begins with.
+/// The wasm magic number.
 const WASM_MAGIC: [u8; 4] = *b"\0asm";
 
 const COLUMNS: &[Column] = &[
@@ -120,7 +120,7 @@ async fn load(
     }
 }
 
-/// Puts a component into the node's store; answers its image's digest.
+/// Puts a component into the node's store; returns its image's digest.
 pub(crate) async fn upload(client: &Client, tag: &str, source: Source) -> CliResult<String> {
     upload_with_files(client, tag, source, Vec::new()).await
 }
@@ -162,11 +162,11 @@ async fn load_archive(client: &Client, source: Source) -> CliResult<()> {
 /// Where a file comes from.
 pub(crate) type Source = Box<dyn AsyncRead + Send + Unpin>;
 
-/// A file in the pieces that go into a message each.
+/// Splits a file into one chunk per message.
 pub(crate) fn chunks(source: Source) -> impl Stream<Item = Vec<u8>> {
     futures_util::stream::unfold(source, |mut source| async move {
         let mut data = vec![0; CHUNK_BYTES];
-        // A read error ends the upload; the daemon then refuses what is not whole.
+        // A read error ends the upload; the daemon then refuses the partial file.
         let read = source.read(&mut data).await.unwrap_or(0);
         data.truncate(read);
         (read > 0).then_some((data, source))

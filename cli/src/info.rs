@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::error::CliResult;
 use crate::out::{self, text};
 
-/// What the node is, does and listens on; the Swarm block is Docker's line for line.
+/// The node's identity, state and addresses; the Swarm block is Docker's line for line.
 pub(crate) async fn info(client: &Client, args: &FormatOnly) -> CliResult<()> {
     let info = match client.json_if_served("/info").await? {
         Some(info) => info,
@@ -89,7 +89,7 @@ async fn of_worker_only(client: &Client) -> CliResult<Value> {
     }))
 }
 
-/// The Swarm block, in which Docker's client shows only what the node can tell.
+/// The Swarm block, in which Docker's client shows only what the node knows.
 fn swarm(lines: &mut Vec<String>, swarm: &Value) {
     let state = text(swarm, "/LocalNodeState");
     lines.push(format!(" Swarm: {state}"));
@@ -178,7 +178,7 @@ fn cluster(lines: &mut Vec<String>, cluster: &Value) {
     lines.push(format!("  Root Rotation In Progress: {rotating}"));
 }
 
-/// `5 seconds`, `3 months`, as Docker tells durations here.
+/// `5 seconds`, `3 months`, as Docker prints durations here.
 fn words(ns: u64) -> String {
     let duration = std::time::Duration::from_nanos(ns);
     if duration.as_secs() == 0 {

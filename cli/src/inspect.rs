@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult, Errors};
 use crate::{escape, out};
 
-/// Gets `prefix + name + suffix` for every name and prints what came; then says what did not.
+/// Fetches `prefix + name + suffix` for every name; prints the results, then the errors.
 pub(crate) async fn run(
     client: &Client,
     args: &Inspect,
@@ -21,8 +21,7 @@ pub(crate) async fn run(
     errors.into_result()
 }
 
-/// Gets what stands at the path `(prefix, suffix)` around every name, and why the others did not
-/// come.
+/// Fetches each name between `(prefix, suffix)`, and collects the errors.
 pub(crate) async fn find(
     client: &Client,
     names: &[String],
@@ -42,7 +41,7 @@ pub(crate) async fn find(
     (found, errors)
 }
 
-/// Prints what was found as `--pretty` and `--format` want it.
+/// Prints the results according to `--pretty` and `--format`.
 pub(crate) fn print(
     found: &[Value],
     args: &Inspect,
@@ -66,7 +65,7 @@ pub(crate) fn print(
     }
 }
 
-/// Kinds of objects in the order in which a name is looked for, Docker's, and where each is.
+/// Object kinds in Docker's lookup order, with their paths.
 const KINDS: [(&str, &str, &str); 9] = [
     ("container", "/containers/", "/json"),
     ("image", "/images/", "/json"),

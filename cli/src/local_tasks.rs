@@ -1,4 +1,4 @@
-//! `skep ps` and `skep logs`: the tasks of the node that is asked, whether it reaches managers or not.
+//! `skep ps` and `skep logs`: the connected node's tasks, even if no manager is reachable.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const COLUMNS: &[Column] = &[
 ];
 const FURTHER: &[Column] = &[("Command", "COMMAND"), ("State", "STATE")];
 
-/// States of tasks that are history.
+/// The states of ended tasks.
 const ENDED: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
 
 /// Lists the tasks of the node, or of the whole swarm.
@@ -76,7 +76,7 @@ fn shown(task: &pb::TaskHere, full: bool) -> CliResult<serde_json::Map<String, s
     ]))
 }
 
-/// What a task does now. One that has not begun to be prepared waits for something.
+/// A task's displayed state. Before preparation starts, it is waiting.
 fn word(task: &pb::TaskHere) -> &str {
     if task.state == "assigned" { "waiting" } else { &task.state }
 }
@@ -90,7 +90,7 @@ fn short_name(task: &pb::TaskHere) -> &str {
     task.name.strip_suffix(&format!(".{}", task.id)).unwrap_or(&task.name)
 }
 
-/// Prints what tasks of this node wrote: all of a service, or one.
+/// Prints this node's logs of one service or task.
 pub(crate) async fn read_logs(client: &Client, args: &args::Logs) -> CliResult<()> {
     let found = tasks_here(client).await?.into_iter().filter(|task| {
         let names = [short_name(task), &task.name, &task.service];

@@ -28,7 +28,7 @@ pub(crate) fn join_request(args: SwarmJoin) -> CliResult<pb::JoinSwarmRequest> {
     })
 }
 
-/// Says which of Docker's flags were taken and change nothing.
+/// Warns about Docker flags that are accepted without effect.
 pub(crate) fn without_effect(place: &Place) {
     if place.data_path_addr.is_some() {
         out::note(
@@ -38,7 +38,7 @@ pub(crate) fn without_effect(place: &Place) {
     }
 }
 
-/// In the words of Docker's client, which takes any case here.
+/// In the words of Docker's client, which ignores case here.
 pub(crate) fn availability(word: &str) -> CliResult<pb::Availability> {
     match word.to_lowercase().as_str() {
         "active" => Ok(pb::Availability::Active),

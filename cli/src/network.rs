@@ -1,4 +1,4 @@
-//! `skep network`: sets of services that know and reach each other.
+//! `skep network`: sets of services that resolve and reach each other.
 
 use serde_json::{Value, json};
 use skep_api::{Ipam, NetworkSpec, Subnet};
@@ -64,7 +64,7 @@ fn spec(args: NetworkCreate) -> CliResult<NetworkSpec> {
     })
 }
 
-/// Checks what Docker's client checks by itself, in its words; the rest is for the managers.
+/// Runs the checks of Docker's client, with its messages; managers check the rest.
 fn ipam(args: &NetworkCreate) -> CliResult<Ipam> {
     let NetworkCreate { subnets, ranges, gateways, .. } = args;
     if subnets.len() < ranges.len() || subnets.len() < gateways.len() {
@@ -149,7 +149,7 @@ async fn prune(client: &Client, filters: &[String], force: bool) -> CliResult<()
     system::print_names("Deleted Networks:", &pruned["NetworksDeleted"])
 }
 
-/// Has every node try the way to all others, and shows those that are not as they should be.
+/// Has every node probe all others, and shows the faulty paths.
 async fn check(client: &Client) -> CliResult<()> {
     let request = pb::LogsRequest { ways: true, ..Default::default() };
     let (answers, names) = all_nodes::ask(client, request).await?;

@@ -37,7 +37,7 @@ async fn own_id(client: &Client) -> CliResult<String> {
     Ok(info.node_id.unwrap_or_default())
 }
 
-/// The node that a name, an id or `self` means.
+/// Finds a node by name, ID or `self`.
 async fn find(client: &Client, name: &str) -> CliResult<Node> {
     let name = if name == "self" { own_id(client).await? } else { name.to_owned() };
     let node = client.control().get_node(pb::ByName { name }).await?.into_inner();
@@ -54,7 +54,7 @@ async fn show(client: &Client, mut args: Inspect) -> CliResult<()> {
     inspect::run(client, &args, "/nodes/", "", not_found, pretty::node).await
 }
 
-/// Lists the tasks of those nodes that there are, then says which are not.
+/// Lists the tasks of the nodes that exist, then reports the missing nodes.
 async fn ps(client: &Client, args: &TaskListArgs, mut nodes: Vec<String>) -> CliResult<()> {
     if nodes.is_empty() {
         nodes.push("self".to_owned());
@@ -120,7 +120,7 @@ fn change(spec: &mut NodeSpec, args: &NodeUpdate) -> CliResult<()> {
     if let Some(word) = &args.role {
         spec.role = parse_role(word)?;
     }
-    // Added before removed, as Docker does it: a key that both name is gone.
+    // Add before removing, as Docker does: a key in both is removed.
     spec.labels.extend(flags::labels(&args.labels_add));
     for key in &args.labels_rm {
         if spec.labels.remove(key).is_none() {
@@ -130,7 +130,7 @@ fn change(spec: &mut NodeSpec, args: &NodeUpdate) -> CliResult<()> {
     Ok(())
 }
 
-/// `promote` and `demote`. The first that is refused ends it, as in Docker's client.
+/// `promote` and `demote`. Stops at the first error, as in Docker's client.
 async fn change_roles(client: &Client, names: &[String], role: NodeRole) -> CliResult<()> {
     for name in names {
         let node = find(client, name).await?;
@@ -142,7 +142,7 @@ async fn change_roles(client: &Client, names: &[String], role: NodeRole) -> CliR
     Ok(())
 }
 
-/// What became of a node that is to have a role.
+/// The result message of a role change.
 fn told(name: &str, node: &Node, role: NodeRole) -> String {
     let id = node.id;
     match (node.spec.role == role, role) {

@@ -1,4 +1,4 @@
-//! `inspect --pretty`: objects for people, with Docker's lines and blanks.
+//! `inspect --pretty`: human-readable output in Docker's layout.
 
 mod service;
 
@@ -92,7 +92,7 @@ pub(crate) fn secret(value: &Value) -> String {
     page.text
 }
 
-/// Objects that have no form for people beyond their JSON.
+/// For objects with no pretty format besides JSON.
 pub(crate) fn json(value: &Value) -> String {
     format!("{}\n", crate::out::indented(value))
 }
@@ -108,7 +108,7 @@ impl Page {
         self.text.push('\n');
     }
 
-    /// A line that is there only if there is something to say.
+    /// Adds a line unless its value is empty.
     fn line_if(&mut self, title: &str, value: &str) {
         if !value.is_empty() {
             self.line(&format!("{title}{value}"));

@@ -1,7 +1,6 @@
-//! `login`, `logout`, and the credentials that go along with a request.
+//! `login`, `logout`, and the credentials sent with a request.
 //!
-//! They are kept where Docker's client keeps them, `~/.docker/config.json`, so that who is signed in
-//! for one is signed in for the other.
+//! They are stored in Docker's `~/.docker/config.json`, so one login serves both clients.
 
 use std::io::{Read, Write};
 use std::path::PathBuf;
@@ -16,7 +15,7 @@ use crate::error::{CliError, CliResult};
 use crate::out;
 use crate::output_file::OutputFile;
 
-/// Nobody's password is longer.
+/// Longer than any password.
 const PASSWORD_BYTES_MAX: u64 = 64 << 10;
 
 fn config_file() -> CliResult<PathBuf> {
@@ -70,7 +69,7 @@ pub(crate) fn login(username: &str, registry: &str) -> CliResult<()> {
     out::line(&format!("Credentials for {registry} stored"))
 }
 
-/// Forgets them.
+/// Removes them.
 pub(crate) fn logout(registry: &str) -> CliResult<()> {
     let erased = helper(registry)?.map_or(Ok(false), |helper| helper.erase());
     let mut config = read()?;
@@ -102,8 +101,8 @@ fn failed(error: ImageError) -> CliError {
     CliError::new(skep_api::Error::from(error).message)
 }
 
-/// The credentials for an image's registry, as Docker's `X-Registry-Auth` has them; none if the
-/// name has no registry in it or nobody signed in there.
+/// The credentials for an image's registry, in `X-Registry-Auth` format; `None` if the name has no
+/// registry or there is no login for it.
 pub(crate) fn for_image(image: &str) -> CliResult<Option<SecretBytes>> {
     let Some(host) = Reference::parse(image).and_then(|image| image.host) else { return Ok(None) };
     let stored = StoredCredentials::find(&config_file()?, host).map_err(|error| {

@@ -1,4 +1,4 @@
-//! `skep run`: one job, attached. What it writes is written here, and the command ends as it does.
+//! `skep run`: runs one attached job, forwarding its output and exit code.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::{out, progress, service};
 
-/// How long the last lines of a job are waited for once it has ended: its node may be lost with them.
+/// How long to wait for an ended job's last lines: its node may be lost.
 const LAST_LINES_MAX: Duration = Duration::from_secs(10);
 
-/// Docker's code for what could not be run.
+/// Docker's code for a failure to start.
 const CODE_NOT_RUN: u8 = 125;
-/// The code of what Ctrl-C ended.
+/// The code after Ctrl-C.
 const CODE_INTERRUPTED: u8 = 130;
 /// The code after SIGTERM, which `timeout` and CI runners send.
 const CODE_TERMINATED: u8 = 143;
@@ -46,7 +46,7 @@ pub(crate) async fn run(client: &Client, args: args::Run) -> CliResult<()> {
             Err(CliError::silent(CODE_TERMINATED))
         }
     };
-    // What could not be run would be tried again.
+    // A task that never ran would be retried.
     let not_run = matches!(&ended, Ok(task) if task.status.exit.is_none());
     if rm || not_run {
         client.control().remove_service(pb::ByName { name: id }).await?;
@@ -54,7 +54,7 @@ pub(crate) async fn run(client: &Client, args: args::Run) -> CliResult<()> {
     end_as(&ended?)
 }
 
-/// Ends what the job runs.
+/// Kills the job's tasks.
 async fn kill(client: &Client, service: &str) -> CliResult<()> {
     let request = pb::ListTasksRequest { services: vec![service.to_owned()], ..Default::default() };
     for row in client.control().list_tasks(request).await?.into_inner().tasks {
@@ -78,7 +78,7 @@ fn refuse_several(job: &args::ServiceCreate) -> CliResult<()> {
     Ok(())
 }
 
-/// Passes on what the job writes until it has ended.
+/// Forwards the job's output until it ends.
 async fn attached(client: &Client, service: &str) -> CliResult<Task> {
     let services = vec![service.to_owned()];
     let all = pb::LogsRequest { services, stdout: true, stderr: true, ..Default::default() };
@@ -98,7 +98,7 @@ async fn attached(client: &Client, service: &str) -> CliResult<Task> {
             }
         }
     };
-    // Its last lines may still be on their way: they are here once the very last one is.
+    // Lines may still be in flight; the output is complete once the last one arrives.
     let request = pb::LogsRequest { tasks: vec![task.id.to_string()], tail: Some(1), ..all };
     let mut tail = client.logs().read(request).await?.into_inner();
     let mut end = pb::LogLine::default();
@@ -135,7 +135,7 @@ fn print(message: pb::LogsMessage, last: &mut pb::LogLine) -> CliResult<()> {
     Ok(())
 }
 
-/// Waits for the end of the job's task. Says what it waits for if no node takes it.
+/// Waits for the job's task to end. Prints the reason if no node accepts it.
 async fn ended(client: &Client, service: &str) -> CliResult<Task> {
     let mut moves = client.control().watch(pb::WatchRequest {}).await?.into_inner();
     let mut told = String::new();
@@ -159,12 +159,12 @@ async fn ended(client: &Client, service: &str) -> CliResult<Task> {
     }
 }
 
-/// Ends with the task's exit code, and tells what is not the task's own doing.
+/// Exits with the task's code, and reports failures that the task did not cause.
 fn end_as(task: &Task) -> CliResult<()> {
     let Some(exit) = task.status.exit else {
         return Err(CliError::new(task.status.err.clone()).code(CODE_NOT_RUN));
     };
-    // More than a byte is never an exit code's: what is left says at least that it failed.
+    // An exit code is one byte; the fallback at least signals failure.
     let code = u8::try_from(exit.code).unwrap_or(CODE_NOT_RUN);
     let plain = format!("task: non-zero exit ({code})");
     match code {

@@ -54,7 +54,7 @@ async fn create(client: &Client, args: &ServiceCreate) -> CliResult<()> {
     wait(client, &id, &id, After::Change, args.waiting).await
 }
 
-/// Creates a service; answers its id.
+/// Creates a service; returns its id.
 pub(crate) async fn submit(client: &Client, args: &ServiceCreate) -> CliResult<String> {
     let mut spec = spec::created(args)?;
     if args.scalars.with_registry_auth {
@@ -124,7 +124,7 @@ fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> St
         Mode::ReplicatedJob { total_completions, .. } => {
             format!("{running}/{desired} ({completed}/{total_completions} completed)")
         }
-        // Wanted are those that are not complete yet.
+        // `desired` counts only incomplete tasks.
         Mode::GlobalJob => {
             format!("{running}/{desired} ({completed}/{} completed)", desired + completed)
         }
@@ -204,14 +204,14 @@ fn print_notes(name: &str, waits: &Waits) {
     }
 }
 
-/// Why a service has no task, if that is because nobody uses it.
+/// The note for a service that is scaled to zero.
 fn asleep(service: &Service) -> Option<String> {
     let idle = service.scale_to_zero().filter(|_| service.is_asleep())?.idle;
     let idle = format_duration(idle);
     Some(format!("asleep, unused for {idle} or more: the next connection or request wakes it"))
 }
 
-/// Lists the tasks whenever they are others than before; on a terminal in place.
+/// Lists the tasks whenever they change; on a terminal in place.
 async fn watch(client: &Client, args: &TaskListArgs, services: &[String]) -> CliResult<()> {
     let mut moved = client.control().watch(pb::WatchRequest {}).await?.into_inner();
     let terminal = Some(Term::stdout()).filter(Term::is_term);
@@ -232,7 +232,7 @@ async fn watch(client: &Client, args: &TaskListArgs, services: &[String]) -> Cli
     }
 }
 
-/// The services of these names that there are.
+/// The named services that exist.
 async fn find(
     client: &Client,
     names: &[String],
@@ -292,8 +292,8 @@ async fn show(client: &Client, args: &Inspect) -> CliResult<()> {
     errors.into_result()
 }
 
-/// What the service's update and those of its tasks wait for that do not run, and why ended ones are
-/// not started again; a line each: `web.1: starts in 5s`. With it, where its tasks may connect to.
+/// Explanations of the service's update, its waiting tasks and those that are not restarted, one
+/// per line (`web.1: starts in 5s`), and its egress destinations.
 async fn waiting(client: &Client, id: &str) -> CliResult<(Vec<String>, String)> {
     let waits = Waits::of_service(client, id).await?;
     let service = client.control().get_service(pb::ByName { name: id.to_owned() }).await?;
@@ -323,7 +323,7 @@ async fn update(client: &Client, args: &ServiceUpdate) -> CliResult<()> {
     }
     let mut names = std::collections::BTreeMap::new();
     for name in args.networks_rm.iter().chain(&args.networks_add) {
-        // What is removed is a name; what is added may have aliases.
+        // Removal uses only the name; additions may have aliases.
         let name = flags::network(name)?.target;
         let by_name = pb::ByName { name: name.clone() };
         if let Ok(network) = client.control().get_network(by_name).await {
@@ -374,8 +374,8 @@ async fn restart(client: &Client, names: &[String], waiting: Waiting) -> CliResu
     errors.into_result()
 }
 
-/// Reads a service, changes its spec and writes it back. Somebody else's write in between is no
-/// reason to bother the user: the change is made again on what they wrote.
+/// Reads a service, changes its spec and writes it back. After a concurrent write, it silently
+/// reapplies the change to the new spec.
 pub(crate) async fn change(
     client: &Client,
     name: &str,

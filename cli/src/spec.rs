@@ -85,7 +85,7 @@ pub(crate) fn updated(spec: &mut ServiceSpec, args: &ServiceUpdate) -> CliResult
     Ok(())
 }
 
-/// Whether `service update` was asked for a rollback, with which no other flag goes.
+/// Whether `service update` has `--rollback`, which excludes all other flags.
 pub(crate) fn is_rollback(args: &ServiceUpdate) -> CliResult<bool> {
     let alone = ServiceUpdate {
         rollback: true,

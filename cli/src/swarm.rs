@@ -1,6 +1,6 @@
-//! `skep swarm`: making a swarm, joining and leaving one, its settings and its keys.
+//! `skep swarm`: creating a swarm, joining and leaving one, its settings and its keys.
 //!
-//! What is printed is Docker's, line for line; what Docker does not say goes to standard error.
+//! Standard output matches Docker's exactly; anything else goes to standard error.
 
 mod acme;
 mod backup;
@@ -50,8 +50,7 @@ async fn init(client: &Client, args: SwarmInit) -> CliResult<()> {
     let autolock = request.spec.as_ref().is_some_and(|spec| spec.autolock);
     let done = client.node().init_swarm(request).await?.into_inner();
     out::line(&format!("Swarm initialized: current node ({}) is now a manager.\n", done.node_id))?;
-    // The swarm is there, whatever comes of this: a script that were told otherwise would try again,
-    // and be refused.
+    // The swarm exists even if this fails. An error would make a script retry and be refused.
     match keys::join_command(client, &done.node_id, NodeRole::Worker).await {
         Ok(text) => {
             out::line(&text)?;
@@ -91,7 +90,7 @@ fn init_request(args: SwarmInit) -> CliResult<pb::InitSwarmRequest> {
     })
 }
 
-/// Reads the settings, changes what was given and writes them back on top of what was read.
+/// Reads the settings, applies the flags and writes them back against the version read.
 async fn update(client: &Client, args: &SwarmUpdate) -> CliResult<()> {
     let cluster = cluster(client).await?;
     let mut spec = cluster.spec.clone();
@@ -134,7 +133,7 @@ async fn tenant_domain(client: &Client) -> CliResult<Option<String>> {
     Ok(settings.remove(TENANT_DOMAIN).filter(|domain| !domain.is_empty()))
 }
 
-/// The swarm as it is stored.
+/// The stored swarm object.
 async fn cluster(client: &Client) -> CliResult<Cluster> {
     let answer = client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
     Ok(Cluster::try_from(answer.cluster.unwrap_or_default())?)

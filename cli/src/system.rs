@@ -1,4 +1,4 @@
-//! `skep system`: the node's disk, and what to clear away.
+//! `skep system`: the node's disk usage and pruning.
 
 use std::io::BufRead;
 
@@ -47,7 +47,7 @@ pub(crate) async fn run(client: &Client, verb: System) -> CliResult<()> {
 async fn local_stores(client: &Client) -> CliResult<Vec<pb::StoreFiles>> {
     use tonic::Code::{PermissionDenied, Unavailable, Unimplemented};
     match client.local_stores().list_local_stores(pb::ListHeldStores {}).await {
-        // Which of these it answers depends on its role.
+        // The code depends on its role.
         Err(status) if matches!(status.code(), Unimplemented | PermissionDenied | Unavailable) => {
             Ok(Vec::new())
         }
@@ -99,7 +99,7 @@ fn sums(usage: &pb::DiskUsageResponse) -> [Sum; 3] {
             bytes: volumes,
             reclaimable: volumes.saturating_sub(used_volumes),
         },
-        // What is deleted of it is compiled again.
+        // Deleted code is recompiled.
         Sum {
             kind: "Compiled Code",
             total: usize::from(usage.cache_bytes > 0),
@@ -180,7 +180,7 @@ fn print_each(usage: &pb::DiskUsageResponse, stores: &[pb::StoreFiles]) -> CliRe
     out::line(&format!("\nCompiled code: {}", Bytes(usage.cache_bytes)))
 }
 
-/// What `system prune` clears away.
+/// What `system prune` removes.
 #[derive(Debug, Clone, Copy)]
 struct Clearing {
     all: bool,
@@ -216,7 +216,7 @@ impl Clearing {
     }
 }
 
-/// Which images a prune took away.
+/// Prints the pruned images.
 pub(crate) fn print_images(pruned: &pb::PruneImagesResponse) -> CliResult<()> {
     if pruned.deleted.is_empty() {
         return Ok(());
@@ -236,7 +236,7 @@ pub(crate) fn print_names(title: &str, names: &Value) -> CliResult<()> {
     out::line(&format!("{title}\n{}\n", names.join("\n")))
 }
 
-/// Asks; anything but yes is no.
+/// Prompts; only yes confirms.
 pub(crate) fn confirmed(warning: &str) -> CliResult<bool> {
     use std::io::Write;
     out::note(warning);

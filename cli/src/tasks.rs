@@ -24,13 +24,13 @@ const COLUMNS: &[Column] = &[
     ("Ports", "PORTS"),
 ];
 
-/// For templates: all that is known about why a task is where it is, or nowhere.
+/// For templates: the full explanation of a task's placement.
 const FURTHER: &[Column] = &[("Why", "WHY")];
 
-/// Docker cuts errors there.
+/// Docker's truncation length.
 const ERROR_CHARS_MAX: usize = 30;
 
-/// Prints tasks with what those wait for that wait.
+/// Prints tasks, with the reasons of waiting ones.
 pub(crate) async fn print(
     client: &Client,
     rows: Vec<pb::TaskRow>,
@@ -41,7 +41,7 @@ pub(crate) async fn print(
     print_rows(rows, &waits, args)
 }
 
-/// Whether all there is to say is asked for. It is in no JSON line: those are Docker's.
+/// Whether full explanations are requested. JSON lines omit them, to match Docker's.
 fn explains(args: &TaskListArgs) -> bool {
     args.list.format.as_ref().is_some_and(|format| format.contains(".Why"))
 }
@@ -56,7 +56,7 @@ fn print_rows(rows: Vec<pb::TaskRow>, waits: &Waits, args: &TaskListArgs) -> Cli
             Reverse((shown.task.meta.created_at, shown.task.spec_version)),
         )
     });
-    // What `-q` and templates get is whole: rows are cut for the eye only.
+    // Only tables are truncated; `-q` and templates get full values.
     let mut last_name = String::new();
     let mut rows = Vec::with_capacity(tasks.len());
     for shown in &tasks {
@@ -79,7 +79,7 @@ pub(crate) fn natural(name: &str) -> Vec<(String, Option<u64>)> {
         let (word, behind) = rest.split_at(words);
         let digits = behind.find(|c: char| !c.is_ascii_digit()).unwrap_or(behind.len());
         let (number, next) = behind.split_at(digits);
-        // No number comes before any; one that is too long for a u64 after all.
+        // A missing number sorts first, and one that overflows u64 last.
         let number = (!number.is_empty()).then(|| number.parse().unwrap_or(u64::MAX));
         parts.push((word.to_owned(), number));
         rest = next;
@@ -91,7 +91,7 @@ struct Shown {
     task: Task,
     service: String,
     node: String,
-    /// What is wrong with that, though the task runs.
+    /// The node's problem, even if the task runs.
     node_trouble: String,
     image: String,
 }
@@ -118,9 +118,8 @@ impl Shown {
         self.task.short_name(&self.service)
     }
 
-    /// What went wrong, what the task waits for, or what is wrong with its node. Uncut, it says for each
-    /// node why the task is not there, and why one that ended is not started again. Docker has what went
-    /// wrong alone.
+    /// The task's error, what it waits for, or its node's problem. With `whole`, it adds why each
+    /// node does not fit and why an ended task is not restarted. Docker shows only the error.
     fn reason(&self, waits: &Waits, whole: bool) -> String {
         let err = &self.task.status.err;
         if err.is_empty() {

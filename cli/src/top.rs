@@ -1,7 +1,7 @@
-//! `skep top`: what nodes, services and tasks use at this moment.
+//! `skep top`: live usage of nodes, services and tasks.
 //!
-//! [`model`] keeps what managers and nodes tell, [`tables`] makes text of it, and [`screen`] has the
-//! terminal. Where there is none, the tables are printed once.
+//! [`model`] holds the data from managers and nodes, [`tables`] formats it, and [`screen`] drives
+//! the terminal. Without a terminal, the tables are printed once.
 
 mod model;
 mod screen;
@@ -23,7 +23,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
 
-/// How often the screen changes, however much is told.
+/// The redraw interval, regardless of the update rate.
 const DRAW_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(client: &Client) -> CliResult<()> {
@@ -47,7 +47,7 @@ async fn usage(client: &Client, follow: bool) -> CliResult<Streaming<pb::LogsMes
     Ok(client.logs().read(request).await?.into_inner())
 }
 
-/// Somebody looks, until they press `q`.
+/// An interactive session, until `q`.
 struct Watch {
     screen: Screen,
     keys: Keys,
@@ -65,7 +65,7 @@ impl Watch {
     async fn run(mut self, client: &Client) -> CliResult<()> {
         loop {
             match self.follow(client).await {
-                // A manager that goes away is a reason to go on looking.
+                // Keep watching when a manager disconnects.
                 Err(error) if self.seen.has_listed() => {
                     self.draw(&format!("{}; retrying", error.message))?;
                     if let Ok(key) = tokio::time::timeout(DRAW_EVERY, self.keys.recv()).await
@@ -79,7 +79,7 @@ impl Watch {
         }
     }
 
-    /// Shows what is told, for as long as somebody tells.
+    /// Shows updates until the stream ends.
     async fn follow(&mut self, client: &Client) -> CliResult<()> {
         let ended = || CliError::new("the manager closed the connection");
         let mut usage = usage(client, true).await?;
@@ -114,7 +114,7 @@ impl Watch {
         }
     }
 
-    /// Does what a key is for; nothing if that is to end.
+    /// Handles a key; `None` means quit.
     fn heed(&mut self, key: Option<u8>) -> Option<()> {
         const CTRL_C: u8 = 3;
         let key = key.filter(|key| ![b'q', CTRL_C].contains(key))?;

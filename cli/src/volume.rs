@@ -1,4 +1,4 @@
-//! `skep volume`: the volumes of the node that is asked, or of all.
+//! `skep volume`: the volumes of the connected node, or of all.
 
 use skep_api::Bytes;
 use skep_wire::pb;
@@ -10,7 +10,7 @@ use crate::out::{self, Column, List, row};
 use crate::{all_nodes, archive, filter, inspect, pretty, system};
 
 const COLUMNS: &[Column] = &[("Driver", "DRIVER"), ("Name", "VOLUME NAME")];
-/// A volume is on one node: the same name elsewhere is another one.
+/// Volumes are per node: the same name elsewhere is a different volume.
 const OF_ALL: &[Column] = &[("Node", "NODE"), ("Driver", "DRIVER"), ("Name", "VOLUME NAME")];
 const FURTHER: &[Column] =
     &[("Labels", "LABELS"), ("Mountpoint", "MOUNTPOINT"), ("Scope", "SCOPE"), ("Links", "LINKS")];
@@ -105,7 +105,7 @@ async fn ls(client: &Client, args: &ListArgs, all: bool) -> CliResult<()> {
     list.print(args.format.as_deref(), args.quiet)
 }
 
-/// The volumes of all nodes that are there, with their nodes' names; says which are not.
+/// The volumes of all available nodes, with node names. Warns about absent nodes.
 async fn of_all_nodes(
     client: &Client,
     wanted: &pb::ListVolumesRequest,
@@ -123,7 +123,7 @@ async fn of_all_nodes(
     Ok(volumes)
 }
 
-/// What a node finds by itself when it is asked for its own.
+/// The filter that a node applies when listing its own volumes.
 fn fits(volume: &pb::Volume, wanted: &pb::ListVolumesRequest) -> bool {
     let parts = &wanted.name_parts;
     let named = parts.is_empty() || parts.iter().any(|part| volume.name.contains(part));

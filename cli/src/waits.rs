@@ -8,15 +8,15 @@ use skep_wire::pb;
 use crate::client::Client;
 use crate::error::CliResult;
 
-/// Sentences about tasks, by the task's id.
+/// Explanations by task ID.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     tasks: BTreeMap<String, Vec<String>>,
-    /// What the update under way waits for.
+    /// What the current update waits for.
     pub(crate) update: Vec<String>,
-    /// Where outside the swarm the service's tasks may connect to.
+    /// The service's egress destinations.
     pub(crate) egress: String,
-    /// The services that keep it from its first start.
+    /// The services that block its first start.
     pub(crate) dependencies: Vec<String>,
     /// The runs of a scheduled job.
     pub(crate) schedule: Option<pb::ScheduleStatus>,
@@ -25,14 +25,14 @@ pub(crate) struct Waits {
 }
 
 impl Waits {
-    /// Asks about one service, by its id.
+    /// Queries one service by ID.
     pub(crate) async fn of_service(client: &Client, id: &str) -> CliResult<Self> {
         let mut waits = Self::default();
         waits.ask(client, id).await?;
         Ok(waits)
     }
 
-    /// Asks about the services of rows: of all, or of those that a task waits in.
+    /// Queries the rows' services: all, or those with waiting tasks.
     pub(crate) async fn of_rows(
         client: &Client,
         rows: &[pb::TaskRow],
@@ -67,7 +67,7 @@ impl Waits {
         Ok(())
     }
 
-    /// All there is to say about a task.
+    /// All explanations of a task.
     pub(crate) fn about(&self, task: &Task) -> &[String] {
         self.tasks.get(&task.id.to_string()).map_or(&[], Vec::as_slice)
     }
@@ -79,7 +79,7 @@ impl Waits {
     }
 }
 
-/// Whose explanations are asked for.
+/// Which services to explain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Whose {
     /// Of every service.
@@ -92,7 +92,7 @@ fn state(task: &pb::Task) -> u32 {
     task.status.as_ref().map_or(0, |status| status.state)
 }
 
-/// Whether a task is wanted and not yet on its way to run.
+/// Whether a task is wanted and not yet starting.
 const fn waits(desired: u32, state: u32) -> bool {
     desired <= TaskState::Running as u32 && state < TaskState::Starting as u32
 }

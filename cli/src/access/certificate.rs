@@ -1,7 +1,7 @@
-//! A client certificate: for Docker's own client, which can't show a token.
+//! A client certificate: for Docker's own client, which can't send a token.
 //!
-//! It signs itself. Managers know it by its digest, as they know a token, so that there is no authority
-//! whose key could make others.
+//! It is self-signed. Managers identify it by digest, like a token, so there is no CA key that
+//! could issue others.
 
 use std::fs;
 use std::io::{self, Write};
@@ -12,15 +12,15 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 
 use crate::error::{CliError, CliResult};
 
-/// A certificate in its folder, under the names that Docker's client looks for.
+/// A certificate in its directory, under the names that Docker's client looks for.
 pub(super) struct Certificate {
-    /// As it is shown, in DER.
+    /// Its DER encoding.
     pub(super) der: Vec<u8>,
     files: Vec<PathBuf>,
 }
 
 impl Certificate {
-    /// Makes one. Files that are there are never replaced.
+    /// Generates one. Never overwrites existing files.
     pub(super) fn write(folder: &Path, name: Option<&str>) -> CliResult<Self> {
         let failed = |error| CliError::new(format!("cannot create a certificate: {error}"));
         let key = KeyPair::generate().map_err(failed)?;
@@ -41,10 +41,10 @@ impl Certificate {
         Ok(certificate)
     }
 
-    /// Takes it away again: it is good for nothing.
+    /// Deletes an unusable certificate.
     pub(super) fn remove(&self) {
         for file in &self.files {
-            // What can't be removed opens nothing.
+            // A leftover grants no access.
             let _ = fs::remove_file(file);
         }
     }

@@ -59,7 +59,7 @@ const FLAGS: &[Flag] = &[
     ("credential-spec", None, Takes::Value, "Windows accounts are not supported: pass credentials with --secret"),
 ];
 
-/// `--init` asks for what is always so: it is taken and has no effect, since clients send it.
+/// `--init` always holds, so it is accepted without effect: clients send it.
 const INIT: &str = "init";
 
 /// Which of them were given.

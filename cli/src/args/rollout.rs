@@ -1,12 +1,11 @@
-//! The flags that say how updates and rollbacks roll out: the same twice, under two names.
+//! The update and rollback flags: one set under two prefixes.
 
 use clap::Args;
 
-/// What was given of the flags of one of the two. What was not given stays as it is stored, or
-/// unset.
+/// The flags given for one prefix. Omitted ones keep their stored value or stay unset.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rollout<'a> {
-    /// The flags' first word, `update` or `rollback`.
+    /// The flags' prefix, `update` or `rollback`.
     pub(crate) word: &'static str,
     pub(crate) parallelism: Option<u64>,
     pub(crate) delay: Option<&'a str>,
@@ -60,7 +59,7 @@ macro_rules! rollout {
         }
 
         impl $name {
-            /// The values, whichever of the two they are for.
+            /// The values, for either prefix.
             pub(crate) fn values(&self) -> Rollout<'_> {
                 Rollout {
                     word: $word,

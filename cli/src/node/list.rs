@@ -64,7 +64,7 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
     };
     let nodes = answer.nodes.into_iter().map(Node::try_from);
     let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
-    // Whoever is in the swarm was accepted.
+    // Every member counts as accepted.
     nodes.retain(|_| membership.is_empty() || membership.contains("accepted"));
     nodes.sort_by_cached_key(|node| natural(&node.description.hostname));
     let shows_all = wide || shows_more(args.format.as_deref());
@@ -111,7 +111,7 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
     Ok(())
 }
 
-/// The request for the nodes that filters let pass, and which kinds of membership they name.
+/// The list request for the filters, and the memberships that they name.
 pub(super) fn wanted(filters: &[String]) -> CliResult<(pb::ListRequest, BTreeSet<String>)> {
     const KNOWN: [&str; 6] = ["id", "name", "label", "node.label", "role", "membership"];
     let (mut membership, mut others) = (BTreeSet::new(), Vec::new());
@@ -127,7 +127,7 @@ pub(super) fn wanted(filters: &[String]) -> CliResult<(pb::ListRequest, BTreeSet
     Ok((filter::objects(&others, &KNOWN)?, membership))
 }
 
-/// A filter's value that is one of two words, in any case, as Docker takes it.
+/// Validates a filter value against two words, ignoring case as Docker does.
 fn checked(key: &str, value: &str, words: [&str; 2]) -> CliResult<String> {
     let lower = value.to_lowercase();
     if words.contains(&lower.as_str()) {
@@ -137,23 +137,21 @@ fn checked(key: &str, value: &str, words: [&str; 2]) -> CliResult<String> {
     Err(CliError::new(message).hint(format!("{key} is {} or {}", words[0], words[1])))
 }
 
-/// Whether rows say how a node's certificate is: JSON always does.
+/// Whether rows include the TLS status; JSON always does.
 fn shows_tls(args: &ListArgs) -> bool {
     args.format.as_ref().is_some_and(|format| {
         format.contains("TLSStatus") || format.contains("json") || format == "yaml"
     })
 }
 
-/// Whether a template asks for what Docker's nodes do not have. It is in no JSON line: those are
-/// Docker's.
+/// Whether a template uses Skep-only fields. JSON lines omit them, to match Docker's.
 fn shows_more(format: Option<&str>) -> bool {
     [".CPUs", ".Memory", ".TasksMax", ".WASI"]
         .iter()
         .any(|key| format.is_some_and(|format| format.contains(key)))
 }
 
-/// The digest of the root that nodes' certificates are to come from. A list is no less a list
-/// because that can't be told.
+/// The digest of the root that should issue node certificates. A failure does not fail the list.
 async fn root(client: &Client) -> Option<Digest> {
     let answer = client.control().get_root_ca(pb::GetRootCaRequest {}).await.ok()?;
     digest(&answer.into_inner().cert)
@@ -165,17 +163,17 @@ pub(super) fn digest(pem: &str) -> Option<Digest> {
     Some(Digest(sha2::Sha256::digest(&cert).into()))
 }
 
-/// What rows say beside what is in a node.
+/// Row data from outside the node object.
 pub(super) struct About {
     pub(super) leader: String,
-    /// Managers that the leader hears from.
+    /// Managers that the leader can reach.
     pub(super) reachable: BTreeSet<String>,
     pub(super) own: String,
     pub(super) root: Option<Digest>,
 }
 
 impl About {
-    /// A row. The star is for people: neither `-q` nor a template shows it.
+    /// A row. The star is for tables: neither `-q` nor a template shows it.
     pub(super) fn row(&self, node: &Node, starred: bool) -> Map<String, Value> {
         let id = node.id.to_string();
         let is_own = id == self.own;
@@ -191,7 +189,7 @@ impl About {
         ])
     }
 
-    /// Nothing for who has no seat: a worker, and a manager on its way in or out.
+    /// Empty outside the Raft group: for a worker, or a manager that is joining or leaving.
     fn manager_status(&self, node: &Node, id: &str) -> &'static str {
         match node.seat {
             None => "",

@@ -7,7 +7,7 @@ use super::Page;
 use crate::ago::ago;
 use crate::out::text;
 
-/// A service for people.
+/// Formats a service.
 pub(crate) fn service(value: &Value) -> String {
     let spec = &value["Spec"];
     let mut page = Page::default();
@@ -59,7 +59,7 @@ fn update_status(page: &mut Page, status: &Value) {
     page.line("UpdateStatus:");
     page.line(&format!(" State:\t\t{}", text(status, "/State")));
     for (name, key) in [("Started", "/StartedAt"), ("Completed", "/CompletedAt")] {
-        // Docker tells the end of updates, not of rollbacks.
+        // Docker shows the end of updates, not of rollbacks.
         let told = name == "Started" || text(status, "/State") == "completed";
         if let Some(at) = skep_api::Time::parse_rfc3339(&text(status, key)).filter(|_| told) {
             page.line(&format!(" {name}:\t{}", ago(at)));
@@ -86,7 +86,7 @@ fn schedule(page: &mut Page, status: &Value) {
     });
 }
 
-/// What Docker has no word for: what the update and the tasks wait for.
+/// Skep's addition: what the update and the tasks wait for.
 fn waits(page: &mut Page, lines: &Value) {
     list(page, "Waits:", lines, |page, line| page.line(&format!(" {}", text(line, ""))));
 }
@@ -214,8 +214,7 @@ fn networks(page: &mut Page, networks: &Value) {
     }
 }
 
-/// What Docker has no word for: where outside the swarm its tasks may connect to, unless that is
-/// anywhere, as with Docker.
+/// Skep's addition: the egress destinations, unless unrestricted as in Docker.
 fn egress(page: &mut Page, to: &str) {
     if !["", "anywhere"].contains(&to) {
         page.line(&format!("Egress:\t\t{to}"));
@@ -302,8 +301,8 @@ mod tests {
         })
     }
 
-    /// Docker's page of it, line for line, but for its `Init:` and `User:` lines, and ours of what waits and
-    /// of the egress.
+    /// Docker's exact output, without `Init:` and `User:`, and with Skep's waiting and egress
+    /// lines.
     const FULL: &str = "
 ID:\t\t9a2w
 Name:\t\tfull

@@ -8,7 +8,7 @@ use super::current::by_slot;
 use super::screen::Line;
 use super::{SLOTS_SHOWN_MAX, Step, error_line};
 
-/// What is remembered of a job from one look to the next.
+/// A job's state between polls.
 #[derive(Debug)]
 pub(super) struct Job {
     kind: Kind,
@@ -21,8 +21,7 @@ enum Kind {
         concurrent: u64,
         total: u64,
     },
-    /// The slots of the nodes there were at the start: nodes that come later run the job too, but
-    /// nobody waits for them.
+    /// The slots of the initial nodes. Later nodes run the job too, but are not awaited.
     Global(BTreeSet<Slot>),
 }
 
@@ -35,7 +34,7 @@ impl Job {
         Self { kind: Kind::Global(BTreeSet::new()), started: false }
     }
 
-    /// Looks at the service's tasks.
+    /// Examines the service's tasks.
     pub(super) fn step(&mut self, service: &Service, tasks: &[Task]) -> Step {
         let slots = by_slot(service, tasks);
         let mut lines = Vec::new();
@@ -90,7 +89,7 @@ fn count(slots: &BTreeMap<Slot, &Task>, is: impl Fn(TaskState) -> bool) -> u64 {
     slots.values().filter(|task| is(task.status.state)).count() as u64
 }
 
-/// Numbers are as wide as the widest, so that the line does not jump.
+/// Numbers are padded, so that the line does not shift.
 fn replicated_lines(
     lines: &mut Vec<Line>,
     complete: u64,

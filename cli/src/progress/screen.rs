@@ -1,5 +1,4 @@
-//! Where progress is shown: lines that change in place on a terminal, lines one after the other
-//! elsewhere.
+//! Progress output: updated in place on a terminal, appended elsewhere.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -12,20 +11,20 @@ use crate::{escape, out};
 /// A line of progress: `1/3: running`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
-    /// What it is about; a later line of that name takes its place on a terminal.
+    /// Its key; on a terminal, a later line with this name replaces it.
     pub(crate) name: String,
     pub(crate) text: String,
     pub(crate) kind: Kind,
 }
 
-/// Who gets to see a line.
+/// Where a line is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Everybody, when it changed.
+    /// Everywhere, on change.
     Told,
-    /// Terminals only: a state that will be another in a moment, as Docker does it.
+    /// Terminals only: a transient state, as in Docker.
     Passing,
-    /// Takes the line of that name off a terminal.
+    /// Removes the named line from a terminal.
     Removed,
 }
 
@@ -62,7 +61,7 @@ impl Screen {
         Self::Live { bars, lines: Vec::new() }
     }
 
-    /// Shows lines, each in the place of the one of its name.
+    /// Shows lines, each replacing the one with its name.
     pub(crate) fn show(&mut self, shown: &[Line]) -> CliResult<()> {
         shown.iter().try_for_each(|line| self.show_one(line))
     }
@@ -101,7 +100,7 @@ impl Screen {
         }
     }
 
-    /// The last word, below all lines.
+    /// Prints the final message.
     pub(super) fn end(&mut self, text: &str) -> CliResult<()> {
         match self {
             Self::Quiet => Ok(()),
@@ -112,7 +111,7 @@ impl Screen {
 }
 
 impl Drop for Screen {
-    /// What was reached stays on the terminal.
+    /// The final state stays on the terminal.
     fn drop(&mut self) {
         if let Self::Live { lines, .. } = self {
             lines.iter().for_each(|(_, bar)| bar.abandon());

@@ -6,7 +6,7 @@ use super::duration;
 use crate::args::Health;
 use crate::error::{CliError, CliResult};
 
-/// Changes a health check as the flags say; without any flag it stays as it is, which may be none.
+/// Applies the health flags. Without any, the check stays unchanged or unset.
 pub(super) fn change(now: &mut Option<Healthcheck>, flags: &Health) -> CliResult<()> {
     let settings = Health { no_healthcheck: false, ..flags.clone() };
     let has_settings = settings != Health::default();

@@ -1,9 +1,8 @@
 //! `--*-add` and `--*-rm` of `service update`.
 //!
-//! What both add and remove name is added: removals come first. A list that no flag names stays as
-//! it is, in its order; one that changed is sorted where its order has no meaning, so that the same
-//! flags lead to the same spec. Removing what is not there changes nothing, but for generic
-//! resources, as in Docker.
+//! Removals come first, so an item in both is added. An untouched list keeps its order; a changed
+//! one is sorted if order does not matter, so the same flags give the same spec. Removing an absent
+//! item is a no-op, except for generic resources, as in Docker.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +29,7 @@ pub(super) fn change(spec: &mut ServiceSpec, args: &ServiceUpdate) -> CliResult<
     change_ports(&mut spec.endpoint.ports, args)
 }
 
-/// Networks are removed by name or id, while the spec holds ids: `names` tells which is which.
+/// Networks are removed by name or id, while the spec holds ids: `names` maps between them.
 pub(crate) fn change_networks(
     spec: &mut ServiceSpec,
     args: &ServiceUpdate,

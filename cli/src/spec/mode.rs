@@ -32,7 +32,7 @@ pub(super) fn created(mode: &str, counts: &Counts) -> CliResult<Mode> {
     Ok(mode)
 }
 
-/// Changes the counts of a service that is there.
+/// Changes the counts of an existing service.
 pub(super) fn updated(spec: &mut ServiceSpec, counts: &Counts) -> CliResult<()> {
     check(spec.mode, counts, "replicas can only be used with replicated mode")?;
     if let Some(count) = counts.replicas {
@@ -46,7 +46,7 @@ pub(super) fn updated(spec: &mut ServiceSpec, counts: &Counts) -> CliResult<()> 
     Ok(())
 }
 
-/// Whether a mode has a number of tasks, which is set then.
+/// Sets the replica count; false if the mode has none.
 pub(crate) fn set_replicas(mode: &mut Mode, count: u64) -> bool {
     match mode {
         Mode::Replicated { replicas } => *replicas = count,

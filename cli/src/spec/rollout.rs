@@ -1,6 +1,6 @@
 //! `--update-*` and `--rollback-*`.
 //!
-//! What is not given stays unset, the order too: managers choose one that suits the service.
+//! Omitted values stay unset, including the order, which managers choose for the service.
 
 use skep_api::{UpdateConfig, UpdateFailureAction, UpdateOrder};
 
@@ -8,7 +8,7 @@ use super::duration;
 use crate::args::Rollout;
 use crate::error::{CliError, CliResult};
 
-/// Changes a config as the flags say; without any flag it stays as it is, which may be none.
+/// Applies the flags. Without any, the config stays unchanged or unset.
 pub(super) fn change(now: &mut Option<UpdateConfig>, flags: &Rollout<'_>) -> CliResult<()> {
     if flags.is_empty() {
         return Ok(());
@@ -36,7 +36,7 @@ pub(super) fn change(now: &mut Option<UpdateConfig>, flags: &Rollout<'_>) -> Cli
     Ok(())
 }
 
-/// In the words of Docker's daemon, which is who checks it there.
+/// With the message of Docker's daemon, which checks it there.
 fn failure_action(text: &str) -> CliResult<UpdateFailureAction> {
     match text {
         "pause" => Ok(UpdateFailureAction::Pause),

@@ -1,4 +1,4 @@
-//! The flags that set a value each, the same for `service create` and `service update`.
+//! Single-valued flags shared by `service create` and `service update`.
 
 use skep_api::{
     EndpointMode, LogDriver, Resources, RestartCondition, RestartPolicy, ScaleToZero,
@@ -10,7 +10,7 @@ use crate::args::{Options, Restart, ServiceScalars};
 use crate::error::{CliError, CliResult};
 use crate::{flags, out};
 
-/// Changes what was given; all else stays.
+/// Applies only the given flags.
 pub(super) fn change(spec: &mut ServiceSpec, args: &ServiceScalars) -> CliResult<()> {
     args.dropped.check()?;
     let limits = &args.limits;
@@ -126,7 +126,7 @@ fn endpoint_mode(text: &str) -> CliResult<EndpointMode> {
     }
 }
 
-/// Our own options are labels: they survive clients that do not know them.
+/// Skep's options are labels: they survive clients that do not know them.
 fn options(spec: &mut ServiceSpec, flags: &Options) -> CliResult<()> {
     let mut set = |name: &str, value: String| {
         spec.labels.insert(format!("{}{name}", ServiceOptions::PREFIX), value);

@@ -86,7 +86,7 @@ async fn send(
     })
 }
 
-/// A stack's name that is a file is one that was meant to be read.
+/// Rejects a file given in place of the stack's name.
 fn refuse_file(args: &StackDeploy) -> CliResult<()> {
     match &args.stack {
         Some(stack) if args.files.files.is_empty() && Path::new(stack).is_file() => {

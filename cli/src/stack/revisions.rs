@@ -1,4 +1,4 @@
-//! What a stack was before: `stack history`.
+//! `stack history`: a stack's revisions.
 //!
 //! Every service keeps its last specs and until when each held, and managers keep recently pruned
 //! services. A revision of a stack is a moment at which one of its services was created, changed or
@@ -19,7 +19,7 @@ use crate::out::{Column, List, row};
 
 const COLUMNS: &[Column] = &[("Revision", "REVISION"), ("Since", "SINCE"), ("Changed", "CHANGED")];
 
-/// So many revisions are told: each service keeps about as many specs.
+/// The most revisions listed: each service keeps about as many specs.
 const REVISIONS_MAX: usize = 5;
 
 /// A moment, and the services that changed then.
@@ -31,7 +31,7 @@ pub(super) struct Revision {
     changed: Vec<String>,
 }
 
-/// Lists the moments, the newest first.
+/// Lists the revisions, newest first.
 pub(super) async fn history(client: &Client, args: &ListArgs, stack: &str) -> CliResult<()> {
     let rows = History::read(client, stack)
         .await?
@@ -105,14 +105,14 @@ impl History {
     }
 }
 
-/// What a service was at a moment.
+/// A service's state at some time.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum At {
     Current,
     Version(u64),
-    /// It had not been made.
+    /// Not yet created.
     Nothing,
-    /// It keeps no spec of then.
+    /// That spec was dropped.
     Forgotten,
 }
 
@@ -123,7 +123,7 @@ pub(super) fn at(service: &Service, moment: Time) -> At {
     let former = service.history.iter().filter(|former| former.until > moment);
     match former.min_by_key(|former| former.until) {
         None => At::Current,
-        // The oldest spec that is kept is known to have held from when the one before it ended.
+        // The oldest retained spec applied from the end of its predecessor.
         Some(former) => {
             let before = service.history.iter().any(|other| other.until <= moment);
             let first = service.history.len() < HISTORY_FULL;
@@ -143,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    /// A service that was made then, and changed at these moments.
+    /// A service created at `made` and updated at `changed`.
     fn service(name: &str, made: u64, changed: &[u64]) -> Service {
         let spec = Arc::new(ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() });
         let mut service = Service::new(Id::from_u128(1), (*spec).clone());

@@ -1,4 +1,4 @@
-//! `stack config STACK`: the compose file of a running stack, out of what managers know of it.
+//! `stack config STACK`: the compose file of a running stack, rebuilt from its specs.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,7 @@ use crate::client::Client;
 use crate::error::CliResult;
 use crate::out;
 
-/// Prints it. The content of configs stands in it; that of secrets is nobody's to read, so that these
-/// are external in it.
+/// Prints it, with configs inline. Secrets cannot be read, so they are marked external.
 pub(super) async fn config(client: &Client, stack: &str) -> CliResult<()> {
     let services = services_of(client, stack).await?;
     let request = || pb::ListRequest { labels: vec![of_stack(stack)], ..Default::default() };
@@ -27,7 +26,7 @@ pub(super) async fn config(client: &Client, stack: &str) -> CliResult<()> {
     for config in control.list_configs(request()).await?.into_inner().configs {
         spec.configs.push(Config::try_from(config)?.spec);
     }
-    // Services may be on networks of others; what they refer to by id is shown by name.
+    // Services may use other stacks' networks; show those by name instead of ID.
     let mut names = BTreeMap::new();
     let all = control.list_networks(pb::ListRequest::default()).await?.into_inner().networks;
     for network in all {

@@ -14,10 +14,10 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
 
-/// How much of a backup is sent at once: a quarter of what a message may have.
+/// The upload chunk size: a quarter of the message limit.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Writes a backup. A file that is there is never replaced: it may be the one that is needed.
+/// Writes a backup. An existing file is never replaced: it may be the one that is needed.
 pub(super) async fn write(client: &Client, args: &Backup) -> CliResult<()> {
     let key = args.key_file.as_deref().map(read_key_file).transpose()?;
     let request = pb::BackupRequest { key: key.unwrap_or_default() };
@@ -82,7 +82,7 @@ fn tell(args: &Backup, first: &pb::BackupChunk, bytes: u64) -> CliResult<()> {
     Ok(())
 }
 
-/// Makes the swarm of a backup again.
+/// Restores a swarm from a backup.
 pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> CliResult<()> {
     let availability = super::availability(&args.place.availability)?;
     let mut file = File::open(path).map_err(|error| unusable(path, &error))?;
@@ -97,7 +97,7 @@ pub(super) async fn restore(client: &Client, path: &Path, args: &SwarmInit) -> C
         availability: availability.into(),
         data: piece(&mut file).map_err(|error| unusable(path, &error))?,
     };
-    // What can't be read any more ends the file: the daemon finds it cut off.
+    // A read error ends the upload, and the daemon detects the truncation.
     let more = std::iter::from_fn(move || {
         let data = piece(&mut file).ok().filter(|data| !data.is_empty())?;
         Some(pb::RestoreSwarmRequest { data, ..Default::default() })

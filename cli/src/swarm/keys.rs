@@ -1,4 +1,4 @@
-//! What lets nodes in: join tokens, and the key that unlocks managers.
+//! Join tokens and the managers' unlock key.
 
 use std::io::{IsTerminal, Read};
 
@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
 
-/// A key is 52 characters long; more than that is not read of what is piped in.
+/// Limits piped input; a key has 52 characters.
 pub(super) const KEY_BYTES_MAX: u64 = 4096;
 
 /// `skep swarm join-token`
@@ -45,7 +45,7 @@ pub(super) async fn join_token(
     out::line(&command(named, &token, &addr))
 }
 
-/// How other nodes join the swarm that a manager is of.
+/// The command that joins a manager's swarm.
 pub(crate) async fn join_command(
     client: &Client,
     manager: &str,
@@ -74,7 +74,7 @@ async fn manager_addr(client: &Client, id: &str) -> CliResult<String> {
     Ok(seat.addr)
 }
 
-/// Docker's lines, with a blank one behind them.
+/// Docker's output, with a trailing blank line.
 pub(super) fn command(role: NodeRole, token: &str, addr: &str) -> String {
     let role = match role {
         NodeRole::Worker => "worker",
@@ -137,7 +137,7 @@ pub(super) async fn unlock(client: &Client) -> CliResult<()> {
     Ok(())
 }
 
-/// A node that is not locked needs no key, and none is asked for.
+/// Do not prompt for a key if the node is not locked.
 pub(super) fn check_locked(state: &str) -> CliResult<()> {
     match state {
         "locked" => Ok(()),
@@ -146,7 +146,7 @@ pub(super) fn check_locked(state: &str) -> CliResult<()> {
     }
 }
 
-/// Asks for a key at the terminal, or takes the first line of what is piped in.
+/// Prompts for a key on a terminal, or reads the first line of piped input.
 pub(super) fn read_key(question: &str) -> CliResult<String> {
     if std::io::stdin().is_terminal() {
         let terminal = console::Term::stderr();
@@ -158,7 +158,7 @@ pub(super) fn read_key(question: &str) -> CliResult<String> {
     Ok(first_line(&text))
 }
 
-/// As Docker's client takes it: what follows the first line is not the key.
+/// As in Docker's client, only the first line is the key.
 pub(super) fn first_line(text: &str) -> String {
     text.lines().next().unwrap_or_default().trim().to_owned()
 }

@@ -10,7 +10,7 @@ use crate::args::{Settings, SwarmUpdate};
 use crate::error::{CliError, CliResult};
 use crate::out;
 
-/// Changes what flags name; the rest stays.
+/// Applies only the given flags.
 pub(super) fn change(
     spec: &mut ClusterSpec,
     args: &Settings,
@@ -83,7 +83,7 @@ pub(super) fn refuse_external(given: Option<&str>) -> CliResult<()> {
     .code(125))
 }
 
-/// Reads where subnets come from, which is chosen once.
+/// Parses the address pool, which is set only once.
 pub(super) fn pool(spec: &mut ClusterSpec, pools: &[String], bits: Option<u8>) -> CliResult<()> {
     const FLAG: &str = "--default-addr-pool";
     for pool in pools {

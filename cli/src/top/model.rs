@@ -1,4 +1,4 @@
-//! What managers and nodes tell.
+//! Data from managers and nodes.
 
 use std::collections::BTreeMap;
 
@@ -8,32 +8,32 @@ use skep_wire::pb;
 use crate::client::Client;
 use crate::error::CliResult;
 
-/// The swarm, and what it uses.
+/// The swarm and its usage.
 #[derive(Default)]
 pub(super) struct Seen {
     pub(super) nodes: Vec<Node>,
-    /// Each with how many of its tasks run, and are wanted.
+    /// Each with its running and desired task counts.
     pub(super) services: Vec<(Service, [u64; 2])>,
-    /// Those that are wanted.
+    /// The wanted tasks.
     pub(super) tasks: Vec<Task>,
-    /// What each node said last.
+    /// Each node's last report.
     usage: BTreeMap<Id<Node>, pb::NodeUsage>,
 }
 
-/// What something uses.
+/// Usage rates.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Rates {
     /// How many CPUs it keeps busy.
     pub(super) cpus: f64,
     pub(super) memory: u64,
-    /// In a second.
+    /// Per second.
     pub(super) requests: f64,
-    /// Those of them that fail.
+    /// Failed ones per second.
     pub(super) failures: f64,
 }
 
 impl Seen {
-    /// Asks managers what there is.
+    /// Lists the swarm's objects.
     pub(super) async fn list(&mut self, client: &Client) -> CliResult<()> {
         let nodes = client.control().list_nodes(pb::ListRequest::default()).await?.into_inner();
         self.nodes = nodes.nodes.into_iter().map(Node::try_from).collect::<Result<_, _>>()?;
@@ -57,12 +57,12 @@ impl Seen {
         Ok(())
     }
 
-    /// Whether managers answered yet.
+    /// Whether managers responded yet.
     pub(super) const fn has_listed(&self) -> bool {
         !self.nodes.is_empty()
     }
 
-    /// Nodes told what they use.
+    /// Adds nodes' usage reports.
     pub(super) fn add(&mut self, usage: Vec<pb::NodeUsage>) {
         let told = usage.into_iter().filter_map(|usage| Some((usage.node.parse().ok()?, usage)));
         self.usage.extend(told);
@@ -72,7 +72,7 @@ impl Seen {
         self.usage.get(&node).and_then(|told| Rates::of(told.usage?, told.span_ns))
     }
 
-    /// What a service uses on all nodes: nothing, if none of those that told names it.
+    /// A service's usage on all nodes; zero if no report names it.
     pub(super) fn of_service(&self, service: Id<Service>) -> Option<Rates> {
         let id = service.to_string();
         let on_nodes = self.usage.values().filter_map(|told| {

@@ -1,4 +1,4 @@
-//! What is seen, as text.
+//! Formats the model.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::model::{Rates, Seen};
 use crate::out;
 use crate::tasks::{capital, natural};
 
-/// By what tables are sorted.
+/// The tables' sort order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
     Cpu,
@@ -22,7 +22,7 @@ pub(super) enum Order {
 impl Order {
     pub(super) const ALL: [Self; 4] = [Self::Cpu, Self::Memory, Self::Requests, Self::Name];
 
-    /// What is pressed for it.
+    /// Its key.
     pub(super) const fn key(self) -> char {
         match self {
             Self::Cpu => 'c',
@@ -54,18 +54,18 @@ pub(super) struct Table {
 }
 
 struct Row {
-    /// Its name, and what else is said of it.
+    /// Its name and other text columns.
     words: Vec<String>,
     is_well: bool,
-    /// Unknown, until its node told.
+    /// `None` until its node reports.
     rates: Option<Rates>,
 }
 
-/// What keys do: those of [`Order`], and the one that ends.
+/// The key help: those of [`Order`], and quit.
 const KEYS: &str = "sort by [c]pu [m]emory [r]equests [n]ame    [q]uit";
 const RATES: [&str; 4] = ["CPU %", "MEMORY", "REQ/S", "FAIL/S"];
 
-/// Nodes, services and tasks, those that use most first.
+/// Nodes, services and tasks, highest usage first.
 pub(super) fn tables(seen: &Seen, order: Order) -> [Table; 3] {
     let hostnames: BTreeMap<Id<Node>, &str> =
         seen.nodes.iter().map(|node| (node.id, node.description.hostname.as_str())).collect();
@@ -107,7 +107,7 @@ fn sorted(rows: impl Iterator<Item = Row>, order: Order) -> Vec<Row> {
     let mut rows: Vec<Row> = rows.collect();
     rows.sort_by_cached_key(|row| {
         let rates = row.rates.unwrap_or_default();
-        // What is shown the same is the same, and sorted by name.
+        // Values that display equally tie, and sort by name.
         let most = match order {
             Order::Cpu => (rates.cpus * 1e3) as u64,
             Order::Memory => rates.memory,
@@ -140,7 +140,7 @@ fn rate(value: f64) -> String {
 }
 
 impl Table {
-    /// Its lines, and what was left out of them if there is no room for all.
+    /// Its lines, with a note about any that do not fit.
     fn lines(&self, room: usize) -> Vec<Line> {
         let text = self.to_string();
         let looks = self.rows.iter().map(|r| if r.is_well { Look::Plain } else { Look::Trouble });
@@ -158,8 +158,8 @@ impl Table {
     }
 }
 
-/// The whole screen: a line about all, and the tables. Nodes and services have a third of it at most, if
-/// others need theirs.
+/// The whole screen: a summary and the tables. Nodes and services get at most a third if the others
+/// need their space.
 pub(super) fn page(seen: &Seen, order: Order, trouble: &str, rows: usize) -> Vec<Line> {
     let mut page = vec![match trouble {
         "" => Line { text: summary(seen), look: Look::Plain },
@@ -168,7 +168,7 @@ pub(super) fn page(seen: &Seen, order: Order, trouble: &str, rows: usize) -> Vec
     let tables = tables(seen, order);
     let mut left = rows.saturating_sub(1);
     for (at, table) in tables.iter().enumerate() {
-        // An empty line stands before each.
+        // A blank line precedes each.
         let needs = |table: &Table| table.rows.len() + 2;
         let third = rows / 3;
         let others: usize = tables[at + 1..].iter().map(|table| needs(table).min(third)).sum();

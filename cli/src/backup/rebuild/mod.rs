@@ -24,7 +24,7 @@ use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out;
 
-/// The time between two looks at the nodes that have joined.
+/// The interval for polling the nodes that have joined.
 const POLL: Duration = Duration::from_millis(500);
 
 /// The backup that a swarm is rebuilt from.
