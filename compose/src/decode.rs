@@ -1,5 +1,5 @@
-//! From a checked tree to a project: short forms are written out, files with variables are read, paths
-//! become absolute.
+//! Decodes a validated tree into a project: expands short forms, reads env files and makes paths
+//! absolute.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,23 @@ use crate::model::{Project, Service};
 use crate::short::whole_numbers;
 use crate::{ComposeError, environment, host_ip, path, ports, volume};
 
-/// How many ports the services of one file may publish: all there are. A range takes five letters
-/// and stands for up to 65,536 of them.
+/// The most ports that one file may publish: all of them. A range of a few characters can expand to
+/// 65,536.
 const PORTS_MAX: usize = 65_536;
 /// How many services a file may have: each takes kilobytes, even if it is empty.
 const SERVICES_MAX: usize = 10_000;
 
-/// Makes projects of trees.
+/// Decodes trees.
 pub(crate) struct Decoder<'a> {
     pub(crate) options: &'a Options,
     pub(crate) dialect: Dialect,
     pub(crate) budget: &'a Budget<'a>,
-    /// What is to be told.
+    /// Warnings to show.
     pub(crate) notices: Vec<String>,
 }
 
 impl Decoder<'_> {
-    /// The project that a tree describes that fits the schema of format 3.`minor`.
+    /// Decodes a tree that matches the schema of format 3.`minor`.
     pub(crate) fn project(
         &mut self,
         mut root: Map<String, Value>,
@@ -58,7 +58,7 @@ impl Decoder<'_> {
             return Err(ComposeError::new(message).hint("split it into several stacks"));
         }
         let mut out = BTreeMap::new();
-        // By name, so that what is said about them has an order.
+        // Sorted by name, so that messages have a stable order.
         let sorted: BTreeMap<String, Value> = section.into_iter().collect();
         for (name, value) in sorted {
             let path = ["services".to_owned(), name.clone()];
@@ -219,8 +219,8 @@ fn take(root: &mut Map<String, Value>, key: &str) -> Map<String, Value> {
     }
 }
 
-/// A record from a tree that fits the schema; what still can be wrong is a number out of range or a
-/// short form.
+/// Decodes a record from a validated tree. Only a number out of range or a short form can still
+/// fail.
 fn decode<T: DeserializeOwned>(value: Value, at: &[String]) -> Result<T, ComposeError> {
     serde_path_to_error::deserialize(whole_numbers(value)).map_err(|error| {
         let mut path = at.to_vec();

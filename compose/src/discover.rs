@@ -1,5 +1,4 @@
-//! Which files make up a project, and what it is called, where the command line does not say: by the
-//! rules of Docker Compose.
+//! Finds a project's default files and name, by the rules of Docker Compose.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +14,8 @@ const OVERRIDES: [&str; 4] = [
     "docker-compose.override.yaml",
 ];
 
-/// The files of a folder that make up a project: those in `COMPOSE_FILE`, or the first of the usual
-/// names, and a usual name of what is put over it. None if there is no such file.
+/// A directory's compose files: those in `COMPOSE_FILE`, or the first standard name plus a standard
+/// override file. Empty if there are none.
 pub fn files(
     folder: &str,
     env: &BTreeMap<String, String>,
@@ -35,7 +34,7 @@ pub fn files(
     Ok([Some(file), find(&OVERRIDES)].into_iter().flatten().collect())
 }
 
-/// What a project is called: what was given, else `COMPOSE_PROJECT_NAME`, else what the file says.
+/// A project's name: the given one, else `COMPOSE_PROJECT_NAME`, else the file's.
 pub fn name(
     given: Option<&str>,
     env: &BTreeMap<String, String>,
@@ -52,8 +51,8 @@ pub fn name(
     Ok(from_env.filter(said).or(Some(in_file).filter(said)).map(str::to_owned))
 }
 
-/// What a folder's project is called if nothing else says so: small letters, digits, `-` and `_` of
-/// the folder's name are left.
+/// The fallback project name: the directory's name, reduced to lower-case letters, digits, `-` and
+/// `_`.
 pub fn name_of_folder(folder: &str) -> String {
     normalized(folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default())
 }

@@ -1,5 +1,4 @@
-//! A service's variables: its own, those of its files, and those of whoever deploys
-//! (semantics part 12.3).
+//! A service's variables: its own, those of its files, and the deployer's (semantics part 12.3).
 
 use std::collections::BTreeMap;
 
@@ -11,10 +10,10 @@ use crate::{ComposeError, path};
 
 type Variables = BTreeMap<String, Option<String>>;
 
-/// Puts the variables of a service's `env_file`s under its own, later files over earlier ones, and
-/// takes what has no value, or an empty one, from the deployer's environment.
+/// Merges a service's `env_file`s in order, then its own variables, and fills missing or empty
+/// values from the deployer's environment.
 ///
-/// By the compose specification a value that is stated stays, be it empty.
+/// The compose specification keeps an explicit value, even if empty.
 pub(crate) fn resolve(
     service: &mut Service,
     options: &Options,
@@ -71,8 +70,8 @@ pub(crate) fn read_env_file(
     }
 }
 
-/// Lines `NAME=value`, literally: no quotes, no variables. A bare `NAME` is the deployer's, and
-/// nothing if there is none.
+/// Parses literal `NAME=value` lines, without quotes or variables. A bare `NAME` takes the
+/// deployer's value, or is skipped if unset.
 pub(crate) fn parse_env_file(
     bytes: &[u8],
     path: &str,

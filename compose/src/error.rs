@@ -1,4 +1,4 @@
-//! What is said about a compose file: errors, with the place and the way out, and warnings.
+//! Compose file errors, with locations and hints, and warnings.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,8 @@ use crate::parse::Spot;
 
 /// Why a compose file is refused.
 ///
-/// `Display` is Docker's text alone, so that scripts that match it keep working; where it is and
-/// how to get out of it are fields of their own, and the hint of [`skep_api::Error`].
+/// `Display` gives only Docker's text, so that scripts that match it keep working. The location and
+/// the fix are separate fields, and form the hint of [`skep_api::Error`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ComposeError {
@@ -18,9 +18,9 @@ pub struct ComposeError {
     pub file: Option<Box<str>>,
     /// The line in that file, from 1.
     pub line: Option<usize>,
-    /// The column in that line, from 1, where it is known that exactly.
+    /// The column in that line, from 1, if known.
     pub column: Option<usize>,
-    /// The way out.
+    /// The fix.
     pub hint: Option<Box<str>>,
     /// Where in the file it is, from the root.
     pub(crate) path: Box<[String]>,
@@ -110,14 +110,14 @@ impl From<ComposeError> for skep_api::Error {
     }
 }
 
-/// Something a compose file says that has no effect, or soon none.
+/// A compose setting that is ignored or deprecated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
     /// Found while a file was loaded; shown by `stack config` and `stack deploy`.
     Notice(String),
     /// Keys that have no effect in a stack, sorted; shown by `stack deploy` only.
     Unsupported(Vec<String>),
-    /// Keys that need not be there any more, and why; shown by `stack deploy` only.
+    /// Obsolete keys, and why; shown by `stack deploy` only.
     Deprecated(BTreeMap<String, String>),
 }
 

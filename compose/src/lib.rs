@@ -1,4 +1,4 @@
-//! Compose files: from the text a user wrote to the specs a stack consists of.
+//! Converts compose files to the specs of a stack.
 //!
 //! Two dialects are understood (see [`Compat`]). The first is that of `docker stack deploy`, the "legacy
 //! v3 loader" (semantics part 12): what it accepts is accepted with the same result, what it refuses is
@@ -17,12 +17,13 @@
 //! Invariants:
 //! 1. Nothing here touches a file, a clock or the environment: variables are in [`Options`], files
 //!    come through [`ReadFile`]. The same input gives the same output.
-//! 2. No text makes it panic, run without end or take memory beyond the named limits.
-//! 3. `load(print(p))` is `p` again, but for a `$`, which `print` writes as it is, and process limits
-//!    of 0, which it leaves out: both as Docker does. `load(print_spec(p))` is `p` in any case.
+//! 2. No input makes it panic, loop forever or exceed the named memory limits.
+//! 3. `load(print(p))` is `p` again, except for a `$`, which `print` writes unescaped, and process
+//!    limits of 0, which it leaves out: both as Docker does. `load(print_spec(p))` is `p` in any
+//!    case.
 //!
-//! It must not know what a cluster has: whether an external network, secret or config exists, and
-//! how big a secret may be, is for managers to say.
+//! It must not know the cluster's state: managers check whether an external network, secret or
+//! config exists, and how large a secret may be.
 
 mod advice;
 #[cfg(test)]

@@ -17,22 +17,22 @@ use crate::{ComposeError, dialect, interpolate, merge, spec};
 /// A compose file.
 #[derive(Debug, Clone, Copy)]
 pub struct SourceFile<'a> {
-    /// What it is called in errors.
+    /// Its name in errors.
     pub name: &'a str,
-    /// What it says.
+    /// Its content.
     pub text: &'a str,
 }
 
-/// What a compose file means depends on.
+/// Options for loading compose files.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// The deployer's environment: what variables are filled in from.
+    /// The deployer's environment, for interpolation.
     pub env: BTreeMap<String, String>,
-    /// The folder relative paths start from: that of the first file.
+    /// The base of relative paths: the first file's directory.
     pub working_dir: String,
     /// What `~` stands for.
     pub home: Option<String>,
-    /// Whether variables are filled in.
+    /// Whether variables are interpolated.
     pub interpolation: Interpolation,
     /// Which dialects are understood.
     pub compat: Compat,
@@ -45,8 +45,8 @@ pub struct Options {
 /// Which dialects of compose files are understood.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Compat {
-    /// What `docker stack deploy` accepts, means what it means there; anything else is read by the
-    /// compose specification.
+    /// Files that `docker stack deploy` accepts keep that meaning; others follow the compose
+    /// specification.
     #[default]
     Both,
     /// That of `docker stack deploy` alone, with its errors.
@@ -64,7 +64,7 @@ pub enum Dialect {
     Spec,
 }
 
-/// Whether variables in values are filled in.
+/// Whether variables in values are interpolated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Interpolation {
     /// They are.
@@ -74,25 +74,25 @@ pub enum Interpolation {
     Off,
 }
 
-/// How files are read that compose files name: `env_file`s, secrets and configs.
+/// Reads the files that compose files name: `env_file`s, secrets and configs.
 pub trait ReadFile {
-    /// The content of the file with that absolute path. Whoever implements it bounds what it
-    /// reads: a secret or config is at most 1 MB, so little more is needed to say it is too big.
+    /// Reads the file at an absolute path. Implementations must bound the read: a secret or config
+    /// is at most 1 MB, so slightly more is enough to detect an oversized one.
     fn read(&self, path: &str) -> io::Result<Vec<u8>>;
 }
 
-/// What compose files say.
+/// Loaded compose files.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Loaded {
     /// The files, merged.
     pub project: Project,
-    /// What has no effect, in the order in which it is to be shown.
+    /// Warnings about ignored settings, in display order.
     pub warnings: Vec<Warning>,
-    /// In which dialect they were understood.
+    /// The dialect used.
     pub dialect: Dialect,
 }
 
-/// Reads compose files; each one is put over the ones before it.
+/// Loads compose files; each overrides the earlier ones.
 pub fn load(
     files: &[SourceFile<'_>],
     options: &Options,
@@ -115,16 +115,16 @@ pub fn load(
     }
 }
 
-/// The error to show of a file that both dialects refuse. If they stumble over the same thing, it is
-/// Docker's, whose text people look up; else what Docker refuses may be just what is new, and the
-/// compose specification's tells what is wrong.
+/// Chooses the error for a file that both dialects reject. For the same fault it is Docker's, whose
+/// text users search for. Otherwise Docker may only be rejecting newer syntax, so the
+/// specification's error is more useful.
 fn telling(first: ComposeError, second: ComposeError) -> ComposeError {
     let same = first.file == second.file && first.path == second.path && first.line == second.line;
     if same { first } else { second }
 }
 
-/// The options with the variables of `.env`, or of the files that stand in for it. What the
-/// environment sets, stays.
+/// Adds the variables of `.env` or its replacements to the options. The environment takes
+/// precedence.
 pub(crate) fn with_env_files(
     options: &Options,
     read_file: &dyn ReadFile,
@@ -198,7 +198,7 @@ pub(crate) fn text_of(bytes: &[u8], path: &str) -> Result<String, ComposeError> 
     })
 }
 
-/// Puts file, line and column to an error that does not have them yet.
+/// Adds file, line and column to an error that does not have them yet.
 pub(crate) fn place(error: ComposeError, file: &str, root: &Node) -> ComposeError {
     if error.file.is_some() {
         return error;

@@ -1,12 +1,12 @@
-//! Puts one compose file over another (semantics part 12.4).
+//! Merges compose files (semantics part 12.4).
 //!
-//! Records are merged as trees of what they say: what a record does not say is not in its tree, so
-//! that an empty text, a `false` or a 0 of a plain field never overrides. The rules that are not
-//! "mappings key by key, lists one behind the other, else the later one wins" stand in [`rule`].
+//! Records are merged as trees that omit unset fields, so an empty string, `false` or 0 in a plain
+//! field never overrides. By default mappings merge by key, lists are concatenated and otherwise
+//! the later value wins; [`rule`] has the exceptions.
 //!
-//! Where Docker's client 28 does otherwise, it is seen as a mistake: it appends a later health
-//! check's command to the earlier one, and of several entries of one file with the same key (a port
-//! for TCP and for UDP, a secret under two names) it keeps one as soon as there is a second file.
+//! Two behaviours of Docker's client 28 are treated as bugs: it appends a later health check's
+//! command to the earlier one, and of several entries of one file with the same key (a port for TCP
+//! and for UDP, a secret under two names) it keeps one as soon as there is a second file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use crate::model::{Project, Service};
 use crate::{ComposeError, Dialect, host_ip};
 
-/// Puts `over` over `base`. The version is the same in both; `x-` keys of the top level are those
+/// Merges `over` into `base`. The version is the same in both; `x-` keys of the top level are those
 /// of the first file, except for the stack's expiry.
 pub(crate) fn merge(mut base: Project, over: Project) -> Result<Project, ComposeError> {
     base.override_expiry(&over);
@@ -33,7 +33,7 @@ pub(crate) fn merge(mut base: Project, over: Project) -> Result<Project, Compose
     Ok(base)
 }
 
-/// A later entry replaces an earlier one as a whole, unless it says nothing.
+/// A later entry replaces an earlier one as a whole, unless it is empty.
 fn replace<T: Default + PartialEq>(base: &mut BTreeMap<String, T>, over: BTreeMap<String, T>) {
     for (name, entry) in over {
         if entry != T::default() || !base.contains_key(&name) {
@@ -61,7 +61,7 @@ fn tree(name: &str, service: &Service) -> Result<Value, ComposeError> {
 
 fn record(name: &str, tree: Value) -> Result<Service, ComposeError> {
     let addresses = host_ip::read(&tree)?;
-    // As files are read: another way of reading all that a service has is fifty kilobytes.
+    // Reuse the file deserializer: a second one for services would add 50 KB.
     let mut service =
         serde_path_to_error::deserialize(tree).map_err(|error| unmergeable(name, error.inner()))?;
     host_ip::store(&mut service, addresses);
@@ -72,14 +72,14 @@ fn unmergeable(name: &str, error: &serde_json::Error) -> ComposeError {
     ComposeError::new(format!("cannot merge service {name}: {error}"))
 }
 
-/// What is special about a place in a service.
+/// The merge rule of a service's key.
 #[derive(Clone, Copy)]
 enum Rule {
-    /// Mappings key by key, lists one behind the other, else the later one wins.
+    /// Merge mappings by key, concatenate lists, else the later one wins.
     Usual,
     /// The later one wins as a whole.
     Replace,
-    /// The later one wins unless it is null, an empty text, false or no time.
+    /// The later one wins unless it is null, empty, false or a zero duration.
     ReplaceIfSet,
     /// A list of mappings: later ones replace all earlier ones with the same key; sorted by it.
     Keyed(fn(&Value) -> ListKey),
@@ -178,10 +178,10 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// What the entries of a keyed list are told apart, and sorted, by.
+/// The identity and sort key of a list entry.
 type ListKey = (u64, u64, String);
 
-/// Ports are told apart by what nodes listen on, those without by what tasks listen on.
+/// Ports are keyed by published port, or by target port if they have none.
 fn port_key(port: &Value) -> ListKey {
     let number = |key: &str| port[key].as_u64().unwrap_or(0);
     let protocol = port["protocol"].as_str().unwrap_or("tcp").to_ascii_lowercase();

@@ -1,8 +1,7 @@
-//! From the specs of a running stack back to a compose file that describes them: the way of
-//! [`crate::convert`], backwards.
+//! Rebuilds a compose file from a running stack's specs: the inverse of [`crate::convert`].
 //!
-//! What a file said in another way (short forms, variables, files) is not known any more: configs stand
-//! in it with their content, secrets are external, since nobody may read them.
+//! Short forms, variables and file references are lost. Configs are inlined; secrets cannot be
+//! read, so they are external.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,7 +37,7 @@ pub fn recover(stack: &str, spec: &StackSpec, networks: &BTreeMap<String, String
         secrets.extend(spec.task.component.secrets.iter().map(|s| s.name.clone()));
         configs.extend(spec.task.component.configs.iter().map(|c| c.name.clone()));
     }
-    // Services refer to objects by the key in the file: that of what a version stands for.
+    // Services refer to an object by its key in the file, whatever its version.
     let versions = |labels: &BTreeMap<String, String>, name: &str| {
         recovery.key(labels.get(VERSION_OF_LABEL).map_or(name, String::as_str))
     };
@@ -46,7 +45,7 @@ pub fn recover(stack: &str, spec: &StackSpec, networks: &BTreeMap<String, String
     for config in &spec.configs {
         let (name, labels) = (&config.name, &config.labels);
         let key = versions(labels, name);
-        // Former versions are not part of what runs.
+        // Earlier versions are not in use.
         if !configs.contains(name)
             && (labels.contains_key(VERSION_OF_LABEL) || has_newer(spec, name))
         {
@@ -99,7 +98,7 @@ fn ipam(ipam: &skep_api::Ipam) -> model::Ipam {
     model::Ipam { config: pool.into_iter().collect(), ..model::Ipam::default() }
 }
 
-/// Whether a name has later versions, of which one must be what runs.
+/// Whether a name has later versions, of which one must be in use.
 fn has_newer(spec: &StackSpec, name: &str) -> bool {
     let is_of = |labels: &BTreeMap<String, String>| {
         labels.get(VERSION_OF_LABEL).is_some_and(|base| base == name)
@@ -107,7 +106,7 @@ fn has_newer(spec: &StackSpec, name: &str) -> bool {
     spec.configs.iter().any(|config| is_of(&config.labels))
 }
 
-/// Labels without those that say what is part of a stack.
+/// Labels without the stack's internal ones.
 fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let ours = |key: &str| {
         [
@@ -149,7 +148,7 @@ impl Recovery<'_> {
                 labels: user_labels(labels),
                 ..Config::default()
             },
-            // A file of text can't hold it.
+            // Binary content cannot be inlined.
             Err(_) => Config { name: name.to_owned(), external: true, ..Config::default() },
         }
     }
@@ -203,7 +202,7 @@ impl Recovery<'_> {
         }
     }
 
-    /// `depends_on` and `x-skep`, out of the labels they are kept as.
+    /// `depends_on` and `x-skep`, from their labels.
     fn own_labels(&self, labels: &BTreeMap<String, String>) -> (Dependencies, Extensions) {
         let needs = Dependency::of(labels).into_iter().map(|need| model::Dependency {
             service: self.key(&need.service),
@@ -288,7 +287,7 @@ fn go(duration: Duration) -> GoDuration {
     GoDuration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// A duration that is not stated if it is none.
+/// A duration, omitted if zero.
 fn stated(duration: Duration) -> Option<GoDuration> {
     (!duration.is_zero()).then(|| go(duration))
 }

@@ -54,7 +54,7 @@ pub(crate) fn size(text: &str) -> Result<u64, ComposeError> {
     }
 }
 
-/// Splits at colons, but not behind a single letter.
+/// Splits at colons, but not after a single letter.
 fn sections(text: &str) -> Vec<String> {
     let mut out = Vec::new();
     let mut section = String::new();
@@ -110,8 +110,8 @@ fn set_option(volume: &mut VolumeMount, option: &str) {
     }
 }
 
-/// Whether a source names a folder of the host: it starts with `.`, `/` or `~`, or is a Windows
-/// path or pipe.
+/// Whether a source names a host directory: it starts with `.`, `/` or `~`, or is a Windows path or
+/// pipe.
 fn is_host_path(source: &str) -> bool {
     let mut chars = source.chars();
     match (chars.next(), chars.next()) {
@@ -122,7 +122,7 @@ fn is_host_path(source: &str) -> bool {
     }
 }
 
-/// The folder on the host that a bind's source means, and what is said about it.
+/// Resolves a bind's source to a host path, with any warning.
 pub(crate) fn host_path(
     source: &str,
     working_dir: &str,

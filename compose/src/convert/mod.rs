@@ -20,26 +20,26 @@ use crate::budget::Budget;
 use crate::load::{Compat, ReadFile};
 use crate::model::{Project, Service};
 
-/// What a stack consists of.
+/// The specs of a stack.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StackSpec {
     /// The networks its services are on, `default` first, then by their keys.
     pub networks: Vec<NetworkSpec>,
-    /// The names of networks its services are on that must be there already.
+    /// The names of networks its services are on that must already exist.
     pub external_networks: Vec<String>,
-    /// Its secrets, used or not, by their keys. Those that services use besides must be there.
+    /// Its secrets, used or not, by their keys. Any others that services use must exist.
     pub secrets: Vec<SecretSpec>,
-    /// Its configs, used or not, by their keys. Those that services use besides must be there.
+    /// Its configs, used or not, by their keys. Any others that services use must exist.
     pub configs: Vec<ConfigSpec>,
     /// Its services by their keys. Images are named as in the file; ids of secrets and configs are
     /// not known yet.
     pub services: Vec<ServiceSpec>,
 }
 
-/// What the specs of a project depend on besides.
+/// Further inputs of a conversion.
 #[derive(Debug, Clone, Default)]
 pub struct Conversion {
-    /// The deployer's environment: the content of secrets and configs may stand in it.
+    /// The deployer's environment, which may hold the content of secrets and configs.
     pub env: BTreeMap<String, String>,
     /// Whether `depends_on` has an effect: in Docker's swarms it has none.
     pub compat: Compat,
@@ -111,19 +111,19 @@ fn within(service: &str, mut error: ComposeError) -> ComposeError {
     error.at(&path.collect::<Vec<_>>())
 }
 
-/// The stack things are made for.
+/// The target stack.
 #[derive(Debug, Clone, Copy)]
 struct Stack<'a> {
     name: &'a str,
 }
 
 impl Stack<'_> {
-    /// The name in the swarm: the one that was given, or the stack's and the key.
+    /// The name in the swarm: the explicit one, or the stack's name plus the key.
     fn scoped(self, key: &str, given: &str) -> String {
         if given.is_empty() { format!("{}_{key}", self.name) } else { given.to_owned() }
     }
 
-    /// The labels, with the one that makes it part of the stack.
+    /// The labels plus the stack's label.
     fn labels(self, labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let mut labels = labels.clone();
         labels.insert(skep_api::STACK_LABEL.to_owned(), self.name.to_owned());

@@ -11,8 +11,8 @@ use crate::model::{Network, Project, Service};
 /// The network of services that name none.
 const DEFAULT: &str = "default";
 
-/// The networks to make, and the names of those that must be there: only those that some service
-/// is on.
+/// The networks to create and the names of those that must exist, limited to those that a service
+/// uses.
 pub(crate) fn convert(
     stack: Stack<'_>,
     project: &Project,
@@ -44,7 +44,7 @@ pub(crate) fn convert(
     Ok((specs, external))
 }
 
-/// Where its addresses come from. They are IPv4: pools of IPv6 have no effect, as `enable_ipv6` has none.
+/// Its address pool. Only IPv4 is used: IPv6 pools and `enable_ipv6` have no effect.
 fn ipam(key: &str, network: &Network) -> Result<Ipam, ComposeError> {
     let mut pools = network.ipam.config.iter().filter(|pool| !pool.subnet.contains(':'));
     let pool = pools.next().cloned().unwrap_or_default();
@@ -64,7 +64,7 @@ pub(super) fn keys(service: &Service) -> Vec<&str> {
     }
 }
 
-/// A service's networks, sorted by name, on each of which its own key is one of its names.
+/// A service's networks, sorted by name, each with the service's key as an alias.
 pub(crate) fn attachments(
     stack: Stack<'_>,
     service_key: &str,
@@ -90,7 +90,7 @@ pub(crate) fn attachments(
     Ok(out)
 }
 
-/// Docker's own networks know no aliases.
+/// Docker's built-in networks have no aliases.
 fn is_user_defined(name: &str) -> bool {
     !["default", "bridge", "host", "none"].contains(&name) && !name.starts_with("container:")
 }

@@ -19,7 +19,7 @@ use crate::model::{self, Dependencies, Project, Service};
 /// The key of a service that holds Skep's options.
 const OWN_KEY: &str = "x-skep";
 
-/// Converts a service; errors are put behind its name by the caller.
+/// Converts a service; the caller prefixes errors with its name.
 pub(crate) fn convert(
     stack: Stack<'_>,
     key: &str,
@@ -136,7 +136,7 @@ fn add_devices(labels: &mut BTreeMap<String, String>, service: &Service) -> skep
     Ok(())
 }
 
-/// Refuses what would be a promise that nobody keeps.
+/// Rejects keys that are unsafe to ignore.
 fn refuse_promises(service: &Service) -> Result<(), ComposeError> {
     let stated = |value: &Option<Value>| match value {
         None | Some(Value::Null) => false,
@@ -379,11 +379,11 @@ fn update(source: &model::UpdateConfig) -> Result<UpdateConfig, ComposeError> {
     let order = match source.order.as_str() {
         "start-first" => Some(UpdateOrder::StartFirst),
         "stop-first" => Some(UpdateOrder::StopFirst),
-        // The schema lets nothing else through.
+        // The schema allows nothing else.
         _ => None,
     };
     Ok(UpdateConfig {
-        // Not stated is one at a time; 0 really is all at once (semantics part 4).
+        // Unset means one at a time; 0 means all at once (semantics part 4).
         parallelism: source.parallelism.unwrap_or(1),
         delay: duration("update delay", source.delay)?,
         failure_action,

@@ -1,4 +1,4 @@
-//! What a cluster volume asks of its driver: kept and printed, nothing more.
+//! A cluster volume's requirements, which are only stored and printed.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::service::Size;
 use crate::{natural, short};
 
 record! {
-    /// What a cluster volume asks of its driver.
+    /// A cluster volume's requirements.
     pub struct ClusterSpec {
         /// Volumes of a group are interchangeable.
         pub group: String,
@@ -16,7 +16,7 @@ record! {
         pub accessibility_requirements: Option<TopologyRequirement>,
         /// How big it must be.
         pub capacity_range: Option<CapacityRange>,
-        /// What the driver is given.
+        /// Secrets for the driver.
         pub secrets: Vec<VolumeSecret>,
         /// `active`, `pause` or `drain`.
         pub availability: String,
@@ -42,14 +42,14 @@ record! {
         pub mount_flags: Vec<String>,
     }
 
-    /// A cluster volume as a block device; there is nothing to say about it.
+    /// A cluster volume as a block device; it has no options.
     pub struct BlockVolume {}
 
     /// Where a cluster volume must be reachable.
     pub struct TopologyRequirement {
         /// At one of these.
         pub requisite: Vec<Topology>,
-        /// Best at the first of these.
+        /// In order of preference.
         pub preferred: Vec<Topology>,
     }
 
@@ -68,7 +68,7 @@ record! {
         pub limit_bytes: Size,
     }
 
-    /// What a driver is given.
+    /// A secret for a driver.
     pub struct VolumeSecret {
         /// The name the driver knows.
         pub key: String,

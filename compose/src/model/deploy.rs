@@ -20,7 +20,7 @@ record! {
         pub update_config: Option<UpdateConfig>,
         /// How rollbacks roll out.
         pub rollback_config: Option<UpdateConfig>,
-        /// What each task may use, and what is kept free for it.
+        /// Each task's limits and reservations.
         pub resources: Resources,
         /// When a task that ended is replaced.
         pub restart_policy: Option<RestartPolicy>,
@@ -34,7 +34,7 @@ record! {
     pub struct UpdateConfig {
         /// Tasks at once; one if not stated, 0 for all.
         pub parallelism: Option<u64>,
-        /// Between two.
+        /// Between batches.
         pub delay: GoDuration,
         /// `pause`, `continue` or `rollback`; empty for the first.
         pub failure_action: String,
@@ -47,15 +47,15 @@ record! {
         pub order: String,
     }
 
-    /// What each task may use, and what is kept free for it.
+    /// Each task's limits and reservations.
     pub struct Resources {
-        /// At most.
+        /// Limits.
         pub limits: Option<Limits>,
-        /// Kept free.
+        /// Reservations.
         pub reservations: Option<Reservations>,
     }
 
-    /// What a task may use at most.
+    /// A task's limits.
     pub struct Limits {
         /// CPUs, `0.5`.
         pub cpus: String,
@@ -65,19 +65,19 @@ record! {
         pub pids: i64,
     }
 
-    /// What is kept free for a task.
+    /// A task's reservations.
     pub struct Reservations {
         /// CPUs, `0.5`.
         pub cpus: String,
         /// Memory.
         pub memory: Size,
-        /// What nodes say they have besides.
+        /// Generic resources.
         pub generic_resources: Vec<GenericResource>,
     }
 
-    /// Something a node says it has.
+    /// A resource that nodes advertise.
     pub struct GenericResource {
-        /// So many of a kind.
+        /// A count of a kind.
         pub discrete_resource_spec: Option<DiscreteResource>,
     }
 
@@ -87,9 +87,9 @@ record! {
         pub condition: String,
         /// How long to wait.
         pub delay: Option<GoDuration>,
-        /// How often at most.
+        /// The most attempts.
         pub max_attempts: Option<u64>,
-        /// Over which time attempts are counted.
+        /// The window for counting attempts.
         pub window: Option<GoDuration>,
     }
 
@@ -110,7 +110,7 @@ record! {
     }
 }
 
-/// So many of a kind.
+/// A count of a kind.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub struct DiscreteResource {

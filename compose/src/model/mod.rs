@@ -1,7 +1,7 @@
-//! A project: what compose files say once short forms are written out and variables are filled in.
+//! A project: compose files after interpolation and expansion of short forms.
 //!
-//! The fields stand in the order in which Docker prints them, and what is not set (empty, zero,
-//! false) is not printed: serializing a record is what `print` writes and what `merge` merges.
+//! Fields are in Docker's print order, and unset ones (empty, zero, false) are omitted. Both
+//! `print` and `merge` work on the serialized record.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ pub use service::{
     Size, Ulimit, VolumeBind, VolumeMount, VolumeOptions, VolumeTmpfs,
 };
 
-/// Whether a field has nothing to say.
+/// Whether a field is unset.
 pub(crate) fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -60,7 +60,7 @@ pub(crate) fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
 /// One or several compose files, merged.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub struct Project {
-    /// The name the file gives to what it describes: the stack's, if no other is given.
+    /// The project's name, which is the default stack name.
     #[serde(skip_serializing_if = "is_unset")]
     pub name: String,
     /// The version of the format, `3.13`; empty in the compose specification's dialect.

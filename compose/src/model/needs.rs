@@ -1,4 +1,4 @@
-//! What a service needs besides: the services it starts after, and files with variables.
+//! A service's dependencies and env files.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ pub struct Dependencies(pub Vec<Dependency>);
 pub struct Dependency {
     /// Its key in the file.
     pub service: String,
-    /// What must be so before the other one starts.
+    /// The condition for starting the dependent.
     pub condition: Condition,
     /// Whether the other one is restarted with it; kept.
     pub restart: bool,
@@ -25,7 +25,7 @@ pub struct Dependency {
     pub required: bool,
 }
 
-/// What must be so of a service before another one starts.
+/// The condition that a dependency must meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Condition {
     /// It runs.
@@ -33,12 +33,12 @@ pub enum Condition {
     Started,
     /// It runs and its health check passes.
     Healthy,
-    /// It ended well.
+    /// It succeeded.
     CompletedSuccessfully,
 }
 
 impl Condition {
-    /// As compose files have it.
+    /// Its name in compose files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Started => "service_started",
@@ -107,14 +107,14 @@ impl<'de> Deserialize<'de> for Dependencies {
     }
 }
 
-/// A file with variables.
+/// An env file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EnvFile {
     /// The file, as it is named in the compose file.
     pub path: String,
-    /// Whether it must be there.
+    /// Whether it must exist.
     pub required: bool,
-    /// `raw` for lines that are taken as they are; empty for the dialect's own rules.
+    /// `raw` for literal lines; empty for the dialect's own rules.
     pub format: String,
 }
 

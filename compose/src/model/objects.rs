@@ -18,9 +18,9 @@ record! {
         pub driver_opts: BTreeMap<String, String>,
         /// Where its addresses come from.
         pub ipam: Ipam,
-        /// Whether it was made outside the stack.
+        /// Whether it was created outside the stack.
         pub external: bool,
-        /// Whether the world outside can't be reached from it.
+        /// Whether it blocks egress.
         pub internal: bool,
         /// Whether single runs may join it.
         pub attachable: bool,
@@ -44,9 +44,9 @@ record! {
     pub struct IpamPool {
         /// `10.1.0.0/24`.
         pub subnet: String,
-        /// The part of it that addresses are given out from.
+        /// The range that addresses are allocated from.
         pub ip_range: String,
-        /// The address that nobody is given.
+        /// An address that is never allocated.
         pub gateway: String,
     }
 
@@ -59,12 +59,12 @@ record! {
         /// The driver's options.
         #[serde(deserialize_with = "short::mapping", serialize_with = "natural::map")]
         pub driver_opts: BTreeMap<String, String>,
-        /// Whether it was made outside the stack.
+        /// Whether it was created outside the stack.
         pub external: bool,
         /// Labels.
         #[serde(deserialize_with = "short::mapping", serialize_with = "natural::map")]
         pub labels: BTreeMap<String, String>,
-        /// What a cluster volume asks of its driver; kept and printed.
+        /// A cluster volume's requirements; kept and printed.
         #[serde(rename = "x-cluster-spec")]
         pub cluster_spec: Option<ClusterSpec>,
         /// `x-` keys.
@@ -80,17 +80,17 @@ record! {
         pub file: String,
         /// The variable with its content.
         pub environment: String,
-        /// Whether it was made outside the stack.
+        /// Whether it was created outside the stack.
         pub external: bool,
         /// Labels.
         #[serde(deserialize_with = "short::mapping", serialize_with = "natural::map")]
         pub labels: BTreeMap<String, String>,
-        /// The driver that knows its content.
+        /// The driver that provides its content.
         pub driver: String,
         /// The driver's options.
         #[serde(deserialize_with = "short::mapping", serialize_with = "natural::map")]
         pub driver_opts: BTreeMap<String, String>,
-        /// The driver that fills in what stands in its content.
+        /// The driver that renders its content.
         pub template_driver: String,
         /// `x-` keys.
         #[serde(flatten)]
@@ -103,16 +103,16 @@ record! {
         pub name: String,
         /// The file with its content.
         pub file: String,
-        /// The content itself; none if it stands elsewhere.
+        /// The inline content, if any.
         pub content: Option<String>,
         /// The variable with its content.
         pub environment: String,
-        /// Whether it was made outside the stack.
+        /// Whether it was created outside the stack.
         pub external: bool,
         /// Labels.
         #[serde(deserialize_with = "short::mapping", serialize_with = "natural::map")]
         pub labels: BTreeMap<String, String>,
-        /// The driver that fills in what stands in its content.
+        /// The driver that renders its content.
         pub template_driver: String,
         /// `x-` keys.
         #[serde(flatten)]

@@ -1,4 +1,4 @@
-//! A service and what it consists of, but for `deploy`.
+//! A service and its parts, except `deploy`.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,9 @@ record! {
         /// How to build it: no effect in a stack.
         #[serde(deserialize_with = "short::build")]
         pub build: Build,
-        /// Capabilities of the kernel, which a component has none of.
+        /// Kernel capabilities; components have none.
         pub cap_add: Vec<String>,
-        /// Capabilities of the kernel, which a component has none of.
+        /// Kernel capabilities; components have none.
         pub cap_drop: Vec<String>,
         /// No effect in a stack.
         pub cgroupns_mode: String,
@@ -46,7 +46,7 @@ record! {
         /// Name servers.
         #[serde(deserialize_with = "short::string_list")]
         pub dns: Vec<String>,
-        /// Domains to look names up in.
+        /// DNS search domains.
         #[serde(deserialize_with = "short::string_list")]
         pub dns_search: Vec<String>,
         /// No effect in a stack.
@@ -57,7 +57,7 @@ record! {
         /// The variables, those of `env_file` included; none removes one that the image sets.
         #[serde(deserialize_with = "short::environment", serialize_with = "natural::map")]
         pub environment: BTreeMap<String, Option<String>>,
-        /// Files with variables, as they are named in the compose file.
+        /// Env files, as they are named in the compose file.
         #[serde(deserialize_with = "short::env_files")]
         pub env_file: Vec<EnvFile>,
         /// Deprecated: no effect in a stack.
@@ -70,11 +70,11 @@ record! {
         pub extra_hosts: Vec<String>,
         /// The host name.
         pub hostname: String,
-        /// How its health is found out.
+        /// Its health check.
         pub healthcheck: Option<Healthcheck>,
         /// The image.
         pub image: String,
-        /// Whether a process of the engine is its parent.
+        /// Whether it runs under an init process.
         pub init: Option<bool>,
         /// No effect in a stack.
         pub ipc: String,
@@ -102,9 +102,9 @@ record! {
         pub ports: Vec<Port>,
         /// No effect in a stack.
         pub privileged: bool,
-        /// Whether it may write nowhere but in volumes.
+        /// Whether only volumes are writable.
         pub read_only: bool,
-        /// The policy of a single machine; used where `deploy.restart_policy` says nothing.
+        /// The policy of a single machine; used where `deploy.restart_policy` is unset.
         pub restart: String,
         /// The secrets it uses.
         #[serde(deserialize_with = "short::file_references")]
@@ -116,9 +116,9 @@ record! {
         pub shm_size: String,
         /// Whether its input stays open.
         pub stdin_open: bool,
-        /// How long it has to end by itself.
+        /// The grace period for stopping.
         pub stop_grace_period: Option<GoDuration>,
-        /// The signal that asks it to end.
+        /// The stop signal.
         pub stop_signal: String,
         /// Settings of the kernel.
         #[serde(deserialize_with = "short::mapping", serialize_with = "natural::map")]
@@ -131,28 +131,28 @@ record! {
         /// Limits of its processes.
         #[serde(serialize_with = "natural::map")]
         pub ulimits: BTreeMap<String, Ulimit>,
-        /// How readily the kernel ends it when memory is short.
+        /// Its OOM score adjustment.
         pub oom_score_adj: i64,
-        /// Who it runs as.
+        /// Its user.
         pub user: String,
         /// No effect in a stack.
         pub userns_mode: String,
-        /// Its folders.
+        /// Its mounts.
         #[serde(deserialize_with = "short::volumes")]
         pub volumes: Vec<VolumeMount>,
-        /// The folder it starts in.
+        /// Its working directory.
         pub working_dir: String,
-        /// Kept, to be refused when it is converted: whose folders it wants as well.
+        /// Rejected on conversion: services whose volumes it shares.
         pub volumes_from: Option<Value>,
-        /// Kept, to be refused when it is converted: what makes it instead of an image.
+        /// Rejected on conversion: a provider in place of an image.
         pub provider: Option<Value>,
-        /// Kept, to be refused when it is converted: language models.
+        /// Rejected on conversion: language models.
         pub models: Option<Value>,
-        /// Kept, to be refused when it is converted: commands run in the container after its start.
+        /// Rejected on conversion: commands run in the container after its start.
         pub post_start: Option<Value>,
-        /// Kept, to be refused when it is converted: commands run in the container before its stop.
+        /// Rejected on conversion: commands run in the container before its stop.
         pub pre_stop: Option<Value>,
-        /// Kept, to be refused when it is converted: the engine's socket, inside.
+        /// Rejected on conversion: access to the engine's socket.
         pub use_api_socket: bool,
         /// `x-` keys.
         #[serde(flatten)]
@@ -161,9 +161,9 @@ record! {
 
     /// How an image is built: no effect in a stack.
     pub struct Build {
-        /// The folder.
+        /// The directory.
         pub context: String,
-        /// The recipe in it.
+        /// The Dockerfile.
         pub dockerfile: String,
         /// Its arguments.
         #[serde(deserialize_with = "short::environment", serialize_with = "natural::map")]
@@ -193,7 +193,7 @@ record! {
         pub registry: String,
     }
 
-    /// How a service's health is found out.
+    /// A service's health check.
     pub struct Healthcheck {
         /// `["CMD", ...]` or `["CMD-SHELL", line]`.
         #[serde(deserialize_with = "short::health_test")]
@@ -202,9 +202,9 @@ record! {
         pub timeout: Option<GoDuration>,
         /// Between two checks.
         pub interval: Option<GoDuration>,
-        /// Failures in a row that make it unhealthy.
+        /// Consecutive failures that make it unhealthy.
         pub retries: Option<u64>,
-        /// In which failures do not count.
+        /// Failures in this period do not count.
         pub start_period: Option<GoDuration>,
         /// Between two checks in the start period.
         pub start_interval: Option<GoDuration>,
@@ -234,7 +234,7 @@ record! {
         pub ipv6_address: String,
     }
 
-    /// A published port. As wide as in Docker; a number that is no port is refused when converted.
+    /// A published port. The integers are as wide as Docker's; conversion rejects invalid ports.
     pub struct Port {
         /// `ingress` or `host`; empty for the former.
         pub mode: String,
@@ -260,12 +260,12 @@ record! {
         pub mode: Option<u32>,
     }
 
-    /// A folder of a service.
+    /// A service's mount.
     pub struct VolumeMount {
         /// `volume`, `bind`, `tmpfs`, `npipe` or `cluster`; empty for the first.
         #[serde(rename = "type")]
         pub kind: String,
-        /// The volume's key in the file, or the folder on the host.
+        /// The volume's key in the file, or the path on the host.
         pub source: String,
         /// Where tasks see it.
         pub target: String,
@@ -281,21 +281,21 @@ record! {
         pub tmpfs: Option<VolumeTmpfs>,
     }
 
-    /// What a bind mount is told besides.
+    /// Bind mount options.
     pub struct VolumeBind {
-        /// How mounts below it spread.
+        /// Mount propagation.
         pub propagation: String,
     }
 
-    /// What a volume is told besides.
+    /// Volume options.
     pub struct VolumeOptions {
-        /// Whether what the image has there is not copied into it.
+        /// Whether to skip copying the image's files into it.
         pub nocopy: bool,
-        /// Kept, to be refused when it is converted: a folder inside the volume.
+        /// Rejected on conversion: a directory inside the volume.
         pub subpath: String,
     }
 
-    /// What a folder in memory is told besides.
+    /// tmpfs options.
     pub struct VolumeTmpfs {
         /// Its size in bytes.
         pub size: u64,
@@ -307,9 +307,9 @@ record! {
 pub struct Ulimit {
     /// Both limits; 0 if the two below count.
     pub single: i64,
-    /// What it starts with.
+    /// The soft limit.
     pub soft: i64,
-    /// What it may raise it to.
+    /// The hard limit.
     pub hard: i64,
 }
 
@@ -338,7 +338,7 @@ impl<'de> Deserialize<'de> for Ulimit {
         }
         Ok(match Form::deserialize(deserializer)? {
             Form::One(single) => Self { single, ..Self::default() },
-            // What is 0 is not printed, and read again it is missing.
+            // Zero is not printed, so it is missing when read back.
             Form::Two { soft, hard } => {
                 Self { single: 0, soft: soft.unwrap_or(0), hard: hard.unwrap_or(0) }
             }

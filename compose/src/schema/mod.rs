@@ -1,9 +1,9 @@
-//! The rules of a compose file's shape, as data, and what walks them.
+//! The schema of compose files as data, and its validator.
 //!
-//! The tables in `service` and `objects` say the same as Docker's fourteen JSON schemas 3.0 to 3.13;
-//! they are one because a key stays what it was once it is there: [`Field::since`] says from which
-//! minor version on. `validate` reports as the validator Docker uses does, so that the error a user
-//! reads is the same one, out of the several that one mistake may cause.
+//! The tables in `service` and `objects` cover Docker's fourteen JSON schemas, 3.0 to 3.13. One set
+//! suffices because keys never change once added; [`Field::since`] gives the minor version.
+//! `validate` mimics Docker's validator, so that users see the same one of the several errors that
+//! a mistake may cause.
 
 #[cfg(test)]
 mod every_key;
@@ -25,14 +25,14 @@ pub(crate) use validate::{validate, validate_spec};
 /// The newest minor version of format 3, and the one a file without `version` has.
 pub(crate) const NEWEST: u8 = 13;
 
-/// What a value may be.
+/// A value's schema.
 #[derive(Debug)]
 pub(crate) enum Schema {
-    /// A value of one of the types that keeps a rule.
+    /// A value of one of the types that satisfies a rule.
     Scalar(&'static [Type], Rule),
     /// A list.
     List { item: &'static Schema, items: Items },
-    /// A mapping, or what else the object allows.
+    /// A mapping, or another type that the object allows.
     Object(&'static Object),
     /// Exactly one of these.
     OneOf(&'static [Schema]),
@@ -72,7 +72,7 @@ impl Type {
     }
 }
 
-/// What a scalar must keep besides its type.
+/// A constraint on a scalar besides its type.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Rule {
     None,
@@ -86,20 +86,20 @@ pub(crate) enum Rule {
     NotNegative,
 }
 
-/// A number, or a text that a variable was filled in for.
+/// A number or an interpolated string.
 pub(crate) const INTEGER_OR_TEXT: Schema =
     Schema::Scalar(&[Type::Integer, Type::String], Rule::None);
-/// A boolean, or a text that a variable was filled in for.
+/// A boolean or an interpolated string.
 pub(crate) const BOOLEAN_OR_TEXT: Schema =
     Schema::Scalar(&[Type::Boolean, Type::String], Rule::None);
 
 /// A mapping with known keys.
 #[derive(Debug)]
 pub(crate) struct Object {
-    /// What else than a mapping it may be; `Type::Object` is always among them.
+    /// The allowed types, always including `Type::Object`.
     pub(crate) types: &'static [Type],
     pub(crate) fields: &'static [Field],
-    /// Keys that must be there.
+    /// Required keys.
     pub(crate) required: &'static [&'static str],
     pub(crate) other: Other,
 }
@@ -108,12 +108,12 @@ pub(crate) struct Object {
 #[derive(Debug)]
 pub(crate) struct Field {
     pub(crate) name: &'static str,
-    /// The minor version of format 3 that brought it.
+    /// The minor version of format 3 that added it.
     pub(crate) since: u8,
     pub(crate) schema: Schema,
 }
 
-/// What keys besides the known ones are.
+/// How unknown keys are treated.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Other {
     /// Refused.
@@ -126,9 +126,9 @@ pub(crate) enum Other {
     Extensions(u8),
     /// Names of letters, digits, `.`, `_` and `-`, which hold this; others are refused.
     Named(&'static Schema),
-    /// The same, but other names are not looked at.
+    /// The same, but other names are not checked.
     NamedLoosely(&'static Schema),
-    /// Names of small letters, which hold this; others are not looked at.
+    /// Lower-case names, which hold this; others are not checked.
     Lowercase(&'static Schema),
     /// Any name, which holds this.
     Each(&'static Schema),
@@ -164,9 +164,9 @@ pub(crate) const STRING_OR_NUMBER: Schema =
     Schema::Scalar(&[Type::String, Type::Number], Rule::None);
 pub(crate) const STRING_NUMBER_OR_NULL: Schema =
     Schema::Scalar(&[Type::String, Type::Number, Type::Null], Rule::None);
-/// A list of texts; the same one may be there twice.
+/// A list of strings; duplicates are allowed.
 pub(crate) const STRINGS: Schema = Schema::List { item: &STRING, items: Items::Any };
-/// A list of texts, each once.
+/// A list of unique strings.
 pub(crate) const UNIQUE_STRINGS: Schema = Schema::List { item: &STRING, items: Items::Unique };
 /// `a b c` or `[a, b, c]`, of a command.
 pub(crate) const COMMAND: Schema = Schema::OneOf(&[STRING, STRINGS]);

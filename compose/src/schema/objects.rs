@@ -1,4 +1,4 @@
-//! What a file's top level, and its networks, volumes, secrets and configs may say.
+//! The schemas of the top level, networks, volumes, secrets and configs.
 
 use super::{
     ANY_OBJECT, BOOLEAN, Items, LIST_OR_DICT, NULLABLE_OBJECT, OPTIONS, Object, Other, SERVICE,
@@ -121,7 +121,7 @@ static LOOSE_EXTERNAL: Object = Object {
     other: Other::Allowed,
 };
 
-/// What a cluster volume asks of its driver.
+/// A cluster volume's requirements.
 static CLUSTER_SPEC: Object = open(&[
     field("group", STRING),
     field(

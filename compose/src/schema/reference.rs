@@ -1,4 +1,4 @@
-//! The page `docs/compose-reference.md` names every key that the tables know.
+//! `docs/compose-reference.md` must name every key in the tables.
 
 #![expect(clippy::disallowed_methods, reason = "the page is a file; the crate itself reads none")]
 
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::{Object, Other, ROOT, SPEC_ROOT, Schema};
 
-/// The keys below a schema, with what leads to them.
+/// The keys below a schema, with their paths.
 fn keys(schema: &Schema, path: &str, out: &mut BTreeSet<String>) {
     match schema {
         Schema::Scalar(..) => {}
@@ -44,7 +44,7 @@ fn the_page_names_every_key() {
         .iter()
         .map(|path| {
             let path = path.trim_start_matches('.');
-            // What limits devices has the same keys under four names.
+            // Device limits have the same keys under four names.
             let path = path.replace("device_read_iops", "device_read_bps");
             let path = path.replace("device_write_bps", "device_read_bps");
             let path = path.replace("device_write_iops", "device_read_bps");

@@ -1,4 +1,4 @@
-//! What a service may say.
+//! A service's schema.
 
 use super::{
     ANY_OBJECT, BOOLEAN, COMMAND, DURATION, Field, INTEGER, Items, LIST_OR_DICT, NULLABLE_OBJECT,

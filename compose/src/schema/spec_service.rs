@@ -1,4 +1,4 @@
-//! What a service may say by the compose specification.
+//! A service's schema in the compose specification.
 
 use super::spec::{ANYTHING, MAP_OR_LIST, extensible};
 use super::{
@@ -354,7 +354,7 @@ static PORT: Schema = Schema::OneOf(&[
     ])),
 ]);
 
-/// A command that is run inside when something happens.
+/// A lifecycle hook.
 static HOOK: Object = extensible(&[
     field("command", COMMAND),
     field("environment", MAP_OR_LIST),

@@ -1,5 +1,5 @@
-//! Files with variables as Docker Compose reads them (`.env`, `env_file`): quotes, escapes,
-//! comments behind values, and variables in values.
+//! Env files as Docker Compose reads them (`.env`, `env_file`): quotes, escapes, trailing comments,
+//! and variables in values.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use crate::ComposeError;
 use crate::load::text_of;
 use crate::spec::template::substitute;
 
-/// How much the values of a file may hold together. Lines may double what earlier ones hold, so that
-/// thirty of them could fill any memory; a real file has a few KB.
+/// The total size of a file's values. Each line can double earlier ones, so thirty could exhaust
+/// memory; a real file has a few KB.
 const VALUES_BYTES_MAX: usize = 4 << 20;
 /// How many variables a file may set. Real files have up to a few hundred.
 const VARIABLES_MAX: usize = 50_000;
@@ -35,8 +35,8 @@ impl Size {
     }
 }
 
-/// The variables of a file. What is set in `outer` is known to values and is what a bare name takes;
-/// it does not replace what the file says.
+/// Parses a file's variables. `outer` supplies interpolation and bare names, but does not override
+/// the file.
 pub(crate) fn parse(
     text: &str,
     outer: &BTreeMap<String, String>,
@@ -58,7 +58,7 @@ pub(crate) fn parse(
     Ok(reader.out)
 }
 
-/// The variables of a file that was read; errors name it.
+/// Parses a file's content; errors name the file.
 pub(crate) fn read(
     bytes: &[u8],
     path: &str,
@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
         &self.text[self.at..]
     }
 
-    /// Goes to what is neither blank nor comment; false at the end.
+    /// Skips blanks and comments; false at the end.
     fn skip_to_statement(&mut self) -> bool {
         loop {
             let rest = self.rest();
@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A `#` starts a comment behind a blank, or where the value is empty.
+/// A `#` starts a comment after a blank, or where the value is empty.
 fn without_comment(line: &str) -> &str {
     let starts = |at: &usize| *at == 0 || line[..*at].ends_with([' ', '\t']);
     let at = line.match_indices('#').map(|(at, _)| at).find(starts);
@@ -185,8 +185,8 @@ fn end_of_quoted(body: &str, quote: char) -> Option<usize> {
     None
 }
 
-/// What the escapes in double quotes stand for. A dollar stays one that starts no variable, and what
-/// is no escape stays as it is.
+/// Expands escapes in double quotes. An escaped dollar starts no variable, and unknown escapes are
+/// kept.
 fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;

@@ -1,4 +1,4 @@
-//! `include`: projects of their own folders and variables, whose services and the rest are taken over.
+//! `include`: imports projects that have their own directories and variables.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ const DIRECTORY_BYTES_MAX: usize = 1024;
 const SECTIONS: [&str; 6] = ["services", "models", "networks", "volumes", "secrets", "configs"];
 
 impl Loader<'_> {
-    /// Puts what a file includes beside what it says itself.
+    /// Adds a file's includes to its own definitions.
     pub(super) fn include(
         &mut self,
         root: &mut Value,
@@ -89,7 +89,7 @@ impl Loader<'_> {
     }
 }
 
-/// Takes over what is not there; the same thing twice is fine.
+/// Imports new definitions; identical duplicates are allowed.
 fn import(model: Value, root: &mut Map<String, Value>) -> Result<(), ComposeError> {
     let Value::Object(mut model) = model else { return Ok(()) };
     for section in SECTIONS {

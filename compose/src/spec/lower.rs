@@ -1,5 +1,5 @@
-//! From what the compose specification says to what the model knows: texts become the numbers and
-//! booleans that belong there, and older keys become `deploy`.
+//! Lowers the compose specification to the model: casts strings to numbers and booleans, and moves
+//! older keys to `deploy`.
 
 use serde_json::{Map, Value, json};
 
@@ -30,7 +30,7 @@ pub(crate) fn lower(mut root: Map<String, Value>) -> Result<Map<String, Value>, 
     Ok(root)
 }
 
-/// Reads texts as the numbers and booleans that belong there.
+/// Casts strings to the expected numbers and booleans.
 fn cast(value: &mut Value, path: &mut Vec<String>) -> Result<(), ComposeError> {
     match value {
         Value::Object(map) => {
@@ -49,7 +49,7 @@ fn cast(value: &mut Value, path: &mut Vec<String>) -> Result<(), ComposeError> {
         }
         Value::String(text) => {
             let shown = interpolate::shown(path);
-            // A text is what `chmod` takes; a number was read by YAML's rules, `0440` as octal too.
+            // A string is a `chmod` mode; a number was read by YAML's rules, `0440` as octal too.
             if ["services.*.secrets.[].mode", "services.*.configs.[].mode"]
                 .iter()
                 .any(|pattern| interpolate::fits(pattern, &shown))
@@ -59,7 +59,7 @@ fn cast(value: &mut Value, path: &mut Vec<String>) -> Result<(), ComposeError> {
                 return Ok(());
             }
             match interpolate::cast_for(&shown, interpolate::Casts::Spec) {
-                // `published: ""` is none.
+                // `published: ""` is unset.
                 Some(Cast::Integer) if text.is_empty() => *value = Value::Null,
                 Some(cast) => {
                     *value = interpolate::cast_text(text, cast).map_err(|why| {
@@ -112,7 +112,7 @@ fn inside(at: &[String], key: &str, index: usize) -> Vec<String> {
     [at, &[key.to_owned(), index.to_string()]].concat()
 }
 
-/// `cpus`, `mem_limit` and so on are what `deploy` says in a swarm, if it does not say it.
+/// `cpus`, `mem_limit` and similar keys are defaults for `deploy`.
 fn limits(service: &mut Map<String, Value>) {
     const OLDER: [(&str, &[&str]); 5] = [
         ("cpus", &["resources", "limits", "cpus"]),
@@ -123,7 +123,7 @@ fn limits(service: &mut Map<String, Value>) {
     ];
     for (key, place) in OLDER {
         let Some(value) = service.remove(key) else { continue };
-        // No limit at all is what is said by saying nothing.
+        // Unlimited is expressed by omission.
         let none = matches!(value.as_i64(), Some(..=0)) && key != "scale";
         if !value.is_null() && !none {
             put(service, place, value);
@@ -156,7 +156,7 @@ fn put(service: &mut Map<String, Value>, place: &[&str], value: Value) {
     }
 }
 
-/// `restart: no` means that here; `docker stack deploy` takes it for nothing said.
+/// `restart: no` is honoured here; `docker stack deploy` treats it as unset.
 fn restart(service: &mut Map<String, Value>) {
     if service.get("restart").and_then(Value::as_str) == Some("no") {
         service.remove("restart");
@@ -208,7 +208,7 @@ fn hosts(service: &mut Map<String, Value>) {
     service.insert("extra_hosts".to_owned(), Value::Array(entries));
 }
 
-/// `published: "8080"`; a range of them, of which one is chosen, is not to be had.
+/// `published: "8080"`; choosing from a range is unsupported.
 fn published(port: &mut Map<String, Value>) -> Result<(), ComposeError> {
     let Some(Value::String(text)) = port.get("published") else { return Ok(()) };
     let number: u16 = text.parse().map_err(|_| {

@@ -1,6 +1,6 @@
-//! Puts one tree of a compose file over another, by the compose specification: mappings key by key,
-//! lists one behind the other, else the later one wins. What is otherwise stands in [`rule`]; which
-//! entries of a list replace each other, in [`unique_by`].
+//! Merges compose trees by the compose specification: mappings by key, lists by concatenation, and
+//! otherwise the later value wins. [`rule`] has the exceptions; [`unique_by`] defines which list
+//! entries replace each other.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const POOLS_MAX: usize = 100;
 /// Where the marks of the later tree are, from its root.
 pub(crate) type Marks = BTreeMap<Vec<String>, Mark>;
 
-/// Puts `over` over `base`; `at` is where both stand in a file.
+/// Merges `over` into `base`; `at` is their path in the file.
 pub(crate) fn merge(
     base: Value,
     over: Value,
@@ -31,9 +31,9 @@ pub(crate) fn merge(
     Ok(unique(merged, &mut path))
 }
 
-/// Takes out what a file resets: what stands there says nothing.
+/// Removes the values that a file resets, which are ignored.
 pub(crate) fn without_resets(mut root: Value, marks: &Marks) -> Value {
-    // Backwards, so that the index of an item is still its own.
+    // In reverse, so that indexes stay valid.
     for (path, _) in marks.iter().rev().filter(|(_, mark)| **mark == Mark::Reset) {
         remove(&mut root, path);
     }
@@ -65,20 +65,20 @@ fn remove(node: &mut Value, path: &[String]) {
     }
 }
 
-/// What is special about a place.
+/// The merge rule of a key.
 #[derive(Clone, Copy)]
 enum Rule {
     Usual,
     /// The later one wins as a whole.
     Replace,
-    /// Mappings and single texts become lists, one behind the other.
+    /// Mappings and strings become lists and are concatenated.
     Sequence,
     /// Names and addresses, of which a name may have several.
     Hosts,
-    /// Lists become mappings to nothing, or to `service_started`.
+    /// Lists become mappings to null, or to `service_started`.
     Names,
     Dependencies,
-    /// A text is its `context`.
+    /// A string is its `context`.
     Build,
     /// As a whole if the drivers differ.
     Logging,
@@ -128,7 +128,7 @@ impl Merge<'_> {
         let here = rule(&parts);
         match (here, base, over) {
             (Rule::Replace, _, over) => Ok(over),
-            // `key:` with nothing behind it says nothing about a list or a mapping.
+            // An empty `key:` leaves a list or mapping unchanged.
             (_, base @ (Value::Object(_) | Value::Array(_)), Value::Null) => Ok(base),
             (_, Value::Null, over) => Ok(over),
             (Rule::Sequence, base, over) => {
@@ -180,7 +180,7 @@ impl Merge<'_> {
             return Err(self.cannot("a mapping"));
         };
         for (key, value) in over {
-            // In its place, so that the order of a file stays.
+            // In place, to preserve the file's order.
             match base.get_mut(&key).map(Value::take) {
                 Some(earlier) if !key.starts_with("x-") || key == "x-skep" => {
                     self.path.push(key.clone());
@@ -285,7 +285,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// What the entries of a list are told apart by; a later entry replaces an earlier one.
+/// The key of a list's entries; a later entry replaces an earlier one.
 fn unique_by(path: &[&str]) -> Option<fn(&Value) -> String> {
     match path {
         ["networks" | "volumes" | "secrets" | "configs", _, "labels"] => Some(before_equals),
@@ -333,7 +333,7 @@ fn unique(value: Value, path: &mut Vec<String>) -> Value {
     }
 }
 
-/// The last entry with each key, where the first one stands.
+/// The last entry with each key, at the first one's position.
 fn last_of_each(items: Vec<Value>, key: fn(&Value) -> String) -> Vec<Value> {
     let mut places: BTreeMap<String, usize> = BTreeMap::new();
     let mut out: Vec<Value> = Vec::with_capacity(items.len());
@@ -384,14 +384,14 @@ fn port_key(value: &Value) -> String {
     format!("{host}:{published}:{target}/{protocol}")
 }
 
-/// Where a device is seen: at its source, unless it has a target.
+/// A device's target, which defaults to its source.
 fn device_key(value: &Value) -> String {
     let device = value.as_str().and_then(|short| short.parse::<skep_api::Device>().ok());
     let source = value.get("source").filter(|_| value.get("target").is_none());
     device.map(|it| it.target).or_else(|| source.map(text)).unwrap_or_else(|| target_key(value))
 }
 
-/// Where a volume is seen.
+/// A volume's target.
 fn target_key(value: &Value) -> String {
     match value {
         Value::String(short) => volume::parse_short(short).map_or(short.clone(), |v| v.target),

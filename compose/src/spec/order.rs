@@ -1,4 +1,4 @@
-//! Which services there are (`profiles`), and that those they depend on can start first.
+//! Selects services by `profiles` and checks their dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,7 @@ use serde_json::{Map, Value};
 use crate::ComposeError;
 use crate::model::Project;
 
-/// The tree without the services whose profiles are not wanted. What the others depend on must be
-/// there.
+/// Removes services with inactive profiles. The dependencies of the rest must exist.
 pub(crate) fn choose(
     mut root: Map<String, Value>,
     profiles: &[String],
@@ -40,7 +39,7 @@ pub(crate) fn choose(
     Ok(root)
 }
 
-/// Refuses services that are missing; takes out those that may be.
+/// Rejects missing dependencies, or drops them if optional.
 fn check_dependencies(
     name: &str,
     service: &mut Value,
@@ -100,7 +99,7 @@ pub(crate) fn check_cycles(project: &Project) -> Result<(), ComposeError> {
     Ok(())
 }
 
-/// Goes along what services depend on, without recursion: a file may have thousands of them in a row.
+/// Walks dependencies without recursion: a chain may have thousands.
 fn cycle_from<'a>(
     start: &'a str,
     project: &'a Project,

@@ -1,10 +1,10 @@
-//! Makes the paths of a file absolute, before it is put together with files of other folders.
+//! Makes a file's paths absolute before it is merged with files from other directories.
 
 use serde_json::{Map, Value};
 
 use crate::path;
 
-/// The tree with paths that start at the folder.
+/// Resolves the tree's paths against a directory.
 pub(crate) fn resolve(mut root: Value, folder: &str) -> Value {
     for section in ["secrets", "configs"] {
         for object in entries(&mut root, section) {
@@ -47,7 +47,7 @@ fn each(value: Option<&mut Value>, folder: &str) {
     }
 }
 
-/// A folder, if it is none of the places elsewhere that an engine can build from.
+/// A build context, unless it is remote.
 fn build_context(value: Option<&mut Value>, folder: &str) {
     if let Some(Value::String(text)) = value {
         let elsewhere = text.contains("://")
@@ -60,7 +60,7 @@ fn build_context(value: Option<&mut Value>, folder: &str) {
     }
 }
 
-/// Folders of the host.
+/// Host directories.
 fn volumes(value: Option<&mut Value>, folder: &str) {
     for item in value.and_then(Value::as_array_mut).into_iter().flatten() {
         match item {
