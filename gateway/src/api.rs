@@ -36,12 +36,12 @@ impl Api {
         self.node.clone()
     }
 
-    /// What tasks wrote.
+    /// The log service.
     pub(crate) fn logs(&self) -> LogsClient<Channel> {
         self.logs.clone()
     }
 
-    /// The swarm as it is stored.
+    /// The stored swarm object.
     pub(crate) async fn cluster(&self) -> Result<pb::Cluster, Failure> {
         let answer = self.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner();
         Ok(answer
@@ -49,13 +49,13 @@ impl Api {
             .ok_or(skep_wire::WireError::Missing { field: "GetClusterResponse.cluster" })?)
     }
 
-    /// What this node says of itself.
+    /// This node's information.
     pub(crate) async fn info(&self) -> Result<pb::InfoResponse, Failure> {
         Ok(self.node().info(pb::InfoRequest {}).await?.into_inner())
     }
 }
 
-/// A message that must be there.
+/// Converts a required message.
 pub(crate) fn required<P, D>(field: &'static str, message: Option<P>) -> Result<D, Failure>
 where
     D: TryFrom<P, Error = skep_wire::WireError>,

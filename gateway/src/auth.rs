@@ -1,4 +1,4 @@
-//! `POST /auth`: whether a registry knows somebody, asked before a client keeps a password.
+//! `POST /auth`: verifies registry credentials before a client stores them.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -13,7 +13,7 @@ use crate::body::Input;
 use crate::failure::Failure;
 use crate::json::Json;
 
-/// Credentials as Docker's clients name their parts.
+/// Credentials, with Docker's field names.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Login {

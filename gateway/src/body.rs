@@ -1,7 +1,7 @@
-//! What comes with a request: JSON as Go's decoder takes it, and credentials for a registry.
+//! Request input: JSON as Go decodes it, and registry credentials.
 //!
 //! Sizes and times are bounded: a body of more than [`BODY_BYTES_MAX`] is refused, and so is one
-//! that takes longer than [`BODY_WAIT_MAX`] to come.
+//! that takes longer than [`BODY_WAIT_MAX`] to arrive.
 
 use std::time::Duration;
 
@@ -17,17 +17,16 @@ use crate::field_case;
 
 /// A config of full size (1 MB) in base64 takes 1.4 MB.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// A client on a slow line sends a config in that time; one that sends nothing is let go.
+/// Enough to send a config over a slow link; a silent client is dropped.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Credentials with an identity token take some kilobytes.
 const AUTH_BYTES_MAX: usize = 64 * 1024;
-/// A spec nests a dozen deep; this bounds what is walked through.
+/// A spec nests a dozen deep; this bounds the recursion.
 const NESTING_MAX: usize = 64;
 /// A value of two bytes takes hundreds once it is decoded. A spec of the largest size has fewer.
 const VALUES_MAX: usize = 200_000;
 
-/// The JSON that a request brings. `null` stands for nothing, as Go's decoder has it, and fields
-/// that nobody knows are passed over.
+/// A JSON request body. As in Go, `null` means unset and unknown fields are ignored.
 #[derive(Debug)]
 pub(crate) struct Input<T>(pub(crate) T);
 
@@ -41,7 +40,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Input<T> {
     }
 }
 
-/// All of a body, within its limits.
+/// Reads a body within the limits.
 async fn collect(body: Body) -> Result<Vec<u8>, Failure> {
     let reading = tokio::time::timeout(BODY_WAIT_MAX, Limited::new(body, BODY_BYTES_MAX).collect());
     match reading.await {
@@ -128,8 +127,8 @@ fn drop_nulls(value: &mut Value, depth: usize) -> Result<(), Failure> {
     }
 }
 
-/// The credentials of `X-Registry-Auth`, as they are kept with a service. `{}`, which clients send
-/// who have none, is none.
+/// The credentials of `X-Registry-Auth`, as stored with a service. Clients without credentials send
+/// `{}`, which gives `None`.
 pub(crate) fn registry_auth(headers: &HeaderMap) -> Result<Option<Vec<u8>>, Failure> {
     const NONE: [&[u8]; 3] = [b"", b"e30=", b"e30"];
     let Some(auth) = headers.get("x-registry-auth").map(|value| value.as_bytes()) else {
@@ -144,7 +143,7 @@ pub(crate) fn registry_auth(headers: &HeaderMap) -> Result<Option<Vec<u8>>, Fail
     Ok((!NONE.contains(&auth)).then(|| auth.to_vec()))
 }
 
-/// The number of a query that says which version of an object was read.
+/// The query's version of the object that the client read.
 pub(crate) fn version(params: &crate::filters::Params, kind: &str) -> Result<u64, Failure> {
     let text = params.get("version").map_or("", String::as_str);
     text.parse().map_err(|_| {

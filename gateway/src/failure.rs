@@ -8,10 +8,10 @@ use tonic::Status;
 
 use crate::json::Json;
 
-/// The most that an answer says, in characters: names in it may be as long as a request.
+/// The longest message, in characters: names in it may be as long as a request.
 const MESSAGE_MAX: usize = 1024;
 
-/// An answer that says no.
+/// An error response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     status: StatusCode,
@@ -24,12 +24,12 @@ impl Failure {
         Self { status, message: message.into(), hint: None }
     }
 
-    /// Something in the request breaks a rule.
+    /// The request is invalid.
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// The line that a person reads.
+    /// The message for the user.
     pub(crate) fn message(&self) -> &str {
         &self.message
     }
@@ -39,17 +39,17 @@ impl Failure {
         Self { status, ..self }
     }
 
-    /// No task is meant by that.
+    /// No task has this name.
     pub(crate) fn no_container(name: &str) -> Self {
         Self::new(StatusCode::NOT_FOUND, format!("No such container: {name}"))
     }
 
-    /// Whether what was asked for is not there.
+    /// Whether the object does not exist.
     pub(crate) fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
     }
 
-    /// A path that is none of Docker's.
+    /// A path outside Docker's API.
     pub(crate) fn no_page() -> Self {
         Self::new(StatusCode::NOT_FOUND, "page not found")
     }
@@ -69,14 +69,14 @@ impl From<Status> for Failure {
     }
 }
 
-/// The node answered something malformed, which is not the caller's doing.
+/// A malformed response from the node is not the caller's fault.
 impl From<WireError> for Failure {
     fn from(error: WireError) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
     }
 }
 
-/// Docker's clients read `message` alone; `hint` is for those that know of it.
+/// Docker's clients read only `message`; `hint` is an extension.
 #[derive(Serialize)]
 struct Body {
     message: String,

@@ -1,5 +1,5 @@
-//! Generic resources in Docker's JSON (semantics part 6.6): what a node has, what a service keeps
-//! for its tasks, and what a task was given. Each name stands by itself.
+//! Generic resources of nodes, reservations and tasks in Docker's JSON (semantics part 6.6). Each
+//! name is a separate entry.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub(crate) struct Discrete {
     value: u64,
 }
 
-/// What a service keeps for each of its tasks.
+/// A service's reservation per task.
 pub(crate) fn reserved(amounts: &BTreeMap<String, u64>) -> Vec<GenericResource> {
     amounts.iter().map(|(kind, value)| discrete(kind, *value)).collect()
 }
@@ -73,7 +73,7 @@ struct DiscreteInput {
     value: i64,
 }
 
-/// What a spec asks to be kept. Services reserve numbers; which names a task gets, managers choose.
+/// Parses a spec's reservations. Services reserve counts; managers choose the names.
 pub(crate) fn read(given: Vec<Input>) -> Result<BTreeMap<String, u64>, Failure> {
     let mut amounts = BTreeMap::new();
     for Input { named, discrete } in given {

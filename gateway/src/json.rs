@@ -1,4 +1,4 @@
-//! Go's JSON habits, as far as Docker's answers show them.
+//! Go's JSON conventions, as used in Docker's responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use skep_api::Time;
 /// Labels and options.
 pub(crate) type Map = BTreeMap<String, String>;
 
-/// An answer in JSON, with a newline behind it as Go's encoder writes one.
+/// A JSON response with a trailing newline, as Go's encoder writes it.
 #[derive(Debug)]
 pub(crate) struct Json<T>(pub(crate) T);
 
@@ -30,7 +30,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
-/// What every object shows behind its id.
+/// The fields after every object's ID.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Meta {
@@ -39,7 +39,7 @@ pub(crate) struct Meta {
     updated_at: String,
 }
 
-/// A number as Docker writes that of an object's version and of a job's iteration.
+/// Docker's encoding of an object's version or a job's iteration.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Version {
@@ -72,7 +72,7 @@ pub(crate) fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A map that is `null` when nobody gave one, which is what Docker shows of networks and volumes.
+/// A map that is `null` when empty, as in Docker's networks and volumes.
 pub(crate) fn or_null(map: &Map) -> Option<Map> {
     (!map.is_empty()).then(|| map.clone())
 }

@@ -1,15 +1,14 @@
-//! The Docker Engine API over Skep's own services, so that Docker's client, its SDKs and
-//! dashboards can look at a swarm.
+//! The Docker Engine API over Skep's own services, so that Docker's client, its SDKs and dashboards
+//! can work with a swarm.
 //!
-//! This is the only place that knows Docker's JSON: the order of its fields, which of them are
-//! left out when empty, how it writes times and durations. Paths are served as they are and
-//! under `/v1.24` to `/v1.49` (semantics part 13). Everything is read over gRPC from the node it
-//! runs on, so it sees what any other client sees: no content of a secret ever gets here, and
-//! none is in an answer. It keeps no state and must not know the store, Raft or a worker.
+//! Only this crate knows Docker's JSON: field order, omitted empty fields, and time and duration
+//! formats. Paths are served unversioned and under `/v1.24` to `/v1.49` (semantics part 13). It
+//! reads everything from its node over gRPC, like any other client, so it never receives or returns
+//! a stored secret's content. It is stateless and must not depend on the store, Raft or a worker.
 //!
-//! What of Docker's API has no meaning for components is answered with 501 and a sentence; what
-//! is none of it with 404, as Docker does. Fields of specs are taken, passed over with a warning,
-//! or refused, see `service::input`.
+//! Docker endpoints that have no meaning for components return 501 with an explanation; unknown
+//! paths return 404, as in Docker. Spec fields are accepted, ignored with a warning, or rejected;
+//! see `service::input`.
 
 mod api;
 mod auth;
@@ -46,7 +45,7 @@ use tonic::transport::Channel;
 use crate::api::Api;
 use crate::object::Kind;
 
-/// Docker's API over the services that `channel` leads to.
+/// Docker's API over the services behind `channel`.
 pub fn router(channel: Channel) -> Router {
     let routes = Router::new()
         .route("/_ping", get(ping::ping))
@@ -94,7 +93,7 @@ fn services() -> Router<Api> {
         .route("/tasks/{id}/logs", get(logs::of_task))
 }
 
-/// Secrets or configs, which are the same to clients but for their content.
+/// Routes for secrets or configs, which differ only in their content.
 fn files(path: &str, kind: Kind) -> Router<Api> {
     let list = move |state, params| object::list(kind, state, params);
     let inspect = move |state, id| object::inspect(kind, state, id);

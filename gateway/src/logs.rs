@@ -1,7 +1,7 @@
 //! Logs of services, tasks and the containers that stand for tasks (semantics part 13.3).
 //!
-//! A line is a frame: one byte for the stream, three of nothing, its length, and the line itself.
-//! No component has a terminal, so no log is ever without frames.
+//! Each line is a frame: a stream byte, three zero bytes, the length and the line. No component has
+//! a terminal, so logs are always framed.
 
 use std::collections::VecDeque;
 
@@ -65,7 +65,7 @@ pub(crate) async fn of_container(
     answer(&api, asked, request, form).await
 }
 
-/// What stands before a line beside its time.
+/// A line's prefix besides its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Details {
     None,
@@ -77,7 +77,7 @@ enum Details {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Form {
     timestamps: bool,
-    /// If details are asked for.
+    /// Set if details are requested.
     details: Option<Details>,
     until_ns: Option<u64>,
 }
@@ -92,7 +92,7 @@ fn read(params: &Params, details: Details) -> Result<(pb::LogsRequest, Form), Fa
         stdout,
         stderr,
         since_ns: moment(params, "since")?,
-        // Docker's rule: what is no number stands for all.
+        // As in Docker, a non-number means all.
         tail: params.get("tail").and_then(|tail| tail.parse().ok()),
         ..Default::default()
     };
@@ -122,7 +122,7 @@ async fn answer(
     Ok(body(content_type, frames(lines, form)))
 }
 
-/// A reader of lines: what came and was not passed on yet.
+/// Reads lines and buffers those not yet sent.
 struct Reader {
     lines: Option<Streaming<pb::LogsMessage>>,
     came: VecDeque<pb::LogLine>,
@@ -162,7 +162,7 @@ impl Form {
         }
         if let Some(details) = self.details {
             if details == Details::Swarm {
-                // Ids need no escaping, and the keys stand in their order.
+                // IDs need no escaping, and the keys are sorted.
                 let pb::LogLine { node, service, task, .. } = line;
                 let keys = format!(
                     "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},\

@@ -21,10 +21,10 @@ use crate::json::{Json, Map, Meta, is_zero, moment, or_null};
 
 const OVERLAY: &str = "overlay";
 const SWARM: &str = "swarm";
-/// The network of published ports has its name from Swarm, and no other can have it.
+/// Swarm's reserved name for the network of published ports.
 const INGRESS: &str = "ingress";
 
-/// `GET /networks`. Names match in any place here, unlike those of the swarm's other objects.
+/// `GET /networks`. Names match by substring here, unlike those of the swarm's other objects.
 pub(crate) async fn list(
     State(api): State<Api>,
     params: Params,
@@ -108,7 +108,7 @@ pub(crate) async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `POST /networks/prune`: those that a user made and no service is on.
+/// `POST /networks/prune`: removes unused user-created networks.
 pub(crate) async fn prune(
     State(api): State<Api>,
     params: Params,
@@ -125,7 +125,7 @@ pub(crate) async fn prune(
         }
         match api.control().remove_network(pb::ByName { name: id }).await {
             Ok(_) => deleted.push(network.spec.name),
-            // A task is still on its way out of it.
+            // A stopping task still uses it.
             Err(status) => tracing::debug!(%status, "cannot prune a network"),
         }
     }
@@ -150,7 +150,7 @@ impl Preserved {
     }
 }
 
-/// A spec as it comes.
+/// A spec as received.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Given {
@@ -198,7 +198,7 @@ impl From<GivenPool> for Ipam {
 }
 
 impl Given {
-    /// Refuses what a network of names can't be, and answers what has no effect.
+    /// Rejects unsupported settings, and returns those without effect.
     fn check(&self) -> Result<String, Failure> {
         let refuse = |field: &str, instead: &str| {
             Err(Failure::invalid(format!("{field} of a network is not supported: {instead}")))
@@ -258,7 +258,7 @@ pub(crate) async fn all(api: &Api) -> Result<Networks, Failure> {
     Ok(networks.into_iter().map(|network| (network.id, network)).collect())
 }
 
-/// An address and the size of its network, `10.0.1.2/24`.
+/// An address and its prefix length, `10.0.1.2/24`.
 pub(crate) fn cidr(networks: &Networks, network: Id<skep_api::Network>, addr: IpAddr) -> String {
     let subnet = networks.get(&network).and_then(|network| network.subnet.split_once('/'));
     match subnet {
@@ -373,7 +373,7 @@ fn subnet(network: &skep_api::Network) -> Option<Subnet> {
     let subnet = skep_api::Subnet::parse(&network.subnet)?;
     let asked = &network.spec.ipam;
     let gateway = match asked.gateway.as_str() {
-        // The first address is Swarm's gateway: nothing here has it, and nobody else is given it.
+        // The first address is Swarm's gateway, which Skep reserves but does not use.
         "" => Ipv4Addr::from_bits(subnet.first().to_bits() + 1).to_string(),
         gateway => gateway.to_owned(),
     };

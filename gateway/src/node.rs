@@ -29,7 +29,7 @@ pub(crate) async fn list(
     let node_labels = filters.take("node.label");
     let request = pb::ListRequest { roles, node_labels, ..filters.take_common() };
     let all = all(&api, request).await?;
-    // Whoever is in the swarm was accepted.
+    // Every member counts as accepted.
     let nodes = all.nodes.iter().filter(|_| passes(&members, |value| value == "accepted"));
     let root = root(&api, &all.nodes).await;
     Ok(Json(nodes.map(|node| Node::new(node, &all, root.as_ref())).collect::<Vec<_>>()))
@@ -53,7 +53,7 @@ pub(crate) async fn inspect(
     Ok(Json(Node::new(&node, &all, root.as_ref())))
 }
 
-/// `POST /nodes/{id}/update`: what a user wants of it, as a whole.
+/// `POST /nodes/{id}/update`: replaces its spec.
 pub(crate) async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -83,7 +83,7 @@ pub(crate) fn warned<T>(response: &tonic::Response<T>) -> Response {
     }
 }
 
-/// A node's spec as it comes.
+/// A node spec as received.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Given {
@@ -112,7 +112,7 @@ impl Given {
     }
 }
 
-/// Whether a node takes tasks, in a client's word.
+/// Parses a node's availability.
 pub(crate) fn availability(word: &str) -> Result<pb::Availability, Failure> {
     match word.to_lowercase().as_str() {
         "active" => Ok(pb::Availability::Active),
@@ -130,7 +130,7 @@ pub(crate) struct All {
     reachable: Vec<String>,
 }
 
-/// The nodes that a request asks for.
+/// The nodes that a request selects.
 pub(crate) async fn all(api: &Api, request: pb::ListRequest) -> Result<All, Failure> {
     let answer = api.control().list_nodes(request).await?.into_inner();
     let nodes = answer.nodes.into_iter().map(skep_api::Node::try_from);
@@ -141,13 +141,13 @@ pub(crate) async fn all(api: &Api, request: pb::ListRequest) -> Result<All, Fail
     })
 }
 
-/// The swarm's root, if one of the nodes says whose its certificate is.
+/// The swarm's root, if any node reports its certificate's issuer.
 async fn root(api: &Api, nodes: &[skep_api::Node]) -> Option<Root> {
     let is_told = nodes.iter().any(|node| node.description.issuer.is_some());
     if is_told { Root::ask(api).await } else { None }
 }
 
-/// The values of a filter that takes only some words, in lower case.
+/// The lower-case values of a filter with a fixed set of values.
 fn checked(key: &str, values: Vec<String>, words: &[&str]) -> Result<Vec<String>, Failure> {
     let values = values.into_iter().filter(|value| !value.is_empty());
     values
@@ -225,7 +225,7 @@ struct Engine {
     skep_capabilities: BTreeSet<String>,
 }
 
-/// What a driver can be; dashboards offer these for networks and volumes.
+/// An available driver; dashboards offer these for networks and volumes.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Plugin {
@@ -249,7 +249,7 @@ struct Status {
     message: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     addr: String,
-    /// How wrong its clock is; ours.
+    /// Skep's addition: clock skew.
     #[serde(skip_serializing_if = "String::is_empty")]
     skep_clock: String,
     /// Not in Docker's API.
@@ -317,7 +317,7 @@ impl Node {
     }
 }
 
-/// How wrong a clock is, if it is: `2m3s behind`.
+/// A clock's skew, if any: `2m3s behind`.
 pub(crate) fn clock(skew: Skew) -> Option<String> {
     let way = if skew.is_ahead() { "ahead" } else { "behind" };
     let size = Duration::from_secs(skew.size().as_secs());
@@ -331,7 +331,7 @@ const fn role(role: NodeRole) -> &'static str {
     }
 }
 
-/// Whether the leader hears from a manager.
+/// Whether the leader can reach a manager.
 fn reachability(id: &str, all: &All) -> &'static str {
     if id == all.leader || all.reachable.iter().any(|reachable| reachable == id) {
         "reachable"

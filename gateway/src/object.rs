@@ -1,5 +1,5 @@
-//! Secrets and configs in Docker's JSON. The two differ in one thing: a config's content is shown,
-//! in base64; the place that Docker has for a secret's is never filled.
+//! Secrets and configs in Docker's JSON. They differ only in that a config's content is shown, in
+//! base64, and a secret's never is.
 
 use std::sync::Arc;
 
@@ -123,7 +123,7 @@ pub(crate) async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A spec as it comes.
+/// A spec as received.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Given {
@@ -163,7 +163,7 @@ impl Given {
     }
 }
 
-/// What a spec says.
+/// A parsed spec.
 struct Read {
     name: String,
     labels: Map,

@@ -1,4 +1,4 @@
-//! The first thing a client asks: who is there, and in which swarm.
+//! A client's first request: the daemon's identity and swarm state.
 
 use axum::extract::State;
 use axum::http::{HeaderName, header};
@@ -25,12 +25,12 @@ pub(crate) async fn ping(State(api): State<Api>) -> impl IntoResponse {
     (headers, "OK")
 }
 
-/// The node's part in a swarm, `active/manager`.
+/// The node's state in a swarm, `active/manager`.
 fn swarm(info: &InfoResponse) -> String {
     match info.state.as_str() {
         "active" if info.manager => "active/manager".to_owned(),
         "active" => "active/worker".to_owned(),
-        // The words are plain ones; a header can't hold others.
+        // A header can hold only printable ASCII.
         state => state.chars().filter(char::is_ascii_graphic).collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! Answers that go on: a body made of pieces as they come. A client that goes away ends them.
+//! Streaming responses, which end when the client disconnects.
 
 use std::convert::Infallible;
 
@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::Stream;
 use serde::Serialize;
 
-/// A body of pieces, of that type.
+/// A chunked body of this type.
 pub(crate) fn body<S>(content_type: &'static str, pieces: S) -> Response
 where
     S: Stream<Item = Vec<u8>> + Send + 'static,
@@ -19,7 +19,7 @@ where
 
 /// A line of JSON.
 pub(crate) fn line(value: &impl Serialize) -> Vec<u8> {
-    // What the gateway writes is made of strings and numbers, which always can be written.
+    // Strings and numbers always serialize.
     let mut line = serde_json::to_vec(value).unwrap_or_default();
     line.push(b'\n');
     line

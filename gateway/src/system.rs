@@ -33,8 +33,8 @@ pub(crate) async fn plugins() -> impl IntoResponse {
     Json([(); 0])
 }
 
-/// `GET /plugins/{name}/json`: clients look for a name among all kinds of objects, and go on only if
-/// it is not there.
+/// `GET /plugins/{name}/json`: clients look for a name among all kinds of objects, and continue
+/// only after a 404.
 pub(crate) async fn plugin(Path(path): Path<String>) -> Failure {
     match path.strip_suffix("/json") {
         None => crate::unsupported::refuse("GET", &format!("/plugins/{path}")),
@@ -45,7 +45,7 @@ pub(crate) async fn plugin(Path(path): Path<String>) -> Failure {
     }
 }
 
-/// What this machine's clock shows.
+/// This machine's time.
 pub(crate) fn now() -> Time {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     Time::ZERO.after(now.unwrap_or(Duration::ZERO))
@@ -110,7 +110,7 @@ impl From<InfoResponse> for Version {
     }
 }
 
-/// A machine's kind in Go's words.
+/// Go's name for an architecture.
 fn go_arch(arch: &str) -> String {
     match arch {
         "x86_64" => "amd64",
@@ -184,7 +184,7 @@ struct Info {
     /// The kernel mechanisms that confine tenants.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skep_confinement: Vec<String>,
-    /// What the swarm's managers may write, on a manager.
+    /// The swarm's feature level, on a manager.
     #[serde(skip_serializing_if = "is_zero")]
     skep_feature_level: u32,
 }
@@ -198,8 +198,8 @@ struct Plugins {
     log: [&'static str; 1],
 }
 
-/// What an engine needs of a kernel. A sandbox needs none of it; "no" would make older clients
-/// warn of limits that do not hold.
+/// Kernel features that Docker needs. A sandbox needs none, but `false` would make older clients
+/// warn about unenforced limits.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Kernel {
@@ -327,7 +327,7 @@ impl RegistryConfig {
             (name, config)
         };
         Self {
-            // Plain HTTP to the node itself needs no asking.
+            // Plain HTTP to loopback is always allowed.
             insecure_registry_cidrs: ["::1/128", "127.0.0.0/8"],
             index_configs: insecure.into_iter().map(config).collect(),
             mirrors: None,

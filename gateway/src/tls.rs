@@ -1,4 +1,4 @@
-//! The swarm's root certificate in Docker's JSON, and which nodes' certificates are of it.
+//! The swarm's root certificate and the nodes' issuers in Docker's JSON.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +12,7 @@ use skep_wire::pb;
 
 use crate::api::Api;
 
-/// `TLSInfo`: a root that is trusted, and whose certificates are. Empty if that can't be told.
+/// `TLSInfo`: the trusted root and the certificate issuer. Empty if unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TlsInfo {
@@ -27,17 +27,17 @@ pub(crate) struct TlsInfo {
     cert_issuer_public_key: String,
 }
 
-/// The root that all nodes' certificates come from, or are to come from.
+/// The root that issued, or will issue, all node certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Root {
     pub(crate) info: TlsInfo,
     digest: Digest,
-    /// Whether nodes still change over to it.
+    /// Whether a rotation to it is in progress.
     pub(crate) is_rotating: bool,
 }
 
 impl Root {
-    /// Asks for it. What is shown besides is no less true if the managers can't tell.
+    /// Fetches it. A failure does not invalidate the rest of the response.
     pub(crate) async fn ask(api: &Api) -> Option<Self> {
         let state = api.control().get_root_ca(pb::GetRootCaRequest {}).await.ok()?.into_inner();
         let root = Self::read(&state);
@@ -61,14 +61,14 @@ impl Root {
         Some(Self { info, digest, is_rotating: state.rotating })
     }
 
-    /// What a node with a certificate of that issuer shows. Docker's client compares it with the
-    /// swarm's: the same is `Ready`, another is `Needs Rotation`, an empty one `Unknown`.
+    /// The `TLSInfo` of a node with this issuer. Docker's client compares it with the swarm's: the
+    /// same is `Ready`, another is `Needs Rotation`, an empty one `Unknown`.
     pub(crate) fn of_node(&self, issuer: Option<Digest>) -> TlsInfo {
         match issuer {
             None => TlsInfo::default(),
             Some(issuer) if issuer == self.digest => self.info.clone(),
-            // Nodes name their issuer by its digest, for which Docker has no field: the name that
-            // roots have in common must do.
+            // Nodes name their issuer by its digest, for which Docker has no field: use the name
+            // that all roots share.
             Some(_) => TlsInfo {
                 cert_issuer_subject: self.info.cert_issuer_subject.clone(),
                 ..TlsInfo::default()
@@ -98,7 +98,7 @@ fn sequence(content: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// A root that Docker Swarm made.
+    /// A root that Docker Swarm issued.
     const PEM: &str = "-----BEGIN CERTIFICATE-----
 MIIBajCCARCgAwIBAgIUWS76uNDogoY4BkrxcqR464VoAzEwCgYIKoZIzj0EAwIw
 EzERMA8GA1UEAxMIc3dhcm0tY2EwHhcNMjYxMTIxMDE1NjAwWhcNNDYxMTE2MDE1

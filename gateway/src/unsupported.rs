@@ -1,5 +1,4 @@
-//! What Docker's API has and the gateway does not do: 501 and who does it. Anything else is no
-//! page at all.
+//! Unsupported Docker endpoints return 501 and the equivalent command. Other paths return 404.
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -53,11 +52,11 @@ const KNOWN: [Known; 29] = [
     known("DELETE", "/plugins/**", ""),
 ];
 
-/// What is read of a request that is refused: a config of full size (1 MB) in base64. Go's client
-/// writes all of its request before it reads the answer, and would report a broken pipe.
+/// The bytes drained from a refused request: a config of full size (1 MB) in base64. Go's client
+/// writes all of its request before it reads the response, and would report a broken pipe.
 const REFUSED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The answer to what no route has.
+/// The router's fallback.
 pub(crate) async fn answer(request: Request) -> Failure {
     let (parts, body) = request.into_parts();
     drain(body).await;
@@ -74,14 +73,14 @@ async fn drain(mut body: Body) {
     }
 }
 
-/// The answer to a request that nothing here serves.
+/// The response to an unsupported request.
 pub(crate) fn refuse(method: &str, path: &str) -> Failure {
     refusal(method, path)
         .map_or_else(Failure::no_page, |message| Failure::new(StatusCode::NOT_IMPLEMENTED, message))
 }
 
 fn refusal(method: &str, path: &str) -> Option<String> {
-    // A HEAD asks for what a GET would say.
+    // HEAD behaves like GET.
     let method = if method == "HEAD" { "GET" } else { method };
     let parts: Vec<_> = path.split('/').collect();
     let known = KNOWN.iter().find(|known| {

@@ -1,4 +1,4 @@
-//! Which version of Docker's API a path asks for (semantics part 13.1).
+//! The Docker API version in a path (semantics part 13.1).
 
 use std::convert::Infallible;
 
@@ -21,10 +21,10 @@ pub(crate) const API_VERSION_MIN: &str = "1.24";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Version(u32, u32);
 
-/// From here on a stream of frames is named as one.
+/// From this version, framed streams have their own type.
 pub(crate) const FRAMES_NAMED: Version = Version(1, 42);
 
-/// The version that a request asks for; the newest if it names none.
+/// A request's version; the newest by default.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asked(Version);
 
@@ -37,8 +37,7 @@ impl Asked {
 const NEWEST: Version = Version(1, 49);
 const OLDEST: Version = Version(1, 24);
 
-/// The routes with and without a version in front, each answer with the headers that say which
-/// version it was given in.
+/// The routes with and without a version prefix, with version headers on each response.
 pub(crate) fn negotiated(routes: Router) -> Router {
     Router::new().fallback(move |request: Request| async move {
         let mut response = answer(routes, request).await;
@@ -64,7 +63,7 @@ async fn answer(routes: Router, mut request: Request) -> Response {
     }
 }
 
-/// What the router itself refuses, a query or a path that can't be read, in the form of all errors:
+/// Converts the router's own rejections (an invalid query or path) to the usual error format:
 /// clients print anything else raw.
 async fn spoken(response: Response) -> Response {
     let status = response.status();

@@ -16,7 +16,7 @@ use crate::filters::{Filters, Params, flag, passes, passes_flag};
 use crate::json::{Json, Map, moment, or_null};
 
 const LOCAL: &str = "local";
-/// What Docker labels a volume with that nobody named.
+/// Docker's label for anonymous volumes.
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// `GET /volumes`
@@ -50,7 +50,7 @@ pub(crate) async fn inspect(
     Ok(Json(Volume::from(api.node().get_volume(request).await?.into_inner())))
 }
 
-/// `POST /volumes/create`. Services make the volumes that they name by themselves.
+/// `POST /volumes/create`. Services create their named volumes automatically.
 pub(crate) async fn create(
     State(api): State<Api>,
     Input(given): Input<Given>,
@@ -93,7 +93,7 @@ pub(crate) async fn prune(
     Ok(Json(Pruned { volumes_deleted, space_reclaimed: pruned.freed_bytes }))
 }
 
-/// A request for a volume as it comes.
+/// A volume request as received.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Given {
@@ -140,7 +140,7 @@ struct UsageData {
 }
 
 impl Volume {
-    /// With what it takes of the disk.
+    /// With its disk usage.
     pub(crate) fn used(volume: pb::Volume, bytes: u64) -> Self {
         let usage_data = Some(UsageData { size: bytes, ref_count: volume.used_by.len() });
         Self { usage_data, ..volume.into() }

@@ -1,4 +1,4 @@
-//! A task in the JSON that Docker has for containers.
+//! A task as Docker's container JSON.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{Phase, container_id, phase};
 use crate::json::{Map, moment};
 use crate::network::Networks;
 
-/// Says of a container what Docker's client shows as its status: `Up 5 minutes`.
+/// A container's status as Docker's client shows it: `Up 5 minutes`.
 pub(super) fn human(task: &Task, now: Time) -> String {
     let since = skep_api::human_duration(now.since(task.status.at));
     match phase(task) {
@@ -26,7 +26,7 @@ fn started(task: &Task) -> Time {
     task.status.started_at.unwrap_or(task.status.at)
 }
 
-/// The labels of a task's container: those of its spec, and which task it is.
+/// The labels of a task's container: those of its spec, and its identity.
 pub(super) fn labels(task: &Task, spec: &ServiceSpec) -> Map {
     let mut labels = spec.task.component.labels.clone();
     let name = task.name(&spec.name);
@@ -345,7 +345,7 @@ impl Container {
             exec_ids: None,
             host_config: HostConfig {
                 network_mode: "default",
-                // Managers replace a task; nothing starts this one again.
+                // Managers replace a task; nothing restarts this one.
                 restart_policy: RestartPolicy { name: "no", maximum_retry_count: 0 },
                 log_config: LogConfig { kind: "json-file", config: Map::new() },
                 memory: spec.task.limits.memory.0,

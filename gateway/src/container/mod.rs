@@ -1,9 +1,9 @@
-//! Tasks as containers, for `docker ps`, `docker logs` and dashboards: what runs on this node, under
-//! the names that Docker gives containers of tasks, `service.slot.id`.
+//! Tasks as containers, for `docker ps`, `docker logs` and dashboards: this node's tasks, under the
+//! names that Docker gives task containers, `service.slot.id`.
 //!
-//! A container that is ended is a task that failed (137), and managers replace it: that is what
-//! `docker rm -f` of a task's container does in Docker, too. Any of the swarm's tasks can be looked
-//! at and ended, whatever node it is on; the list is of this node, as Docker's.
+//! Stopping a container fails its task (137), and managers replace it, as with `docker rm -f` in
+//! Docker. Tasks on any node can be inspected and stopped; the list covers only this node, as in
+//! Docker.
 
 mod id;
 mod inspect;
@@ -28,7 +28,7 @@ use crate::json::Json;
 use crate::network;
 use crate::system::now;
 
-/// A task and the spec that it was made from.
+/// A task and the spec that it was created from.
 pub(crate) type Row = (Task, skep_api::ServiceSpec);
 
 /// `GET /containers/json`
@@ -58,7 +58,7 @@ pub(crate) async fn list(
     let filters = Filters::read(&params, &KNOWN)?;
     let wanted = Wanted::read(filters)?;
     let rows = of_this_node(&api).await?;
-    // Docker shows what does not run only if it is asked for, by its state or for all.
+    // Docker lists stopped containers only with `all` or a state filter.
     let all = flag(&params, "all") || !wanted.states.is_empty() || !wanted.exited.is_empty();
     let mut rows: Vec<Row> = rows
         .into_iter()
@@ -86,8 +86,7 @@ pub(crate) async fn inspect(
     Ok(Json(Container::new(&task, &spec, &networks)))
 }
 
-/// `POST /containers/prune`: ended tasks are the managers' history, of which there is nothing to
-/// clear here.
+/// `POST /containers/prune`: removes nothing, since ended tasks are the managers' history.
 pub(crate) async fn prune() -> impl IntoResponse {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -98,14 +97,13 @@ pub(crate) async fn prune() -> impl IntoResponse {
     Json(Pruned { containers_deleted: None, space_reclaimed: 0 })
 }
 
-/// The task that a container's name or id means: any of the swarm's by its whole name or id, and one
-/// of this node's by the beginning of an id.
+/// Finds a container's task: on any node by full name or ID, or on this node by ID prefix.
 pub(crate) async fn find(api: &Api, name: &str) -> Result<Row, Failure> {
     let shown: String = name.chars().take(128).collect();
     let name = name.trim_start_matches('/');
     let whole = match task_of(name) {
         Some(task) => Some(task.to_string()),
-        // A service's name alone is none of a task.
+        // A bare service name is not a task name.
         None => name.contains('.').then(|| name.to_owned()),
     };
     let Some(name) = whole else { return begins_with(api, name, &shown).await };
@@ -147,7 +145,7 @@ fn row(row: pb::TaskRow) -> Result<Row, Failure> {
     Ok((required("TaskRow.task", row.task)?, required("TaskRow.spec", row.spec)?))
 }
 
-/// Where a container stands, in Docker's words.
+/// A container's state, in Docker's terms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Created,
@@ -173,7 +171,7 @@ fn phase(task: &Task) -> Phase {
     }
 }
 
-/// What filters ask for.
+/// The parsed filters.
 #[derive(Debug, Default)]
 struct Wanted {
     ids: Vec<String>,
@@ -212,7 +210,7 @@ impl Wanted {
             tasks,
             healths: filters.take("health"),
         };
-        // What would be shown as if it had been asked for is refused.
+        // Reject unsupported filters, which would seem to have matched.
         match filters.left() {
             None => Ok(wanted),
             Some(key) => Err(Failure::invalid(format!(
@@ -239,7 +237,7 @@ impl Wanted {
     }
 }
 
-/// Whether an image, which may be pinned, is what a user calls so.
+/// Whether an image, which may be pinned, matches the user's name.
 fn is_of(image: &str, wanted: &str) -> bool {
     let tagged = image.split('@').next().unwrap_or_default();
     image == wanted || tagged == wanted || tagged.strip_suffix(":latest") == Some(wanted)

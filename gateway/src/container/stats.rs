@@ -1,7 +1,7 @@
-//! `GET /containers/{id}/stats`: what a task uses, once or every second.
+//! `GET /containers/{id}/stats`: a task's usage, once or every second.
 //!
-//! Clients compute shares of the CPU from two readings and the machine's own time between them. There
-//! is no network and no disk of a container's here, and no process in it.
+//! Clients compute CPU percentages from two readings and the system time between them. There are no
+//! per-container network, disk or process figures.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::json::{Json, moment};
 use crate::stream::{body, line};
 use crate::system::now;
 
-/// How far two readings are apart, as in Docker.
+/// The sampling interval, as in Docker.
 const PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
@@ -43,7 +43,7 @@ struct Pids {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 struct Cpu {
     cpu_usage: CpuUsage,
-    /// What all CPUs could have done since the task started.
+    /// The capacity of all CPUs since the task started.
     system_cpu_usage: u64,
     online_cpus: u64,
 }
@@ -92,7 +92,7 @@ pub(crate) async fn stats(
     Ok(Json(meter.read().await?).into_response())
 }
 
-/// The first reading and those after it, until the task ends or the client goes away.
+/// The first reading and those after it, until the task ends or the client disconnects.
 fn readings(meter: Meter, first: Stats) -> impl Stream<Item = Vec<u8>> + Send {
     stream::unfold((meter, Some(first)), |(mut meter, first)| async move {
         let stats = match first {
@@ -106,7 +106,7 @@ fn readings(meter: Meter, first: Stats) -> impl Stream<Item = Vec<u8>> + Send {
     })
 }
 
-/// Reads what a task uses, and remembers the last time.
+/// Samples a task's usage and keeps the previous sample.
 struct Meter {
     api: Api,
     task: Id<Task>,
@@ -149,7 +149,7 @@ impl Meter {
         }
     }
 
-    /// What is told of a task that does not run.
+    /// The stats of a task that is not running.
     fn nothing(&self) -> Stats {
         Stats {
             name: self.name.clone(),

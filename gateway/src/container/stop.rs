@@ -1,4 +1,4 @@
-//! Ending tasks as Docker's client ends containers.
+//! Stops tasks through Docker's container API.
 
 use std::time::Duration;
 
@@ -15,14 +15,13 @@ use crate::failure::Failure;
 use crate::filters::{Params, flag};
 use crate::json::Json;
 
-/// How long a request waits for the end of a task beyond the time that it was given: its node may
-/// be out of reach.
+/// How long a request waits beyond a task's grace period: its node may be unreachable.
 const END_WAIT_MAX: Duration = Duration::from_secs(15);
-/// How long a task may be given; Docker's client says -1 for ever, which nobody waits for.
+/// The longest grace period, which also caps Docker's -1 (forever).
 const GRACE_MAX: Duration = Duration::from_secs(3600);
 
-/// `POST /containers/{id}/kill`. There are no signals: those that end a process end a task, others
-/// are refused.
+/// `POST /containers/{id}/kill`. There are no signals: terminating ones stop the task, others are
+/// refused.
 pub(crate) async fn kill(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -123,7 +122,7 @@ fn own_grace(spec: &skep_api::ServiceSpec) -> Duration {
     spec.task.component.stop_grace_period.unwrap_or(ComponentSpec::STOP_GRACE_DEFAULT)
 }
 
-/// The time that a request gives, in seconds.
+/// The request's grace period, in seconds.
 fn grace(params: &Params) -> Result<Option<Duration>, Failure> {
     let Some(text) = params.get("t").filter(|text| !text.is_empty()) else { return Ok(None) };
     match text.parse::<i64>() {
@@ -137,7 +136,7 @@ fn grace(params: &Params) -> Result<Option<Duration>, Failure> {
     }
 }
 
-/// Asks for the end of a task; `what` says of whose doing it is when that can't be.
+/// Requests that a task stops; `what` names the operation in errors.
 async fn end(api: &Api, task: &Task, grace: Duration, what: &str) -> Result<(), Failure> {
     let grace_ns = u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX);
     let request = pb::KillTaskRequest { name: task.id.to_string(), grace_ns };
@@ -152,7 +151,7 @@ async fn end(api: &Api, task: &Task, grace: Duration, what: &str) -> Result<(), 
     }
 }
 
-/// Waits until a task has ended, or is gone, or for that long; answers what it is then.
+/// Waits until a task ends, is removed or `limit` passes; returns its final state.
 async fn ended(api: &Api, task: &Task, limit: Option<Duration>) -> Result<Task, Failure> {
     let mut last = task.clone();
     let waiting = async {

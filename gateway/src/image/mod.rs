@@ -1,5 +1,5 @@
-//! The node's images in Docker's JSON. What only a component has, its kind and what it imports
-//! and exports, stands behind Docker's fields under names that begin with `Skep`.
+//! The node's images in Docker's JSON. A component's kind, imports and exports follow Docker's
+//! fields, under names that start with `Skep`.
 
 mod transfer;
 
@@ -37,7 +37,7 @@ pub(crate) async fn list(
     Ok(Json(images))
 }
 
-/// `GET /images/{name}/json`, `/history` and `/get`, where a name has slashes of its own.
+/// `GET /images/{name}/json`, `/history` and `/get`, where a name may contain slashes.
 pub(crate) async fn get(
     State(api): State<Api>,
     Path(path): Path<String>,
@@ -100,7 +100,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// With how many services run it.
+    /// With its service count.
     pub(crate) fn used(image: ImageInfo, services: u64) -> Self {
         let containers = i64::try_from(services).unwrap_or(i64::MAX);
         Self { containers, shared_size: 0, ..image.into() }

@@ -1,4 +1,4 @@
-//! Images on their way: pulled, pushed, loaded, saved; and the names that point to them.
+//! Pulling, pushing, loading, saving and tagging images.
 
 use axum::body::Body;
 use axum::extract::{Path, Query, Request, State};
@@ -45,7 +45,7 @@ pub(crate) async fn pull(
     let request =
         pb::PullImageRequest { image: image.clone(), registry_auth: registry_auth(&headers)? };
     let mut progress = api.node().pull_image(request).await?.into_inner();
-    // A pull that fails at once is an error, not an answer that ends badly.
+    // An immediate failure is an error status, not an error in the stream.
     let first = progress.message().await?;
     Ok(body("application/json", told(progress, first, Transfer::Pull { image })))
 }
@@ -120,11 +120,11 @@ pub(crate) async fn prune(
     Ok(Json(Pruned { images_deleted, space_reclaimed: pruned.freed_bytes }))
 }
 
-/// `POST /images/load`: an archive of images, as `GET /images/get` and `docker save` make it.
+/// `POST /images/load`: an archive of images, as `GET /images/get` and `docker save` write it.
 pub(crate) async fn load(State(api): State<Api>, request: Request) -> Result<Response, Failure> {
     let chunks = stream::unfold(request.into_body(), |mut body: Body| async move {
         loop {
-            // A client that goes away leaves an archive without its end, which is refused.
+            // A disconnect leaves a truncated archive, which is rejected.
             let frame = body.frame().await?.ok()?;
             if let Ok(data) = frame.into_data() {
                 return Some((data, body));
@@ -160,7 +160,7 @@ pub(crate) async fn archive(api: &Api, names: Vec<String>) -> Result<Response, F
     let mut chunks = api.node().save_images(pb::SaveImagesRequest { names }).await?.into_inner();
     let first = chunks.message().await?;
     let rest = stream::unfold(chunks, |mut chunks| async move {
-        // An archive that breaks off is none: whoever reads it finds no end.
+        // A reader detects a truncated archive by its missing end marker.
         let chunk = chunks.message().await.ok()??;
         Some((chunk.data, chunks))
     });
@@ -168,8 +168,8 @@ pub(crate) async fn archive(api: &Api, names: Vec<String>) -> Result<Response, F
     Ok(body("application/x-tar", pieces))
 }
 
-/// `GET /distribution/{name}/json`: what a name stands for in its registry, or on this node.
-/// Platforms are left empty, so that clients ask for none: components run anywhere.
+/// `GET /distribution/{name}/json`: resolves a name in its registry, or on this node. Platforms are
+/// left empty, so that clients request none: components run anywhere.
 pub(crate) async fn distribution(
     State(api): State<Api>,
     Path(path): Path<String>,
@@ -207,7 +207,7 @@ struct Pruned {
     space_reclaimed: u64,
 }
 
-/// A name or an image that is no more.
+/// A removed name or image.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 enum Gone {
@@ -225,7 +225,7 @@ struct Text {
     stream: String,
 }
 
-/// Which way an image goes.
+/// A transfer's direction.
 #[derive(Debug, Clone)]
 enum Transfer {
     Pull { image: String },
@@ -259,7 +259,7 @@ struct ErrorDetail {
     message: String,
 }
 
-/// How far a transfer has come, a line each, and how it ended.
+/// A transfer's progress lines and its result.
 fn told(
     progress: Streaming<pb::ImageProgress>,
     first: Option<pb::ImageProgress>,

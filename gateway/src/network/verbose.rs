@@ -1,4 +1,4 @@
-//! Who is on a network: what `docker network inspect --verbose` shows.
+//! A network's members, for `docker network inspect --verbose`.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) struct OnNetwork {
     vip: String,
     #[serde(rename = "Ports")]
     ports: Vec<String>,
-    /// A number of the load balancer of Docker's nodes; there is none here.
+    /// Docker's load balancer index, which Skep does not have.
     #[serde(rename = "LocalLBIndex")]
     local_lb_index: u32,
     #[serde(rename = "Tasks")]
@@ -44,12 +44,12 @@ struct TaskOnNetwork {
 struct Info {
     #[serde(rename = "Host IP")]
     host_ip: String,
-    /// Docker does not say it.
+    /// Not in Docker's API.
     #[serde(rename = "Node")]
     node: String,
 }
 
-/// Asks for the services on a network and their running tasks.
+/// Fetches the services on a network and their running tasks.
 pub(super) async fn services(api: &Api, network: &skep_api::Network) -> Result<Services, Failure> {
     let mut control = api.control();
     let listed = control.list_services(pb::ListRequest::default()).await?.into_inner().services;

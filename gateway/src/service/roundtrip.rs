@@ -1,5 +1,5 @@
-//! What is read of a service and written back changes nothing, whatever its spec is: Docker's
-//! client, SDKs and dashboards change one field of what they read, and send all of it.
+//! Reading a service and writing it back must not change any spec: Docker's client, SDKs and
+//! dashboards edit one field and send everything.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn mount() -> impl Strategy<Value = Mount> {
         (option::of(name()), map())
             .prop_map(|(source, labels)| MountKind::Volume { source, labels }),
         text().prop_map(|source| MountKind::Bind { source }),
-        // A size of nothing is no size.
+        // A zero size means unset.
         option::of(1..1_000_000_u64).prop_map(|size| MountKind::Tmpfs { size: size.map(Bytes) }),
     ];
     (kind, text(), any::<bool>()).prop_map(|(kind, target, read_only)| Mount {
@@ -103,7 +103,7 @@ prop_compose! {
             secrets: secrets.into_iter().map(secret).collect(),
             configs: configs.into_iter().map(config).collect(),
             read_only, stop_grace_period, healthcheck,
-            // Never shown; who sends none keeps those that are stored.
+            // Never shown; if omitted, the stored credentials are kept.
             registry_auth: None,
         }
     }
@@ -208,7 +208,7 @@ prop_compose! {
     }
 }
 
-/// A spec as a client reads it, and what comes back.
+/// A spec after a round trip through a client.
 fn returned(spec: &ServiceSpec) -> Read {
     let shown = serde_json::to_vec(&Shown::new(spec, Defaults::AsStored)).expect("JSON");
     let given: input::ServiceSpec = body::decode(&shown).expect("our own JSON");
@@ -233,7 +233,7 @@ fn what_is_not_stated_is_what_swarm_takes_for_it() {
         "TaskTemplate":{"RestartPolicy":{},"ContainerSpec":{"Configs":[{"File":{}}]}}}"#;
     let spec = body::decode::<input::ServiceSpec>(text).expect("JSON").read().expect("a spec").spec;
     assert_eq!(spec.mode, Mode::Replicated { replicas: 1 });
-    // Zero is all at once, in Go's words: nothing.
+    // Zero means all at once, and Go omits it.
     assert_eq!(spec.update, Some(UpdateConfig { parallelism: 0, ..UpdateConfig::default() }));
     assert_eq!(spec.task.restart, RestartPolicy::default());
     assert_eq!(spec.endpoint.ports, [PortConfig::default()]);

@@ -12,13 +12,13 @@ use super::preserved;
 use crate::generic::{self, GenericResource};
 use crate::json::{Map, is_zero, nanos, ratio};
 
-/// Whether what a user did not state is shown as what it means. `service inspect` asks for that;
-/// `service update`, which writes back what it read, does not.
+/// Whether unset fields show their defaults. `service inspect` requests this; `service update`,
+/// which writes back what it read, does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Defaults {
-    /// It is, as it is in a swarm of that behaviour.
+    /// Show the defaults of this compatibility mode.
     Insert(Compat),
-    /// It is left out.
+    /// Omit them.
     AsStored,
 }
 
@@ -37,8 +37,8 @@ pub(super) struct ServiceSpec {
 }
 
 impl ServiceSpec {
-    /// The spec that a service has. Which order an update has if none is stated follows from the
-    /// service, and Docker has a default there: what is shown is what would happen.
+    /// A service's current spec. The default update order depends on the service, unlike in Docker,
+    /// so the effective order is shown.
     pub(super) fn current(service: &skep_api::Service, defaults: Defaults) -> Self {
         let mut shown = Self::new(&service.spec, defaults);
         if let Defaults::Insert(compat) = defaults {
@@ -52,7 +52,7 @@ impl ServiceSpec {
         shown
     }
 
-    /// A spec by itself.
+    /// A standalone spec.
     pub(super) fn new(spec: &skep_api::ServiceSpec, defaults: Defaults) -> Self {
         let mut task_template = TaskSpec::new(&spec.task, defaults);
         task_template.runtime = Some("container");
@@ -93,7 +93,7 @@ impl From<ServiceMode> for Mode {
     }
 }
 
-/// The spec of a task. Only a service's says which runtime it is for.
+/// The spec of a task. Only a service's names the runtime.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TaskSpec {
@@ -113,7 +113,7 @@ pub(crate) struct TaskSpec {
 
 impl TaskSpec {
     pub(crate) fn new(spec: &skep_api::TaskSpec, defaults: Defaults) -> Self {
-        // Whether the default was stated is not kept; it means the same.
+        // An explicit default is stored like an implicit one.
         let restart_is_shown =
             defaults != Defaults::AsStored || spec.restart != skep_api::RestartPolicy::default();
         let network = |network: &skep_api::NetworkAttachment| NetworkAttachment {
@@ -258,11 +258,11 @@ struct UpdateConfig {
     #[serde(skip_serializing_if = "is_zero")]
     delay: u64,
     failure_action: &'static str,
-    // Shown even if it is zero: left out it stands for the default.
+    // Shown even if zero, since omitting it means the default.
     monitor: u64,
     #[serde(serialize_with = "ratio")]
     max_failure_ratio: f32,
-    // What a user did not state is left out, so that what is read can be written back as it was.
+    // Omitted if unset, so that the spec survives a round trip.
     #[serde(skip_serializing_if = "Option::is_none")]
     order: Option<&'static str>,
 }

@@ -107,7 +107,7 @@ impl Cluster {
         self
     }
 
-    /// The swarm with its root, if that can be told.
+    /// The swarm with its root, if known.
     pub(super) fn new(cluster: &skep_api::Cluster, root: Option<&Root>) -> Self {
         let (spec, default) = (&cluster.spec, ClusterSpec::default());
         let pool = &spec.default_addr_pool;
@@ -117,7 +117,7 @@ impl Cluster {
             spec: Spec::from(spec),
             tls_info: root.map(|root| root.info.clone()).unwrap_or_default(),
             root_rotation_in_progress: root.is_some_and(|root| root.is_rotating),
-            // `docker info` shows a pool only if one was asked for.
+            // `docker info` shows a pool only if one was configured.
             default_addr_pool: (*pool != default.default_addr_pool).then(|| vec![pool.clone()]),
             subnet_size: spec.subnet_size,
             data_path_port: DATA_PATH_PORT,

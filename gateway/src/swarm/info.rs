@@ -39,8 +39,8 @@ struct Peer {
     addr: String,
 }
 
-/// What the node knows, and on a manager what the swarm says. A swarm that does not answer is no
-/// reason to show nothing: what went wrong stands in `Error`.
+/// The node's swarm state, plus cluster details on a manager. If the swarm does not respond, the
+/// rest is still shown, with the failure in `Error`.
 pub(crate) async fn info(api: &Api, info: &pb::InfoResponse) -> SwarmInfo {
     let mut shown = SwarmInfo::of_node(info);
     if shown.control_available
@@ -55,7 +55,7 @@ pub(crate) async fn info(api: &Api, info: &pb::InfoResponse) -> SwarmInfo {
 impl SwarmInfo {
     fn of_node(info: &pb::InfoResponse) -> Self {
         let is_in = !matches!(info.state.as_str(), "inactive" | "locked");
-        // A node knows where managers are, but not which nodes they are.
+        // A node knows the managers' addresses, but not their IDs.
         let peer = |addr: &String| Peer { node_id: String::new(), addr: addr.clone() };
         let peers: Vec<_> = info.managers.iter().map(peer).collect();
         Self {
@@ -90,8 +90,8 @@ impl SwarmInfo {
     }
 }
 
-/// What is wrong with so many managers: an even number needs one more of them for a majority than
-/// the odd number below it, and tolerates no more losses (semantics part 10).
+/// The warning for an even number of managers, which needs a larger majority than one fewer would
+/// and tolerates no more failures (semantics part 10).
 fn warning(managers: usize) -> Option<String> {
     match managers {
         2 => Some(
@@ -111,7 +111,7 @@ fn warning(managers: usize) -> Option<String> {
     }
 }
 
-/// Nodes whose clocks are wrong that are named; more are counted.
+/// The most skewed nodes named; the rest are counted.
 const NAMED_MAX: usize = 5;
 
 /// The warning about nodes whose clocks are wrong.

@@ -1,7 +1,7 @@
-//! What clients ask of the swarm itself, read from Docker's JSON.
+//! Swarm-level requests, parsed from Docker's JSON.
 //!
-//! What Skep has no such thing for is refused where a swarm would behave otherwise than was asked.
-//! Raft's tuning numbers are only read back, see `preserved`. The data path's address is ignored.
+//! Unsupported settings are rejected if ignoring them would change the requested behaviour. Raft's
+//! tuning numbers are only read back, see `preserved`. The data path's address is ignored.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ impl Join {
     }
 }
 
-/// Each that does not answer takes up to ten seconds; a swarm has seven managers at most.
+/// Each unresponsive one takes up to ten seconds; a swarm has seven managers at most.
 const REMOTES_MAX: usize = 7;
 
 /// `POST /swarm/unlock`
@@ -158,7 +158,7 @@ pub(crate) struct CaConfig {
 }
 
 impl CaConfig {
-    /// The new root that is asked for. The caller clears a `ForceRotate` that has not changed.
+    /// The requested new root. The caller clears a `ForceRotate` that has not changed.
     pub(super) fn rotation(&self) -> Option<pb::RotateRootCaRequest> {
         let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let cert = given(&self.signing_ca_cert);
@@ -191,8 +191,8 @@ impl Spec {
         ]
     }
 
-    /// Settings that replace the old ones as a whole: what is not given has its default. The address
-    /// pool is none of them.
+    /// Settings that replace all the old ones, except the address pool; omitted ones get their
+    /// defaults.
     pub(super) fn read(self) -> Result<ClusterSpec, Failure> {
         let default = ClusterSpec::default();
         if !matches!(self.name.as_str(), "" | "default") {
@@ -244,7 +244,7 @@ fn default_egress(labels: &Map) -> Result<DefaultEgress, Failure> {
         .unwrap_or_default())
 }
 
-/// Labels that a swarm keeps are its own settings.
+/// A swarm's labels encode Skep's settings.
 fn compat(labels: &Map) -> Result<Compat, Failure> {
     let own = [COMPAT_LABEL, EGRESS_LABEL];
     if let Some(key) = labels.keys().find(|key| !own.contains(&key.as_str())) {

@@ -1,4 +1,4 @@
-//! The swarm itself in Docker's JSON: what `docker swarm` asks and `docker info` shows.
+//! The swarm itself in Docker's JSON: for `docker swarm` and `docker info`.
 
 mod cluster;
 mod info;
@@ -24,9 +24,9 @@ use crate::filters::{Params, flag};
 use crate::json::Json;
 use crate::tls::Root;
 
-/// The label of a swarm that behaves like Docker's to the letter.
+/// The label of a swarm that behaves exactly like Docker's.
 const COMPAT_LABEL: &str = "skep.compat";
-/// The label of a swarm whose tasks reach the world outside only where their service says so.
+/// The label of a swarm that blocks egress unless a service lists its destinations.
 const EGRESS_LABEL: &str = "skep.default_egress";
 
 /// `GET /swarm`
@@ -58,7 +58,7 @@ struct JoinTokens {
     manager: String,
 }
 
-/// `POST /swarm/init`: answers the node's id.
+/// `POST /swarm/init`: returns the node's id.
 pub(crate) async fn init(
     State(api): State<Api>,
     Input(given): Input<input::Init>,
@@ -74,7 +74,7 @@ pub(crate) async fn init(
     Ok(Json(done.node_id))
 }
 
-/// `POST /swarm/join`: by the first of the managers that can be reached.
+/// `POST /swarm/join`: through the first reachable manager.
 pub(crate) async fn join(
     State(api): State<Api>,
     Input(given): Input<input::Join>,
@@ -99,7 +99,7 @@ pub(crate) async fn leave(
     Ok(crate::node::warned(&api.node().leave_swarm(pb::LeaveSwarmRequest { force }).await?))
 }
 
-/// `POST /swarm/update`: the settings first, so that nothing is rotated by who read old ones.
+/// `POST /swarm/update`: settings go first, so that a stale version rotates nothing.
 pub(crate) async fn update(
     State(api): State<Api>,
     params: Params,
@@ -121,7 +121,7 @@ pub(crate) async fn update(
         spec.default_egress = skep_api::Cluster::try_from(stored)?.spec.default_egress;
     }
     let mut spec = pb::ClusterSpec { settings, ..(&spec).into() };
-    // They are chosen when a swarm is made: left out, they stay.
+    // They are fixed at creation; empty keeps them.
     spec.default_addr_pool.clear();
     spec.subnet_size = 0;
     let mut control = api.control();
@@ -143,7 +143,7 @@ pub(crate) async fn update(
     Ok(())
 }
 
-/// What else than settings an update changes.
+/// The rotations that an update requests.
 struct Rotates {
     worker: bool,
     manager: bool,

@@ -1,4 +1,4 @@
-//! The spec of a container, of which a component takes what it has use for.
+//! Converts the parts of a container spec that apply to a component.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -8,9 +8,9 @@ use super::duration;
 use crate::failure::Failure;
 use crate::json::Map;
 
-/// What a capability means that every component has anyway: its ports are its own.
+/// Every component has this capability, since its ports are private.
 const BIND_CAPABILITY: &str = "NET_BIND_SERVICE";
-/// The mode of a file that does not say.
+/// The default file mode.
 const FILE_MODE: u32 = 0o444;
 
 #[derive(Debug, Default, Deserialize)]
@@ -80,7 +80,7 @@ impl ContainerSpec {
         })
     }
 
-    /// Refuses what somebody relies on who asks for it.
+    /// Rejects settings that are unsafe to ignore.
     fn check(&self) -> Result<(), Failure> {
         const USERS: &str =
             "components run without users; omit it and use grants to control access";
@@ -284,7 +284,7 @@ impl ConfigReference {
     }
 }
 
-/// An id that may be left out: then the name alone says which object it is.
+/// An optional ID; without it, the name identifies the object.
 fn id<T>(kind: &str, text: &str, name: &str) -> Result<Id<T>, Failure> {
     if text.is_empty() {
         return Ok(Id::from_u128(0));

@@ -1,11 +1,11 @@
-//! Specs of services as clients of Docker's API write them, read into Skep's own.
+//! Converts service specs from Docker's API to Skep's.
 //!
 //! | a field that | is |
 //! |---|---|
-//! | means the same for components | taken |
+//! | means the same for components | applied |
 //! | holds for every component anyway (`Init`, `CapabilityDrop`) | read back, see `preserved` |
-//! | has no effect on one, and breaks no promise by that (`TTY`, `Ulimits`) | read back, with a warning |
-//! | would break a promise if it were passed over (`User`, `CapabilityAdd`) | refused |
+//! | has no effect and is safe to ignore (`TTY`, `Ulimits`) | read back, with a warning |
+//! | is unsafe to ignore (`User`, `CapabilityAdd`) | refused |
 //!
 //! `docs/docker-compatibility.md` has all of them, by the flags of Docker's client.
 
@@ -27,7 +27,7 @@ use crate::failure::Failure;
 use crate::generic;
 use crate::json::Map;
 
-/// A service spec as it comes.
+/// A service spec as received.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct ServiceSpec {
@@ -42,7 +42,7 @@ pub(crate) struct ServiceSpec {
     endpoint_spec: EndpointSpec,
 }
 
-/// A spec, and what its writer is to know of it.
+/// A spec and its warnings.
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) spec: skep_api::ServiceSpec,
@@ -58,7 +58,7 @@ impl ServiceSpec {
         }
     }
 
-    /// The spec in Skep's words.
+    /// Converts to Skep's spec.
     pub(crate) fn read(mut self) -> Result<Read, Failure> {
         let hosts = hosts::label(&self.task_template.container_spec.hosts)?;
         if !hosts.is_empty() {
