@@ -1,5 +1,5 @@
 //! The file of `skep swarm backup`: the swarm's state, and the images that are loaded or that
-//! services need. Its key alone opens it. Continuous backups store the state in this format too.
+//! services need. Its key alone decrypts it. Continuous backups store the state in this format too.
 //!
 //! ```text
 //! skep backup 2\n   the form
@@ -8,7 +8,8 @@
 //! images            the same with pieces of an archive for each; an empty one ends it
 //! ```
 //!
-//! Each part is sealed to its place, so that none can be left out, moved or taken from another backup.
+//! Each part's encryption covers its position, so none can be omitted, reordered or taken from
+//! another backup.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -32,19 +33,19 @@ use crate::encode::{snapshot_from_pb, snapshot_to_pb};
 use crate::level::{of_snapshot, too_old};
 use crate::storage::blocking;
 
-/// How every backup begins, and how one of this form does.
+/// The magic bytes of all backups, and of this format.
 const KIND: &[u8] = b"skep backup ";
 const FORM: &[u8] = b"skep backup 2\n";
 const KEY_START: &str = "SKEPBACKUP-1-";
 const HEAD: Place = Place::Named("backup");
-/// The sealed index and the numbers of parts and images.
+/// The encrypted index and the numbers of parts and images.
 const HEAD_LEN: usize = OVERHEAD_LEN + 16;
-/// How much of the snapshot is in a part: a message carries one, and has four times the room.
+/// The snapshot bytes per part: one per message, a quarter of its limit.
 const PART_BYTES: usize = 1 << 20;
-/// The largest state that is taken: it is put together in memory, as snapshots are.
+/// Limits the state's size, since it is assembled in memory like a snapshot.
 const PARTS_MAX: u32 = 2048;
 
-/// What a backup opens with.
+/// A backup's key.
 pub(crate) struct BackupKey(Zeroizing<[u8; KEY_LEN]>);
 
 impl BackupKey {
@@ -55,7 +56,7 @@ impl BackupKey {
         Ok(Self(Zeroizing::new(bytes)))
     }
 
-    /// Reads what somebody gave as the key. The error does not repeat it.
+    /// Parses a key. The error does not repeat it.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let read = || {
             let key = STANDARD_NO_PAD.decode(text.trim().strip_prefix(KEY_START)?).ok()?;
@@ -68,7 +69,7 @@ impl BackupKey {
         })
     }
 
-    /// The key as it is given to people.
+    /// The key as shown to users.
     pub(crate) fn reveal(&self) -> String {
         let mut text = String::from(KEY_START);
         STANDARD_NO_PAD.encode_string(self.0.as_slice(), &mut text);
@@ -90,7 +91,7 @@ pub(crate) struct Writing {
 }
 
 impl Writing {
-    /// Begins a backup of what is stored, and of so many images.
+    /// Starts a backup of the state and `images` images.
     pub(crate) fn begin(view: &View, key: &BackupKey, images: usize) -> Self {
         let snapshot = Zeroizing::new(snapshot_to_pb(&view.snapshot()).encode_to_vec());
         let (index, images) = (view.version(), images as u32);
@@ -140,11 +141,11 @@ impl Iterator for Writing {
     }
 }
 
-/// A backup that was opened. Its state is whole; what images there are comes behind it.
+/// An opened backup. Its state is fully read; any images follow.
 pub struct Backup {
-    /// The state, as snapshots have it.
+    /// The state as a snapshot.
     pub(crate) snapshot: Zeroizing<Vec<u8>>,
-    /// The same, to look at.
+    /// The same as a view.
     pub(crate) view: View,
     /// Set if the swarm's nodes are lost too.
     pub(crate) rebuild: Option<Rebuild>,
@@ -158,7 +159,7 @@ pub(crate) struct Rebuild {
     pub(crate) keep_workers: bool,
 }
 
-/// What is left of a backup's file.
+/// The unread rest of a backup.
 struct Reading {
     file: Box<dyn AsyncRead + Send + Unpin>,
     cipher: Cipher,
@@ -191,7 +192,7 @@ impl Reading {
 }
 
 impl Backup {
-    /// Opens a backup with its key. `level` is the latest feature level that is known here.
+    /// Opens a backup with its key. `level` is the highest supported feature level.
     pub async fn open(
         mut file: impl AsyncRead + Send + Unpin + 'static,
         key: &str,
@@ -199,7 +200,7 @@ impl Backup {
     ) -> Result<Self> {
         let cipher = BackupKey::parse(key)?.cipher();
         let mut form = Vec::new();
-        // A file that can't be read any more is one that ends there.
+        // A read error counts as the end of the file.
         let _ = (&mut file).take(FORM.len() as u64).read_to_end(&mut form).await;
         if form != FORM {
             return Err(foreign(&form));
@@ -238,7 +239,7 @@ impl Backup {
         self.rebuild = Some(Rebuild { source, keep_workers });
     }
 
-    /// Takes the images that are in it. What came before is good, whatever comes of this.
+    /// Loads its images. A failure does not invalidate the state.
     pub async fn load_images(&mut self, store: &ImageStore) -> Result<()> {
         for image in 1..=self.images {
             let pieces = stream::unfold(&mut self.rest, |rest| async move {
@@ -259,13 +260,13 @@ impl Backup {
         }
     }
 
-    /// Where the swarm's managers were reached.
+    /// The addresses of the swarm's managers.
     pub fn managers(&self) -> Vec<String> {
         let seats = self.view.nodes().filter_map(|node| node.seat.as_ref());
         seats.map(|seat| seat.addr.clone()).collect()
     }
 
-    /// The manager that had that address: whoever has it now takes its place, tasks and all.
+    /// The manager that had this address. Its new holder replaces it and gets its tasks.
     pub fn manager_at(&self, ip: IpAddr) -> Option<Id<Node>> {
         let is_there = |node: &&Node| {
             node.seat.as_ref().is_some_and(|seat| {

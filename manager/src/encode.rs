@@ -1,5 +1,5 @@
-//! Changes and entries as protobuf, and back. What is on a disk or on a wire is never a Rust
-//! layout, so that one version of Skep reads what another wrote.
+//! Converts changes and entries to and from protobuf. Disk and wire formats never depend on a Rust
+//! layout, so versions of Skep can read each other's data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use skep_manager_core::{
 };
 use skep_wire::{WireError, pb};
 
-/// A message is not what it should be.
+/// A message is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeError {
-    /// A part that must be there is not.
+    /// A required field is missing.
     #[error("`{0}` is missing")]
     Missing(&'static str),
-    /// A part has no such value.
+    /// A field's value is invalid.
     #[error("`{0}` is not a {1}")]
     Value(String, &'static str),
-    /// An object in it is not what it should be.
+    /// An object in it is invalid.
     #[error(transparent)]
     Wire(WireError),
     /// A record in it is damaged.
@@ -227,17 +227,17 @@ fn key_from_pb(key: pb::Key) -> Result<Key, DecodeError> {
     })
 }
 
-/// A part that must be there.
+/// A required field.
 pub(crate) fn need<T>(part: Option<T>, name: &'static str) -> Result<T, DecodeError> {
     part.ok_or(DecodeError::Missing(name))
 }
 
-/// An id from its written form.
+/// Parses an ID.
 pub(crate) fn id<T>(text: &str) -> Result<Id<T>, DecodeError> {
     text.parse().map_err(|_| DecodeError::Value(text.chars().take(64).collect(), "id"))
 }
 
-/// An object of the domain from its message.
+/// Converts a message to a domain object.
 pub(crate) fn wire<P, D: TryFrom<P, Error = WireError>>(message: P) -> Result<D, DecodeError> {
     D::try_from(message).map_err(DecodeError::Wire)
 }

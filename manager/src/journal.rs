@@ -1,7 +1,7 @@
-//! What happened last, for those who watch.
+//! Recent events, for subscribers.
 //!
-//! Every manager keeps its own, made from the entries that it applied: the same on all of them but
-//! for how far back it goes. A start applies the log again, so that the last events are known again.
+//! Each manager builds its own journal from the entries that it applies, so journals differ only in
+//! how far back they go. Replaying the log at startup restores recent events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const READ_MAX: usize = 128;
 #[derive(Debug)]
 pub(crate) struct Journal {
     kept: Mutex<VecDeque<Arc<Told>>>,
-    /// How many events there were in all: the place behind the last one.
+    /// The total event count: the position after the last one.
     end: watch::Sender<u64>,
 }
 
@@ -33,14 +33,14 @@ impl Default for Journal {
 #[derive(Debug)]
 pub(crate) struct Page {
     pub(crate) events: Vec<Arc<Told>>,
-    /// From where to read on.
+    /// The next position.
     pub(crate) next: u64,
-    /// How many were forgotten before they were read.
+    /// How many were evicted before they were read.
     pub(crate) missed: u64,
 }
 
 impl Journal {
-    /// Adds events, and forgets the oldest ones.
+    /// Adds events, and evicts the oldest ones.
     pub(crate) fn add(&self, events: Vec<Told>) {
         if events.is_empty() {
             return;
@@ -50,22 +50,22 @@ impl Journal {
         kept.extend(events.into_iter().map(Arc::new));
         let surplus = kept.len().saturating_sub(EVENTS_KEPT_MAX);
         kept.drain(..surplus);
-        // While the events are held: who sees the new end, finds them.
+        // Under the lock, so that a reader of the new end finds the events.
         self.end.send_modify(|end| *end += more);
     }
 
-    /// Tells whenever something was added; its value is the place behind the last event.
+    /// Watches the position after the last event.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.end.subscribe()
     }
 
-    /// The place of the oldest event that is kept.
+    /// The position of the oldest retained event.
     pub(crate) fn oldest(&self) -> u64 {
         let kept = self.kept.lock();
         *self.end.borrow() - kept.len() as u64
     }
 
-    /// Some of the events from a place on.
+    /// A page of events from a position.
     pub(crate) fn read(&self, from: u64) -> Page {
         let kept = self.kept.lock();
         let oldest = *self.end.borrow() - kept.len() as u64;

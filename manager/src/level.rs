@@ -1,14 +1,13 @@
-//! What a manager does about what only later versions know: nothing is left out silently.
+//! How a manager handles data from later versions: nothing is dropped silently.
 //!
-//! Entries and snapshots say which feature level they need, in a field that every version reads
-//! first. A manager that knows less takes no part any more, and keeps its data for the version that
-//! does.
+//! Entries and snapshots state their feature level in a field that every version reads first. A
+//! manager with a lower level stops participating and keeps its data for an upgrade.
 
 use prost::Message;
 use skep_api::{Error, ErrorKind};
 use skep_wire::pb;
 
-/// What a manager says that meets what it does not know.
+/// The error for an unsupported feature level.
 pub(crate) fn too_old(needed: u32, known: u32) -> Error {
     let message = format!(
         "the swarm's managers use feature level {needed}, and this version of Skep supports {known}"
@@ -28,7 +27,7 @@ pub(crate) fn of_entries(entries: &[pb::LogEntry]) -> u32 {
     needed.max().unwrap_or_default()
 }
 
-/// The level that a snapshot needs; what can't be read at all is for others to refuse.
+/// The level that a snapshot needs; unreadable snapshots are rejected elsewhere.
 pub(crate) fn of_snapshot(bytes: &[u8]) -> u32 {
     pb::Leveled::decode(bytes).map_or(0, |snapshot| snapshot.level)
 }

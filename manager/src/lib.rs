@@ -1,11 +1,10 @@
 //! The manager: raft on an encrypted disk, the control and dispatcher services, and the one loop
 //! that runs the core.
 //!
-//! A shell: every decision is `skep-manager-core`'s. What stands here is what a decision needs of
-//! the world: a disk that keeps what was acknowledged, time, ids, and messages. The store is in
-//! memory; raft's log and snapshots are on the disk, sealed before they are written.
+//! A shell: `skep-manager-core` makes every decision. This crate provides durable storage, time,
+//! IDs and messaging. The store is in memory; the Raft log and snapshots are encrypted on disk.
 //!
-//! Knows nothing of workers: it is reached over gRPC, on one node too.
+//! It does not depend on the worker, which uses gRPC even on the same node.
 
 mod access;
 mod backup;

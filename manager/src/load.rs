@@ -1,4 +1,4 @@
-//! What a manager did so far and has to do now, for whoever watches over it.
+//! A manager's counters and current load, for monitoring.
 
 use openraft::LogIdOptionExt;
 use skep_api::{Bytes, DurationCounts, Durations, NodeConditions};
@@ -6,18 +6,18 @@ use skep_api::{Bytes, DurationCounts, Durations, NodeConditions};
 use crate::Manager;
 use crate::storage::DB_FILE;
 
-/// What a manager did so far, and what it has to do now.
+/// A manager's counters and current load.
 #[derive(Debug, Clone, Default)]
 pub struct ManagerLoad {
-    /// The term of its raft group, as far as it knows.
+    /// Its current Raft term.
     pub term: u64,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leads: bool,
-    /// Whether it knows who leads.
+    /// Whether it knows the leader.
     pub has_leader: bool,
-    /// How often it saw another leader.
+    /// Observed leader changes.
     pub leader_changes: u64,
-    /// The managers that have a vote.
+    /// The number of voters.
     pub voters: usize,
     /// The last entry of its log.
     pub logged: u64,
@@ -25,30 +25,30 @@ pub struct ManagerLoad {
     pub applied: u64,
     /// The last one in its snapshot.
     pub snapshot: u64,
-    /// What its log and snapshots take on the disk.
+    /// The disk usage of its log and snapshots.
     pub disk: Bytes,
-    /// How long it took until what it proposed was committed and applied.
+    /// The time from a proposal until it is committed and applied.
     pub commits: DurationCounts,
-    /// How long it took to decide what follows from changes: scheduler and all.
+    /// The time to reconcile changes, including scheduling.
     pub decisions: DurationCounts,
     /// The nodes that have a session.
     pub sessions: usize,
-    /// Proposals under way, and how many there can be.
+    /// Proposals in flight, and their limit.
     pub proposals: Queue,
-    /// Readings of logs, and how many there can be.
+    /// Log subscriptions, and their limit.
     pub readings: Queue,
 }
 
-/// How long a queue is, and may be.
+/// A queue's length and limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Queue {
-    /// How many are in it.
+    /// Its length.
     pub length: usize,
-    /// How many there is room for.
+    /// Its limit.
     pub limit: usize,
 }
 
-/// What a member of the raft group counts.
+/// A Raft member's counters.
 #[derive(Debug, Default)]
 pub(crate) struct Counted {
     pub(crate) commits: Durations,
@@ -72,10 +72,10 @@ impl Manager {
         self.backups.status()
     }
 
-    /// What it did so far, and what it has to do now.
+    /// Its counters and current load.
     pub fn load(&self) -> ManagerLoad {
         let (group, leadership) = (&self.group, self.group.leadership());
-        // A file that can't be looked at has no size.
+        // An inaccessible file counts as empty.
         let disk = group.dir().join(DB_FILE).metadata().map_or(0, |file| file.len());
         let mut load = ManagerLoad {
             leads: leadership.own_term.is_some(),

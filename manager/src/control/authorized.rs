@@ -1,7 +1,7 @@
 //! The control service as each caller may use it.
 //!
-//! Every call gets a service of its own, whose view holds what its caller may see and which writes what
-//! they may write: no handler has to think of it, and none can forget.
+//! Each call gets its own service, whose view and writes are limited to the caller's rights, so no
+//! handler can forget the check.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::forward::passed_on_by;
 pub(crate) struct Called(pub(crate) Control);
 
 impl Control {
-    /// The service to who makes that call, and was let in.
+    /// The service for this call's authenticated caller.
     fn called_by(&self, request: &http::Request<Body>) -> Result<Self> {
         let call = request.uri().path().rsplit('/').next().unwrap_or_default();
         self.for_caller(request.extensions(), call)

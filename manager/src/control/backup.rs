@@ -1,4 +1,4 @@
-//! A backup as it is sent: sealed here, so that what asks for it never sees what is in it.
+//! Streams a backup, encrypted here so that the client never sees the plaintext.
 
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ use crate::images;
 use crate::raft::Group;
 use crate::storage::blocking;
 
-/// Pieces that wait for a slow client; no more are sealed then.
+/// The chunks queued for a slow client before encryption pauses.
 const PIECES_WAITING_MAX: usize = 4;
 
 type Piece = std::result::Result<pb::BackupChunk, Status>;
 
-/// The pieces of a backup, under the key that is given, or a new one. The state is that of one moment:
-/// what is written meanwhile is not in it.
+/// Streams a backup under the given key or a new one. The state is a snapshot that excludes
+/// concurrent writes.
 pub(super) async fn stream(
     view: View,
     key: &str,

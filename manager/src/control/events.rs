@@ -1,4 +1,4 @@
-//! Events: what happened to which object, to those who watch.
+//! Streams object events to subscribers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use tonic::Status;
 
 use super::Inner;
 
-/// The filters that name objects of a kind, by the beginning of an id or a name. Those of kinds
-/// that a swarm does not have are known, and nothing matches them.
+/// Filters that select objects of a kind by ID or name prefix. Kinds that a swarm does not have are
+/// accepted and match nothing.
 const KINDS: [&str; 10] = [
     "config",
     "container",
@@ -27,7 +27,7 @@ const KINDS: [&str; 10] = [
     "volume",
 ];
 
-/// Which events somebody wants.
+/// An event filter.
 #[derive(Debug, Default)]
 struct Wanted {
     since: Option<Time>,
@@ -53,7 +53,7 @@ impl Wanted {
         Ok(Self { since, until: request.until_ns.map(Time::from_nanos), filters })
     }
 
-    /// All keys must match; any of a key's values may, but for labels, of which all must.
+    /// All keys must match, each with any of its values; labels must all match.
     fn accepts(&self, event: &Told, date: Time) -> bool {
         let in_time = self.since.is_none_or(|since| date >= since)
             && self.until.is_none_or(|until| date <= until);
@@ -84,7 +84,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Whether the event is asked for, and the caller's affair.
+    /// Whether the event matches and the caller may see it.
     fn accepts(&self, event: &Told) -> bool {
         let is_theirs = self.inner.stack.as_ref().is_none_or(|stack| {
             let view = self.inner.group.reader().view();
@@ -102,8 +102,8 @@ impl Reader {
     }
 }
 
-/// The events that a request asks for, in messages that are made when the connection has room for
-/// them: nothing waits in a queue.
+/// Streams the selected events. Messages are built only when the connection can take them, so
+/// nothing is queued.
 pub(super) fn stream(
     inner: Arc<Inner>,
     request: pb::EventsRequest,
@@ -112,7 +112,7 @@ pub(super) fn stream(
     let journal = &inner.group.reader().journal;
     let mut moved = journal.watch();
     let end = *moved.borrow_and_update();
-    // Nothing of the past is asked for without a moment to begin with, unless there is only past.
+    // Past events are sent only with `since` or `until`.
     let from_start = wanted.since.is_some() || wanted.until.is_some();
     let next = if from_start { journal.oldest() } else { end };
     let reader = Reader { inner, wanted, moved, next };
@@ -122,7 +122,7 @@ pub(super) fn stream(
 }
 
 impl Reader {
-    /// The next message; none at the end of the time that was asked for.
+    /// The next message; `None` at the end of the requested period.
     async fn next(&mut self) -> std::result::Result<Option<pb::EventsMessage>, Status> {
         loop {
             let reader = self.inner.group.reader();

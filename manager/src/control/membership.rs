@@ -1,4 +1,4 @@
-//! What people ask about who may become a node: join tokens, the unlock key, the root certificate.
+//! Membership requests: join tokens, the unlock key and the root certificate.
 
 use skep_api::{Authority, Error, ErrorKind, NodeRole, Result, SecretBytes};
 use skep_manager_core::{
@@ -10,7 +10,7 @@ use super::Inner;
 use crate::ca::{self, JoinToken, SECRET_LEN, UNLOCK_KEY_LEN};
 
 impl Inner {
-    /// Makes a role's join token another, and answers both.
+    /// Rotates a role's join token and returns both tokens.
     pub(super) async fn rotate_join_token(
         &self,
         request: pb::RotateJoinTokenRequest,
@@ -24,14 +24,14 @@ impl Inner {
         join_tokens(&self.group.reader().view())
     }
 
-    /// Makes the unlock key another, if there is one, and answers it.
+    /// Rotates and returns the unlock key, if there is one.
     pub(super) async fn rotate_unlock_key(&self) -> Result<pb::UnlockKey> {
         let key = ca::fresh::<UNLOCK_KEY_LEN>()?;
         self.write(|view, _| Ok((admit_rotate_unlock_key(view, key.clone())?, ()))).await?;
         unlock_key(&self.group.reader().view())
     }
 
-    /// Begins to replace the root: by the one given, or by a new one.
+    /// Starts a root rotation, to the given root or a new one.
     pub(super) async fn rotate_root_ca(
         &self,
         request: pb::RotateRootCaRequest,
@@ -74,7 +74,7 @@ pub(super) fn unlock_key(view: &View) -> Result<pb::UnlockKey> {
     Ok(pb::UnlockKey { key: key.unwrap_or_default() })
 }
 
-/// The root certificate, and how far its rotation is.
+/// The root certificate and its rotation progress.
 pub(super) fn root_ca(view: &View) -> Result<pb::RootCaState> {
     let cert = ca::certificate_pem(&authority(view)?.signing_root().cert);
     let progress = rotation_progress(view);

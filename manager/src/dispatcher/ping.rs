@@ -49,7 +49,7 @@ impl Dispatcher {
                     tracing::debug!(%node, %error, "cannot ping a node");
                 }
             }
-            // In a small swarm a look costs less than the extra wake-up.
+            // In a small swarm a scan costs less than the extra wake-up.
             let is_large = inner.sessions.lock().knows_more_than(PINGS_MAX);
             if is_large || !due.is_empty() {
                 sleep(ROUND_MIN).await;

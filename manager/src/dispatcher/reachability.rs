@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use skep_api::{Id, Node};
 use skep_manager_core::{View, name_some};
 
-/// What is said of a node whose tasks reach those of others over TCP, because UDP is blocked; nothing if
-/// there are none.
+/// The message for a node whose tasks use TCP to some peers because UDP is blocked; empty if there
+/// are none.
 pub(super) fn message(view: &View, around: &[String]) -> String {
     let ids = around.iter().filter_map(|id| id.parse::<Id<Node>>().ok());
     let nodes = ids.filter_map(|id| view.node(id));

@@ -1,7 +1,7 @@
-//! What nodes report of their tasks, written in batches.
+//! Writes nodes' task reports in batches.
 //!
-//! Who reports while nothing is being written writes at once, and takes along what others brought
-//! meanwhile: a batch is what gathered while the last commit was in flight. No timers.
+//! A report is written immediately if no write is in progress. Otherwise it joins the batch that
+//! accumulates during that commit. There are no timers.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::raft::Group;
 /// Tasks in one request; Swarm's batch. A node with more of them sends more requests.
 pub(crate) const REPORTS_MAX: usize = 10_000;
 
-/// What waits to be written.
+/// The pending reports.
 pub(crate) struct Reports {
     group: Arc<Group>,
     waiting: Mutex<Vec<Waiting>>,
@@ -32,7 +32,7 @@ impl Reports {
         Arc::new(Self { group, waiting: Mutex::default(), turn: Turn::new(()) })
     }
 
-    /// Writes the changes; comes back when they are on the disk.
+    /// Writes the changes; returns once they are durable.
     pub(crate) async fn write(self: &Arc<Self>, changes: Vec<Change>) -> Result<()> {
         if changes.is_empty() {
             return Ok(());
@@ -56,7 +56,7 @@ impl Reports {
         }
         let written = self.group.propose(changes).await.map(drop).map_err(Error::from);
         for waiting in batch {
-            // Who does not wait any more does not need an answer.
+            // The caller may have stopped waiting.
             let _ = waiting.done.send(written.clone());
         }
     }
@@ -66,8 +66,8 @@ impl Reports {
     }
 }
 
-/// The changes that a node's reports come to. Unknown tasks and steps back are nothing; a report of
-/// another node's task is an error (semantics parts 2.1 and 8).
+/// The changes for a node's reports. Unknown tasks and backward transitions are ignored; a report
+/// of another node's task is an error (semantics parts 2.1 and 8).
 pub(crate) fn changes(view: &View, node: Id<Node>, reports: &[TaskReport]) -> Result<Vec<Change>> {
     let mut changes = Vec::new();
     for report in reports {
@@ -77,7 +77,7 @@ pub(crate) fn changes(view: &View, node: Id<Node>, reports: &[TaskReport]) -> Re
             return Err(Error::new(ErrorKind::PermissionDenied, why));
         }
         let mut status = report.status.clone();
-        // Those two are stamped when it is stored.
+        // The store sets these two.
         status.at = task.status.at;
         status.started_at = task.status.started_at;
         if status.state >= task.status.state && status != task.status {

@@ -1,4 +1,4 @@
-//! Bodies of calls that are passed on.
+//! Bodies of forwarded calls.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use skep_api::Error;
 use skep_wire::to_status;
 use tonic::Status;
 
-/// What is in a call's body, which can be had back as long as nobody has read any of it.
+/// A call's body, which can be reclaimed until it is first read.
 pub(super) struct Unread(Shared);
 
 type Shared = Arc<Mutex<State>>;
@@ -27,12 +27,12 @@ impl Unread {
         Self(Arc::new(Mutex::new(State::Unread(body))))
     }
 
-    /// The body, for who is to read it.
+    /// A reader of the body.
     pub(super) fn reader(&self) -> Reader {
         Reader(self.0.clone())
     }
 
-    /// The body again, if it was never read. A reader that is left reads nothing.
+    /// Reclaims the body if it was never read. A remaining reader gets nothing.
     pub(super) fn take_back(self) -> Option<axum::body::Body> {
         let mut state = self.0.lock();
         match std::mem::replace(&mut *state, State::Taken) {
@@ -42,7 +42,7 @@ impl Unread {
     }
 }
 
-/// Reads a body that could still be taken back.
+/// Reads a body that could still be reclaimed.
 pub(super) struct Reader(Shared);
 
 impl Body for Reader {
@@ -64,8 +64,8 @@ impl Body for Reader {
         }
     }
 
-    /// Without this the end of each body went on as an empty frame of its own, of which the `h2` crate
-    /// allows a hundred before it closes the connection for all.
+    /// Without this, each body would end with a separate empty frame, and `h2` closes the shared
+    /// connection after a hundred of those.
     fn is_end_stream(&self) -> bool {
         match &*self.0.lock() {
             State::Unread(body) | State::Read(body) => body.is_end_stream(),
@@ -74,7 +74,7 @@ impl Body for Reader {
     }
 }
 
-/// Passes a body on until something else happens; then it breaks off, and says why.
+/// Forwards a body until an event aborts it with a reason.
 pub(super) struct Ending {
     body: tonic::body::Body,
     end: Option<Pin<Box<dyn Future<Output = Error> + Send>>>,
@@ -104,7 +104,7 @@ impl Body for Ending {
         let Some(end) = self.end.as_mut() else { return Poll::Ready(None) };
         let Poll::Ready(why) = end.as_mut().poll(context) else { return Poll::Pending };
         self.end = None;
-        // A call that breaks off ends with this in its trailers.
+        // An aborted call ends with this in its trailers.
         let status = to_status(&why);
         Poll::Ready(Some(Ok(Frame::trailers(trailers(&status)))))
     }
@@ -120,7 +120,7 @@ impl Body for Ending {
 
 pub(super) fn trailers(status: &Status) -> http::HeaderMap {
     let mut headers = http::HeaderMap::new();
-    // Only a text that is no header value could fail, and ours are.
+    // Fails only for invalid header values, and these are valid.
     let _ = status.add_header(&mut headers);
     headers
 }

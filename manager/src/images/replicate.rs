@@ -1,4 +1,4 @@
-//! A load is answered when most managers hold the image.
+//! A load completes when a majority of managers hold the image.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use skep_wire::{from_status, pb};
 use super::download;
 use crate::raft::Group;
 
-/// Has the managers fetch an image from the one at `from`, and comes back when most of them hold it.
-/// The others go on with it.
+/// Has the managers fetch an image from `from`, and returns once a majority hold it. The others
+/// continue in the background.
 pub(crate) async fn hold_by_most(
     group: &Arc<Group>,
     store: &ImageStore,
@@ -25,14 +25,14 @@ pub(crate) async fn hold_by_most(
     let seats: Vec<String> =
         view.nodes().filter_map(|node| Some(node.seat.as_ref()?.addr.clone())).collect();
     let most = seats.len() / 2 + 1;
-    // Who has it holds it.
+    // The source counts.
     let mut held = seats.iter().filter(|seat| *seat == from).count();
     let others = seats.iter().filter(|seat| *seat != from).cloned();
     let mut answers: FuturesUnordered<_> = others
         .map(|seat| {
             let (group, store) = (group.clone(), store.clone());
             let (name, from) = (name.to_owned(), from.to_owned());
-            // On its own: whoever is slower than most is not cut off.
+            // Spawned, so that slower managers still finish.
             tokio::spawn(async move { hold(&group, &store, &seat, image, &name, &from).await })
         })
         .collect();

@@ -1,4 +1,4 @@
-//! The open readings, and how far each node is with each.
+//! Open log subscriptions, and each node's progress on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use tokio::sync::{mpsc, watch};
 
 use crate::load::Queue;
 
-/// How many readings are open at once. A person has one or two; each may involve every node.
+/// The most open subscriptions. A user has one or two; each may involve every node.
 const READINGS_MAX: usize = 256;
-/// The readings of one tenant, which count separately: a few terminals and browser tabs.
+/// The subscriptions of one tenant, which count separately: a few terminals and browser tabs.
 const TENANT_READINGS_MAX: usize = 8;
-/// The readings of all tenants together: enough for 256 tenants at their limit.
+/// The subscriptions of all tenants together: enough for 256 tenants at their limit.
 const ALL_TENANT_READINGS_MAX: usize = 2048;
-/// How many messages of one reading may wait for its reader, each at most some 256 KiB.
+/// The messages queued per subscription, each at most about 256 KiB.
 const MESSAGES_MAX: usize = 4;
 
-/// The open readings.
+/// The open subscriptions.
 #[derive(Default)]
 pub(super) struct Broker {
     state: Arc<Mutex<State>>,
@@ -33,34 +33,34 @@ struct State {
     open: BTreeMap<u64, Open>,
 }
 
-/// An open reading.
+/// An open subscription.
 struct Open {
     /// The ID of the tenant that reads.
     tenant: Option<String>,
     request: pb::LogsRequest,
     wanted: Wanted,
-    /// Taken when nothing more is to come; who publishes holds copies until it is done.
+    /// Taken when no more is expected; publishers hold clones until they finish.
     sender: Option<mpsc::Sender<pb::LogsMessage>>,
     nodes: BTreeMap<Id<Node>, Progress>,
 }
 
-/// How far a node is with a reading.
+/// A node's progress on a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// It has something to bring, as far as managers know.
+    /// Managers expect it to publish.
     Expected,
-    /// It brings it.
+    /// It is publishing.
     Publishing,
-    /// It has brought all, or can't.
+    /// It has finished or failed.
     Done,
 }
 
-/// Whose lines are read.
+/// The selected tasks.
 #[derive(Debug, Default)]
 struct Wanted {
     tasks: BTreeSet<Id<Task>>,
     services: BTreeSet<Id<Service>>,
-    /// No lines, but something of all nodes: what is missing if one is not there.
+    /// Set for requests to all nodes instead of logs: names the data of an absent node.
     of_all: Option<&'static str>,
 }
 
@@ -72,7 +72,7 @@ impl Wanted {
             || assigned.any(|t| self.services.contains(&t.service) || self.tasks.contains(&t.id))
     }
 
-    /// The nodes with such tasks, those that ended among them.
+    /// The nodes with selected tasks, including ended ones.
     fn nodes(&self, view: &View) -> BTreeSet<Id<Node>> {
         if self.of_all.is_some() {
             return view.nodes().map(|node| node.id).collect();
@@ -84,7 +84,7 @@ impl Wanted {
     }
 }
 
-/// A reader's end. Dropping it ends the reading.
+/// The reader's end. Dropping it unsubscribes.
 pub(super) struct Reading {
     id: u64,
     pub(super) lines: mpsc::Receiver<pb::LogsMessage>,
@@ -99,7 +99,7 @@ impl Drop for Reading {
     }
 }
 
-/// A node's end of one reading. Dropping it says that there is no more.
+/// A node's end of a subscription. Dropping it marks the node as done.
 #[derive(Debug)]
 pub(super) struct Publisher {
     id: u64,
@@ -116,7 +116,7 @@ impl std::fmt::Debug for State {
 }
 
 impl Publisher {
-    /// Brings something to the reader; says whether there still is one.
+    /// Sends to the reader; false if it is gone.
     pub(super) async fn send(&self, message: pb::LogsMessage) -> bool {
         if message == pb::LogsMessage::default() {
             return !self.sender.is_closed();
@@ -138,13 +138,13 @@ impl Drop for Publisher {
 }
 
 impl Open {
-    /// Whether a node that was cut off in between is asked again when it is back: what it uses goes on,
-    /// where lines would come twice.
+    /// Whether a node is subscribed again after it reconnects: usage can resume, but log lines
+    /// would be duplicated.
     const fn asks_again(&self) -> bool {
         self.request.follow && self.request.usage != pb::UsageOf::UsageNone as i32
     }
 
-    /// Nothing more is to come once every node is done, unless the reader waits for more.
+    /// Closes once every node is done, unless the reader follows.
     fn close_if_done(&mut self) {
         if !self.request.follow && self.nodes.values().all(|p| *p == Progress::Done) {
             self.sender = None;
@@ -153,12 +153,12 @@ impl Open {
 }
 
 impl Broker {
-    /// Tells when readings were opened or ended.
+    /// Signals opened and closed subscriptions.
     pub(super) fn watch(&self) -> watch::Receiver<()> {
         self.moved.subscribe()
     }
 
-    /// Those that are open.
+    /// The open subscriptions.
     pub(super) fn readings(&self) -> Queue {
         let length = self.state.lock().open.values().filter(|open| open.tenant.is_none()).count();
         Queue { length, limit: READINGS_MAX }
@@ -169,7 +169,7 @@ impl Broker {
         self.open_for(view, None, request)
     }
 
-    /// Begins a reading, within the limits of `tenant` if there is one.
+    /// Subscribes, within the limits of `tenant` if there is one.
     pub(super) fn open_for(
         &self,
         view: &View,
@@ -186,11 +186,11 @@ impl Broker {
             _ => return Err(Error::invalid("you must choose at least one stream")),
         };
         if of_all.is_some() {
-            // A node that does not know yet what is asked for must not take it for lines.
+            // An older node must not mistake an unknown request for one of logs.
             request.tasks.clear();
             request.services.clear();
         }
-        // Nobody else tells nodes where to knock.
+        // Only managers choose what nodes probe.
         request.others.clear();
         if request.ways {
             request.others = mesh_places(view).map(|place| (&place).into()).collect();
@@ -227,7 +227,7 @@ impl Broker {
         Ok(Reading { id, lines, state: self.state.clone(), moved: self.moved.clone() })
     }
 
-    /// Looks at the nodes of a reading again: those that are gone are not waited for. Says which.
+    /// Stops waiting for a subscription's lost nodes, and returns them.
     pub(super) fn review(&self, reading: &Reading, view: &View) -> Option<Vec<String>> {
         let mut state = self.state.lock();
         let open = state.open.get_mut(&reading.id)?;
@@ -252,7 +252,7 @@ impl Broker {
         (!warnings.is_empty()).then_some(warnings)
     }
 
-    /// What a node is to be told, given what it was told before.
+    /// The subscription changes not yet sent to a node.
     pub(super) fn news(
         &self,
         view: &View,
@@ -269,7 +269,7 @@ impl Broker {
             still
         });
         for (id, open) in &mut state.open {
-            // Who follows a service gets its later tasks too, wherever they come to run.
+            // Following a service includes its later tasks, on any node.
             if told.contains(id) || !open.concerns(view, node) {
                 continue;
             }
@@ -281,12 +281,12 @@ impl Broker {
         (!message.begin.is_empty() || !message.end.is_empty()).then_some(message)
     }
 
-    /// The way from a node to a reader.
+    /// A node's channel to a reader.
     pub(super) fn publisher(&self, id: u64, node: Id<Node>) -> Result<Publisher> {
         let mut state = self.state.lock();
         let gone = || Error::not_found(format!("log stream {id} is closed"));
         let open = state.open.get_mut(&id).ok_or_else(gone)?;
-        // Only who was asked, and once.
+        // Only expected nodes, once.
         match open.nodes.get_mut(&node) {
             Some(progress @ Progress::Expected) => *progress = Progress::Publishing,
             _ => return Err(gone()),

@@ -1,9 +1,9 @@
-//! The tasks' output, of the whole swarm: who reads, which nodes have it, and the way in between. What
-//! volumes nodes have, what they use, and how they reach each other, is asked for in the same way.
+//! Routes task logs from the swarm's nodes to readers. Nodes' volumes, usage and mutual
+//! reachability are requested in the same way.
 //!
-//! Nodes need not be reachable from managers: each asks what is wanted of it ([`pb`]'s `LogBroker`)
-//! and brings that. Nothing is kept here: a slow reader slows the nodes down that publish to it, over
-//! gRPC's own flow control.
+//! Managers need not reach nodes: each node fetches its subscriptions ([`pb`]'s `LogBroker`) and
+//! publishes to them. Nothing is stored here; gRPC flow control lets a slow reader throttle its
+//! publishers.
 
 mod broker;
 #[cfg(test)]
@@ -26,7 +26,7 @@ use crate::raft::Group;
 use crate::response::{Answer, Messages, answer};
 use crate::store_jobs::StoreJobs;
 
-/// The log services: of those who read, and of the nodes that publish. Cheap to copy.
+/// The log services for readers and publishing nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct Logs(Arc<Inner>);
 
@@ -48,7 +48,7 @@ impl Logs {
         self.0.store_jobs.clone()
     }
 
-    /// The readings that are open.
+    /// The open subscriptions.
     pub(crate) fn readings(&self) -> Queue {
         self.0.broker.readings()
     }
@@ -72,7 +72,7 @@ fn refusal<T>(view: &View, node: Id<Node>, request: &Request<T>) -> Option<Strin
     Some(format!("incomplete log stream: node {name}: {}", String::from_utf8_lossy(&reason)))
 }
 
-/// Refuses people of one stack what others' tasks wrote.
+/// Denies a stack's credentials the logs of other stacks.
 fn is_of(view: &View, stack: &str, request: &pb::LogsRequest) -> Result<()> {
     let services = request.services.iter().map(|id| id.parse().map(Key::Service));
     let tasks = request.tasks.iter().map(|id| id.parse().map(Key::Task));
@@ -80,10 +80,10 @@ fn is_of(view: &View, stack: &str, request: &pb::LogsRequest) -> Result<()> {
     let mut named = services.chain(tasks).map(|key| key.ok().filter(is_own));
     let wants_nodes = request.volumes || request.ways;
     if !wants_nodes && request.usage() != pb::UsageOf::UsageNone {
-        // They get their part of it.
+        // The result is filtered.
         return Ok(());
     }
-    // A request that names nobody is for the logs of all.
+    // A request without a selection covers all logs.
     let names_some = !request.services.is_empty() || !request.tasks.is_empty();
     match names_some && !wants_nodes && named.all(|key| key.is_some()) {
         true => Ok(()),
@@ -91,7 +91,7 @@ fn is_of(view: &View, stack: &str, request: &pb::LogsRequest) -> Result<()> {
     }
 }
 
-/// Leaves of what nodes use that which the tasks of one stack do: all that its people see.
+/// Filters node usage to one stack's tasks, which is all that its users may see.
 fn leave_part(view: &View, stack: &str, usage: &mut [pb::NodeUsage]) {
     let is_own = |key: Option<Key>| {
         key.and_then(|key| view.stack_of(key)).is_some_and(|of| view.is_in_scope(stack, of))
@@ -106,7 +106,7 @@ fn leave_part(view: &View, stack: &str, usage: &mut [pb::NodeUsage]) {
     }
 }
 
-/// Refuses to read what no node keeps, in Docker's words.
+/// Refuses, in Docker's words, to read logs that are not stored.
 fn is_kept(view: &View, request: &pb::LogsRequest) -> Result<()> {
     let services = request.services.iter();
     let services = services.filter_map(|id| Some(&view.service(id.parse().ok()?)?.spec));
@@ -127,7 +127,7 @@ fn is_kept(view: &View, request: &pb::LogsRequest) -> Result<()> {
     }
 }
 
-/// What a reader gets: lines as they come, and a word about nodes that are lost meanwhile.
+/// A reader's stream: lines as they arrive, and warnings about lost nodes.
 fn reading(inner: Arc<Inner>, reading: Reading) -> impl Stream<Item = Item> + Send {
     let moved = inner.group.reader().watch();
     stream::unfold((inner, reading, moved), |(inner, mut reading, mut moved)| async move {
@@ -150,7 +150,7 @@ fn reading(inner: Arc<Inner>, reading: Reading) -> impl Stream<Item = Item> + Se
 
 type Item = std::result::Result<pb::LogsMessage, Status>;
 
-/// What a node is asked for, level-triggered.
+/// A node's subscriptions, level-triggered.
 fn wanted(
     inner: Arc<Inner>,
     node: Id<Node>,
@@ -169,7 +169,7 @@ fn wanted(
                 () = inner.stop.cancelled() => {
                     return Err(Status::unavailable("the manager is stopping"));
                 }
-                // A write matters only to a reading that this node is not part of yet.
+                // A write matters only to a subscription that this node is not part of yet.
                 _ = moved.0.changed(), if inner.broker.readings().length > told.len() => {}
                 _ = moved.1.changed() => {}
             }
@@ -249,7 +249,7 @@ impl pb::log_broker_server::LogBroker for Logs {
                 usage: usage.collect(),
                 warnings: refusal.take().into_iter().collect(),
             };
-            // A reader that went away ends the publishing.
+            // Stop when the reader disconnects.
             if !publisher.send(message).await {
                 break;
             }

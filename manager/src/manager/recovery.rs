@@ -1,7 +1,7 @@
-//! Managers that go on with a swarm that others have lost: out of their own log, or out of a backup.
+//! Recovers a swarm that lost its managers, from the local log or a backup.
 //!
-//! Both are the only manager then, under a raft id that nobody had: what is left of the old group can't
-//! speak with it.
+//! Either way this becomes the only manager, with a new Raft ID that the rest of the old group
+//! cannot address.
 
 use std::sync::Arc;
 
@@ -19,9 +19,8 @@ use crate::raft::{StartMode, force_new_cluster, start_from_snapshot};
 use crate::storage::{DB_FILE, Db};
 
 impl Manager {
-    /// Goes on with the data in the folder as the only manager, because most of the others are
-    /// lost: every entry of its log is kept. The others, should any come back, are no managers of
-    /// this swarm any more.
+    /// Reopens the data directory as the only manager after quorum loss, keeping every log entry.
+    /// Other managers that return are no longer members.
     pub async fn open_alone(config: ManagerConfig) -> Result<Self> {
         Self::resume_alone(open_db(&config)?, config).await
     }
@@ -43,8 +42,8 @@ impl Manager {
         Ok(manager)
     }
 
-    /// Founds the swarm of a backup again, as its only manager. The folder must not hold a manager's
-    /// data. Nodes find it where one of their managers was.
+    /// Restores a swarm from a backup, as its only manager. The directory must not hold manager
+    /// data. Nodes find it at the address of one of their former managers.
     pub async fn restore(
         config: ManagerConfig,
         mut backup: Backup,
@@ -121,11 +120,12 @@ impl Founded {
         written.map(drop).map_err(Error::from)
     }
 
-    /// Gives this manager's node the only seat; who had one is to be a worker. `new` is the node if the store does not know it.
+    /// Makes this node the only Raft member and demotes the others. `new` is the node if the store
+    /// lacks it.
     fn seats_of_one(&self, new: Option<Node>) -> Vec<Change> {
         let group = &self.group;
         let view = group.reader().view();
-        // First, because the seats are what tells an interrupted recovery from a complete one.
+        // First, because the membership distinguishes an interrupted recovery from a complete one.
         let survey = skep_manager_core::begin_store_survey(&view);
         let seats = seats_of_one(&view, group.member.node, group.own_seat(), new);
         survey.into_iter().chain(seats).collect()
@@ -140,7 +140,7 @@ fn seats_of_one(view: &View, own: Id<Node>, seat: RaftSeat, new: Option<Node>) -
             let spec = NodeSpec { role: NodeRole::Manager, ..node.spec.clone() };
             Node { spec, role: NodeRole::Manager, seat: Some(seat.clone()), ..node.clone() }
         } else if node.seat.is_some() {
-            // One that is lost can be removed at once; one that comes back has to join again.
+            // A lost node can then be removed immediately; one that returns must rejoin.
             let spec = NodeSpec { role: NodeRole::Worker, ..node.spec.clone() };
             Node { spec, seat: None, ..node.clone() }
         } else {
