@@ -1,4 +1,4 @@
-//! The addresses of the swarm's port: where it listens, and what it tells the others.
+//! The listen and advertise addresses of the swarm port.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Once;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skep_api::{Error, Result};
 
-/// The port that nodes of a swarm speak to managers on, Swarm's.
+/// The port on which nodes reach managers, as in Swarm.
 pub(crate) const SWARM_PORT: u16 = 2377;
 /// How long the node waits for its own name to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -14,10 +14,9 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Reads `--advertise-addr` and `--listen-addr`: an IP address or an interface, with a port or
 /// without; nothing for the default.
 ///
-/// The swarm's port listens on every address unless it is told another; `0.0.0.0` stands for those of
-/// IPv6 too, as in Swarm. What is told to others is the
-/// address that the machine would use to reach another network. A port that is not named is the
-/// swarm's for the one, and the one listened on for the other (`None` here).
+/// By default the swarm port listens on all addresses (`0.0.0.0` includes IPv6, as in Swarm), and
+/// advertises the address that the machine would use to reach another network. The listen port
+/// defaults to the swarm port, and the advertised port to the listen port (`None` here).
 pub(crate) fn listen(text: &str) -> Result<SocketAddr> {
     if text.is_empty() {
         return Ok(SocketAddr::new(everywhere(), SWARM_PORT));
@@ -33,7 +32,7 @@ pub(crate) fn listen(text: &str) -> Result<SocketAddr> {
     Ok(SocketAddr::new(ip, port.unwrap_or(SWARM_PORT)))
 }
 
-/// All addresses of the machine, of IPv6 too where it has that.
+/// The wildcard address, including IPv6 if available.
 pub(crate) fn everywhere() -> IpAddr {
     match skep_worker::is_dual_stack() {
         true => Ipv6Addr::UNSPECIFIED.into(),
@@ -54,7 +53,7 @@ pub(crate) fn advertised(text: &str) -> Result<(IpAddr, Option<u16>)> {
     })
 }
 
-/// The host of an address, for people.
+/// The host of an address, for display.
 pub(crate) fn host_of(address: &str) -> String {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']).to_owned()
 }

@@ -1,4 +1,4 @@
-//! What a node is started with.
+//! A node's startup settings.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -9,16 +9,16 @@ use skep_runtime::DiskReserve;
 
 use crate::addr;
 
-/// What a node is started with.
+/// A node's startup settings.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// The folder for all that it keeps.
+    /// Its data directory.
     pub data_root: PathBuf,
     /// Where clients reach it.
     pub listen: Vec<Listen>,
-    /// Where it answers with its metrics, beside its other sockets; in clear, to everybody.
+    /// An additional address for metrics; plaintext and unauthenticated.
     pub metrics_addr: Option<SocketAddr>,
-    /// The collector of OpenTelemetry that is told what it does, `http://collector:4318`.
+    /// The OpenTelemetry collector, `http://collector:4318`.
     pub otlp: Option<String>,
     /// Its name; the machine's host name if not stated.
     pub node_name: Option<String>,
@@ -26,54 +26,51 @@ pub struct NodeConfig {
     pub ingress_addr: IpAddr,
     /// The group that may use the unix socket.
     pub group: Option<String>,
-    /// Whether `tcp://` on loopback is served in clear.
+    /// Whether `tcp://` on loopback is served in plaintext.
     pub insecure_loopback: bool,
     /// Certificates for `tcp://`.
     pub tls: Option<TlsFiles>,
-    /// Where the page is served, `host:port`; on loopback, and only once somebody wants to see it, if not
-    /// stated.
+    /// The web UI's `host:port`. By default it is served on loopback, from its first use.
     pub ui_addr: Option<String>,
     /// The size of each of a task's two log files.
     pub log_max: Bytes,
     /// The memory of a task that states no limit.
     pub default_task_memory: Bytes,
-    /// The memory of all tasks together; three quarters of what there is if not stated.
+    /// The memory of all tasks together; by default three quarters of the total.
     pub guest_memory: Option<Bytes>,
-    /// The memory for compiling a component; half of what there is if not stated.
+    /// The memory for compiling a component; by default half of the total.
     pub compile_memory: Option<Bytes>,
     /// The registry for names without one.
     pub default_registry: Option<String>,
     /// Registries that may be used over plain http.
     pub insecure_registries: Vec<String>,
-    /// Further CAs to trust registries by.
+    /// Additional CAs for registries.
     pub registry_cas: Vec<PathBuf>,
-    /// What it has besides CPUs and memory; [`crate::generic_resources`] reads it.
+    /// Resources besides CPUs and memory; [`crate::generic_resources`] parses them.
     pub generic_resources: BTreeMap<String, Generic>,
-    /// The folders of the host that tasks may have as bind mounts, with all below them.
+    /// The host directory trees that tasks may bind.
     pub allow_binds: Vec<PathBuf>,
-    /// What tasks leave free on the disk of the data root.
+    /// The space that tasks must leave free on the data root's disk.
     pub disk_reserve: DiskReserve,
-    /// The file with the key that seals what it keeps to start by while no manager is in reach; one in
-    /// the data root if not stated.
+    /// The key file that encrypts the cached assignments; in the data root by default.
     pub seal_key_file: Option<PathBuf>,
-    /// What images and their compiled code may take of the disk before those that nothing uses go.
+    /// The disk space for images and compiled code, above which unused ones are removed.
     pub image_cache_max: Bytes,
-    /// The latest feature level that it knows, as managers count: [`Self::FEATURE_LEVEL`], but for tests
-    /// of upgrades.
+    /// Its highest supported feature level: [`Self::FEATURE_LEVEL`], except in upgrade tests.
     pub feature_level: u32,
 }
 
 impl NodeConfig {
-    /// What this version can read of what managers of any version write.
+    /// The highest feature level that this version can read.
     pub const FEATURE_LEVEL: u32 = skep_api::membership::FEATURE_LEVEL;
     /// Enough to see what a task did last, little enough for a thousand tasks on a small disk.
     pub const LOG_MAX_DEFAULT: Bytes = Bytes::mib(1);
-    /// What a container of this size would hardly notice, and a guest's mistake must not exceed.
+    /// Small by container standards, and a bound on a faulty guest.
     pub const TASK_MEMORY_DEFAULT: Bytes = skep_runtime::MEMORY_DEFAULT;
     /// Some hundred images with their code: more than a small node runs.
     pub const IMAGE_CACHE_MAX_DEFAULT: Bytes = Bytes::mib(4096);
 
-    /// Published ports are for everybody, as Docker's.
+    /// All addresses, as in Docker.
     pub fn default_ingress_addr() -> IpAddr {
         addr::everywhere()
     }

@@ -1,5 +1,4 @@
-//! Connections of every kind as one type: what speaks HTTP over them is in the binary once, not once for
-//! each kind.
+//! One type for all connections, so that the HTTP code is instantiated only once in the binary.
 
 use std::io;
 
@@ -8,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::util::BoxService;
 
-/// What bytes go over, both ways.
+/// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
@@ -24,7 +23,7 @@ where
     endpoint.connect_with_connector_lazy(connector(dial))
 }
 
-/// What makes a channel's connections.
+/// A channel's connector.
 pub(crate) fn connector<F>(
     mut dial: impl FnMut() -> F + Send + 'static,
 ) -> BoxService<Uri, TokioIo<Connection>, io::Error>

@@ -1,4 +1,4 @@
-//! What a user asks of this one node: its swarm, its images, its volumes.
+//! Requests to this node itself: its membership, images and volumes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// The tonic server of it.
+    /// Its tonic server.
     pub(crate) fn server(swarm: Arc<Swarm>) -> NodeControlServer<Self> {
         NodeControlServer::new(Self { swarm })
     }
@@ -37,12 +37,12 @@ fn status(error: impl Into<Error>) -> Status {
     to_status(&error.into())
 }
 
-/// Who asks: what follows from it is done in their name.
+/// The caller, on whose behalf the request runs.
 fn caller<T>(request: &Request<T>) -> Caller {
     request.extensions().get().copied().unwrap_or(Caller::Stranger)
 }
 
-/// What a client sends piece by piece, as one.
+/// A client's chunks as one byte stream.
 pub(crate) fn sent<S>(first: Vec<u8>, more: S) -> impl AsyncRead + Send + Unpin + use<S>
 where
     S: Stream<Item = std::result::Result<Vec<u8>, Status>> + Send + Unpin,
@@ -258,7 +258,7 @@ impl NodeControl for Service {
         self.swarm.refuse_used_image(&name).await.map_err(status)?;
         let force = if force { Force::Yes } else { Force::No };
         let removed = self.swarm.images().remove(&name, force).await.map_err(status)?;
-        // After it: managers drop what is no longer listed, this one among them.
+        // Afterwards, since all managers, including this one, drop unlisted images.
         for name in &removed.untagged {
             self.swarm.unlist_image(name, by).await.map_err(status)?;
         }

@@ -1,7 +1,7 @@
-//! The data folder: whose it is, that one node uses it at a time, and what is where in it.
+//! The data directory: its ownership, lock and layout.
 //!
-//! Nothing in a folder is touched before its marker was read and its lock taken: a folder of somebody
-//! else's, or of a version that this one doesn't know, is left as it is.
+//! Nothing is modified until the marker is read and the lock is held, so a foreign directory or one
+//! of an unknown version stays intact.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -27,10 +27,10 @@ struct Marker {
     format: u32,
     /// The node's id, once it is in a swarm.
     node_id: Option<String>,
-    /// The address it told the swarm.
+    /// Its advertised address.
     #[serde(default)]
     advertise_addr: String,
-    /// Where its port for the swarm's nodes is, while it is a manager.
+    /// The listen address of its swarm port, while it is a manager.
     #[serde(default)]
     listen_addr: String,
     /// Absent in the data of release 0.1.0.
@@ -38,22 +38,22 @@ struct Marker {
 }
 
 impl Marker {
-    /// That of a node that is in no swarm.
+    /// The marker of a node outside a swarm.
     fn outside() -> Self {
         let (advertise_addr, listen_addr) = (String::new(), String::new());
         Self { format: FORMAT, node_id: None, advertise_addr, listen_addr, addressing: None }
     }
 }
 
-/// A data folder that is ours, and locked.
+/// A locked Skep data directory.
 pub(crate) struct Folder {
     root: PathBuf,
-    // Held as long as the node runs; the kernel lets go of it however the process ends.
+    // Held as long as the node runs; the kernel releases it however the process ends.
     _lock: File,
 }
 
 impl Folder {
-    /// Opens or makes the folder.
+    /// Opens or creates the directory.
     pub(crate) fn open(root: &Path) -> Result<Self> {
         let failed = |what: &str, error: &io::Error| {
             Error::new(ErrorKind::Unavailable, format!("{what} {}: {error}", root.display()))
@@ -93,12 +93,12 @@ impl Folder {
         Ok(folder)
     }
 
-    /// The node's place in its swarm, if it is in one.
+    /// The node's swarm membership, if any.
     pub(crate) fn place(&self) -> Result<Option<Place>> {
         read_place(&self.root)
     }
 
-    /// Makes the node who it is from now on, durably.
+    /// Durably records the node's membership.
     pub(crate) fn remember(&self, place: &Place) -> Result<()> {
         self.write(&Marker {
             format: FORMAT,
@@ -109,10 +109,10 @@ impl Folder {
         })
     }
 
-    /// Makes the node nobody again: raft's log, keys, certificates and the tasks' logs are erased;
+    /// Resets the node's identity: the Raft log, keys, certificates and the tasks' logs are erased;
     /// volumes, images and compiled code stay.
     pub(crate) fn forget(&self) -> Result<()> {
-        // First, so that what a crash leaves is not taken for a member's.
+        // First, so that leftovers of a crash are not mistaken for a member's.
         self.write(&Marker::outside())?;
         self.erase_manager()?;
         self.erase(&self.certificates())?;
@@ -121,7 +121,7 @@ impl Folder {
         self.erase(&self.managers())
     }
 
-    /// Erases what the node would start by while no manager is in reach, and the key that seals it.
+    /// Erases the cached assignments and their encryption key.
     pub(crate) fn erase_kept(&self) -> Result<()> {
         self.erase(&self.seal_key())?;
         self.erase(&self.worker().join("kept"))
@@ -161,7 +161,7 @@ impl Folder {
         })
     }
 
-    /// Whether a manager's data is here, whole or not.
+    /// Whether manager data exists, even if incomplete.
     #[cfg(manager)]
     pub(crate) fn has_manager(&self) -> bool {
         skep_manager::has_data(&self.manager())
@@ -182,7 +182,7 @@ impl Folder {
         self.root.join("managers.json")
     }
 
-    /// The key that seals what it keeps of the managers' word, unless that is in a file elsewhere.
+    /// The encryption key of the cached assignments, unless another file is configured.
     pub(crate) fn seal_key(&self) -> PathBuf {
         self.root.join("seal.key")
     }
@@ -207,7 +207,7 @@ impl Folder {
         self.root.join("cache")
     }
 
-    /// The folder itself.
+    /// The directory itself.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
@@ -224,7 +224,7 @@ fn create_root(root: &Path) -> io::Result<()> {
 fn is_empty(root: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(root)? {
         let name = entry?.file_name();
-        // A crash while the folder was made may have left these, and a file system its own.
+        // Left by a crash during creation, or by the file system.
         if name != LOCK && name != "skep.json.new" && name != "lost+found" {
             return Ok(false);
         }
@@ -232,7 +232,7 @@ fn is_empty(root: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// The place that a data directory records. This needs no lock, so the node may be running.
+/// The membership that a data directory records. This needs no lock, so the node may be running.
 pub(crate) fn read_place(root: &Path) -> Result<Option<Place>> {
     let Some(Marker { node_id: Some(id), advertise_addr, listen_addr, addressing, .. }) =
         read_marker(root)?

@@ -7,25 +7,25 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::identity::Identity;
 
-/// Makes channels to other managers. The first manager of a swarm has nobody to reach before it has
-/// issued itself a certificate: until then, every channel leads nowhere.
+/// Creates channels to other managers. They cannot connect until the node has a certificate; a
+/// swarm's first manager has no peers before it issues its own.
 #[derive(Clone, Default)]
 pub(crate) struct Dialer(Arc<OnceLock<Arc<Identity>>>);
 
 impl Dialer {
-    /// One that shows `identity`'s certificate.
+    /// A dialer with `identity`'s certificate.
     pub(crate) fn to(identity: &Arc<Identity>) -> Self {
         let dialer = Self::default();
         dialer.show(identity);
         dialer
     }
 
-    /// From now on it shows this one's. Said once.
+    /// Sets the identity to present, once.
     pub(crate) fn show(&self, identity: &Arc<Identity>) {
         let _ = self.0.set(identity.clone());
     }
 
-    /// Whose certificate it shows, once it knows.
+    /// The identity that it presents, once set.
     #[cfg(feature = "compiler")]
     pub(crate) fn identity(&self) -> Option<&Arc<Identity>> {
         self.0.get()

@@ -1,4 +1,4 @@
-//! What a node keeps on its disk: how much of it there is, clearing it up, and images in files.
+//! A node's disk usage, pruning, and image archives.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ pub(crate) async fn prune_volumes(
                 pruned.removed.push(volume.name);
                 pruned.freed_bytes += bytes;
             }
-            // A task has come to use it.
+            // A task has started using it.
             Err(error) => {
                 let error = Error::from(error);
                 tracing::debug!(volume = volume.name, %error, "cannot prune a volume");
@@ -67,7 +67,7 @@ pub(crate) async fn prune_volumes(
     Ok(pruned)
 }
 
-/// Makes a volume; one without a name gets 64 random digits, as Docker has it.
+/// Creates a volume; an unnamed one gets 64 random digits, as in Docker.
 pub(crate) async fn create_volume(
     swarm: &Swarm,
     request: pb::CreateVolumeRequest,
@@ -85,7 +85,7 @@ pub(crate) async fn create_volume(
     Ok(made.into())
 }
 
-/// What takes how much of the disk.
+/// Disk usage by kind.
 pub(crate) async fn disk_usage(swarm: &Swarm, cache: PathBuf) -> Result<pb::DiskUsageResponse> {
     let (store, used) = (swarm.images(), swarm.images_in_use().await);
     let used: Vec<Digest> =
@@ -108,8 +108,7 @@ pub(crate) async fn disk_usage(swarm: &Swarm, cache: PathBuf) -> Result<pb::Disk
     })
 }
 
-/// The bytes of all files below a folder. What can't be looked at counts nothing, and no link is
-/// followed.
+/// The size of all files in a directory tree. Skips inaccessible entries and follows no links.
 async fn size_of(folder: PathBuf) -> u64 {
     fn walk(folder: &Path) -> u64 {
         let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
@@ -138,7 +137,7 @@ pub(crate) fn save_images(store: &ImageStore, names: Vec<String>) -> Result<Arch
     Ok(pieces.boxed())
 }
 
-/// Takes the images of an archive that comes in chunks.
+/// Loads the images of a streamed archive.
 pub(crate) async fn load_images(
     swarm: &Arc<Swarm>,
     by: Caller,

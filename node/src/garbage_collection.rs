@@ -1,4 +1,4 @@
-//! Clears away what nothing uses any more: images, compiled code, and the node's own memory.
+//! Reclaims unused images, compiled code and process memory.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -10,11 +10,11 @@ use skep_images::{Pruned, Tidy};
 use crate::clock::{Steps, wall};
 use crate::swarm::{State, Swarm};
 
-/// An image that nothing used for so long is not needed soon, as a rule.
+/// An image unused for this long is unlikely to be needed soon.
 const UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How long after the start the node does only what it always does.
+/// The time from startup to a steady state.
 const STARTED_AFTER: Duration = Duration::from_secs(20);
-/// How long after that it is looked for unused images the first time: the node has its tasks by then.
+/// The further delay before the first image collection: the node has its tasks by then.
 const FIRST_AFTER: Duration = Duration::from_secs(40);
 /// How often images are checked and freed memory is returned. Tasks fragment the heap.
 const EVERY: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ const PAUSE_AFTER_STEP: Duration = Duration::from_secs(600);
 /// How often the node checks for the images of removed tenants.
 const ABANDONED_EVERY: Duration = Duration::from_secs(5);
 
-/// Clears up from time to time, for as long as it is polled.
+/// Collects periodically, for as long as it is polled.
 pub(crate) async fn keep(swarm: &Swarm) -> Infallible {
     let mut steps = Steps::new(wall(), Instant::now());
     let mut resume_at = Instant::now();
@@ -74,7 +74,7 @@ async fn used_images(swarm: &Swarm) -> BTreeSet<Digest> {
 }
 
 async fn once(swarm: &Swarm) -> Result<Pruned> {
-    // What a node runs that has no part in its swarm at the moment is not known.
+    // While the node is not an active member, its tasks are unknown.
     match &*swarm.state().await {
         State::Member(member) if member.trouble().is_none() && !member.is_pending() => {}
         _ => return Ok(Pruned::default()),

@@ -1,4 +1,4 @@
-//! Between the image store and those who ask for images: clients, and managers who pin tags.
+//! Adapts the image store for clients, and for managers that pin tags.
 
 mod of_caller;
 #[cfg(feature = "compiler")]
@@ -26,13 +26,13 @@ use tonic::Status;
 /// Progress lines that may wait for a slow client; more are dropped, the last line never is.
 const PROGRESS_WAITING_MAX: usize = 64;
 
-/// What every image's manifest is.
+/// Every manifest's media type.
 pub(crate) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 type ProgressStream =
     Pin<Box<dyn Stream<Item = std::result::Result<pb::ImageProgress, Status>> + Send>>;
 
-/// Credentials as they came with a request.
+/// A request's credentials.
 pub(crate) fn auth(header: Option<Vec<u8>>) -> Result<Auth> {
     let Some(header) = header.filter(|header| !header.is_empty()) else {
         return Ok(Auth::FromConfig);
@@ -43,8 +43,8 @@ pub(crate) fn auth(header: Option<Vec<u8>>) -> Result<Auth> {
     Auth::from_header(&text).map_err(Error::from)
 }
 
-/// What a name stands for now. Docker's client pins a service to this result and would show no
-/// warning, so an unavailable registry is an error even if the tag was pulled before.
+/// Resolves a name afresh. Docker's client pins a service to this result and would show no warning,
+/// so an unavailable registry is an error even if the tag was pulled before.
 pub(crate) async fn resolve_current(
     store: &ImageStore,
     name: &str,
@@ -64,7 +64,7 @@ pub(crate) fn matches(image: &ImageInfo, references: &[String]) -> bool {
     references.is_empty() || image.tags.iter().any(|name| references.iter().any(|r| hit(name, r)))
 }
 
-/// Tells a client how far a transfer has come: a line when a blob's state changes.
+/// Reports a transfer's progress: a line when a blob's state changes.
 pub(crate) struct Reporter {
     sender: mpsc::Sender<std::result::Result<pb::ImageProgress, Status>>,
     told: Mutex<BTreeMap<Digest, Transfer>>,
@@ -87,12 +87,12 @@ impl Progress for Reporter {
         let status = format!("{}: {word} ({})", &step.digest.hex()[..12], step.total);
         let line =
             pb::ImageProgress { status, done: step.done.0, total: step.total.0, image: None };
-        // A client that reads too slowly misses a line in between.
+        // A slow client misses intermediate lines.
         let _ = self.sender.try_send(Ok(line));
     }
 }
 
-/// Runs a transfer and streams how far it has come; the last message has the image.
+/// Runs a transfer and streams its progress; the last message has the image.
 pub(crate) fn with_progress<F, W>(work: W) -> ProgressStream
 where
     W: FnOnce(Reporter) -> F + Send + 'static,
@@ -107,7 +107,7 @@ where
             }
             Err(error) => Err(to_status(&Error::from(error))),
         };
-        // The client may have gone away; the transfer is done all the same.
+        // The transfer is complete even if the client has disconnected.
         let _ = sender.send(last).await;
     });
     Box::pin(ReceiverStream::new(receiver))

@@ -1,4 +1,4 @@
-//! The tasks of this node, as it sees them itself: any node answers for them, with managers or without.
+//! This node's own view of its tasks, available on any node, with or without managers.
 
 use std::pin::Pin;
 
@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
 
-/// What tasks wrote.
+/// Task log lines.
 pub(crate) type Lines =
     Pin<Box<dyn Stream<Item = std::result::Result<pb::LogsMessage, Status>> + Send>>;
 
@@ -24,7 +24,7 @@ impl Swarm {
         }
     }
 
-    /// What they wrote.
+    /// Their logs.
     pub(crate) async fn logs_here(&self) -> Result<Logs> {
         match &*self.state().await {
             State::Member(member) => Ok(member.worker().logs().clone()),

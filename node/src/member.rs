@@ -1,15 +1,15 @@
-//! The node as a member of a swarm: its worker, its seat among the managers while it has one, and what
-//! follows from what managers say of it.
+//! The node as a swarm member: its worker, its manager if it has one, and its reactions to the
+//! managers' updates.
 //!
-//! | managers say | the node |
+//! | event | the node |
 //! |---|---|
-//! | other managers, other roots | keeps them |
-//! | its certificate is to say another role, or the root is rotated | renews it |
-//! | its certificate says manager, and it has no seat | takes one: opens the port, joins the raft group |
-//! | its certificate says worker, and it has a seat | gives it up, and erases the raft log |
-//! | nothing, but its manager was taken out of the group | goes on as a worker, until they do |
-//! | that nodes are lost, and its own manager leads | tells those nodes where it is |
-//! | it is no member any more | ends its tasks, and says so until it leaves |
+//! | the managers or roots change | saves them |
+//! | its role changes, or the root is rotated | renews its certificate |
+//! | it has a manager certificate but no manager | opens the port and joins the Raft group |
+//! | it has a worker certificate and a manager | stops the manager and erases the Raft log |
+//! | its manager was removed from the group | continues as a worker until managers update it |
+//! | nodes are lost, and its manager is the leader | announces its address to them |
+//! | it was removed from the swarm | stops its tasks and reports this until it leaves |
 
 #[cfg(not(manager))]
 mod no_seat;
@@ -48,19 +48,19 @@ use crate::seal_key;
 use crate::swarm::Machine;
 use crate::swarm::addressing::Place;
 
-/// How long to wait before what managers said is tried again, at first and at most.
+/// The initial and maximum delay before retrying a managers' update.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How long a join waits until the node takes part; Swarm's number.
+/// How long a join waits for the node to be ready, as in Swarm.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How the node's requests are answered from now on.
+/// Switches the node's request routes.
 pub(crate) type Show = Box<dyn Fn(Part) + Send + Sync>;
 
 /// An active member.
 pub(crate) struct Member {
     common: Arc<Common>,
-    /// Renews the certificate, and heeds what managers say.
+    /// Renews the certificate and applies managers' updates.
     following: [AbortOnDropHandle<()>; 5],
 }
 
@@ -78,12 +78,12 @@ struct Common {
     worker: Worker,
     seat: Mutex<Option<Seat>>,
     seated: watch::Sender<bool>,
-    /// Why the node has not the role yet that its certificate says.
+    /// Why the node does not have its certificate's role yet.
     delayed: watch::Sender<Option<Error>>,
     trouble: watch::Sender<Option<Error>>,
 }
 
-/// What a member is made of.
+/// A member's parts.
 pub(crate) struct Parts {
     pub(crate) machine: Arc<Machine>,
     pub(crate) place: Place,
@@ -111,7 +111,7 @@ fn own_addresses(place: &Place) -> Vec<String> {
 }
 
 impl Member {
-    /// Starts to work. With a manager, its port is opened first: it is what the worker asks.
+    /// Starts the member. A manager's port opens first, since the worker connects to it.
     pub(crate) async fn start(parts: Parts, manager: Option<OwnManager>) -> Result<Self> {
         let Parts { machine, place, identity, remotes, mut description, show } = parts;
         description.issuer = identity.current().issuer;
@@ -197,22 +197,22 @@ impl Member {
         Self { common, following }
     }
 
-    /// Where it is in its swarm.
+    /// Its membership.
     pub(crate) fn place(&self) -> Place {
         self.common.place()
     }
 
-    /// What it does for tasks.
+    /// Its worker.
     pub(crate) fn worker(&self) -> &Worker {
         &self.common.worker
     }
 
-    /// What its certificate says.
+    /// Its certified identity.
     pub(crate) fn peer(&self) -> Peer {
         self.common.identity.current().peer
     }
 
-    /// Until when its certificate is good.
+    /// Its certificate's expiry.
     pub(crate) fn certificate_until(&self) -> Time {
         self.common.identity.current().validity.until
     }
@@ -222,7 +222,7 @@ impl Member {
         *self.common.worker.standing().borrow() == Standing::Unknown
     }
 
-    /// Comes back when managers know the node, and it is one of them where it is to be.
+    /// Waits until the node is registered, and is a manager if `role` requires it.
     pub(crate) async fn ready(&self, role: NodeRole) -> Result<()> {
         let mut standing = self.common.worker.standing();
         let mut seated = self.common.seated.subscribe();
@@ -233,7 +233,7 @@ impl Member {
                 let _ = seated.wait_for(|seated| *seated).await;
             }
         };
-        // That the managers don't take it is no matter of time.
+        // Waiting does not help after a refusal.
         let refused = |error: &Option<Error>| {
             error.as_ref().is_some_and(|error| error.kind == ErrorKind::FailedPrecondition)
         };
@@ -266,12 +266,12 @@ impl Member {
         self.common.remotes.list()
     }
 
-    /// Why it takes no part any more.
+    /// Why it no longer participates.
     pub(crate) fn trouble(&self) -> Option<Error> {
         self.common.trouble.borrow().clone().or_else(|| self.common.identity.check_expiry().err())
     }
 
-    /// Stops: says goodbye if somebody stays to hear it, hands the lead over, ends the tasks.
+    /// Notifies any remaining managers, transfers leadership and stops the tasks.
     pub(crate) async fn stop(&self, parting: Parting) {
         self.following.iter().for_each(AbortOnDropHandle::abort);
         let seat = self.common.seat.lock().await.take();
@@ -283,7 +283,7 @@ impl Member {
     }
 }
 
-/// Has the worker speak with another manager whenever one can't serve it.
+/// Switches the worker to another manager whenever one cannot serve it.
 async fn change_managers(remotes: Arc<Remotes>, unserved: Arc<Notify>) {
     loop {
         unserved.notified().await;
@@ -307,7 +307,7 @@ impl Common {
         });
     }
 
-    /// Takes or gives up the seat, as the certificate says.
+    /// Starts or stops the manager to match the certificate.
     async fn follow_role(&self) -> Result<()> {
         let credentials = self.identity.current();
         let issuer = credentials.issuer;
@@ -317,7 +317,7 @@ impl Common {
         let mut seat = self.seat.lock().await;
         match (credentials.peer.role, seat.is_some()) {
             (NodeRole::Manager, false) => {
-                // Its data is of no use to the others, and is not erased without being asked.
+                // Its data is of no use to the others, and is erased only on request.
                 if let Some(trouble) = self.trouble.borrow().clone() {
                     return Err(trouble);
                 }
@@ -341,7 +341,7 @@ impl Common {
     }
 }
 
-/// Heeds what managers say, and takes or gives up the seat when the certificate changes.
+/// Applies managers' updates, and starts or stops the manager when the certificate changes.
 async fn follow(
     common: Arc<Common>,
     mut standing: watch::Receiver<Standing>,
@@ -394,8 +394,8 @@ async fn sleep(wait: Option<Duration>) {
 }
 
 impl Common {
-    /// The manager takes no part in the swarm any more, for that reason. Its worker goes on with other
-    /// managers, who may say that the node is to be a worker: then all is well.
+    /// The manager has left the swarm with `error`. The worker continues with other managers, and a
+    /// demotion from them clears the error.
     async fn lose_seat(&self, error: Error) {
         tracing::error!(%error, "this node's manager no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
@@ -406,7 +406,7 @@ impl Common {
         }
     }
 
-    /// The node is no member any more; what it runs ends.
+    /// The node was removed: stops everything.
     async fn end(&self, error: Error) {
         tracing::error!(%error, "this node no longer participates in the swarm");
         self.trouble.send_replace(Some(error));

@@ -1,9 +1,8 @@
 //! The swarm's port: where nodes reach this manager, over TLS.
 //!
-//! Who calls is told by the certificate that was shown, or by there being none, and goes with every
-//! request as its [`Caller`]. Strangers get no further than the handshake for free: it has a time
-//! limit, and so many may be under way at once. Where there are more, the first to come have to go: those
-//! who connect and say nothing keep nobody out.
+//! The client certificate, or its absence, determines each request's [`Caller`]. Handshakes have a
+//! timeout and a concurrency limit. At the limit the oldest are dropped, so silent connections
+//! cannot lock others out.
 
 #[cfg(manager)]
 mod serve;
@@ -30,21 +29,20 @@ use crate::identity::Identity;
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes that are under way at once. Each holds a file and some ten KB. A node's takes milliseconds:
-/// so many others don't come in between, but from who does nothing else.
+/// The most concurrent handshakes. Each holds a descriptor and tens of KB. A node's takes
+/// milliseconds, so only a deliberate flood can evict it.
 const HANDSHAKES_MAX: usize = 128;
-/// Connections of those who have shown a certificate, and of those who have not: a join needs one
-/// for a moment.
+/// The most connections with a certificate, and without one, which a join needs briefly.
 const NODES_MAX: usize = 20_000;
 const STRANGERS_MAX: usize = 128;
-/// How long a stranger may stay: a join asks twice.
+/// The lifetime of an anonymous connection: a join makes two calls.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections that wait in the kernel to be accepted.
 const BACKLOG: u32 = 1024;
 /// How long to wait when no more files can be opened.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The open port. Dropped, it is closed, and what goes over it ends.
+/// The open port. Dropping it closes it and its connections.
 pub(crate) struct Port {
     stop: CancellationToken,
     _accepting: AbortOnDropHandle<()>,
@@ -57,7 +55,7 @@ pub(crate) struct Bound {
 }
 
 impl Bound {
-    /// Takes the port. Port 0 is any that is free.
+    /// Binds the port; 0 picks a free one.
     pub(crate) fn new(addr: SocketAddr) -> Result<Self> {
         let listener = listen(addr).map_err(|error| not_opened(addr, &error))?;
         let addr = listener.local_addr().map_err(|error| not_opened(addr, &error))?;
@@ -107,7 +105,7 @@ fn not_opened(addr: SocketAddr, error: &io::Error) -> Error {
         .hint("free the port, or choose another with --listen-addr IP:PORT")
 }
 
-/// What every connection needs.
+/// State shared by connections.
 #[derive(Clone)]
 struct Door {
     identity: Arc<Identity>,
@@ -149,7 +147,7 @@ impl Door {
         Ok((Box::new(stream), caller))
     }
 
-    /// Serves a connection from now on, by itself.
+    /// Serves a connection in its own task.
     fn lead_in(self, stream: Connection, caller: Caller) {
         let Self { router, stop, nodes, strangers, .. } = self;
         let serving = serve(stream, router, caller);
@@ -169,7 +167,7 @@ impl Door {
     }
 }
 
-/// Those who are received while there is room: for one more, the first to come has to go.
+/// A bounded set of tasks that evicts the oldest when full.
 struct Guests {
     max: usize,
     here: Mutex<VecDeque<AbortHandle>>,
@@ -198,12 +196,12 @@ mod tests {
 
     use super::*;
 
-    /// Says its name when it goes.
+    /// Sends its name on drop.
     struct Guest(&'static str, mpsc::UnboundedSender<&'static str>);
 
     impl Drop for Guest {
         fn drop(&mut self) {
-            // At the end of the test nobody listens any more.
+            // The receiver is gone at the end of the test.
             let _ = self.1.send(self.0);
         }
     }

@@ -24,12 +24,12 @@ use crate::connection::{self, Connection};
 use crate::identity::Identity;
 use crate::port;
 
-/// Managers that are kept; a swarm has seven at most that make sense.
+/// The most managers remembered; a sensible swarm has at most seven.
 const MANAGERS_MAX: usize = 64;
 /// Bytes that may wait in each direction inside the process; gRPC's own flow control is finer.
 const PIPE_BYTES: usize = 64 << 10;
 
-/// How long a manager has to answer before the next one is tried beside it.
+/// How long a manager has to respond before the next one is tried too.
 const HEAD_START: Duration = Duration::from_millis(500);
 /// A node leaves its own manager when that fails it twice within this time. One failure is normal at
 /// each change of leader.
@@ -44,7 +44,7 @@ pub(crate) struct Remotes {
 
 #[derive(Default)]
 struct State {
-    /// The one to ask first comes first.
+    /// In order of preference.
     managers: Vec<String>,
     /// Addresses from the user, tried last. Behind NAT they may be the only ones that work.
     fallbacks: Vec<String>,
@@ -65,7 +65,7 @@ enum Line {
 /// The manager in this process.
 struct Own {
     router: Router,
-    /// Ends the connections to it: what goes on over them would speak with a manager that is none any more.
+    /// Closes its connections, which would otherwise keep reaching a former manager.
     open: CancellationToken,
     /// When it last could not serve the node.
     failed_at: Option<Instant>,
@@ -80,7 +80,7 @@ impl Drop for Own {
 }
 
 impl Remotes {
-    /// Those that the file names.
+    /// Loads the saved list.
     pub(crate) fn load(file: PathBuf) -> io::Result<Self> {
         let managers = match std::fs::read(&file) {
             Ok(text) => serde_json::from_slice(&text).map_err(io::Error::other)?,
@@ -93,7 +93,7 @@ impl Remotes {
         })
     }
 
-    /// These are the managers now. The one that was spoken to last stays the first to be asked.
+    /// Replaces the managers. The last one used stays first.
     pub(crate) fn set(&self, mut managers: Vec<String>) {
         managers.truncate(MANAGERS_MAX);
         let mut state = self.state.lock();
@@ -114,8 +114,8 @@ impl Remotes {
         }
     }
 
-    /// A manager is there, as another node says: it is the last to be asked. All others may be gone, after a
-    /// backup was restored elsewhere; whoever answers has to prove to be a manager.
+    /// Appends a manager that another node announced. All others may be gone after a backup was
+    /// restored elsewhere. It must still authenticate as a manager.
     pub(crate) fn hear_of(&self, manager: String) {
         let managers = &mut self.state.lock().managers;
         if managers.len() < MANAGERS_MAX && !managers.contains(&manager) {
@@ -140,7 +140,7 @@ impl Remotes {
         state.managers.iter().chain(fallbacks).cloned().collect()
     }
 
-    /// From now on the manager in this process is asked, or no longer.
+    /// Sets or clears the manager in this process.
     pub(crate) fn set_own(&self, own: Option<Router>) {
         let open = CancellationToken::new();
         self.state.lock().own =
@@ -235,7 +235,7 @@ impl Remotes {
         None
     }
 
-    /// That manager answered: it is the first to be asked again.
+    /// Moves a manager that responded to the front.
     fn answered(&self, manager: &str) {
         let mut state = self.state.lock();
         if let Some(at) = state.managers.iter().position(|known| known == manager) {
@@ -243,7 +243,7 @@ impl Remotes {
         }
     }
 
-    /// That manager can't be reached: it is the last to be asked again.
+    /// Moves an unreachable manager to the back.
     fn failed(&self, manager: &str) {
         let mut state = self.state.lock();
         if let Some(at) = state.managers.iter().position(|known| known == manager) {
@@ -251,9 +251,9 @@ impl Remotes {
         }
     }
 
-    /// A connection to the first manager that `connect` reaches. All are tried, each `head_start` after
-    /// the one before it, or at once if that one failed: a machine that is gone refuses nothing, and nodes have
-    /// to be back before managers give them up.
+    /// A connection to the first manager that `connect` reaches. All are tried, each `head_start`
+    /// after the one before it, or at once if that one failed: a dead machine sends no refusal, and
+    /// nodes must reconnect before they are marked down.
     async fn reach<T, C: Future<Output = io::Result<T>>>(
         &self,
         head_start: Duration,
@@ -359,7 +359,7 @@ mod tests {
         names.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    /// What reaching does where these managers refuse, those are gone, and the others answer.
+    /// The result of `reach` if some managers refuse, some are gone and the rest respond.
     async fn reached(remotes: &Remotes, refuse: &[&str], gone: &[&str]) -> Option<String> {
         let connect = |manager: String| async move {
             if gone.contains(&manager.as_str()) {

@@ -1,5 +1,5 @@
-//! A swarm out of a backup: this node is its only manager. The others find it where a manager was that they
-//! knew, or are told where it is.
+//! Restores a swarm from a backup, with this node as its only manager. Other nodes find it at a
+//! former manager's address or through an announcement.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::identity::Identity;
 use crate::swarm::Swarm;
 use crate::swarm::addressing::Place;
 
-/// How long managers of the swarm as it was have to say that they are there still. They are as near as
-/// those of any swarm; most are gone, and answer nothing.
+/// How long to wait for the backup's managers to show that they are alive. Live ones are nearby;
+/// most are gone and never respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// What `swarm init --restore` is told.
+/// The arguments of `swarm init --restore`.
 pub(crate) struct Restore<F> {
     pub(crate) file: F,
     pub(crate) key: String,
@@ -31,7 +31,7 @@ pub(crate) struct Restore<F> {
 }
 
 impl Swarm {
-    /// Makes a swarm of a backup.
+    /// Restores a swarm.
     pub(crate) async fn restore(
         self: &Arc<Self>,
         restore: Restore<impl AsyncRead + Send + Unpin + 'static>,
@@ -81,11 +81,11 @@ impl Swarm {
     }
 }
 
-/// Refuses to make a swarm a second time: its nodes would follow the one or the other.
+/// Refuses to duplicate a live swarm, whose nodes would split between the two.
 async fn refuse_living(identity: &Identity, managers: Vec<String>) -> Result<()> {
     let ask = async |manager: String| {
         let answer = tokio::time::timeout(ANSWER_LIMIT, identity.connect(&manager)).await;
-        // Who has shown a manager's certificate of this very swarm is one.
+        // A manager certificate of this swarm is proof enough.
         matches!(answer, Ok(Ok(_))).then_some(manager)
     };
     let mut answers: FuturesUnordered<_> = managers.into_iter().map(ask).collect();

@@ -1,8 +1,8 @@
-//! Which service answers a request: gRPC by HTTP/2, Docker's API by HTTP/1.1, the page and
-//! metrics on sockets of their own.
+//! Routes requests: gRPC on HTTP/2, Docker's API on HTTP/1.1, and the web UI and metrics on their
+//! own sockets.
 //!
-//! Who asks goes with every request to the services, which decide what they may. Docker's API asks them
-//! in its client's name: it has a way of its own to them for each.
+//! Every request carries its caller, and the services authorize it. Docker's API calls them on its
+//! client's behalf, over a separate channel per client.
 
 use std::sync::{Arc, OnceLock};
 
@@ -27,11 +27,11 @@ use crate::memory;
 #[cfg(not(manager))]
 use crate::worker_only::docker_api;
 
-/// The node's part in its swarm, as far as requests go.
+/// The node's swarm role, for routing.
 pub(crate) enum Part {
-    /// It has none.
+    /// No swarm.
     None,
-    /// It is a manager, once it is unlocked.
+    /// A locked manager.
     Locked,
     /// It runs tasks, and shows their logs.
     Worker {
@@ -40,7 +40,7 @@ pub(crate) enum Part {
         /// Why it is not a manager although it should be, such as a disk that failed.
         delayed: watch::Receiver<Option<Error>>,
     },
-    /// It manages.
+    /// A manager.
     #[cfg(manager)]
     Manager(Arc<skep_manager::Manager>),
 }
@@ -58,13 +58,13 @@ struct Inner {
     hosted_page: OnceLock<Arc<dyn WebUi>>,
 }
 
-/// Who is at the other end of a connection.
+/// A connection's client.
 pub(crate) struct Client {
     pub(crate) guard: Guard,
-    /// Whom the connection proved them to be. A request may say that it is somebody else's.
+    /// The authenticated caller. A request's token may override it.
     caller: Caller,
     remote: Remote,
-    /// Docker's API to them, made when they first ask for it.
+    /// Its Docker API, created on first use.
     docker: OnceLock<Router>,
 }
 
@@ -79,8 +79,8 @@ impl Routes {
         Self(Arc::default())
     }
 
-    /// From now on the node's own services answer, and of the swarm's what `part` says. Outside a swarm,
-    /// refusals carry `join_warning` as their hint.
+    /// Serves the node's own services, and the swarm services for `part`. Outside a swarm, refusals
+    /// carry `join_warning` as their hint.
     pub(crate) fn set_grpc(
         &self,
         own: Services,
@@ -88,7 +88,7 @@ impl Routes {
         conditions: skep_api::NodeConditions,
         join_warning: watch::Receiver<Option<String>>,
     ) {
-        // Each set of tonic's services brings an answer for all other calls; there can be one.
+        // Each tonic router has a fallback, and merging allows only one.
         let own = own.into_axum_router().reset_fallback();
         let own = own.layer(from_fn_with_state(conditions, crate::disk_probe::explain_errors));
         let routes = match part {
@@ -122,8 +122,8 @@ impl Routes {
         *self.0.grpc.write() = routes;
     }
 
-    /// What is counted here, for the users of the node's own sockets and of its address for metrics. It
-    /// names all services: no one's role is enough for it.
+    /// Sets the metrics for the node's own sockets and its metrics address. They name all services,
+    /// so no role grants access to them.
     pub(crate) fn set_metrics(&self, metrics: Router) {
         // Once, at the start.
         let _ = self.0.metrics.set(metrics);
@@ -141,8 +141,7 @@ impl Routes {
         let _ = self.0.hosted_page.set(hosted);
     }
 
-    /// The services as somebody asks them who does it for `caller`, by the routes there are at the time of
-    /// each request.
+    /// The services on behalf of `caller`, using the current routes for each request.
     pub(crate) fn grpc_for(&self, caller: Caller, remote: Remote) -> Router {
         let routes = self.clone();
         Router::new().fallback(move |mut request: Request<Body>| async move {
@@ -152,7 +151,7 @@ impl Routes {
         })
     }
 
-    /// Docker's API to that caller.
+    /// Docker's API for `caller`.
     fn docker_to(&self, caller: Caller, remote: &Remote) -> Router {
         let docker = docker_api(memory::channel(self.grpc_for(caller, remote.clone())));
         if caller == Caller::Local { self.metrics().merge(docker) } else { docker }
@@ -162,7 +161,7 @@ impl Routes {
         self.0.grpc.read().clone()
     }
 
-    /// Answers a client's request.
+    /// Handles a client's request.
     pub(crate) async fn answer(
         &self,
         mut request: Request<hyper::body::Incoming>,
@@ -205,15 +204,15 @@ impl Routes {
 const NOBODY: &str = "Permission denied: a client certificate or a token (`SKEP_TOKEN`) is required; an administrator \
  creates one with `skep access create`";
 
-/// Whom a request names by its token. Then it is theirs, whoever the connection's is: a token is never
-/// shown to have more rights than it gives. One that can't be read is nobody's.
+/// The caller that a request's token names. It replaces the connection's, so a token never gains
+/// extra rights. An unreadable token has none.
 fn named(headers: &HeaderMap) -> Option<Caller> {
     let shown = headers.get(header::AUTHORIZATION)?.as_bytes();
     let token = shown.strip_prefix(b"Bearer ");
     Some(token.map_or(Caller::Stranger, |token| Caller::User(Digest::of(token))))
 }
 
-/// Lets nobody but the users of the node's own sockets pass: only managers know others.
+/// Admits only users of the node's own sockets: only managers know other users.
 async fn local(request: extract::Request, next: Next) -> Response<Body> {
     match request.extensions().get() {
         Some(Caller::Local) => next.run(request).await,
@@ -228,7 +227,7 @@ async fn refuse(error: Error) -> Response<Body> {
     skep_wire::to_status(&error).into_http()
 }
 
-/// What every cluster command answers on a node that is in no swarm.
+/// The error of cluster commands outside a swarm.
 pub(crate) fn no_swarm() -> Error {
     Error::new(
         ErrorKind::Unavailable,
@@ -237,7 +236,7 @@ pub(crate) fn no_swarm() -> Error {
     )
 }
 
-/// What they answer on a worker.
+/// Their error on a worker.
 pub(crate) fn no_manager() -> Error {
     Error::new(
         ErrorKind::Unavailable,
@@ -246,7 +245,7 @@ pub(crate) fn no_manager() -> Error {
     )
 }
 
-/// What they answer on a manager that waits for its key.
+/// Their error on a locked manager.
 pub(crate) fn locked() -> Error {
     Error::new(
         ErrorKind::Unavailable,

@@ -1,4 +1,4 @@
-//! The machine and the process: what it is, what it allows, and what to warn of.
+//! The machine and the process: description, limits and warnings.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ const MAP_COUNT_WANTED: u64 = 65_530;
 /// Secrets are locked into memory, a page or more each.
 const MEMLOCK_WANTED: u64 = 1 << 20;
 
-/// The components that the runtime runs, as OCI images name them.
+/// The supported platforms, by OCI name.
 const PLATFORMS: &[&str] = if cfg!(feature = "wasi-0-3") {
     &["wasip1", "wasip2", "wasip3"]
 } else {
@@ -63,7 +63,7 @@ pub(crate) fn describe(config: &NodeConfig) -> NodeDescription {
     description
 }
 
-/// What tasks can take of this process, whose own limits are set by then.
+/// The tasks' share of this process, whose own limits must be set first.
 fn process_limits(config: &NodeConfig) -> ProcessLimits {
     ProcessLimits {
         mappings: number("/proc/sys/vm/max_map_count").unwrap_or(u64::MAX),
@@ -90,20 +90,20 @@ pub(crate) fn memory() -> Bytes {
     Bytes::kib(kib.unwrap_or(0))
 }
 
-/// What all tasks together may hold: three quarters of the memory. The rest is for the node itself and the
+/// The limit for all tasks: three quarters of the memory. The rest is for the node itself and the
 /// kernel's caches.
 pub(crate) fn guest_memory() -> Bytes {
-    // Where nothing can be found out, nothing is limited.
+    // No limit if the size is unknown.
     usable_memory().map_or(Bytes(u64::MAX), |all| Bytes(all.0 / 4 * 3))
 }
 
-/// What compiling a component may take: half of the memory, for tasks seldom use all of theirs.
+/// The limit for compiling: half of the memory, since tasks seldom use all of theirs.
 #[cfg(feature = "compiler")]
 pub(crate) fn compile_memory() -> Bytes {
     usable_memory().map_or(Bytes(u64::MAX), |all| Bytes(all.0 / 2))
 }
 
-/// The machine's memory, or what the cgroup that this process is in leaves of it.
+/// The machine's memory, capped by this process's cgroup.
 fn usable_memory() -> Option<Bytes> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let all = match cgroup_limit(&groups, |group| {
@@ -141,7 +141,7 @@ fn lowest_port() -> u16 {
     start.and_then(|port| u16::try_from(port).ok()).unwrap_or(1024)
 }
 
-/// Takes all the open files the machine allows, and leaves no core dumps: they would hold secrets.
+/// Raises the open file limit to the maximum, and disables core dumps, which would hold secrets.
 pub(crate) fn set_limits() {
     let files = getrlimit(Resource::Nofile);
     let all = Rlimit { current: files.maximum, maximum: files.maximum };
@@ -154,7 +154,7 @@ pub(crate) fn set_limits() {
     }
 }
 
-/// What a person should know of the machine, with the remedy.
+/// Warnings about the machine, with fixes.
 pub(crate) fn warnings() -> Vec<String> {
     let mut warnings = Vec::new();
     if let Some(maps) = number("/proc/sys/vm/max_map_count").filter(|maps| *maps < MAP_COUNT_WANTED)
@@ -174,14 +174,14 @@ pub(crate) fn warnings() -> Vec<String> {
     warnings
 }
 
-/// Tells it that the node stops, and is back in a moment with the same process.
+/// Notifies the service manager of a restart within the same process.
 pub(crate) fn notify_reloading() {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let now_us = i128::from(now.tv_sec) * 1_000_000 + i128::from(now.tv_nsec) / 1000;
     notify(&format!("RELOADING=1\nMONOTONIC_USEC={now_us}"));
 }
 
-/// Tells a service manager that started the node with `Type=notify` where it stands.
+/// Sends the node's state to a `Type=notify` service manager.
 pub(crate) fn notify(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let send = || -> std::io::Result<()> {
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(cgroup_limit("0::/a/b/c\n", read), Some(Bytes(1000)));
         assert_eq!(cgroup_limit("0::/x\n", read), None);
         assert_eq!(cgroup_limit("0::/\n", read), None);
-        // The older kind of cgroups is not looked at.
+        // cgroup v1 is ignored.
         assert_eq!(cgroup_limit("1:memory:/a\n", read), None);
     }
 }

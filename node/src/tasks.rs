@@ -1,4 +1,4 @@
-//! What users ask of the tasks that run on this node: what they use, and files in their folders.
+//! Requests for the usage and files of this node's tasks.
 
 use skep_api::{Error, Id, Result, Task};
 use skep_wire::{pb, to_status};
@@ -10,10 +10,10 @@ use tonic::{Status, Streaming};
 use crate::routes::no_swarm;
 use crate::swarm::{State, Swarm};
 
-/// Pieces of a file that wait for a slow client; the file is read no further then.
+/// The chunks queued for a slow client before reading pauses.
 const PIECES_WAITING_MAX: usize = 4;
 
-/// What a task uses.
+/// A task's usage.
 pub(crate) async fn usage(swarm: &Swarm, task: &str) -> Result<pb::TaskUsageResponse> {
     let id = task_id(task)?;
     let state = swarm.state().await;
@@ -26,7 +26,7 @@ pub(crate) async fn usage(swarm: &Swarm, task: &str) -> Result<pb::TaskUsageResp
     })
 }
 
-/// Writes a file as it comes in; answers how long it is.
+/// Writes a streamed file and returns its length.
 pub(crate) async fn put_file(
     swarm: &Swarm,
     mut stream: Streaming<pb::PutFileRequest>,
@@ -81,8 +81,7 @@ enum How {
     Create,
 }
 
-/// Opened while the node is held to be a member, and used when it may not be any more: a file outlives
-/// its task.
+/// Opens a file under the membership lock. The file stays usable afterwards, even beyond its task.
 async fn open(swarm: &Swarm, task: &str, path: &str, how: How) -> Result<TaskFile> {
     let id = task_id(task)?;
     let state = swarm.state().await;

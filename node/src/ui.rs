@@ -1,5 +1,4 @@
-//! Where the page is served: at the address that the daemon was given, else on loopback from the moment
-//! that somebody first wants to see it.
+//! Serves the web UI at the configured address, or else on loopback from its first use.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,9 +19,9 @@ use crate::routes::{Routes, locked, no_manager, no_swarm};
 use crate::swarm::{State, Swarm};
 use crate::tls::Tls;
 
-/// The page's socket, and who may come in there.
+/// The web UI's socket and access control.
 pub(crate) struct Ui {
-    /// As it was stated, `host:port`.
+    /// The configured `host:port`.
     stated: Option<String>,
     acceptor: Option<Tls>,
     door: Arc<Door>,
@@ -32,7 +31,7 @@ pub(crate) struct Ui {
 }
 
 impl Ui {
-    /// Sets up the page; nobody listens yet. `stop` ends it.
+    /// Sets up the web UI without listening yet. `stop` ends it.
     pub(crate) fn new(
         config: &NodeConfig,
         routes: &Routes,
@@ -53,7 +52,7 @@ impl Ui {
         Ok(Self { stated, acceptor, door, routes, stop, bound })
     }
 
-    /// Opens the socket if the daemon was told where.
+    /// Opens the socket if an address is configured.
     pub(crate) async fn open_stated(&self) -> Result<()> {
         if self.stated.is_none() {
             return Ok(());
@@ -95,7 +94,7 @@ impl Ui {
         bind(crate::host_ports::UI_PORT).or_else(|_| bind(0))
     }
 
-    /// What browsers reach it by. Where it listens on all addresses, `node` is that which others know.
+    /// The URL for browsers. A wildcard listener uses `node`, the advertised address.
     fn url(&self, bound: SocketAddr, node: &str) -> String {
         let scheme = if self.acceptor.is_some() { "https" } else { "http" };
         let host = match self.stated.as_deref().and_then(name) {
@@ -132,7 +131,7 @@ fn name(stated: &str) -> Option<String> {
 }
 
 impl Swarm {
-    /// Lets somebody see the page, if there is one here, and do there what `caller` may.
+    /// Grants access to the web UI, if this node has one, with the rights of `caller`.
     pub(crate) async fn open_page(&self, caller: Caller) -> Result<pb::OpenPageResponse> {
         let state = self.state().await;
         let member = match &*state {

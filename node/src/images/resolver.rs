@@ -11,7 +11,7 @@ pub(crate) struct Resolver {
     pub(crate) images: ImageStore,
     #[cfg(feature = "compiler")]
     pub(crate) runtime: skep_runtime::Runtime,
-    /// Knows who signs what was compiled.
+    /// Provides the signing identity.
     #[cfg(feature = "compiler")]
     pub(crate) dialer: crate::dialer::Dialer,
 }

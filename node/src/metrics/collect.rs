@@ -1,4 +1,4 @@
-//! Reads what there is to tell.
+//! Collects the metrics.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use super::table::{self, Metric};
 use crate::member::Member;
 use crate::swarm::{State, Swarm};
 
-/// The page as it is now.
+/// The current metrics.
 pub(super) async fn text(swarm: &Swarm) -> String {
     let mut page = Page::default();
     page.family(&table::BUILD).add(&[env!("CARGO_PKG_VERSION")], 1);
@@ -72,7 +72,7 @@ fn otlp(page: &mut Page, exporter: Option<&Exporter>) {
     }
 }
 
-/// What Prometheus' own libraries tell of a process, under their names.
+/// The standard process metrics of Prometheus client libraries.
 fn process(page: &mut Page) {
     let (cpu, memory) = skep_worker::process_use();
     page.family(&table::CPU).add_time(&[], cpu);
@@ -124,7 +124,7 @@ fn services(page: &mut Page, services: &[(String, ServiceLoad)]) {
     services.iter().for_each(|(name, load)| throttled.add_time(&[name], load.throttled));
     let mut requests = page.family(&table::REQUESTS);
     for (name, ServiceLoad { requests: counts, .. }) in services {
-        // Read one after the other, while requests go on.
+        // The counters are not read atomically.
         requests.add(&[name, "ok"], counts.served.saturating_sub(counts.failed));
         requests.add(&[name, "failed"], counts.failed);
         requests.add(&[name, "refused"], counts.refused);

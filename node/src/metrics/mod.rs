@@ -1,10 +1,9 @@
-//! What the node measures, for Prometheus: `/metrics` on its socket, and on an address of its own if it is
-//! given one.
+//! Prometheus metrics: `/metrics` on the node's socket, and on an optional separate address.
 //!
-//! Nothing is done for it while nobody asks: what can be read is read at that moment, what can't is counted
-//! where it happens. All that there is is described in [`table`], from which `docs/metrics.md` is made.
-//! `prometheus-client` would write this as OpenMetrics, whose counters have names that `promtool check
-//! metrics` does not take; the plain format is a page of code.
+//! There is no background work: values are read at scrape time, or else counted where they occur.
+//! [`table`] describes all metrics and generates `docs/metrics.md`. `prometheus-client` would write
+//! OpenMetrics, whose counter names `promtool check metrics` rejects; the plain format takes a page
+//! of code.
 
 #[cfg(manager)]
 mod backups;
@@ -31,13 +30,13 @@ use http::header;
 
 use crate::swarm::Swarm;
 
-/// How many services, and how many other nodes, have series of their own: what a Prometheus takes from one
-/// node without a thought. What is more is counted together.
+/// The most services, and peers, with their own series: a cardinality that Prometheus handles
+/// easily per node. The rest are aggregated.
 const NAMED_MAX: usize = 500;
-/// The name of all others together.
+/// The name of the aggregate.
 const OTHERS: &str = "(others)";
 
-/// Answers `GET /metrics`.
+/// Serves `GET /metrics`.
 pub(crate) fn router(swarm: Arc<Swarm>) -> Router {
     Router::new().route("/metrics", get(answer)).with_state(swarm)
 }
@@ -47,7 +46,7 @@ async fn answer(State(swarm): State<Arc<Swarm>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }
 
-/// What belongs to the first [`NAMED_MAX`] names, and the rest as one.
+/// The values of the first [`NAMED_MAX`] names, and the sum of the rest.
 fn bounded<K: ToString, T: AddAssign + Default>(all: BTreeMap<K, T>) -> Vec<(String, T)> {
     let mut named: Vec<(String, T)> = Vec::with_capacity(all.len().min(NAMED_MAX + 1));
     for (name, value) in all {

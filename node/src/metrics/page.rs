@@ -11,14 +11,14 @@ use super::table::{Kind, Metric};
 #[derive(Default)]
 pub(super) struct Page(String);
 
-/// The values of one metric. They stand together: the format wants it.
+/// The samples of one metric, which the format requires to be adjacent.
 pub(super) struct Family<'a> {
     page: &'a mut String,
     metric: &'static Metric,
 }
 
 impl Page {
-    /// Begins with a metric, whose values come next.
+    /// Starts a metric; its samples follow.
     pub(super) fn family(&mut self, metric: &'static Metric) -> Family<'_> {
         let Metric { name, kind, help, .. } = metric;
         self.put(format_args!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.name()));
@@ -41,7 +41,7 @@ impl Page {
 }
 
 impl Family<'_> {
-    /// A value, with those of the metric's labels.
+    /// Adds a sample with its label values.
     pub(super) fn add(&mut self, labels: &[&str], value: u64) {
         self.line("", labels, "", format_args!("{value}"));
     }
@@ -51,7 +51,7 @@ impl Family<'_> {
         self.line("", labels, "", format_args!("{}", time.as_secs_f64()));
     }
 
-    /// How many things took how long.
+    /// Adds a duration histogram.
     pub(super) fn add_durations(&mut self, labels: &[&str], durations: &DurationCounts) {
         debug_assert!(self.metric.kind == Kind::Histogram, "{}", self.metric.name);
         let mut total = 0;
@@ -82,7 +82,7 @@ impl Family<'_> {
 }
 
 fn put(page: &mut String, text: std::fmt::Arguments<'_>) {
-    // A string takes all that there is memory for.
+    // Writing to a String cannot fail.
     let _ = page.write_fmt(text);
 }
 

@@ -1,4 +1,4 @@
-//! What managers tell: of themselves, and the one that leads of the swarm.
+//! Metrics of each manager, and the leader's metrics of the swarm.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;

@@ -1,6 +1,6 @@
-//! All metrics there are. `docs/metrics.md` is made of this table.
+//! All metrics. `docs/metrics.md` is generated from this table.
 
-/// What is known of a metric.
+/// A metric's description.
 #[derive(Debug)]
 pub(super) struct Metric {
     pub(super) name: &'static str,
@@ -10,14 +10,14 @@ pub(super) struct Metric {
     pub(super) help: &'static str,
 }
 
-/// What can be done with the values of a metric.
+/// A metric's type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// They only rise, until the node starts anew.
+    /// Only increases, until the node restarts.
     Counter,
-    /// They are as they are.
+    /// A current value.
     Gauge,
-    /// They tell how many things took how long.
+    /// A distribution of durations.
     Histogram,
 }
 
@@ -42,14 +42,14 @@ impl Metric {
     }
 }
 
-/// Makes a constant of each metric, and a list of them for each part of the page.
+/// Defines a constant per metric, and a list per section.
 macro_rules! metrics {
     ($($title:literal {
         $($metric:ident = $kind:ident $name:literal [$($label:literal)*] $help:literal;)*
     })*) => {
         $($(pub(super) const $metric: Metric =
             Metric::new($name, Kind::$kind, &[$($label),*], $help);)*)*
-        /// All of them, by who tells them.
+        /// All metrics, by source.
         #[cfg(test)]
         const PARTS: &[(&str, &[Metric])] = &[$(($title, &[$($metric),*])),*];
     };

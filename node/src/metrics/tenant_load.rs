@@ -1,4 +1,4 @@
-//! What tenants use on this node.
+//! Tenants' usage on this node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

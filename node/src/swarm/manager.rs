@@ -15,7 +15,7 @@ use crate::port::Bound;
 use crate::routes::{Part, locked, no_swarm};
 
 impl Machine {
-    /// What this node's manager is to know.
+    /// The config of this node's manager.
     pub(crate) fn manager_config(
         &self,
         node: Id<Node>,
@@ -43,7 +43,7 @@ impl Swarm {
         state.refuse_member()?;
         let (bound, place) =
             Place::new(&init.advertise_addr, &init.listen_addr, &self.machine.options).await?;
-        // The rest of an init that was cut short: nobody was told of that swarm.
+        // Clear any interrupted init: that swarm was never reported.
         self.machine.folder.forget()?;
         let genesis = Genesis {
             cluster: init.spec,
@@ -62,7 +62,7 @@ impl Swarm {
         Ok(node_id)
     }
 
-    /// Who this node is to the swarm that its own manager made.
+    /// Issues this node's identity from its own new manager.
     pub(crate) fn certify(&self, manager: &Manager) -> Result<Arc<Identity>> {
         let key = NodeKey::generate()?;
         let issued = manager.issue_own(&key.request()?)?;
@@ -71,7 +71,7 @@ impl Swarm {
         Ok(Arc::new(identity))
     }
 
-    /// Takes part in a swarm whose only manager is its own.
+    /// Joins the swarm whose only manager is its own.
     pub(crate) async fn lead(
         self: &Arc<Self>,
         place: Place,
@@ -83,7 +83,7 @@ impl Swarm {
         self.member(place, identity, Some(manager)).await.map(State::Member)
     }
 
-    /// Goes on as the only manager of the swarm, with what this one has. Empty addresses stay as they are.
+    /// Becomes the swarm's only manager, with its local state. Empty addresses keep their values.
     pub(crate) async fn force_new_cluster(
         self: &Arc<Self>,
         advertise: &str,
@@ -123,7 +123,7 @@ impl Swarm {
         Ok(node_id)
     }
 
-    /// Unseals a manager's keys, and goes on.
+    /// Decrypts a manager's keys and resumes.
     pub(crate) async fn unlock(self: &Arc<Self>, key: &str) -> Result<()> {
         let mut state = self.state.write().await;
         let State::Locked(place) = &*state else {
@@ -175,7 +175,7 @@ impl Swarm {
     /// Loads the node's identity.
     fn known(&self, unlock_key: Option<&SecretBytes>) -> Result<Arc<Identity>> {
         let folder = &self.machine.folder;
-        // A worker's key is never sealed, though its old manager's may be.
+        // A worker's key is never encrypted, though its old manager's may be.
         let seals = match skep_manager::node_seals(&folder.manager(), unlock_key) {
             Err(error) if is_locked(&error) => Vec::new(),
             seals => seals?,
@@ -219,7 +219,7 @@ pub(super) fn refuse_leaving(manager: &Manager) -> Error {
     Error::new(ErrorKind::Unavailable, text).hint(hint)
 }
 
-/// Whether an error is that keys are sealed.
+/// Whether an error means locked keys.
 fn is_locked(error: &Error) -> bool {
     error.message == locked().message
 }
