@@ -1,21 +1,21 @@
-//! Which colour stands for which service.
+//! Assigns colours to services.
 //!
-//! It is the same on every screen, and stays while services come and go: a service has the colour that its
-//! id leads to, unless an older one has that or one much like it.
+//! A colour is the same in every browser and stable as services come and go. It derives from the
+//! service's ID, unless an older service has that colour or a similar one.
 
 use std::collections::BTreeMap;
 
 use skep_api::{Id, Service};
 
-/// Colours that an id can lead to, in a circle of degrees.
+/// The number of hues on the colour wheel.
 const HUES: u128 = 24;
-/// Who finds a colour taken goes so many on: far away, and in the end everywhere.
+/// The step after a collision: large, and eventually visiting every hue.
 const ON: u128 = 7;
-/// How far colours are from each other: as far as there is room for.
+/// Minimum hue distances, tried from the widest.
 const APART: [u16; 3] = [60, 30, 15];
 
 /// The colour of each service, in degrees. Two of the first eight are never neighbours; beyond two
-/// dozen there is nothing left to tell.
+/// dozen hues repeat.
 pub(crate) fn hues<'a>(services: impl Iterator<Item = &'a Service>) -> BTreeMap<Id<Service>, u16> {
     let mut services: Vec<_> = services.map(|s| (s.meta.created_at, s.id)).collect();
     services.sort_unstable();

@@ -1,5 +1,5 @@
-//! `POST /api/deploy`: a stack from a compose file that was pasted or dropped, with the files that came
-//! along. First it is told what would change.
+//! `POST /api/deploy`: deploys a pasted or dropped compose file and its companion files, after a
+//! preview of the changes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use skep_wire::{from_status, pb};
 use crate::api::Api;
 use crate::failure::Failure;
 
-/// Where the files are, as far as they know.
+/// The files' virtual directory.
 const FOLDER: &str = "/";
 
 #[derive(Debug, Deserialize)]
@@ -22,7 +22,7 @@ pub(crate) struct Deploy {
     /// The stack's name; may be empty if the file has one.
     stack: String,
     compose: String,
-    /// What else was dropped, by its name: env files, configs.
+    /// Other dropped files by name: env files, configs.
     #[serde(default)]
     files: BTreeMap<String, String>,
     then: Then,
@@ -31,7 +31,7 @@ pub(crate) struct Deploy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Then {
-    /// Only tell what would be done.
+    /// Only preview the changes.
     Tell,
     Deploy,
 }
@@ -93,8 +93,8 @@ async fn tenant_variables(api: &Api) -> BTreeMap<String, String> {
     }
 }
 
-/// What managers are asked, and what the file says without effect. The manager's own environment and
-/// files are none of a stack's business.
+/// The deploy request, and warnings about ignored settings. A stack must not see the manager's own
+/// environment or files.
 fn request(
     deploy: Deploy,
     env: BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! Errors as the page reads them: a status and `{"message": ..., "hint": ...}`.
+//! Errors for the web UI: a status and `{"message": ..., "hint": ...}`.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use skep_api::Error;
 use tonic::Status;
 
-/// An answer that says no.
+/// An error response.
 #[derive(Debug)]
 pub(crate) struct Failure(pub(crate) Error);
 
@@ -16,7 +16,7 @@ impl<E: Into<Error>> From<E> for Failure {
     }
 }
 
-/// What a service refused.
+/// Converts a gRPC error.
 pub(crate) fn refused(status: Status) -> Failure {
     Failure(skep_wire::from_status(&status))
 }

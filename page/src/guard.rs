@@ -1,9 +1,8 @@
-//! Which requests come from the page itself.
+//! Origin checks for the web UI.
 //!
-//! A browser sends cookies along with what any page of the same machine asks for, whatever its port, and
-//! a name that leads to this address today led elsewhere yesterday (DNS rebinding). So a request has to
-//! name the page's own host, by an address or a name that was stated, and one that changes anything has
-//! to come from a page of that host and port.
+//! Browsers send cookies with requests from any port of the same host, and a foreign name can be
+//! pointed at this address (DNS rebinding). So a request must name the web UI's host, by an address
+//! or the configured name, and a mutating request must originate from that host and port.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,16 +16,16 @@ use skep_api::{Error, ErrorKind, Remote, WebUiSettings};
 
 use crate::failure::Failure;
 
-/// Where the page is served.
+/// Where the web UI is served.
 #[derive(Debug, Clone)]
 pub struct Place {
-    /// The name that it may be asked for by, besides `localhost` and any address.
+    /// Its allowed host name, besides `localhost` and any address.
     pub name: Option<String>,
     /// How browsers reach it.
     pub transport: Transport,
 }
 
-/// How browsers reach the page.
+/// How browsers reach the web UI.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
     /// `http`
@@ -39,7 +38,7 @@ pub enum Transport {
 #[derive(Clone, Copy)]
 pub(crate) struct HostedPort(pub(crate) u16);
 
-/// What every answer says: nothing from elsewhere, and in nobody's frame.
+/// Headers of every response: no external resources, no framing.
 const HEADERS: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -88,7 +87,7 @@ pub(crate) async fn hosted(mut request: Request, next: Next) -> Result<Response,
     Ok(next.run(request).await)
 }
 
-/// Why a request is none of the page's own, if it is not.
+/// Why a request is not from the web UI, if it is not.
 fn refused(place: &Place, method: &Method, headers: &HeaderMap) -> Option<String> {
     let Some(host) = host(headers) else { return Some("the request has no Host".to_owned()) };
     let name = host.host().trim_start_matches('[').trim_end_matches(']');

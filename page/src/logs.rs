@@ -13,7 +13,7 @@ use skep_wire::pb;
 use crate::api::Api;
 use crate::failure::{Failure, refused};
 
-/// The last lines of each task: some screens full.
+/// The lines per task: a few screens.
 const TAIL: u64 = 200;
 
 #[derive(Deserialize)]
@@ -39,7 +39,7 @@ pub(crate) async fn follow(
     Query(Wanted { service, task, poll }): Query<Wanted>,
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Failure> {
-    // A browser that connects again says up to where it has read.
+    // A reconnecting browser sends its position.
     let read = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse::<u64>().ok());
     let mut request = pb::LogsRequest {
         follow: !poll,
@@ -66,7 +66,7 @@ pub(crate) async fn follow(
         let mut messages = messages?;
         match messages.message().await {
             Ok(Some(message)) => Some((Ok(event(&message)), Some(messages))),
-            // The browser would connect again and again to what has ended.
+            // Otherwise the browser would keep reconnecting.
             Ok(None) => Some((Ok(Event::default().event("end").data("all was read")), None)),
             Err(status) => {
                 Some((Ok(Event::default().event("broken").data(status.message())), None))

@@ -13,12 +13,12 @@ use crate::api::Api;
 use crate::failure::{Failure, refused};
 use crate::rows::nanos_to_millis;
 
-/// What of a config is shown: more than anybody reads on a page.
+/// The config bytes shown: more than a user reads in a browser.
 const CONFIG_BYTES_SHOWN: usize = 32 << 10;
 
 type Answer = Result<Json<Vec<Value>>, Failure>;
 
-/// With their content: configs are no secrets.
+/// With their content: configs are not secret.
 pub(crate) async fn configs(State(api): State<Api>) -> Answer {
     let answer = api.control().list_configs(pb::ListRequest::default()).await.map_err(refused)?;
     let show = |config: pb::Config| {
@@ -37,13 +37,13 @@ pub(crate) async fn configs(State(api): State<Api>) -> Answer {
     Ok(Json(answer.into_inner().configs.into_iter().map(show).collect()))
 }
 
-/// Whether a field of a browser gives back what it was given, but for what was typed: it knows text alone, and
-/// one kind of line ends.
+/// Whether a browser's text field preserves the data apart from edits: it supports only text with
+/// one kind of line ending.
 fn is_whole(data: &[u8]) -> bool {
     data.len() <= CONFIG_BYTES_SHOWN && !data.contains(&b'\r') && std::str::from_utf8(data).is_ok()
 }
 
-/// Their names alone: no answer of managers has more.
+/// Names only: managers never return the content.
 pub(crate) async fn secrets(State(api): State<Api>) -> Answer {
     let answer = api.control().list_secrets(pb::ListRequest::default()).await.map_err(refused)?;
     let show = |secret: pb::Secret| {

@@ -1,5 +1,5 @@
-//! What the page knows of each object, as JSON with a key: `task/ID`. It shows names and numbers, and no
-//! variable, argument or content, which may hold what is nobody's business.
+//! The web UI's view of each object, as JSON under a key such as `task/ID`. It has names and
+//! numbers, but no variables, arguments or content, which may be confidential.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ pub(crate) type Rows = BTreeMap<String, Arc<str>>;
 
 const TROUBLE: &str = "trouble";
 
-/// The row's text: the same as before if it says the same.
+/// The row's text, shared with `before` if unchanged.
 pub(crate) fn row(before: &Rows, key: String, value: Value) -> (String, Arc<str>) {
     let text = value.to_string();
     let same = before.get(&key).filter(|before| ***before == *text).cloned();
     (key, same.unwrap_or_else(|| text.into()))
 }
 
-/// What is to be told to somebody who has `before`: `{"KEY": row}`, and null for what is gone.
+/// The update for a client that has `before`: `{"KEY": row}`, with null for removed rows.
 pub(crate) fn difference(before: &Rows, now: &Rows) -> Option<String> {
     let is_new = |(key, row): &(&String, &Arc<str>)| {
         before.get(*key).is_none_or(|old| !Arc::ptr_eq(old, row) && old != *row)
@@ -32,7 +32,7 @@ pub(crate) fn difference(before: &Rows, now: &Rows) -> Option<String> {
     (!parts.is_empty()).then(|| format!("{{{}}}", parts.join(",")))
 }
 
-/// Managers can't answer: all other rows are as they were.
+/// Managers are unavailable; all other rows are unchanged.
 pub(crate) fn trouble(error: &Error) -> (String, Arc<str>) {
     let row = json!({ "message": error.message, "hint": error.hint });
     (TROUBLE.to_owned(), row.to_string().into())

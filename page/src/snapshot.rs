@@ -1,4 +1,4 @@
-//! One look at the swarm, as rows.
+//! A swarm snapshot, as rows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,12 +11,11 @@ use crate::api::Api;
 use crate::colors::hues;
 use crate::rows::{Progress, Rows, event, network, node, row, service, swarm, task};
 
-/// Services that are asked what they wait for at a time. Where more are in trouble, one cause is behind
-/// most of them.
+/// The most services explained per snapshot. If more are failing, most share one cause.
 const EXPLAINED_MAX: usize = 20;
 
-/// All rows as they are now. What did not change since `before` stays the same text in memory, so that
-/// nobody compares it again.
+/// All current rows. Rows unchanged since `before` share its allocation, which avoids comparing
+/// them again.
 pub(crate) async fn paint(
     api: &Api,
     told: &VecDeque<pb::Event>,
@@ -93,7 +92,7 @@ fn progress(service: &Service, running: u64, desired: u64, completed: u64) -> Pr
 /// The commands that exited with status 0, in the slots where nothing has run or failed since.
 fn finished(tasks: &[Task]) -> BTreeMap<Id<Task>, &Task> {
     let mut newest: BTreeMap<_, &Task> = BTreeMap::new();
-    // A successor that is on its way decides nothing yet, unless it cannot be placed.
+    // A starting successor decides nothing yet, unless it cannot be placed.
     let decides =
         |task: &&Task| task.status.state >= TaskState::Running || !task.status.err.is_empty();
     for task in tasks.iter().filter(decides) {
@@ -106,8 +105,8 @@ fn finished(tasks: &[Task]) -> BTreeMap<Id<Task>, &Task> {
     complete.filter(|task| task.desired < TaskState::Remove).map(|task| (task.id, task)).collect()
 }
 
-/// How many tasks of each service run and are to run. `service ls` counts those of lost nodes and those on
-/// their way out too, as Docker does: here a node's death is to be seen.
+/// Running and desired task counts per service. `service ls` follows Docker and includes stopping
+/// tasks and those of lost nodes; here a node failure must be visible.
 fn serving(tasks: &[Task], lost: &BTreeSet<Id<Node>>) -> BTreeMap<Id<Service>, u64> {
     let mut serving = BTreeMap::new();
     for task in tasks {
@@ -119,8 +118,8 @@ fn serving(tasks: &[Task], lost: &BTreeSet<Id<Node>>) -> BTreeMap<Id<Service>, u
     serving
 }
 
-/// The tasks that their services' specs would make again: a service that is only scaled has a new version,
-/// and its tasks stay.
+/// The tasks that match their service's current spec. Scaling changes a service's version but keeps
+/// its tasks.
 async fn up_to_date(api: &Api) -> Result<BTreeSet<String>, Status> {
     let wanted =
         pb::ListTasksRequest { up_to_date: true, without_specs: true, ..Default::default() };
@@ -128,14 +127,14 @@ async fn up_to_date(api: &Api) -> Result<BTreeSet<String>, Status> {
     Ok(rows.into_iter().filter_map(|row| Some(row.task?.id)).collect())
 }
 
-/// Tasks that run, are to run or are on their way out, and those that ended badly: they tell why.
+/// Running, starting and stopping tasks, and failed ones for their errors.
 fn is_shown(task: &Task) -> bool {
     task.status.state <= TaskState::Running
         || task.desired <= TaskState::Running
         || task.status.state >= TaskState::Failed
 }
 
-/// What each service waits for, in words; nothing of those that are whole.
+/// What each service waits for; empty for converged ones.
 async fn explain(api: &Api, services: &[(Service, Progress)]) -> Vec<Vec<String>> {
     let mut asked = 0;
     join_all(services.iter().map(|(service, progress)| {
@@ -148,7 +147,7 @@ async fn explain(api: &Api, services: &[(Service, Progress)]) -> Vec<Vec<String>
             if !is_asked {
                 return Vec::new();
             }
-            // A service that was removed meanwhile has nothing to say.
+            // The service may have been removed meanwhile.
             let answer =
                 control.explain(pb::ByName { name }).await.map(tonic::Response::into_inner);
             let pb::ExplainResponse { tasks, update, .. } = answer.unwrap_or_default();

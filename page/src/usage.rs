@@ -1,5 +1,5 @@
-//! What nodes and services used in each minute of the last hour, as rows: `usage/MILLISECONDS`. So a new
-//! minute is one more row for who looks already.
+//! Per-minute usage of nodes and services for the last hour, as `usage/MILLISECONDS` rows. A new
+//! minute is thus one more row for connected clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,27 +12,27 @@ use skep_wire::pb;
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
-/// The last hour, as far as nodes told.
+/// The last hour, as reported by nodes.
 #[derive(Default)]
 pub(crate) struct Hour(BTreeMap<Time, Minute>);
 
 #[derive(Default)]
 struct Minute {
-    /// The nodes that are in it: one that was cut off tells its hour again.
+    /// The nodes counted: one that reconnects reports its hour again.
     nodes: BTreeSet<String>,
     /// Of each node and service: thousandths of a CPU, bytes, requests, failures.
     usage: BTreeMap<String, [u64; 4]>,
     /// How often the tasks of one service called those of another: `FROM TO`.
     calls: BTreeMap<String, u64>,
-    /// As it was sent; none if more came since.
+    /// The cached row; `None` after new data.
     row: Option<Arc<str>>,
 }
 
 impl Hour {
-    /// Adds a minute that a node told, and forgets what is older than an hour.
+    /// Adds a node's reported minute, and drops those older than an hour.
     pub(crate) fn add(&mut self, now: Time, told: pb::NodeUsage) {
         let at = Time::from_nanos(told.until_ns);
-        // A node whose clock is wrong must not push out what others told.
+        // A node with a wrong clock must not evict other nodes' data.
         if now.since(at) < HOUR && at.since(now) < MINUTE {
             self.0.entry(at).or_default().add(told);
         }
