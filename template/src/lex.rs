@@ -15,7 +15,7 @@ pub(crate) struct Token {
     pub(crate) at: usize,
 }
 
-/// What a token is.
+/// A token's kind.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Kind {
     Text(String),
@@ -87,7 +87,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// Passes over a comment, and says whether the text behind it is trimmed.
+    /// Skips a comment; true if the following text is trimmed.
     fn comment(&mut self) -> Result<bool, TemplateError> {
         let rest = &self.text[self.at..];
         let Some(end) = rest.find("*/") else { return self.fail("unclosed comment") };
@@ -101,7 +101,7 @@ impl Lexer<'_> {
         Ok(trim)
     }
 
-    /// Reads to the end of an action, and says whether the text behind it is trimmed.
+    /// Reads to the end of an action; true if the following text is trimmed.
     fn action(&mut self) -> Result<bool, TemplateError> {
         let mut depth = 0_usize;
         loop {
@@ -221,7 +221,7 @@ impl Lexer<'_> {
     }
 }
 
-/// Whether an action begins with a trim marker: a minus with a space behind it.
+/// Whether an action begins with a trim marker: a minus followed by a space.
 fn starts_trim(inside: &str) -> bool {
     inside.strip_prefix('-').is_some_and(|rest| rest.starts_with(is_space))
 }
