@@ -1,5 +1,4 @@
-//! One request to one task: its possible outcomes, and how it is sent to a task that serves HTTP
-//! itself.
+//! The outcomes of a request to a task, and its delivery to a task that serves HTTP itself.
 
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Body;

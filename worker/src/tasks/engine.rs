@@ -1,5 +1,4 @@
-//! The supervisor's interface for running tasks: the image store and the runtime, or a fake in
-//! tests.
+//! The supervisor's task backend: the image store and the runtime, or a fake in tests.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
