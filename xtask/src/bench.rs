@@ -25,18 +25,18 @@ pub(crate) mod visitors;
 use crate::command::{cargo, run as run_command};
 use crate::{guests, install, release};
 
-/// How often each time is taken.
+/// Samples per measurement.
 const RUNS: usize = 20;
 
 /// Nothing takes longer, unless it is broken.
 const RUN_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long the node idles before its memory is looked at.
+/// How long the node idles before its memory is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Idle {
-    /// As the goals say it.
+    /// As the goals specify.
     Minute,
-    /// For a look in between.
+    /// For a quick check.
     Moment,
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn run(idle: Idle) -> Result<()> {
     std::thread::sleep(wait);
     let memory = memory(&daemon)?;
     daemon.load("hello-http", "hello:1.0")?;
-    // Once before it counts: the component is compiled and the engine made.
+    // Warm-up: compiles the component and creates the engine.
     start(&daemon, "warm-up", Seen::Answer)?;
     println!("creating {RUNS} services, twice");
     let running = times(&daemon, "running", Seen::Running)?;
@@ -126,28 +126,27 @@ pub(crate) fn sandbox() -> Result<()> {
     run_command(cargo().args(["bench", "--quiet", "-p", "skep-runtime", "--bench", "sandbox"]))
 }
 
-/// Measures what it costs a manager and a browser to show the page of a large swarm.
+/// Measures what it costs a manager and a browser to show the web UI of a large swarm.
 pub(crate) fn page() -> Result<()> {
     install::test_programs()?;
     install::javascript()?;
     run_command(cargo().args(["bench", "--quiet", "-p", "skep-node", "--bench", "page"]))
 }
 
-/// Measures what the way from a client to a task costs, and updates under load.
+/// Measures what the path from a client to a task costs, and updates under load.
 pub(crate) fn network() -> Result<()> {
     network::run()
 }
 
-/// Measures what faults cost a swarm of several nodes, so many times.
+/// Measures what faults cost a swarm of several nodes, `runs` times.
 pub(crate) fn cluster(runs: Option<&str>) -> Result<()> {
     let runs = runs.map(|runs| runs.parse().ok().filter(|runs| *runs > 0));
     let runs = runs.unwrap_or(Some(RUNS)).context("--runs takes a number above 0")?;
     cluster::run(runs)
 }
 
-/// Has the kernel read the binary from its disk again, as a device does that was just switched on. What a
-/// linker has written lies in the kernel's cache in such a way that a process has half as much again in
-/// its memory.
+/// Evicts the binary from the page cache, as on a freshly booted device. Pages cached from the
+/// linker's writes inflate a process's memory by half.
 fn leave_cache(binary: &Path) -> Result<()> {
     let file = File::open(binary)?;
     file.sync_all()?;
@@ -172,12 +171,12 @@ fn memory(daemon: &Daemon) -> Result<Memory> {
     Ok(Memory { pss_kb: value("Pss:")?, anonymous_kb: value("Pss_Anon:")? })
 }
 
-/// What a service is waited for.
+/// The event to wait for.
 #[derive(Debug, Clone, Copy)]
 enum Seen {
-    /// A task of it that runs.
+    /// A running task.
     Running,
-    /// An answer on its port.
+    /// A response on its port.
     Answer,
 }
 
@@ -185,7 +184,7 @@ fn times(daemon: &Daemon, name: &str, seen: Seen) -> Result<Vec<Duration>> {
     (0..RUNS).map(|run| start(daemon, &format!("{name}-{run}"), seen)).collect()
 }
 
-/// Creates a service, from the client's start to what is to be seen, and removes it.
+/// Times a service's creation from the client's start until `seen`, then removes it.
 fn start(daemon: &Daemon, name: &str, seen: Seen) -> Result<Duration> {
     let port = free_port()?;
     let publish = format!("{port}:80");

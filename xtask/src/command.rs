@@ -12,7 +12,7 @@ pub(crate) fn repository() -> PathBuf {
     here.parent().map_or_else(|| here.to_owned(), Path::to_owned)
 }
 
-/// Where cargo puts what it builds.
+/// Cargo's target directory.
 pub(crate) fn target_folder() -> Result<PathBuf> {
     let manifest = repository().join("Cargo.toml");
     let metadata = MetadataCommand::new().manifest_path(manifest).no_deps().exec();
@@ -24,8 +24,8 @@ pub(crate) fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.current_dir(repository());
-    // What `cargo run` tells this program of itself: build scripts that look at it would run again,
-    // and all behind them be compiled again, whenever a build is started the other way.
+    // Remove the variables that `cargo run` sets. Build scripts that track them would rerun, and
+    // their dependents rebuild, whenever a build is started the other way.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -35,13 +35,13 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
-/// Whether a program of that name is there to be run.
+/// Whether this binary is installed.
 pub(crate) fn found(program: &str) -> bool {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&folders).any(|folder| folder.join(program).is_file())
 }
 
-/// Runs a program to its end; its failure is an error.
+/// Runs a command; its failure is an error.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let name = shown(command);
     let status = command.status().with_context(|| format!("`{name}` can't be started"))?;
@@ -51,7 +51,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs a program to its end and answers what it printed.
+/// Runs a command and returns its output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let name = shown(command);
     let output = command

@@ -9,15 +9,15 @@ use skep_tests::{Daemon, Setup, free_port};
 
 use crate::{guests, release};
 
-/// Where the compose files publish the page unless they are told otherwise.
+/// The default published port of the compose files.
 const PORT: u16 = 8080;
 
 /// What happens once the stack is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Then {
-    /// It stays, for somebody to play with.
+    /// It stays up for interactive use.
     Stay,
-    /// It is talked to and taken down.
+    /// It is tested and removed.
     Check,
 }
 
@@ -81,7 +81,7 @@ fn check(todo: &Todo<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Lets people play until they press Enter; without a terminal, leaves the node running.
+/// Waits for Enter; without a terminal, leaves the node running.
 fn stay(mut daemon: Daemon, binary: &str) -> Result<()> {
     let host = daemon.host();
     println!("Try next, in another terminal:\n");

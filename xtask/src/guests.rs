@@ -14,7 +14,7 @@ use crate::toolchain::{TARGET, Toolchain};
 /// The workspaces of guests.
 const WORKSPACES: [&str; 2] = ["samples", "tests/guests"];
 
-/// Builds all and answers where each is, by its name.
+/// Builds all guests and returns their paths by name.
 pub(crate) fn build() -> Result<BTreeMap<String, PathBuf>> {
     let toolchain = Toolchain::find()?;
     let out = repository().join("target/guests");
@@ -70,19 +70,19 @@ fn build_workspace(
     Ok(built)
 }
 
-/// Copies, but leaves a file alone that is the same: what depends on it stays fresh.
+/// Skips an identical file, so that its dependents are not rebuilt.
 fn copy_if_changed(from: &Path, to: &Path) -> Result<()> {
     let bytes = fs::read(from).with_context(|| from.display().to_string())?;
     if fs::read(to).is_ok_and(|old| old == bytes) {
         return Ok(());
     }
-    // Whoever reads meanwhile gets the old or the new component, never half of one.
+    // A concurrent reader gets the old or the new component, never half of one.
     let new = to.with_extension("wasm.new");
     fs::write(&new, bytes)?;
     fs::rename(&new, to).with_context(|| to.display().to_string())
 }
 
-/// Removes components of guests that are no more.
+/// Removes the components of deleted guests.
 fn remove_others(out: &Path, guests: &BTreeMap<String, PathBuf>) -> Result<()> {
     for entry in fs::read_dir(out)? {
         let path = entry?.path();

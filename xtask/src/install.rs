@@ -33,12 +33,12 @@ const NEEDED: [(&str, &str); 23] = [
     ("openssl", "openssl"),
     ("skopeo", "skopeo"),
     ("promtool", "prometheus"),
-    // Swarms of several nodes: namespaces, what is lost between them, clocks that are wrong.
+    // Multi-node swarms: namespaces, packet loss and clock skew.
     ("ip", "iproute2"),
     ("nft", "nftables"),
     ("faketime", "faketime"),
     ("/usr/sbin/mkfs.ext4", "e2fsprogs"),
-    // Where the page is used as people use it.
+    // For browser tests of the web UI.
     ("chromium", "chromium"),
 ];
 
@@ -50,7 +50,7 @@ const COMPILERS: [&str; 3] =
     ["ziglang==0.13.0.post1", "componentize-py==0.25.1", "spin-sdk==5.0.0"];
 /// The one for JavaScript.
 const JAVASCRIPT: [&str; 1] = ["@bytecodealliance/componentize-js@0.23.0"];
-/// What drives a browser, and what looks for pages that keep people out.
+/// The browser driver and the accessibility checker.
 const BROWSER: [&str; 2] = ["playwright-core@1.57.0", "axe-core@4.11.0"];
 /// Linters and type checkers.
 const PYTHON_CHECKS: [&str; 2] = ["ruff==0.14.0", "mypy==1.18.2"];
@@ -62,7 +62,7 @@ const JAVASCRIPT_CHECKS: [&str; 5] = [
     "@types/node@20.19.0",
 ];
 
-/// Installs Python packages for the tests that need them, and says so.
+/// Installs Python packages for the tests that need them, with a notice.
 pub(crate) fn python_packages() -> Result<()> {
     let folder = repository().join("target/sdk");
     let packages = [&[DOCKER_PY][..], &COMPILERS, &PYTHON_CHECKS].concat();
@@ -77,15 +77,14 @@ pub(crate) fn python_packages() -> Result<()> {
     Ok(std::fs::write(done, packages.join(" "))?)
 }
 
-/// Installs packages of npm where there is one, and says so: the compiler for JavaScript, and what tests
-/// of the page need.
+/// If npm exists, installs the JavaScript compiler and the web UI's test packages, with a notice.
 pub(crate) fn javascript() -> Result<()> {
     npm_packages("target/sdk", &JAVASCRIPT)?;
     npm_packages("target/lint", &JAVASCRIPT_CHECKS)?;
     npm_packages("target/browser", &BROWSER)
 }
 
-/// A folder has the packages of one call alone: npm removes what it did not install by the last one.
+/// Each call needs its own directory: npm removes packages from earlier calls.
 fn npm_packages(folder: &str, packages: &[&str]) -> Result<()> {
     let folder = repository().join(folder);
     let is_there = |package: &&str| {
@@ -100,7 +99,7 @@ fn npm_packages(folder: &str, packages: &[&str]) -> Result<()> {
     run(Command::new("npm").args(quiet).arg("--prefix").arg(&folder).args(packages))
 }
 
-/// Installs what is missing, and says so.
+/// Installs missing tools, with a notice.
 pub(crate) fn test_programs() -> Result<()> {
     programs(&NEEDED)?;
     postgres()
@@ -153,7 +152,7 @@ pub(crate) fn is_root() -> Result<bool> {
     Ok(output(Command::new("id").arg("-u"))?.trim() == "0")
 }
 
-/// The start of a command that root runs: `env`, or `sudo` where this is somebody else.
+/// The prefix for a root command: `env`, or `sudo` for other users.
 fn as_root() -> Result<Command> {
     if is_root()? {
         return Ok(Command::new("env"));
@@ -162,7 +161,7 @@ fn as_root() -> Result<Command> {
         bail!("installing the missing packages requires root or sudo");
     }
     let mut sudo = Command::new("sudo");
-    // Rather fail than wait for a password where nobody can type one.
+    // Fail instead of prompting for a password unattended.
     sudo.arg("-n");
     Ok(sudo)
 }

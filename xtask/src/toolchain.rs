@@ -1,8 +1,8 @@
 //! A Rust compiler for `wasm32-wasip2`.
 //!
-//! rustup's, where the target is installed or can be. Else Debian's packaged
-//! Rust, unpacked into the user's cache folder: nothing is installed system-wide. Its packages are
-//! checked with Debian's archive keyring by apt itself.
+//! rustup's, where the target is installed or can be. Else Debian's packaged Rust, unpacked into
+//! the user's cache directory: nothing is installed system-wide. Its packages are checked with
+//! Debian's archive keyring by apt itself.
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::command::{cargo, found, output, run};
 
-/// What guests are built for.
+/// The guests' target.
 pub(crate) const TARGET: &str = "wasm32-wasip2";
 
 /// Debian's release whose Rust is used: the oldest compiler that guests are written for.
@@ -25,7 +25,7 @@ const COMPONENT_LINKER: (&str, &str) = ("wasm-component-ld", "0.5.31");
 /// Raised when the recipe below changes, so that what an older one installed is replaced.
 const RECIPE: &str = "1";
 
-/// What Debian's rustc depends on and the host has anyway: a C compiler and its libraries.
+/// Dependencies of Debian's rustc that the host has: a C compiler and its libraries.
 const HOST_HAS: [&str; 26] = [
     "gcc",
     "cpp",
@@ -64,7 +64,7 @@ pub(crate) enum Toolchain {
 }
 
 impl Toolchain {
-    /// Finds one, or installs one and says so.
+    /// Finds one, or installs one with a notice.
     pub(crate) fn find() -> Result<Self> {
         if host_has_target()? {
             return Ok(Self::Host);
@@ -84,7 +84,7 @@ impl Toolchain {
         Ok(Self::Debian(folder))
     }
 
-    /// Where its programs are, if it is not the host's.
+    /// Where its binaries are, if it is not the host's.
     pub(crate) fn folder(&self) -> Option<PathBuf> {
         match self {
             Self::Host => None,
@@ -95,7 +95,7 @@ impl Toolchain {
     /// The cargo that builds guests with it.
     pub(crate) fn cargo(&self) -> Result<Command> {
         let mut command = cargo();
-        // Flags for the host's code would be taken for the guests' too.
+        // Host flags would also apply to the guests.
         command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
         if let Self::Debian(folder) = self {
             let bin = folder.join("bin");
@@ -123,7 +123,7 @@ fn cache() -> Result<PathBuf> {
 fn install_debian(folder: &Path) -> Result<()> {
     let parent = folder.parent().context("the cache directory has a parent")?;
     fs::create_dir_all(parent)?;
-    // Two tasks at once: the second waits here and finds it done.
+    // A concurrent task waits here and finds it done.
     let lock = File::create(parent.join("guest-toolchain.lock"))?;
     lock.lock()?;
     let done = folder.join(".recipe");
@@ -171,7 +171,7 @@ fn unpack_packages(folder: &Path, root: &Path) -> Result<()> {
     fs::remove_dir_all(apt.folder).context("apt's own files can't be removed")
 }
 
-/// Whether the package is one of those that the host has: by its name, whatever its version.
+/// Whether the host provides this package, in any version.
 fn host_has(package: &str) -> bool {
     let versioned_dev = package.starts_with("libgcc-") && package.ends_with("-dev");
     versioned_dev || HOST_HAS.iter().any(|name| package.starts_with(name))
@@ -232,7 +232,7 @@ fn mirror() -> Result<String> {
     })
 }
 
-/// Debian's programs want a newer libc than the host's: they are started by their own loader.
+/// Debian's binaries need a newer libc than the host's, so they run under their own loader.
 fn write_starters(bin: &Path, root: &Path) -> Result<()> {
     let llvm = only(&root.join("usr/lib"), |name| name.starts_with("llvm-"))?;
     let libraries = only(&root.join("usr/lib"), |name| name.ends_with("-linux-gnu"))?;
@@ -247,7 +247,7 @@ fn write_starters(bin: &Path, root: &Path) -> Result<()> {
     };
     let usr = root.join("usr");
     let rustc = format!("{} --sysroot {}", usr.join("bin/rustc").display(), usr.display());
-    // lld tells by its name, argument 0, which linker it is to be.
+    // lld selects its flavor by argument 0.
     let lld = format!("--argv0 wasm-ld {} -flavor wasm", llvm.join("bin/lld").display());
     for (name, text) in [("guest-rustc", start(rustc)), ("wasm-ld", start(lld))] {
         let path = bin.join(name);
@@ -257,7 +257,7 @@ fn write_starters(bin: &Path, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The one entry of a folder with such a name.
+/// The only matching entry of a directory.
 fn only(folder: &Path, named: impl Fn(&str) -> bool) -> Result<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {

@@ -1,5 +1,5 @@
-//! `cargo xtask bench network`: what the way from a client to a task costs, and how long updates take
-//! while clients ask on.
+//! `cargo xtask bench network`: the cost of the path from a client to a task, and the duration of
+//! updates under load.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::{guests, release};
 
 /// How often a service is updated in each order.
 const RUNS: usize = 5;
-/// How many connections are kept open, over so many ports: each has room for 4096.
+/// The idle connections, and the ports that they use: each allows 4096.
 const IDLE: usize = 10_000;
 const IDLE_PORTS: usize = 3;
 
@@ -34,7 +34,7 @@ pub(crate) fn run() -> Result<()> {
     let pace = ["--update-parallelism", "2", "--update-monitor", "0s"];
     daemon.skep(&[&create[..], &pace, &["web:1"]].concat())?.ok()?;
     daemon.wait_running("web", 10)?;
-    // Once before it counts.
+    // Warm-up.
     update(&daemon, port, "start-first", "warm-up")?;
     println!("\nupdating 10 replicas, two at a time, {RUNS} times in each order; no request fails");
     let mut rows = Vec::new();
@@ -63,7 +63,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// What a connection costs the node whose client asked once and keeps it.
+/// The node's memory per keep-alive connection after one request.
 fn idle_kb(daemon: &Daemon) -> Result<f64> {
     let ports = (0..IDLE_PORTS).map(|_| free_port()).collect::<Result<Vec<_>>>()?;
     let mut create = daemon.client();
@@ -83,7 +83,7 @@ fn idle_kb(daemon: &Daemon) -> Result<f64> {
         });
         asked.collect()
     };
-    // What the task takes to answer at all is not a connection's: once before it counts.
+    // Warm up, so that the task's own memory is not counted.
     for _ in 0..IDLE / 10 {
         drop(ask(1)?);
     }
@@ -94,7 +94,7 @@ fn idle_kb(daemon: &Daemon) -> Result<f64> {
     Ok((after.pss_kb - before.pss_kb) / IDLE as f64)
 }
 
-/// Updates the service while clients ask, none of whose requests may fail.
+/// Updates the service under load; no request may fail.
 fn update(daemon: &Daemon, port: u16, order: &str, value: &str) -> Result<Duration> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let clients = Load::start(&[address], |client| Ok(std::thread::spawn(client)))?;
