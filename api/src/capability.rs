@@ -1,4 +1,4 @@
-//! The names of what a node can do.
+//! The names of node capabilities.
 //!
 //! A node advertises its [capabilities](crate::NodeDescription::capabilities), and a task runs only
 //! on a node that has all those it needs. Besides the features named here, these are capabilities:

@@ -1,11 +1,11 @@
-//! Errors that reach a user: the value, the rule, and the way out.
+//! Errors that reach a user: the value, the rule, and the fix.
 
 use std::fmt;
 
-/// What kind of "no" it is. The table of what it becomes stands beside each name.
+/// The kind of an error. Each variant lists its gRPC and HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// What was asked breaks a rule. gRPC INVALID_ARGUMENT, HTTP 400.
+    /// The request breaks a rule. gRPC INVALID_ARGUMENT, HTTP 400.
     InvalidArgument,
     /// There is no such thing. gRPC NOT_FOUND, HTTP 404.
     NotFound,
@@ -62,7 +62,7 @@ pub struct Error {
     pub kind: ErrorKind,
     /// The value and the rule, in one line without a full stop.
     pub message: String,
-    /// The way out, shown behind `hint: `.
+    /// The fix, shown after `hint: `.
     pub hint: Option<String>,
 }
 
@@ -90,7 +90,7 @@ impl Error {
         Self::new(ErrorKind::Internal, message)
     }
 
-    /// The same error with a way out.
+    /// The same error with a hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

@@ -150,7 +150,7 @@ impl IdGen {
     }
 
     fn from_random(mut random: ChaCha12Rng) -> Self {
-        // Not near the end, where it would begin anew.
+        // Not near the end, where it would wrap.
         let count = random.next_u64() >> 1;
         Self { random, count }
     }

@@ -10,7 +10,7 @@ pub struct Reference<'a> {
     pub path: &'a str,
     /// `1.0`.
     pub tag: Option<&'a str>,
-    /// `sha256:...`; whether such a digest can be is for who looks it up.
+    /// `sha256:...`; the digest is validated on lookup.
     pub digest: Option<&'a str>,
 }
 

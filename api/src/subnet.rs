@@ -11,7 +11,7 @@ pub struct Subnet {
 }
 
 impl Subnet {
-    /// The block of so many bits that an address is in.
+    /// The subnet of this prefix length that contains `addr`.
     pub const fn new(addr: Ipv4Addr, bits: u8) -> Option<Self> {
         if bits == 0 || bits > 32 {
             return None;
