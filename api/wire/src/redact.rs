@@ -7,7 +7,7 @@ use std::fmt;
 
 use crate::pb;
 
-/// Stands in a print for bytes that are not to be seen.
+/// Replaces confidential bytes in debug output.
 struct Hidden(usize);
 
 impl fmt::Debug for Hidden {

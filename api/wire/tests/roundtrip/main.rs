@@ -1,4 +1,4 @@
-//! What is sent is what arrives, and nothing that arrives makes the reader panic.
+//! Messages survive a round trip, and no input makes the reader panic.
 
 mod codec;
 mod packed;
@@ -147,7 +147,7 @@ proptest! {
     }
 }
 
-/// What each bad message is told.
+/// The error of each bad message.
 #[test]
 fn what_is_wrong_is_named() {
     let id = "0123456789abcdefghijklmno".to_owned();

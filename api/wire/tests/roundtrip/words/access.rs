@@ -1,4 +1,4 @@
-//! Who may use the swarm, and what they did.
+//! Credentials and audit entries.
 
 use super::*;
 
