@@ -154,7 +154,7 @@ pub(crate) fn now() -> Time {
     Time::from_nanos(now.as_nanos() as u64)
 }
 
-/// Nanoseconds since 1970 of a moment, or of so long ago, that a flag names.
+/// Parses a flag's absolute or relative time into Unix nanoseconds.
 pub(crate) fn moment(text: &str, flag: &str) -> CliResult<u64> {
     if let Some(time) = Time::parse_rfc3339(text) {
         return Ok(time.as_nanos());

@@ -83,7 +83,7 @@ fn config(files: &ComposeFiles, interpolation: Interpolation) -> CliResult<()> {
     out::raw(text.as_bytes())
 }
 
-/// Tells what was done.
+/// Prints the actions.
 pub(crate) fn print_actions(actions: &[pb::Action]) -> CliResult<()> {
     for pb::Action { verb, kind, name, id, .. } in actions {
         if verb == "Updating" {

@@ -173,7 +173,7 @@ fn a_certificate_is_of_the_root_or_needs_rotation() {
 
 #[test]
 fn a_roots_digest_is_that_of_its_der() {
-    // Base64 of "abc": what is digested are the bytes, not their armour.
+    // Base64 of "abc": the digest covers the bytes, not their armour.
     let pem = "-----BEGIN CERTIFICATE-----\nYWJj\n-----END CERTIFICATE-----\n";
     let hex = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
     assert_eq!(digest(pem).map(|digest| digest.hex()), Some(hex.to_owned()));

@@ -1,4 +1,4 @@
-//! Flags and what they make of a spec, as tables.
+//! Table tests of the flags' effects on a spec.
 
 use clap::Parser;
 use skep_api::{
@@ -69,7 +69,7 @@ fn a_flag_that_is_not_given_leaves_its_value_unset() {
     assert!(spec.labels.is_empty());
 }
 
-/// What a line is to make of the base spec.
+/// A line's expected change to the base spec.
 type Change = fn(&mut ServiceSpec);
 
 #[rustfmt::skip]

@@ -68,7 +68,7 @@ impl ReadFile for BeforeBuild {
 /// What compose files say, and where they were found.
 pub(super) struct Found {
     pub(super) loaded: Loaded,
-    /// The folder that relative paths start from.
+    /// The base directory of relative paths.
     pub(super) folder: String,
     pub(super) compat: Compat,
     /// The name and text of each file, to find the lines of later errors.

@@ -17,7 +17,7 @@ use crate::progress::{Line, Screen};
 /// A certificate or a key takes a few kB in PEM.
 const PEM_BYTES_MAX: u64 = 64 << 10;
 
-/// How often a rotation is looked at: nodes renew in batches, some seconds apart.
+/// How often a rotation is polled: nodes renew in batches, some seconds apart.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The columns of Docker's bar.

@@ -16,13 +16,13 @@ const KEYS_MAX: usize = 16;
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
 const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
 
-/// The terminal's other page. What was there before is back when this is dropped.
+/// The terminal's alternate screen. Dropping it restores the previous content.
 pub(super) struct Screen {
     term: Term,
     before: Termios,
 }
 
-/// What is pressed, as bytes.
+/// Key presses, as bytes.
 pub(super) type Keys = mpsc::Receiver<u8>;
 
 impl Screen {

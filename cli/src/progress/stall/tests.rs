@@ -1,4 +1,4 @@
-//! Services in virtual time, one look a second.
+//! Services in virtual time, polled once a second.
 
 use skep_api::ServiceSpec;
 
@@ -12,7 +12,7 @@ fn service(mode: Mode) -> Service {
     Service::new(Id::from_u128(1), ServiceSpec { mode, ..ServiceSpec::default() })
 }
 
-/// The task of slot 1 after so many `failures`.
+/// The task of slot 1 after `failures`.
 fn task(failures: u64, state: TaskState) -> Task {
     let mut task = Task::new(Id::from_u128(failures.into()), &service(ONE), Slot::Number(1));
     task.origin = if failures == 0 { Origin::Fill } else { Origin::Restart };
