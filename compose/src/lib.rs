@@ -18,9 +18,8 @@
 //! 1. Nothing here touches a file, a clock or the environment: variables are in [`Options`], files
 //!    come through [`ReadFile`]. The same input gives the same output.
 //! 2. No input makes it panic, loop forever or exceed the named memory limits.
-//! 3. `load(print(p))` is `p` again, except for a `$`, which `print` writes unescaped, and process
-//!    limits of 0, which it leaves out: both as Docker does. `load(print_spec(p))` is `p` in any
-//!    case.
+//! 3. `load(print(p))` equals `p`, except that `print`, like Docker, leaves `$` unescaped and omits
+//!    process limits of 0. `load(print_spec(p))` always equals `p`.
 //!
 //! It must not know the cluster's state: managers check whether an external network, secret or
 //! config exists, and how large a secret may be.

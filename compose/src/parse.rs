@@ -1,7 +1,7 @@
 //! From text to a tree: YAML as Go's yaml.v3 reads it, with the lines kept for error messages.
 //!
 //! Only the first document of a text counts, as with Go's `Unmarshal`. Anchors are expanded and
-//! merge keys (`<<`) are merged here, so that nobody behind this module knows of either.
+//! merge keys (`<<`) are merged here, so that later stages see neither.
 
 pub(crate) mod spaces;
 
@@ -146,8 +146,7 @@ impl Node {
         }
     }
 
-    /// The place of what the path leads to, or of the last part of it that is there, and how many
-    /// of its parts are.
+    /// The location of the path's longest existing prefix, and that prefix's length.
     pub(crate) fn find(&self, path: &[String]) -> (Spot, usize) {
         let mut node = self;
         let mut spot = self.at;
@@ -505,7 +504,7 @@ fn check_keys(node: &Node, path: &mut Vec<String>, marks: &mut usize) -> Result<
     Ok(())
 }
 
-/// Stands in messages for a key that has no text.
+/// Names a non-scalar key in messages.
 const COLLECTION_KEY: &str = "a list or a map";
 
 fn other_key(key: &Key, path: &[String]) -> ComposeError {

@@ -6,7 +6,7 @@ pub(crate) fn display(path: &[String]) -> String {
 }
 
 /// A file's path as Go's `filepath.Join` gives it: absolute ones as they are, others below the
-/// folder, with `.`, `..` and double slashes resolved by their text.
+/// directory, with `.`, `..` and double slashes resolved lexically.
 pub(crate) fn absolute(folder: &str, path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { clean(&format!("{folder}/{path}")) }
 }

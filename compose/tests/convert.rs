@@ -1,4 +1,4 @@
-//! What a stack consists of, for files that say what stacks usually say, and what is refused.
+//! The conversion of typical compose files, and its errors.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,5 @@
-//! Every folder below `data/cases` is compose files and what Docker's client makes of them: the
-//! same must come out here, byte for byte.
+//! Each directory in `data/cases` has compose files and the output of Docker's client, which must
+//! match byte for byte.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 #![expect(clippy::disallowed_methods, reason = "the cases are files; the crate itself reads none")]
@@ -20,7 +20,7 @@ impl ReadFile for Disk {
     }
 }
 
-/// What a case prints, writes to the standard error, and ends with.
+/// A case's standard output, standard error and exit code.
 #[derive(Debug, PartialEq)]
 struct Outcome {
     stdout: String,
@@ -88,7 +88,7 @@ fn every_case_comes_out_as_from_docker() {
     for folder in folders {
         let (env, expected) = expected(&folder);
         if expected.rc == 0 {
-            // What Docker accepts means what it means there, also where more is understood.
+            // Files that Docker accepts keep their meaning with both dialects enabled.
             let both = actual(&folder, env.clone(), Compat::Both);
             assert_eq!(both, expected, "{}", folder.display());
         }

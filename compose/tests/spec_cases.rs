@@ -92,7 +92,7 @@ fn what_can_not_be_extended_is_refused() {
     let error = text("services:\n  a:\n    extends: {service: b, file: no.yaml}\n").unwrap_err();
     assert_eq!(error.message, "open /p/no.yaml: no such file or directory");
     assert_eq!(error.place().unwrap(), "compose.yaml, line 3, column 5");
-    // What a service of another file needs is not taken over with it.
+    // The dependencies of another file's service are not imported.
     let error = text_with(
         "services: {a: {extends: {file: b.yaml, service: with_depends_on}}}",
         &[("b.yaml", "services: {with_depends_on: {depends_on: [db]}, db: {image: db}}")],
@@ -232,7 +232,7 @@ fn what_docker_accepts_means_what_it_means_there() {
     // Both refuse it for the same reason, and Docker's text is shown.
     let error = both("services: {a: {image: '${I:?no}'}}").unwrap_err();
     assert!(error.message.contains("invalid interpolation format for services.a.image"), "{error}");
-    // Docker refuses it for what is new, which is not what is wrong.
+    // Docker rejects the newer key, which is not the real error.
     let error = both("name: n\nservices: {a: {imgae: x}}").unwrap_err();
     assert_eq!(error.message, "services.a Additional property imgae is not allowed");
     assert_eq!(error.hint.as_deref(), Some("did you mean `image`?"));

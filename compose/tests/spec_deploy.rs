@@ -1,4 +1,4 @@
-//! What files by the compose specification come to when they are deployed, and back.
+//! Converting files of the compose specification to specs and back.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -5,7 +5,7 @@ use skep_api::Reference;
 use crate::ComposeError;
 use crate::model::Project;
 
-/// Checks all services' images before anything else is looked at, as Docker does.
+/// Checks all services' images first, as Docker does.
 pub(crate) fn check(project: &Project) -> Result<(), ComposeError> {
     for (name, service) in &project.services {
         if let Err(why) = reference(&service.image) {

@@ -1,4 +1,4 @@
-//! A service's folders.
+//! A service's mounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,7 +140,7 @@ fn volume(
             .hint(format!("declare it: volumes: {{{key}: {{}}}}")));
     };
     refuse_driver(key, volume)?;
-    // Who made an external volume, labelled it.
+    // An external volume's creator sets its labels.
     let labels = match volume.external {
         true => BTreeMap::new(),
         false => stack.labels(&volume.labels),

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{NEWEST, Object, Type};
 use crate::scalar::{self, Scalar};
 
-/// Keys of today's compose specification that this format does not have, and what stands in.
+/// Keys of today's compose specification that this format does not have, and their substitutes.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("name", NEWER),
     ("include", NEWER),

@@ -142,7 +142,7 @@ struct Loader<'a> {
     budget: &'a Budget<'a>,
     /// All files that were read, to find the places of errors that are seen after merging.
     sources: Vec<(String, Node)>,
-    /// The files that services extend, by path and folder.
+    /// The files that services extend, by path and directory.
     base_files: BTreeMap<(String, String), Rc<File>>,
 }
 

@@ -12,7 +12,7 @@ const UNMATCHED_MAX: usize = 8;
 /// Why a text can't be filled in.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TemplateError {
-    /// It is no template.
+    /// Invalid syntax.
     #[error("Invalid template: {0:?}")]
     Invalid(String),
     /// A variable has no value, and must.
@@ -115,7 +115,7 @@ fn closing_brace(body: &str, unmatched: &mut usize) -> Option<usize> {
     })
 }
 
-/// What is done with a variable's value; the text is what stands behind the sign.
+/// An operation on a variable's value, with the text after the operator.
 enum Operation<'a> {
     /// `${A}`
     Value,

@@ -39,7 +39,7 @@ fn service(loaded: &Loaded, name: &str) -> Value {
     serde_json::to_value(&loaded.project.services[name]).unwrap()
 }
 
-/// Loads files of a folder below `compose-go`.
+/// Loads files of a directory below `compose-go`.
 fn spec_with(
     folder: &str,
     files: &[&str],
