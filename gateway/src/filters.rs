@@ -78,7 +78,7 @@ impl Filters {
         self.0.remove(key).unwrap_or_default()
     }
 
-    /// One of the keys that nobody took.
+    /// One of the unconsumed keys.
     pub(crate) fn left(&self) -> Option<&str> {
         self.0.keys().next().map(String::as_str)
     }
@@ -94,7 +94,7 @@ impl Filters {
     }
 }
 
-/// Refuses a filter by age, which a prune that went by would take away more than was meant.
+/// Rejects an age filter: a prune that ignored it would remove too much.
 pub(crate) fn refuse_until(filters: &mut Filters) -> Result<(), Failure> {
     match filters.take("until").as_slice() {
         [] => Ok(()),

@@ -1,4 +1,4 @@
-//! A small node over an in-memory connection: it knows one of everything.
+//! A small node over an in-memory connection: it has one of everything.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// A stream that no test reads.
 type Never<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// What a node is made to answer.
+/// A fake node's responses.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fake {
     pub(crate) info: pb::InfoResponse,
@@ -30,13 +30,13 @@ pub(crate) struct Fake {
     pub(crate) root: pb::RootCaState,
     /// The unlock key, and what it takes to unlock the node.
     pub(crate) key: String,
-    /// What was asked to be changed, in that order.
+    /// The requested changes, in order.
     pub(crate) asked: Asked,
-    /// What was asked of it that changes something.
+    /// The write requests received.
     pub(crate) written: Written,
 }
 
-/// Requests, as their names and what they say.
+/// Requests, as their names and arguments.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Asked(Arc<Mutex<Vec<String>>>);
 
@@ -55,14 +55,14 @@ impl Asked {
 pub(crate) struct Written(Arc<Mutex<Vec<String>>>);
 
 impl Written {
-    /// What was asked so far.
+    /// The requests so far.
     pub(crate) fn all(&self) -> Vec<String> {
         self.0.lock().clone()
     }
 }
 
 impl Fake {
-    /// Starts to answer; the channel leads here.
+    /// Starts serving and returns a channel.
     pub(crate) fn serve(self) -> Channel {
         let (client, server) = tokio::io::duplex(64 * 1024);
         let incoming = tokio_stream::once(Ok::<_, std::io::Error>(server));
@@ -87,7 +87,7 @@ impl Fake {
         self.nodes.first().map(|node| node.id.clone()).unwrap_or_default()
     }
 
-    /// Fails as a node does that is in no swarm.
+    /// Fails like a node outside a swarm.
     fn check_active(&self) -> Result<(), Status> {
         match self.info.state.as_str() {
             "active" => Ok(()),
@@ -270,7 +270,7 @@ impl Fake {
 
     fn task_usage(&self, asked: pb::TaskById) -> Result<pb::TaskUsageResponse, Status> {
         self.get_task(pb::ByName { name: asked.task })?;
-        // Its task ends soon: who asks for all readings is answered for as long as it runs.
+        // Its task ends soon, because a stats stream lasts as long as the task runs.
         if self.asked.words().iter().filter(|words| *words == "usage").count() == 3 {
             return Err(Status::not_found("the task has ended"));
         }

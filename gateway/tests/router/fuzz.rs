@@ -1,9 +1,9 @@
-//! Requests that nobody meant: Docker's published paths, queries and shapes, with values that fit,
-//! nearly fit, or don't fit at all. The gateway answers every one of them, in JSON if it is an
-//! error, and never with 500 but where the fake node itself fails.
+//! Random requests: Docker's published paths, queries and shapes, with valid, nearly valid and
+//! invalid values. The gateway must respond to each, with errors in JSON, and with 500 only if the
+//! fake node fails.
 //!
-//! `SKEP_FUZZ_SECS` says how long (2 s by default), `SKEP_FUZZ_CASES` how many requests at least,
-//! and `SKEP_FUZZ_SEED` where to begin; a failing request is printed with its seed.
+//! `SKEP_FUZZ_SECS` sets the duration (2 s by default), `SKEP_FUZZ_CASES` the fewest requests, and
+//! `SKEP_FUZZ_SEED` the first seed; a failing request is printed with its seed.
 
 use std::time::{Duration, Instant};
 
@@ -257,7 +257,7 @@ const WORDS: &[&str] = &[
     "{}",
 ];
 
-/// A small generator of its own (xorshift), so that a seed says all.
+/// A small xorshift generator, so that a seed reproduces a run.
 struct Chance(u64);
 
 impl Chance {
@@ -276,7 +276,7 @@ impl Chance {
         all[self.below(all.len())]
     }
 
-    /// Text that fits, or anything.
+    /// Valid or random text.
     fn text(&mut self) -> String {
         match self.below(8) {
             0 => (0..self.below(40)).map(|_| char::from(self.below(128) as u8)).collect(),
@@ -306,7 +306,7 @@ impl Chance {
         (0..count).map(|_| (self.pick(KEYS).to_owned(), self.value(depth))).collect()
     }
 
-    /// A spec that is nearly good: some of it is replaced by anything.
+    /// A valid spec with some parts replaced at random.
     fn spec(&mut self) -> Value {
         let mut spec = json!({
             "Name": "web",

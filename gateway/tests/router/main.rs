@@ -1,4 +1,4 @@
-//! The gateway in front of a small node, asked as Docker's clients ask.
+//! The gateway in front of a small node, with Docker clients' requests.
 
 mod fake;
 mod fuzz;
@@ -321,7 +321,7 @@ async fn a_refused_request_is_read_to_its_end() {
     let body = Body::from_stream(tokio_util::io::ReaderStream::new(body));
     let request = Request::post("/containers/create").body(body).expect("a request");
     let answer = tokio::spawn(skep_gateway::router(active().serve()).oneshot(request));
-    // More than the pipe holds: this ends only if somebody reads.
+    // More than the pipe holds: this ends only if the gateway reads.
     tokio::io::AsyncWriteExt::write_all(&mut sender, &[b' '; 4096]).await.expect("a reader");
     drop(sender);
     let answer = answer.await.expect("no panic").expect("an answer");

@@ -7,7 +7,7 @@ use skep_wire::pb;
 use super::{active, get, inactive, manager, send};
 use crate::fake::Fake;
 
-/// A root that Docker Swarm made, and its digest.
+/// A root that Docker Swarm issued, and its digest.
 const ROOT: &str = "-----BEGIN CERTIFICATE-----
 MIIBajCCARCgAwIBAgIUWS76uNDogoY4BkrxcqR464VoAzEwCgYIKoZIzj0EAwIw
 EzERMA8GA1UEAxMIc3dhcm0tY2EwHhcNMjYxMTIxMDE1NjAwWhcNNDYxMTE2MDE1
@@ -96,7 +96,7 @@ async fn the_unlock_key_is_empty_without_autolock() {
     assert_eq!(key, json!({ "UnlockKey": "SWMKEY-1-x" }));
 }
 
-/// Who is asked, the request, and the answer.
+/// The node, the request and the response.
 type Refusal<'a> = (&'a Fake, &'a str, &'a str, &'a Value, u16, &'a str);
 
 async fn refused(cases: &[Refusal<'_>]) {
@@ -218,7 +218,7 @@ async fn refusals_of_nodes_have_dockers_statuses_and_change_nothing() {
     assert_eq!(active.asked.words(), Vec::<String>::new());
 }
 
-/// A node that says whose its certificate is.
+/// A node that reports its issuer.
 fn certified(node: Node, issuer: Digest) -> pb::Node {
     let mut node = node;
     node.description.issuer = Some(issuer);

@@ -8,7 +8,7 @@ use tower::ServiceExt;
 use crate::fake::Fake;
 use crate::{active, text};
 
-/// What a request with a body is answered, and what the node was asked.
+/// The response to a request with a body, and the calls to the node.
 async fn send(fake: Fake, method: &str, path: &str, body: &Value) -> (StatusCode, String, String) {
     let written = fake.written.clone();
     let request = Request::builder().method(method).uri(path);
