@@ -9,7 +9,7 @@ use skep_api::{Digest, Reference};
 
 use crate::ImageError;
 
-/// The longest name that is looked at. Docker's parts add up to less.
+/// The longest accepted name. Docker's parts add up to less.
 const NAME_MAX: usize = 1024;
 
 /// The tag of a name that gives neither a tag nor a digest.
@@ -88,7 +88,7 @@ impl fmt::Display for ImageName {
     }
 }
 
-/// What is wrong with a name that the grammar does not have.
+/// Why a name does not match the grammar.
 fn explain(text: &str) -> String {
     if text.is_empty() {
         return "repository name must have at least one component".to_owned();
@@ -103,7 +103,7 @@ fn explain(text: &str) -> String {
     )
 }
 
-/// As much of somebody's text as an error should repeat.
+/// Truncates input for an error message.
 pub(crate) fn excerpt(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(200).collect()
 }

@@ -1,5 +1,5 @@
-//! The parsers of what registries and users send, with anything: each answers or refuses, in words
-//! of a bounded length, and never panics.
+//! Parsers of registry and user input must succeed or fail with a bounded message on any input, and
+//! never panic.
 //!
 //! `SKEP_FUZZ_SEED` chooses the inputs and `SKEP_FUZZ_CASES` their number.
 

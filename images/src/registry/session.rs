@@ -43,7 +43,7 @@ pub(crate) struct Session<'a> {
     pub(super) access: Access,
     /// The user's credentials; `FromConfig` means that there are none.
     pub(super) auth: Auth,
-    /// Why the credential helper gave none. Public images can be pulled all the same.
+    /// Why the credential helper gave none. Public images can still be pulled.
     helper_failure: Option<String>,
     /// The answer to the last challenge.
     granted: Mutex<Auth>,

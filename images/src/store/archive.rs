@@ -1,7 +1,7 @@
 //! Images in a file: an OCI layout in a tar archive, as `docker save`, skopeo and others write it.
 //!
-//! An archive is not trusted: it is written to the disk up to a limit, and what is in it is taken
-//! as a registry's answer is, each blob checked against its digest.
+//! An archive is untrusted: it is written to disk up to a limit, and each blob is checked against
+//! its digest, as for a registry.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -125,7 +125,7 @@ impl ImageStore {
         tokio::spawn(async move {
             let sink = Sink { sender: sender.clone(), piece: Vec::new() };
             if let Err(error) = inner.save(&names, sink).await {
-                // Nobody may listen any more, which may be why it failed.
+                // The receiver may be gone, which may be why it failed.
                 let _ = sender.send(Err(error)).await;
             }
         });
@@ -263,7 +263,7 @@ impl Inner {
 }
 
 impl Archive {
-    /// Finds out what is in an archive. Blocks.
+    /// Lists an archive's content. Blocks.
     fn list(file: Finished) -> Result<Self, ImageError> {
         let opened = File::open(file.path()).map_err(ImageError::io("read", file.path()))?;
         let (mut files, mut count) = (BTreeMap::new(), 0);

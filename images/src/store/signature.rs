@@ -7,7 +7,7 @@
 //! | the index under the tag `sha256-HEX` | cosign 3, while the registry lacks that API |
 //!
 //! A search that fails somewhere or reaches a limit continues elsewhere. If it then finds nothing,
-//! the result is that error, never "unsigned". Referrers that are listed as other artifacts are no
+//! the result is that error, never "unsigned". Referrers that are listed as other artifacts are not
 //! candidates; the last few are tried only in case a registry mislabels them.
 
 use std::collections::{BTreeSet, VecDeque};

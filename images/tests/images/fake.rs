@@ -1,4 +1,4 @@
-//! A registry that says what a test wants: raw answers on a real socket.
+//! A scripted registry: raw responses on a real socket.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    /// Answers each request with the bytes that `answer` gives; the connection ends then.
+    /// Responds to each request with the bytes from `answer`, then closes.
     pub(crate) async fn start(
         answer: impl Fn(&Request) -> Vec<u8> + Send + Sync + 'static,
     ) -> Self {
@@ -63,7 +63,7 @@ impl Fake {
                     }
                     let bytes = answer(&request);
                     log.lock().push(request);
-                    // The client may have heard enough before all is said.
+                    // The client may close early.
                     let _ = socket.write_all(&bytes).await;
                     let _ = socket.shutdown().await;
                 });
@@ -117,7 +117,7 @@ impl Fake {
         Self { host, seen }
     }
 
-    /// Everything that was asked so far.
+    /// The requests so far.
     pub(crate) fn seen(&self) -> Vec<Request> {
         self.seen.lock().clone()
     }
@@ -134,7 +134,7 @@ pub(crate) fn redirect(location: &str) -> Vec<u8> {
     with_header("307 Temporary Redirect", &format!("location: {location}"), "")
 }
 
-/// An artifact that a fake registry serves; tests bend it before.
+/// An artifact that a fake registry serves; tests alter it first.
 pub(crate) struct Artifact {
     pub(crate) manifest: Vec<u8>,
     pub(crate) config: Vec<u8>,
@@ -177,7 +177,7 @@ impl Artifact {
         manifest["layers"][0].clone()
     }
 
-    /// Answers as a registry that has it.
+    /// Responds like a registry that has it.
     pub(crate) fn answer(&self, request: &Request) -> Vec<u8> {
         let path = request.path.as_str();
         if path == "/v2/" {
@@ -203,7 +203,7 @@ pub(crate) fn ok(media_type: &str, body: &[u8]) -> Vec<u8> {
     announcing(media_type, body.len(), body)
 }
 
-/// An answer that announces another length than it has.
+/// A response that announces a wrong length.
 pub(crate) fn announcing(media_type: &str, length: usize, body: &[u8]) -> Vec<u8> {
     let head = format!(
         "HTTP/1.1 200 OK\r\ncontent-type: {media_type}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n"
@@ -211,7 +211,7 @@ pub(crate) fn announcing(media_type: &str, length: usize, body: &[u8]) -> Vec<u8
     [head.as_bytes(), body].concat()
 }
 
-/// An answer without a length: it ends with the connection.
+/// A response without a length: it ends with the connection.
 pub(crate) fn endless(status: &str, body: &[u8]) -> Vec<u8> {
     let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\n\r\n");
     [head.as_bytes(), body].concat()

@@ -1,5 +1,5 @@
-//! Registries that serve what is not a component, or lie: each is refused with its reason, and
-//! nothing of it stays.
+//! Registries that serve invalid content or lie: each pull fails with a reason and leaves nothing
+//! behind.
 
 use serde_json::json;
 use skep_images::{Auth, Silent};
@@ -9,8 +9,8 @@ use crate::fake::{
 };
 use crate::wasm::{TestStore, command, component, plain, shown};
 
-/// Pulls from a registry that answers like that, and checks the refusal. `resolve` and `pull` say
-/// the same where `resolve` can know.
+/// Pulls from such a registry and checks the error. `resolve` must give the same error where it can
+/// detect the fault.
 async fn refused(
     answer: impl Fn(&Request) -> Vec<u8> + Send + Sync + 'static,
     reason: &str,
@@ -109,7 +109,7 @@ async fn what_the_config_hides_is_found_in_the_component() {
         let artifact = Artifact::of(&bytes);
         refused(move |request| artifact.answer(request), reason).await;
     }
-    // A config that admits it saves the download.
+    // An honest config saves the download.
     let config = json!({
         "architecture": "wasm", "os": "wasip2", "layerDigests": [digest(&foreign)],
         "component": {"imports": ["wasi:nn/graph@0.2.0"], "exports": [handler]},

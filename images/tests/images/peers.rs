@@ -1,4 +1,4 @@
-//! Images that go from one store of a swarm to another.
+//! Image transfers between the stores of a swarm.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use skep_images::{BlobSource, Pieces};
 
 use crate::wasm::{TestStore, command, plain, shown};
 
-/// A store as a source, which may say something else than it has.
+/// A store as a source, which may serve wrong content.
 struct Peer {
     blobs: BTreeMap<Digest, Vec<u8>>,
     asked: Mutex<usize>,

@@ -7,7 +7,7 @@ use skep_images::{
     ImageError, ImageStore, ImagesConfig, Progress, ProgressStep, RegistryOptions, Transfer,
 };
 
-/// A program that imports what every program does; `mark` makes it differ from others.
+/// A command with the usual imports; `mark` makes it unique.
 pub(crate) fn command(mark: &str) -> Vec<u8> {
     component(mark, &["wasi:cli/environment@0.2.3"], "wasi:cli/run@0.2.3")
 }
@@ -23,7 +23,7 @@ pub(crate) fn component(mark: &str, imports: &[&str], export: &str) -> Vec<u8> {
     wat::parse_str(text).expect("a component")
 }
 
-/// What the host of these tests offers.
+/// The test host's imports.
 pub(crate) fn offers(import: &str) -> bool {
     import.starts_with("wasi:cli/") || import.starts_with("wasi:http/")
 }
@@ -39,7 +39,7 @@ pub(crate) fn plain() -> ImagesConfig {
     }
 }
 
-/// A store in a folder of its own.
+/// A store in its own directory.
 pub(crate) struct TestStore {
     pub(crate) store: ImageStore,
     pub(crate) root: tempfile::TempDir,
@@ -56,7 +56,7 @@ impl TestStore {
         Self { store, root }
     }
 
-    /// How many files lie below that folder of the store.
+    /// The number of files in a directory of the store.
     pub(crate) fn files(&self, folder: &str) -> usize {
         files(&self.root.path().join(folder))
     }
@@ -72,7 +72,7 @@ pub(crate) fn shown(error: ImageError) -> String {
     format!("{:?}: {}; {}", error.kind, error.message, error.hint.unwrap_or_default())
 }
 
-/// Remembers what was reported.
+/// Records progress reports.
 #[derive(Default)]
 pub(crate) struct Recorder {
     steps: Mutex<Vec<ProgressStep>>,
@@ -85,7 +85,7 @@ impl Progress for Recorder {
 }
 
 impl Recorder {
-    /// What was reported last for each blob, in the order of the blobs.
+    /// Each blob's last reported state, in blob order.
     pub(crate) fn outcomes(&self) -> Vec<Transfer> {
         let steps = self.steps.lock();
         let mut seen: Vec<(skep_api::Digest, Transfer)> = Vec::new();
