@@ -1,8 +1,8 @@
 //! What decisions cost: a swarm of ten thousand nodes and a million tasks, on one core.
 //!
-//! `cargo xtask bench core` runs it; `cargo bench -p skep-manager-core -- place` (`change`, `update`)
-//! one part of it. Nothing here is a shell: changes go into entries as a leader
-//! cuts them, entries into a store, and what was decided is decided again until nothing is left.
+//! `cargo xtask bench core` runs it; `cargo bench -p skep-manager-core -- place` (`change`,
+//! `update`) one part of it. There is no shell: changes are split into entries as by a leader and
+//! applied to a store, and decisions repeat until none is left.
 #![expect(clippy::print_stdout, reason = "a benchmark talks to its terminal")]
 #![expect(clippy::unwrap_used, reason = "a benchmark may panic")]
 
@@ -14,9 +14,9 @@ use skep_api::{Id, Service, UpdateConfig};
 
 use self::swarm::{Swarm, cpu_clock, peak_memory, spec};
 
-/// As the goals say it.
+/// As the goals specify.
 const NODES: usize = 10_000;
-/// Less memory than that and nothing was placed before.
+/// Below this, no earlier placement has used memory.
 const SMALL: u64 = 100 << 20;
 const TASKS: u64 = 1_000_000;
 const SERVICES_MANY: u64 = 10_000;
@@ -24,10 +24,10 @@ const SERVICES_MANY: u64 = 10_000;
 const REPLICAS_MAX: u64 = 10_000;
 /// How many services are changed, one after the other.
 const CHANGED: usize = 200;
-/// Tasks of the smallest rolling update, and how many times as many the others have.
+/// Tasks of the smallest rolling update, and the multiples for the others.
 const UPDATED: u64 = 10_000;
 const UPDATED_TIMES: [u64; 3] = [1, 2, 4];
-/// How often each is rolled out where they take turns.
+/// Rollouts per size when sizes alternate.
 const UPDATED_ROUNDS: u64 = 3;
 /// Nodes of a swarm that has nothing else: enough that no node is full.
 const UPDATED_NODES: usize = 100;
@@ -51,7 +51,7 @@ fn main() {
     }
 }
 
-/// Places all tasks, of so many services; then changes some of the services.
+/// Places all tasks, of `services` services; then changes some of the services.
 fn place(services: u64) {
     let is_first = peak_memory() < SMALL;
     let mut swarm = Swarm::new(NODES);
@@ -73,7 +73,7 @@ fn place(services: u64) {
     let what = format!("{TASKS} tasks of {services} services on {NODES} nodes");
     row(&what, &rate(swarm.deciding), "100000 tasks/s");
     row("  ... with their services admitted and all stored", &rate(took), "");
-    // Of all that this process did so far: only the first one says something.
+    // The peak covers the whole process, so only the first run is meaningful.
     if is_first {
         row("  peak memory", &format!("{:.0} MB", peak_memory() as f64 / 1e6), "1000 MB");
     }
@@ -103,7 +103,7 @@ fn change(swarm: &mut Swarm) {
                 _ => "web:2".clone_into(&mut spec.task.component.image),
             });
             times.push(swarm.decide_once());
-            // Until nothing of it is under way: it is the one changed service that counts.
+            // Settle, so that only one changed service is measured at a time.
             swarm.settle();
         }
         times.sort_unstable();
@@ -119,8 +119,7 @@ fn update() {
     update_among_many();
 }
 
-/// Each in a small swarm that has nothing else: what a task takes grows until no cache holds the store
-/// any more.
+/// Each alone in a small swarm: the cost per task grows until the store exceeds the CPU caches.
 fn update_alone() {
     for times in UPDATED_TIMES {
         let mut swarm = Swarm::new(UPDATED_NODES);
@@ -131,7 +130,7 @@ fn update_alone() {
     }
 }
 
-/// In the swarm that the other figures are of, where no size has the caches for itself. The sizes take turns.
+/// In the large swarm, where no size fits the CPU caches. The sizes alternate.
 fn update_among_many() {
     let updated_in_all: u64 = UPDATED_TIMES.iter().map(|times| UPDATED * times).sum();
     let mut swarm = Swarm::new(NODES);
@@ -153,7 +152,7 @@ fn update_among_many() {
     }
 }
 
-/// A service of so many times the least that is updated, which runs.
+/// A running service of `times` the smallest size.
 fn updated(swarm: &mut Swarm, times: u64) -> Id<Service> {
     let mut spec = spec(&format!("updated-{times}"), UPDATED * times);
     spec.update = Some(UpdateConfig { parallelism: 10, ..UpdateConfig::default() });

@@ -40,7 +40,7 @@ pub(crate) fn spec(name: &str, replicas: u64) -> ServiceSpec {
 }
 
 impl Swarm {
-    /// A swarm of so many nodes, in zones and racks.
+    /// A swarm of `nodes` nodes, in zones and racks.
     pub(crate) fn new(nodes: usize) -> Self {
         let mut swarm = Self {
             store: Store::new(),
@@ -91,11 +91,11 @@ impl Swarm {
         self.apply(changes);
     }
 
-    /// Decides once, and says how long that took.
+    /// Decides once, and returns the duration.
     pub(crate) fn decide_once(&mut self) -> Duration {
         let dirty = std::mem::take(&mut self.dirty);
         let view = self.view();
-        // What a process used is told in ticks, which is too coarse for one decision.
+        // Process CPU time is counted in ticks, too coarse for one decision.
         let (begin, cpu_begin) = (clock(), cpu_clock());
         let decision = decide(&view, &dirty, self.now, &mut self.ids);
         let took = clock() - begin;
@@ -113,7 +113,7 @@ impl Swarm {
         }
     }
 
-    /// Lets all nodes do what they are told, and tell it.
+    /// Lets all nodes follow their assignments and report.
     pub(crate) fn run(&mut self) {
         let view = self.view();
         let mut changed = std::mem::take(&mut self.changed);
@@ -194,7 +194,7 @@ fn node(id: Id<Node>, nth: usize) -> Node {
     }
 }
 
-/// What a node that does as it is told reports next about a task.
+/// A well-behaved node's next report about a task.
 fn obey(task: &Task) -> Option<Change> {
     task.node?;
     if task.status.state.is_terminal() {
@@ -215,8 +215,7 @@ fn clock() -> Duration {
     BEGIN.get_or_init(std::time::Instant::now).elapsed()
 }
 
-/// The time that this process had a processor: what else the machine does is not counted. Falls
-/// back to [`clock`] where nobody says so.
+/// This process's CPU time, which excludes other load. Falls back to [`clock`] if unavailable.
 #[expect(clippy::disallowed_methods, reason = "a benchmark looks at its process")]
 pub(crate) fn cpu_clock() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();
@@ -224,7 +223,7 @@ pub(crate) fn cpu_clock() -> Duration {
     nanos.map_or_else(clock, Duration::from_nanos)
 }
 
-/// The most memory that this process ever had, in bytes; 0 where nobody says so.
+/// This process's peak memory in bytes; 0 if unavailable.
 #[expect(clippy::disallowed_methods, reason = "a benchmark looks at its process")]
 pub(crate) fn peak_memory() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

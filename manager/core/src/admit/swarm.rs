@@ -15,7 +15,7 @@ use crate::store::View;
 /// The shortest life of a node's certificate, as Swarm's: a node that was off for a while must still
 /// be known when it is back.
 const CERT_EXPIRY_MIN: Duration = Duration::from_secs(3600);
-/// The shortest time between two heartbeats: every one of them is a message that the leader answers.
+/// The shortest heartbeat period: the leader must respond to every heartbeat.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
 
 /// Admits a new swarm: its settings, its certificate authority, its first node, and the network of
@@ -64,10 +64,10 @@ pub fn admit_init(
     Ok(Admitted { id, changes: objects.into_iter().map(Change::Create).collect() })
 }
 
-/// Admits other settings of the swarm. They replace the old ones as a whole: what is zero or empty
-/// takes its default, as in Swarm. The task history limit has none, since zero keeps no history; the
-/// address pool is chosen by `swarm init`, and stays if nothing is stated. Autolock that is switched
-/// on takes `unlock_key`, fresh random bytes, and drops the key when it is switched off.
+/// Admits new swarm settings. They replace the old ones as a whole: a zero or empty value takes its
+/// default, as in Swarm. The task history limit has none, since zero keeps no history; the address
+/// pool is chosen by `swarm init`, and stays if unset. Autolock that is switched on takes
+/// `unlock_key`, fresh random bytes, and drops the key when it is switched off.
 pub fn admit_update_cluster(
     view: &View,
     version: u64,
@@ -78,7 +78,7 @@ pub fn admit_update_cluster(
         Error::new(ErrorKind::Unavailable, "This node is not part of a swarm")
             .hint("create one with `skep swarm init`")
     })?;
-    // Nobody but users writes it, so that every write is one of its spec.
+    // Only users write it, so every write changes its spec.
     if version != cluster.meta.version {
         return Err(out_of_sequence());
     }
@@ -101,8 +101,7 @@ pub fn admit_update_cluster(
     Ok(changes)
 }
 
-/// An unlock key where there is to be one and none where not. One that is there stays (behaviour
-/// 110).
+/// Adds or removes the unlock key as needed. An existing one is kept (behaviour 110).
 fn autolock(view: &View, wanted: bool, fresh: &SecretBytes) -> Vec<Change> {
     let Some(authority) = view.authority().filter(|a| a.unlock_key.is_some() != wanted) else {
         return Vec::new();

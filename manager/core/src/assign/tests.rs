@@ -39,7 +39,7 @@ fn ports(items: &BTreeMap<AssignmentKey, AssignmentItem>) -> Vec<PortRoute> {
     items.values().filter_map(route).collect()
 }
 
-/// How many secrets and configs there are.
+/// The numbers of secrets and configs.
 fn contents(items: &BTreeMap<AssignmentKey, AssignmentItem>) -> (usize, usize) {
     let count = |is: fn(&AssignmentKey) -> bool| items.keys().filter(|key| is(key)).count();
     let secrets = count(|key| matches!(key, AssignmentKey::Secret(_)));
@@ -298,12 +298,12 @@ fn secrets_are_lent_as_the_service_says_now() {
     };
     let script = "node n1\nsecret key\nsvc web secret=key\nrun";
     assert_eq!(grant_of(script, |_| {}).offline_secrets, None);
-    // The task is the one from before: a label alone replaces none.
+    // It is the same task: a label change replaces none.
     let lent = Some(Duration::from_secs(72 * 3600));
     assert_eq!(grant_of(script, lend).offline_secrets, lent);
 }
 
-/// Where a node is told that others are; `None` for one that was removed.
+/// The peer addresses assigned to a node; `None` for a removed peer.
 fn peers(items: &BTreeMap<AssignmentKey, AssignmentItem>) -> Vec<(Id<Node>, Option<String>)> {
     let place = |item: &AssignmentItem| match item {
         AssignmentItem::Peer(peer) => Some(match peer.place {
@@ -315,7 +315,7 @@ fn peers(items: &BTreeMap<AssignmentKey, AssignmentItem>) -> Vec<(Id<Node>, Opti
     items.values().filter_map(place).collect()
 }
 
-/// A cluster whose nodes say where they take connections.
+/// A cluster whose nodes report mesh addresses.
 fn reachable(script: &str) -> Cluster {
     let mut cluster = cluster(script);
     let nodes: Vec<Node> = cluster.view().nodes().cloned().collect();

@@ -9,22 +9,22 @@
 //! | ... and the node still stops one of its tasks | the new one is held until that ended |
 //! | ... and an update is paused, or has stages | the task may have the previous version: see [`crate::rollout`] |
 //! | only the new constraints of an update with stages exclude a node | it stays open until the update completes |
-//! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is made elsewhere |
+//! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is created elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
 //! | a paused node | none: what fails there is not restarted until the node is active |
 //! | several live tasks of one spec version on a node | all but the one that came furthest: desired SHUTDOWN |
 //! | an open node has an out-of-date task, and the service's update is over | it is told to stop, a new one waits for that |
-//! | ... and the update is under way or paused | none: [`super::update`] goes by its pace |
+//! | ... and the update is under way or paused | none: [`super::update`] sets the pace |
 //!
 //! A slot was *given up* if the restart policy lets no other task follow its newest one; only another
 //! spec revives it. A task that managers ended, since its node was drained or lost, gives nothing up,
 //! whatever the policy: when the node is back, it gets another one. With `--compat=swarm`, the policy
 //! decides about these too.
 //!
-//! Two departures follow from deciding by what is stored, and not by which event came last. A node
-//! that becomes active while an update is under way joins that update, instead of jumping its queue.
-//! And a task object that is deleted is replaced (semantics part 14, line 25: Swarm replaces it once
-//! something else makes it look at the node).
+//! Two differences from Swarm follow from deciding by stored state rather than by the last event. A
+//! node that becomes active while an update is under way joins that update, instead of jumping its
+//! queue. And a task object that is deleted is replaced (semantics part 14, line 25: Swarm replaces
+//! it once something else makes it look at the node).
 
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 //! | situation | change |
 //! |---|---|
 //! | the node is gone | its tasks that had not ended: ORPHANED |
-//! | the node has been down for a day | its tasks from ASSIGNED to RUNNING: ORPHANED, which lets go of their addresses and resources |
+//! | the node has been down for a day | its tasks from ASSIGNED to RUNNING: ORPHANED, which releases their addresses and resources |
 //! | the node is down or drained | none here: [`super::restart`] looks at the slots of its tasks, [`super::global`] at global services |
 //! | a node changed, and has tasks of an older spec | none here: their services compare them again |
 //! | an active node no longer meets the constraints of a task's service | the task: REJECTED |

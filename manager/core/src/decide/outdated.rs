@@ -1,6 +1,6 @@
 //! Whether a task still matches its service's spec.
 //!
-//! | the task was made from | it is |
+//! | the task was created from | it is |
 //! |---|---|
 //! | the service's spec version | up to date |
 //! | a spec that differs in its placement alone, and its node fits the new constraints | up to date |

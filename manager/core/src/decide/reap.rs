@@ -12,7 +12,7 @@
 //! attempts are counted from the tasks that are kept. Whatever the limit, these stay:
 //! - the newest task of a slot: it says that the slot was given up;
 //! - tasks that count as attempts of the slot's spec version, as many as there may be;
-//! - the task that the last update made: that one may be under way, and count its failures;
+//! - the task that the last update created: that update may be in progress and count its failures;
 //! - the last task with stages that failed, since a roll-out counts it;
 //! - what a job completed in the slot's latest iteration.
 //!

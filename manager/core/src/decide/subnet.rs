@@ -77,7 +77,7 @@ fn candidates(spec: &ClusterSpec) -> Option<impl Iterator<Item = Subnet>> {
 fn first_free(view: &View, spec: &ClusterSpec, taken: &[Subnet]) -> Option<Subnet> {
     let mut taken = taken.iter().peekable();
     candidates(spec)?.find(|subnet| {
-        // Both go upwards, so that a subnet that lies behind is never looked at again.
+        // Both ascend, so a subnet that was passed is never revisited.
         while taken.next_if(|other| other.last() < subnet.first()).is_some() {}
         !taken.peek().is_some_and(|other| other.overlaps(*subnet)) && !is_lived_in(view, *subnet)
     })

@@ -5,7 +5,7 @@ use super::*;
 use crate::testing::{Cluster, cluster};
 use crate::{Change, Object};
 
-/// What is said about the service `web`.
+/// The explanation of the service `web`.
 fn said(cluster: &Cluster) -> String {
     let view = cluster.view();
     let service = view.service_named("web").expect("web");
@@ -280,7 +280,7 @@ fn a_task_says_what_its_node_did_by_itself() {
     .assert_eq(&said(&cluster));
 }
 
-/// The service's update, as it would stand in that state.
+/// Puts the service's update in this state.
 fn stands(cluster: &mut Cluster, state: UpdateState, message: &str) {
     let view = cluster.view();
     let mut service = view.service_named("web").expect("web").clone();

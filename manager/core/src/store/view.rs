@@ -156,12 +156,12 @@ impl View {
         self.0.services.find(input).map(Arc::as_ref)
     }
 
-    /// A spec that a service has, or that a task was made from.
+    /// A spec that a service has, or that a task was created from.
     pub fn spec(&self, service: Id<Service>, version: SpecVersion) -> Option<&Arc<ServiceSpec>> {
         self.0.specs.get(&(service, version)).map(|shared| &shared.spec)
     }
 
-    /// The spec that a task was made from.
+    /// The spec that a task was created from.
     pub fn spec_of(&self, task: &Task) -> Option<&Arc<ServiceSpec>> {
         self.spec(task.service, task.spec_version)
     }

@@ -1,4 +1,4 @@
-//! What must hold in every store that decisions were applied to.
+//! Invariants of every store that decisions were applied to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,17 +6,17 @@ use skep_api::{Bytes, PublishMode, TaskState, Time};
 
 use crate::{Change, Entry, Store, View, is_up_to_date};
 
-/// A decision is tried in as many pieces as that, or it would take too long.
+/// The most split points tested per decision, to bound the time.
 const CUTS_MAX: usize = 50;
 
-/// Panics over what must not be.
+/// Panics on a violation.
 pub(crate) fn lint(view: &View) {
     one_task_a_slot_is_wanted(view);
     lint_part(view);
 }
 
-/// Panics if a decision takes something before it is let go: a long one is cut into entries, and the last of
-/// them may be lost.
+/// Panics if a decision takes a resource before releasing it: a long one is split into entries, and
+/// the last may be lost.
 pub(crate) fn lint_cuts(store: &Store, changes: &[Change], now: Time) {
     let mut store = store.clone();
     let before: BTreeMap<_, _> = store.view().loads().collect();

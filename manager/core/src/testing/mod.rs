@@ -1,5 +1,5 @@
-//! Clusters as text: a script makes nodes, services and tasks, lets time pass, and shows what became
-//! of them. Every decision is applied, decided again (which must give nothing), and linted.
+//! Clusters as text: a script creates nodes, services and tasks, lets time pass, and shows the
+//! result. Every decision is applied, decided again (which must give nothing), and linted.
 //!
 //! ```text
 //! node n1 drain label.storage=raid     a node; again: it changes (`memory=1g`, `cpu=2`, `tasks=9`, `generic=gpu:2`,
@@ -47,7 +47,7 @@ use crate::{
     admit_update_service, decide, waits_for, wake_at,
 };
 
-/// So many passes bring every script here to rest; the longest need a few dozen.
+/// Enough passes for every script to converge; the longest need a few dozen.
 const PASSES_MAX: usize = 200;
 
 /// A cluster under test.
@@ -56,7 +56,7 @@ pub(crate) struct Cluster {
     pub(crate) ids: IdGen,
     pub(crate) dirty: Dirty,
     pub(crate) now: Time,
-    /// All that was applied, for replays.
+    /// All applied entries, for replays.
     pub(crate) entries: Vec<Entry>,
     out: String,
 }
@@ -75,7 +75,7 @@ pub(crate) fn authority() -> Authority {
     }
 }
 
-/// A key or secret that is easily told from others.
+/// A recognizable key or secret.
 pub(crate) fn secret(byte: u8) -> SecretBytes {
     SecretBytes::new(vec![byte; 16])
 }
@@ -87,8 +87,8 @@ pub(crate) fn cluster(script: &str) -> Cluster {
     cluster
 }
 
-/// Runs a script and compares what it showed. Leaders that change before every decision, and so look
-/// at everything each time, make no difference.
+/// Runs a script and compares its output. It must be the same with a new leader, and so a full
+/// pass, before every decision.
 #[track_caller]
 pub(crate) fn check(script: &str, expected: expect_test::Expect) {
     let out = cluster(script).out;
@@ -146,7 +146,7 @@ impl Cluster {
         self.entries.push(entry);
     }
 
-    /// Applies what a user's request was admitted with.
+    /// Applies an admitted request's changes.
     pub(crate) fn write(&mut self, mut changes: Vec<Change>) {
         crate::note_rollouts(&self.view(), &mut changes);
         self.apply(changes);
@@ -213,7 +213,7 @@ impl Cluster {
         }
     }
 
-    /// The lines that are no requests to make something.
+    /// Handles lines that create nothing.
     fn event(&mut self, line: &str, words: &[&str]) {
         match *words {
             ["task", place, state, ref rest @ ..] => self.task(place, state, rest),
@@ -259,7 +259,7 @@ impl Cluster {
         }
     }
 
-    /// What goes, and by which way.
+    /// Handles removals.
     fn remove(&mut self, line: &str, what: &[&str]) {
         match *what {
             ["secret", name] => {
@@ -319,7 +319,7 @@ impl Cluster {
         }
     }
 
-    /// Ids of tasks in a text, replaced by their slots and a letter for which they are in it.
+    /// Replaces task IDs with their slot and a letter for their position in it.
     fn with_tasks(&self, text: &str) -> String {
         let view = self.view();
         let mut tasks: Vec<_> = view.tasks().collect();
@@ -365,7 +365,7 @@ impl Cluster {
         }
     }
 
-    /// Ids in a text, replaced by the names of what they are.
+    /// Replaces IDs with object names.
     fn with_names(&self, text: &str) -> String {
         let view = self.view();
         let services =
@@ -579,7 +579,7 @@ impl Cluster {
     }
 }
 
-/// What a node that does as it is told reports next about a task.
+/// A well-behaved node's next report about a task.
 fn obey(view: &View, task: &Task) -> Option<Change> {
     let node = view.node(task.node?)?;
     if task.status.state.is_terminal() || node.status.state == NodeState::Down {

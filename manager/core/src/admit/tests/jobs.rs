@@ -58,7 +58,7 @@ fn behaviour_93_every_update_of_a_job_begins_another_iteration() {
             times.push(now);
         }
         assert!(times.is_sorted_by(|a, b| a < b));
-        // What managers write themselves is no update.
+        // Managers' own writes are not updates.
         cluster.run("node n1\nrun");
         assert_eq!(job(&cluster).map(|job| job.0), Some(4));
     }

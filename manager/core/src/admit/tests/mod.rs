@@ -1,4 +1,4 @@
-//! What users may write, as tables. Numbers are those of semantics part 14.
+//! Table tests of admission. Numbers are those of semantics part 14.
 
 mod authority;
 mod fuzz;

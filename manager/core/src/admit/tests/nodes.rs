@@ -13,7 +13,7 @@ fn n1(cluster: &Cluster) -> Node {
     cluster.view().find_node("n1").expect("n1").clone()
 }
 
-/// An update while no member of the raft group but those can be reached.
+/// An update while only these Raft members are reachable.
 fn update_node(
     cluster: &Cluster,
     node: &Node,
@@ -94,7 +94,7 @@ fn named(cluster: &Cluster, name: &str) -> Node {
     cluster.view().find_node(name).expect(name).clone()
 }
 
-/// Asks that a node change its role to the other one.
+/// Requests that a node switch roles.
 fn other_role(cluster: &Cluster, name: &str, reachable: &[u64]) -> skep_api::Result<Vec<Change>> {
     let node = named(cluster, name);
     let role = match node.spec.role {
@@ -115,7 +115,7 @@ fn behaviour_107_a_demotion_keeps_the_last_manager_and_the_quorum() {
         (2, "m2", &[1, 2], None),
         (2, "m2", &[1], None),
         (2, "m1", &[1], Some(QUORUM)),
-        // Three: two are left, and both must answer.
+        // Three: two are left, and both must respond.
         (3, "m3", &[1, 2, 3], None),
         (3, "m3", &[1, 2], None),
         (3, "m2", &[1, 2], Some(QUORUM)),
@@ -124,11 +124,11 @@ fn behaviour_107_a_demotion_keeps_the_last_manager_and_the_quorum() {
         // Four: two of the three that are left.
         (4, "m4", &[1, 2, 4], None),
         (4, "m4", &[1, 4], Some(QUORUM)),
-        // Five: three of four; who goes does not count, whether it answers or not.
+        // Five: three of four; the leaving member does not count, reachable or not.
         (5, "m5", &[1, 2, 3], None),
         (5, "m2", &[1, 2, 3], Some(QUORUM)),
         (5, "m5", &[1, 2, 5], Some(QUORUM)),
-        // Members that are no longer in the group count for nothing.
+        // Members that are no longer in the group do not count.
         (3, "m3", &[1, 8, 9], Some(QUORUM)),
     ];
     for (count, name, reachable, refused) in cases {
@@ -151,7 +151,7 @@ fn behaviour_107_managers_are_demoted_one_after_the_other_down_to_one() {
         cluster.apply(changes);
         let node = named(&cluster, name);
         assert_eq!(node.spec.role, NodeRole::Worker);
-        // The leader takes the seat away.
+        // The leader removes the member.
         cluster.apply(vec![Change::Update(Object::Node(Node { seat: None, ..node }))]);
     }
     let last = other_role(&cluster, "m2", &[2]).map_err(|error| error.message);
@@ -163,7 +163,7 @@ fn two_demotions_at_once_leave_a_manager() {
     let mut cluster = managers(2);
     let changes = other_role(&cluster, "m1", &[1, 2]).expect("both answer");
     cluster.apply(changes);
-    // Its seat is still there, but it is no manager any more.
+    // It is still a Raft member, but no longer a manager.
     let refused = other_role(&cluster, "m2", &[1, 2]).map_err(|error| error.message);
     assert_eq!(refused, Err("attempting to demote the last manager of the swarm".to_owned()));
 }

@@ -7,7 +7,7 @@ use super::stacks::told;
 use crate::testing::{Cluster, cluster, secret_spec, service_spec};
 use crate::*;
 
-/// Gives a secret another content as somebody who is let at that stack alone, or at all of the swarm.
+/// Rotates a secret with a credential that is limited to `stack`, or swarm-wide.
 fn rotated_by(cluster: &mut Cluster, stack: Option<&str>, name: &str, data: &str) -> String {
     let (view, data) = (cluster.view(), SecretBytes::new(data.as_bytes().to_vec()));
     let admitted = admit_rotate_secret(&view, name, data, &mut cluster.ids);
@@ -105,11 +105,11 @@ fn names_that_people_made_up_are_passed_over_and_old_versions_are_forgotten() {
     let view = cluster.view();
     let mut names: Vec<_> = view.secrets().map(|secret| secret.spec.name.as_str()).collect();
     names.sort_unstable();
-    // The first is what files call it, the second is another; five stay for services that go back.
+    // Kept: the name in the files, the unrelated second one, and five for rollbacks.
     expect!["key key-v10 key-v11 key-v12 key-v2 key-v7 key-v8 key-v9"].assert_eq(&names.join(" "));
 }
 
-/// A swarm that notes whose objects are, in which both people of the stack `shop` and others have some.
+/// A swarm that records owners, with objects of the stack `shop` and of others.
 fn shared() -> Cluster {
     let mut cluster = cluster("node n1\nsecret key\nsvc web secret=key");
     cluster.apply(vec![Change::Level(2)]);
@@ -158,7 +158,7 @@ fn a_label_gives_nobody_the_successor_of_anothers_secret() {
 #[test]
 fn people_of_a_stack_rotate_what_is_theirs_as_long_as_nobody_else_uses_it() {
     let mut cluster = shared();
-    // Whoever does it, what comes of it is the stack's.
+    // The result belongs to the stack, whichever caller rotates.
     for (stack, content) in [(None, "two"), (Some("shop"), "three")] {
         let told = rotated_by(&mut cluster, stack, "shop_key", content);
         assert!(told.ends_with("Updating service shop_web secrets\n2 changes\n"), "{told}");
@@ -194,7 +194,7 @@ fn a_deploy_leaves_what_was_rotated_by_hand_unless_its_file_has_the_content() {
     assert_eq!(files(&cluster, "todo_web"), "key=key-v2 todo_own=todo_own-v2");
     deploy(&mut cluster, request("hush"));
     assert_eq!(files(&cluster, "todo_web"), "key=key-v2 todo_own=todo_own");
-    // Swarm knows no versions.
+    // Swarm has no versions.
     cluster.run("compat swarm");
     deploy(&mut cluster, request("hush"));
     assert_eq!(files(&cluster, "todo_web"), "key=key todo_own=todo_own");

@@ -24,7 +24,7 @@ fn request() -> StackRequest {
     }
 }
 
-/// Deploys, and says what was told and how many changes it took.
+/// Deploys, and returns the actions and the number of changes.
 fn deploy(cluster: &mut Cluster, request: StackRequest) -> String {
     let mut ids = IdGen::from_u64(77);
     std::mem::swap(&mut ids, &mut cluster.ids);
@@ -33,7 +33,7 @@ fn deploy(cluster: &mut Cluster, request: StackRequest) -> String {
     told(cluster, admitted)
 }
 
-/// What was told; what was admitted is applied.
+/// Applies the changes; returns the actions.
 pub(super) fn told(
     cluster: &mut Cluster,
     admitted: skep_api::Result<(Vec<Change>, Vec<Action>)>,
@@ -247,7 +247,7 @@ fn a_stack_that_others_use_is_not_removed() {
     assert!(error.hint.expect("a reason").contains("is in use by service"));
 }
 
-/// Which configs and secrets there are, and which of them the stack's services use.
+/// The existing configs and secrets, and those that the stack's services use.
 fn versions(cluster: &Cluster) -> String {
     let view = cluster.view();
     let mut names: Vec<_> = view.configs().map(|config| config.spec.name.clone()).collect();
@@ -292,7 +292,7 @@ fn changed_content_gets_a_new_version_that_services_are_updated_to() {
         versions(&cluster),
         expect!["todo_key todo_site todo_site-v2; used: todo_key todo_site-v2"],
     );
-    // The same again finds the version that holds it.
+    // Unchanged content reuses its version.
     check(
         deploy(&mut cluster, with_site("two", "1")),
         expect![[r#"
@@ -301,7 +301,7 @@ fn changed_content_gets_a_new_version_that_services_are_updated_to() {
         0 changes
     "#]],
     );
-    // What was there before is used again.
+    // An earlier version is reused.
     let before = with_site("{}", "1");
     check(
         deploy(&mut cluster, before),
@@ -313,7 +313,7 @@ fn changed_content_gets_a_new_version_that_services_are_updated_to() {
     );
     cluster.run("run");
     check(versions(&cluster), expect!["todo_key todo_site todo_site-v2; used: todo_key todo_site"]);
-    // Only as many are kept as are wanted besides what is in use.
+    // Only the configured number of unused versions is kept.
     deploy(&mut cluster, with_site("three", "1"));
     cluster.run("run\nrun\nrun");
     check(

@@ -32,7 +32,7 @@ fn a_swarm_begins_with_itself_its_node_and_the_ingress_network() {
     assert_eq!(message(bad), "invalid default address pool fd00::/8 with subnets of 24 bits");
 }
 
-/// The settings that come of an update, or why there is none.
+/// The settings after an update, or its error.
 fn updated(change: impl FnOnce(&mut ClusterSpec)) -> Result<ClusterSpec, String> {
     let view = cluster("history 3").view();
     let swarm = view.cluster().expect("a swarm");

@@ -207,7 +207,7 @@ fn an_update_begins_with_the_spec_that_was_written_and_never_with_a_restart() {
             --
         "#]],
     );
-    // An old task that was kept since only credentials are new is the restart policy's.
+    // An old task kept after a credentials-only change follows the restart policy.
     check(
         "node n1
          svc web restart=none

@@ -1,4 +1,4 @@
-//! Which nodes fit, and what is left of them.
+//! Which nodes fit, and their free capacity.
 
 use expect_test::expect;
 use skep_api::{Service, TaskState, TaskStatus, Workload, WorkloadKind};
@@ -29,7 +29,7 @@ fn behaviour_71_a_branch_that_alone_has_room_takes_all() {
     );
 }
 
-/// Says what the image of `web` runs on, as its registry would have told, and what nodes run.
+/// Sets the platform of `web`'s image, as its registry would, and the nodes' platforms.
 fn told(cluster: &mut Cluster, platform: &str, nodes: &[(&str, &[&str])]) {
     let view = cluster.view();
     let web = view.service_named("web").expect("web").clone();

@@ -71,7 +71,7 @@ fn play(steps: &[String]) -> Cluster {
     let mut cluster = Cluster::new();
     cluster.run(START);
     for step in steps {
-        // A report about a slot that has no task is no report, and what is not there can't go.
+        // Skip reports and removals for slots without a task.
         let words: Vec<_> = step.split(' ').collect();
         let view = cluster.view();
         let is_there = match *words {

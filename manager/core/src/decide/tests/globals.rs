@@ -250,8 +250,8 @@ fn behaviour_24_a_node_that_is_down_loses_its_task_and_gets_another_when_it_is_r
     );
 }
 
-/// Swarm does nothing here until something else makes it look at the node. Ours decides by what is
-/// stored, and a new leader could not tell that a task object was once there.
+/// Swarm does nothing here until something else makes it look at the node. Skep decides by stored
+/// state, and a new leader could not tell that a task object once existed.
 #[test]
 fn behaviour_25_a_deleted_task_object_is_replaced() {
     check(

@@ -1,4 +1,5 @@
-//! Which of two tasks comes first, and what is made of new ones that do not run. Numbers are those of semantics part 14.
+//! Update order, and the handling of new tasks that do not run. Numbers are those of semantics part
+//! 14.
 
 use expect_test::expect;
 

@@ -120,7 +120,7 @@ fn a_delay_passes_between_two_slots_and_after_the_last_one() {
 
 #[test]
 fn a_delay_longer_than_the_monitoring_period_leaves_a_second_to_watch() {
-    // Zero is no monitoring for us; in Swarm it is as long as the delay, and a second.
+    // Zero disables monitoring in Skep; in Swarm it means the delay plus a second.
     let script = "svc web update.delay=2 update.monitor=MONITOR
          node n1
          run

@@ -304,7 +304,7 @@ fn reasons_are_told_as_they_are_once_everything_is_placed() {
     );
 }
 
-/// A cluster whose web service knows what it runs on.
+/// A cluster whose web service has a known platform.
 fn with_platform(script: &str, platform: &str) -> Cluster {
     let mut cluster = cluster(script);
     let mut service = cluster.view().service_named("web").expect("web").clone();
@@ -314,7 +314,7 @@ fn with_platform(script: &str, platform: &str) -> Cluster {
     cluster
 }
 
-/// A node says what it runs, and what it has compiled.
+/// Sets a node's platform and compiled images.
 fn describe(cluster: &mut Cluster, node: &str, platform: &str, compiled: &[&str]) {
     let mut node = cluster.view().find_node(node).expect(node).clone();
     node.description.platforms = [platform.to_owned()].into();
@@ -511,7 +511,7 @@ fn a_host_port_passes_to_the_task_that_replaces_its_holder() {
 
 #[test]
 fn what_one_service_gives_up_is_anothers_only_after_that_however_a_decision_is_cut() {
-    // Both ways, since services are decided about in the order of their ids. The cuts are tried by each `run`.
+    // Both orders, since services are reconciled by ID. Each `run` also tests entry splits.
     check(
         "node n1 memory=1g
          svc a replicas=2 reserve-memory=500m

@@ -63,7 +63,7 @@ fn play(steps: &[String]) -> Cluster {
     let mut cluster = Cluster::new();
     cluster.run(START);
     for step in steps {
-        // A report about a slot that has no task is no report.
+        // Skip reports for slots without a task.
         let words: Vec<_> = step.split(' ').collect();
         if words[0] == "state" {
             let (service, slot) = words[1].split_once('.').expect("a slot");
@@ -82,7 +82,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     /// `decide` in a script checks that deciding again gives nothing, lints the store, and compares
-    /// it with one restored from its snapshot. Here: that all of it comes to rest, as it should.
+    /// it with one restored from its snapshot. This test adds that the cluster converges.
     #[test]
     fn whatever_happens_the_cluster_comes_to_rest(steps in prop::collection::vec(step(), 0..40)) {
         let mut cluster = play(&steps);
@@ -97,15 +97,14 @@ proptest! {
             });
             let skep_api::Mode::Replicated { replicas } = service.spec.mode else { continue };
             prop_assert!(running.count() as u64 <= replicas, "never more than wanted");
-            // History is bounded: five tasks a slot, or attempts and one.
+            // History is bounded: five tasks per slot, or attempts plus one.
             for slot in (1..=5).map(Slot::Number) {
                 prop_assert!(view.tasks_in(service.id, slot).count() <= 5);
             }
         }
     }
 
-    /// Replaying the log, restoring a snapshot of any moment and going on from there, and having
-    /// been there all the time: all the same.
+    /// Replaying the log, resuming from any snapshot and running throughout give the same state.
     #[test]
     fn restoring_equals_replaying(steps in prop::collection::vec(step(), 0..30), cut in 0_usize..100) {
         let cluster = play(&steps);
@@ -120,7 +119,7 @@ proptest! {
         prop_assert_eq!(replayed, cluster.store);
     }
 
-    /// What is decided does not depend on whether one event or all of them woke the leader.
+    /// Decisions do not depend on whether one event or all of them woke the leader.
     #[test]
     fn marks_only_say_where_to_look(steps in prop::collection::vec(step(), 0..40)) {
         let mut cluster = play(&steps);

@@ -186,7 +186,7 @@ fn preferences_and_constraints_come_before_even_nodes() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Moving ends, and where nothing stands in its way, nodes are even.
+    /// Rebalancing terminates, and evens out nodes unless it is blocked.
     #[test]
     fn tasks_that_move_come_to_rest_on_even_nodes(
         steps in prop::collection::vec((1_usize..5, prop::sample::select(vec!["drain", "active", "pause"])), 0..6),

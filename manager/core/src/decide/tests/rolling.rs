@@ -1,4 +1,4 @@
-//! Updates under whatever may happen.
+//! Updates under random events.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -84,7 +84,7 @@ fn play(steps: &[String]) -> Cluster {
             let service = view.service_named(service).expect("a service").id;
             view.tasks_in(service, cluster.slot(slot)).next().is_some()
         };
-        // A report about a slot that has no task is no report, and what is not there can't go.
+        // Skip reports and removals for slots without a task.
         if matches!(words[0], "state" | "rm") && !is_there(words[1]) {
             continue;
         }
@@ -105,7 +105,7 @@ fn config(service: &Service) -> UpdateConfig {
     stated.clone().unwrap_or_default()
 }
 
-/// At no time are more slots in flight than may be.
+/// Slots in flight never exceed the parallelism.
 fn check_parallelism(view: &View, now: Time) {
     for service in view.updating() {
         let config = config(service);
@@ -128,15 +128,15 @@ fn check_parallelism(view: &View, now: Time) {
 }
 
 proptest! {
-    // The same cases on every machine; a hunt sets another seed and more of them.
+    // The same cases on every machine; a longer search sets another seed and more of them.
     #![proptest_config(ProptestConfig {
         rng_seed: RngSeed::Fixed(14),
         ..ProptestConfig::with_cases(120)
     })]
 
-    /// `decide` in a script checks that deciding again gives nothing and that whoever waits is woken
-    /// for something. Here: that parallelism is kept all along, and that in the end every task is
-    /// what its service wants, unless its update was paused or the slot was given up.
+    /// `decide` in a script checks that deciding again gives nothing and that each wake-up has
+    /// work. This test adds that parallelism is kept all along, and that in the end every task
+    /// matches its spec, unless its update was paused or the slot was given up.
     #[test]
     fn whatever_happens_every_service_comes_to_what_its_spec_says(
         steps in prop::collection::vec(step(), 0..60),
@@ -161,8 +161,8 @@ proptest! {
                 .filter(|task| task.is_wanted() && task.status.state == TaskState::Running)
                 .collect();
             let fits = |task: &&skep_api::Task| is_up_to_date(&view, service, task);
-            // Constraints may leave a task nowhere to go, and restarts their limits.
-            // Swarm leaves tasks behind that were tried in vain before the spec was written.
+            // Constraints may leave a task unplaced, and restarts may hit their limits. Swarm
+            // strands tasks that failed before the spec was written.
             if !paused && view.compat() == Compat::Skep {
                 prop_assert!(live.iter().all(fits), "{state:?} {live:?}");
             }

@@ -4,7 +4,7 @@ use crate::change::Change;
 use crate::testing::{Cluster, cluster};
 use crate::{FEATURE_LEVEL, demand};
 
-/// A swarm whose managers all know how to note use, and one node.
+/// A swarm whose managers all support scale-to-zero, and one node.
 fn swarm(services: &str) -> Cluster {
     let mut swarm = cluster("node n1\nhistory 1");
     swarm.apply(vec![Change::Level(FEATURE_LEVEL)]);
@@ -13,7 +13,7 @@ fn swarm(services: &str) -> Cluster {
     swarm
 }
 
-/// Nodes tell that so much is open with a service.
+/// Reports a service's open requests.
 fn used(swarm: &mut Cluster, name: &str, open: u64) -> Option<u64> {
     let view = swarm.view();
     let service = view.service_named(name).expect(name).id;
@@ -26,7 +26,7 @@ fn used(swarm: &mut Cluster, name: &str, open: u64) -> Option<u64> {
 #[test]
 fn a_service_that_nobody_uses_sleeps_and_its_next_client_wakes_it() {
     let mut swarm = swarm("svc web replicas=2 label=skep.scale_to_zero:idle=60s\nsvc db");
-    // A task is on trial for five seconds.
+    // A task is monitored for five seconds.
     swarm.expect(
         "wake\nwait 30\nrun\nshow",
         expect![[r#"
@@ -70,7 +70,7 @@ fn a_service_that_nobody_uses_sleeps_and_its_next_client_wakes_it() {
 fn silence_counts_once_every_node_that_is_there_had_the_time_to_break_it() {
     let mut swarm = swarm("svc web label=skep.scale_to_zero:idle=2s\nwait 10");
     assert_eq!(used(&mut swarm, "web", 1), Some(1));
-    // Nobody led for a while, and clients went on: who leads now waits for the nodes first.
+    // Clients continued while there was no leader, so the new one waits for the nodes first.
     swarm.expect(
         "wake
          wait 5.9
