@@ -8,8 +8,7 @@
 //! images            the same with pieces of an archive for each; an empty one ends it
 //! ```
 //!
-//! Each part's encryption covers its position, so none can be omitted, reordered or taken from
-//! another backup.
+//! Encryption binds each part to its position, so none can be dropped, moved or substituted.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

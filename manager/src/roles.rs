@@ -1,4 +1,4 @@
-//! Takes managers out of the raft group that are to be workers (semantics part 9). The leader's duty.
+//! The leader removes demoted managers from the Raft group (semantics part 9).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::raft::Group;
 /// How long to wait before a member that could not be taken out is tried again; Swarm's number.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// Takes seats away until `stop`.
+/// Removes members until `stop`.
 pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
     let mut moved = group.reader().watch();
     loop {
         let view = moved.borrow_and_update().view.clone();
         let mut failed = false;
         for (node, seat) in unseated(&view) {
-            // One that leads hands the lead over instead: the next leader takes it out.
+            // A leader transfers leadership instead, and the next leader removes it.
             let taken = async {
                 group.remove_member(seat.raft_id).await?;
                 unseat(&group, node).await
@@ -37,7 +37,7 @@ pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
     }
 }
 
-/// Notes that a node has no seat any more. Another writer of the node may be first, once or twice.
+/// Clears a node's Raft membership. A concurrent writer may force a retry or two.
 async fn unseat(group: &Group, node: Id<Node>) -> skep_api::Result<()> {
     loop {
         let view = group.reader().view();

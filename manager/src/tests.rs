@@ -1,5 +1,4 @@
-//! A whole manager, talked to as the world talks to it: over gRPC on an in-memory pipe, with a fake
-//! worker that does what it is told.
+//! A whole manager, called over gRPC on an in-memory pipe, with a well-behaved fake worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -59,7 +58,7 @@ impl ResolveImage for Pins {
     }
 }
 
-/// There is no other manager, and one that asked for one would be wrong.
+/// There are no other managers, so dialling one is a bug.
 struct Nobody;
 
 impl Dial for Nobody {
@@ -129,7 +128,7 @@ impl World {
         Self { dir, manager, channel }
     }
 
-    /// Stopped and started again.
+    /// Restarts the manager.
     async fn again(self) -> Self {
         self.manager.shutdown().await;
         let manager = Manager::open(config(self.dir.path())).await.expect("opens");
@@ -144,7 +143,7 @@ impl World {
         DispatcherClient::new(self.channel.clone())
     }
 
-    /// The dispatcher, to another node.
+    /// The dispatcher, as another node.
     fn dispatcher_to(&self, node: Id<Node>) -> DispatcherClient<Channel> {
         DispatcherClient::new(serve(&self.manager, node))
     }
@@ -216,8 +215,8 @@ async fn create(world: &World, spec: &ServiceSpec) -> pb::CreateServiceResponse 
     world.control().create_service(request).await.expect("created").into_inner()
 }
 
-/// A worker that reports RUNNING for what it is to run and SHUTDOWN for what it is to end, all of a
-/// message at once, and remembers which secrets and configs it was given.
+/// A worker that reports RUNNING or SHUTDOWN as desired, in one batch per message, and records the
+/// secrets and configs that it receives.
 async fn work(
     mut client: DispatcherClient<Channel>,
     session: String,

@@ -107,7 +107,7 @@ impl StoreService {
         Some(if StoreCopy::listed(&view).any(|copy| copy.location() == record) {
             format!("{error}; its data stays as a copy until `skep store rm {id}`")
         } else if StoreCopy::is_tracked(&view, record) {
-            // After a rebuild or a removal, nobody expects the node to return.
+            // After a rebuild or a removal, the node is not expected to return.
             if !record.is_replicated() && view.node(record.home).is_none() {
                 return None;
             }

@@ -1,4 +1,4 @@
-//! Readings: who is asked, when they end, and what is said about nodes that are gone.
+//! Log subscriptions: which nodes get them, when they end, and lost nodes.
 
 use skep_api::{
     Id, LogDriver, Meta, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus, Service,
@@ -77,7 +77,7 @@ fn line(text: &str) -> pb::LogsMessage {
     pb::LogsMessage { lines: vec![line], ..Default::default() }
 }
 
-/// The lines that came so far, and whether that is all.
+/// The lines so far, and whether the stream ended.
 fn taken(reading: &mut Reading) -> (Vec<String>, bool) {
     let mut lines = Vec::new();
     loop {
@@ -191,7 +191,7 @@ async fn who_follows_what_nodes_use_gets_it_of_one_that_comes_back_too() {
     let now = pb::UsageOf::UsageNow as i32;
     let request = pb::LogsRequest { usage: now, ..request };
     let mut reading = broker.open(&swarm.view(), request).expect("opened");
-    // Each session of a node asks anew.
+    // Each session subscribes again.
     for _ in 0..2 {
         let mut told = Vec::new();
         let news = broker.news(&swarm.view(), Id::from_u128(1), &mut told).expect("asked");

@@ -120,8 +120,7 @@ impl Founded {
         written.map(drop).map_err(Error::from)
     }
 
-    /// Makes this node the only Raft member and demotes the others. `new` is the node if the store
-    /// lacks it.
+    /// Makes this node the only Raft member, demoting others. `new` is the node if not yet stored.
     fn seats_of_one(&self, new: Option<Node>) -> Vec<Change> {
         let group = &self.group;
         let view = group.reader().view();

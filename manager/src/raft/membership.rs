@@ -33,8 +33,7 @@ const NODE_WRITES_MAX: usize = 10;
 pub(crate) struct Membership(pub(crate) Arc<Group>);
 
 impl Group {
-    /// Adds a node under the requested Raft ID. Returns once it is a voter and the store lists its
-    /// seat.
+    /// Adds a node under the requested Raft ID. Returns once it is a voter and the store lists it.
     pub(crate) async fn add_member(
         &self,
         node: Id<Node>,
@@ -63,7 +62,7 @@ impl Group {
         Ok(self.members())
     }
 
-    /// Removes a member from the group. The caller must clear the node's seat in the store. The
+    /// Removes a member from the group. The caller must clear the node's `seat` in the store. The
     /// leader cannot remove itself: it transfers leadership, and the caller retries with the next
     /// leader.
     pub(crate) async fn remove_member(&self, raft_id: u64) -> Result<()> {
@@ -192,7 +191,7 @@ impl Group {
         })
     }
 
-    /// Sets or clears a node's seat in the store.
+    /// Sets or clears a node's Raft membership in the store.
     pub(crate) async fn write_seat(&self, id: Id<Node>, seat: Option<RaftSeat>) -> Result<()> {
         for _ in 0..NODE_WRITES_MAX {
             let view = self.reader().view();

@@ -1,4 +1,4 @@
-//! Autolock: what a manager's folder is worth without the unlock key.
+//! Autolock: a manager's directory without the unlock key.
 
 use futures_util::StreamExt;
 use skep_api::{ClusterSpec, Error};
@@ -21,7 +21,7 @@ impl World {
         parse_unlock_key(&key.into_inner().key).expect("a key")
     }
 
-    /// Waits until the node is told that its key is to be sealed, or not.
+    /// Waits until the node is told whether to encrypt its key.
     async fn sealed(&self, sealed: bool) {
         let told = self.manager.node_seal();
         tokio::pin!(told);
@@ -29,7 +29,7 @@ impl World {
         tokio::time::timeout(LIMIT, wait).await.expect("told in time");
     }
 
-    /// Waits until the key file follows what is stored.
+    /// Waits until the key file matches the store.
     async fn applied(&self) {
         let wait =
             crate::lock::wait_until_encrypted(self.manager.applied(), self.manager.group.reader());
@@ -146,7 +146,7 @@ async fn a_locked_folder_shows_no_key_and_no_token() {
         files += 1;
         let bytes = std::fs::read(&path).expect("read");
         for (what, secret) in secrets {
-            // A part is as good as all of it, for who knows what to look for.
+            // A fragment is enough for an attacker who knows what to look for.
             let part = &secret[..16.min(secret.len())];
             let shown = bytes.windows(part.len()).any(|window| window == part);
             assert!(!shown, "{} shows the {what}", path.display());

@@ -1,11 +1,11 @@
-//! Nodes: their sessions, and what becomes of them.
+//! Node sessions and state changes.
 
 use skep_api::{Meta, NodeSpec, NodeStatus};
 use skep_manager_core::{Change, Object};
 
 use super::*;
 
-/// A worker that the first node's manager has never heard of by itself.
+/// A worker that the first manager does not know initially.
 const OTHER: Id<Node> = Id::from_u128(8);
 
 /// Lets one node go without heartbeats for hours, or returns it to the swarm's period.
@@ -131,7 +131,7 @@ async fn a_loss_that_is_written_after_the_nodes_return_makes_it_return_again() {
 async fn a_node_that_beats_while_it_counts_as_down_is_to_say_again_that_it_is_there() {
     let world = World::new().await;
     let (session, _messages) = world.session().await.expect("a session");
-    // A write whose end nobody knew, and that was made after all.
+    // A write with an unknown outcome that did commit.
     let mut lost = world.manager.view().node(node()).expect("known").clone();
     lost.status.state = NodeState::Down;
     let change = Change::Update(Object::Node(lost));

@@ -1,4 +1,4 @@
-//! A swarm out of its backup, and what a manager does that is too old for its swarm.
+//! Restoring a backup, and managers that are too old for their swarm.
 
 use skep_manager_core::FEATURE_LEVEL;
 use skep_wire::from_status;

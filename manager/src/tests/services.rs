@@ -1,4 +1,4 @@
-//! Services and the swarm's settings, as users change them and ask about them.
+//! Updates and queries of services and swarm settings.
 
 use super::*;
 

@@ -141,7 +141,7 @@ impl Response {
         records.map(|record| record.data.clone()).collect()
     }
 
-    /// The server's error, if any. A name that does not exist is none.
+    /// The server's error, if any. A name that does not exist is not one.
     pub(super) fn error(&self) -> Option<String> {
         let signed = self.signature.as_ref().map(|of| u16::from_be_bytes([of.rest[0], of.rest[1]]));
         let text = match signed.filter(|code| *code != 0).unwrap_or(self.flags & 0xf) {
