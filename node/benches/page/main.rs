@@ -1,8 +1,8 @@
-//! What it costs to look at a large swarm: `cargo xtask bench page`.
+//! The web UI's cost for a large swarm: `cargo xtask bench page`.
 //!
-//! A real manager serves the page of 50 simulated nodes with 1,000 tasks, of which some fail all the time
-//! and are replaced. All of that is one process; the manager's threads have a name, by which the time that
-//! they take is told from that of nodes and viewers.
+//! A real manager serves the web UI for 50 simulated nodes with 1,000 tasks, some of which keep
+//! failing and being replaced. It is all one process; the manager's threads are named, to separate
+//! their CPU time from that of nodes and viewers.
 #![expect(clippy::print_stdout, reason = "a benchmark talks to its terminal")]
 #![expect(clippy::unwrap_used, reason = "a benchmark may panic")]
 
@@ -19,9 +19,9 @@ use tokio::runtime::{Builder, Runtime};
 use self::swarm::Swarm;
 use self::viewer::Viewer;
 
-/// How long costs are looked at.
+/// The measurement period.
 const SPAN: Duration = Duration::from_secs(20);
-/// How long it takes until they are what they stay.
+/// The time to reach a steady state.
 const SETTLE: Duration = Duration::from_secs(5);
 const VIEWERS: usize = 10;
 
@@ -44,7 +44,7 @@ fn main() {
     let (watched, _) = costs(&swarm);
     drop(viewers);
     let (after, _) = costs(&swarm);
-    // The swarm's history grows meanwhile, and costs more and more by itself.
+    // The swarm's history grows meanwhile, which raises the baseline.
     let alone = (before + after) / 2.0;
 
     let line =
@@ -60,7 +60,7 @@ fn main() {
     }
 }
 
-/// The manager's share of a core, and what happened to tasks a second.
+/// The manager's share of a core, and task events per second.
 fn costs(swarm: &Swarm) -> (f64, f64) {
     std::thread::sleep(SETTLE);
     let look = || (Instant::now(), cpu(), swarm.events.load(Ordering::Relaxed));
@@ -71,7 +71,7 @@ fn costs(swarm: &Swarm) -> (f64, f64) {
     ((cpu_then - cpu).as_secs_f64() / span, (events_then - events) as f64 / span)
 }
 
-/// What the manager's threads computed so far.
+/// The CPU time of the manager's threads.
 fn cpu() -> Duration {
     let threads = fs::read_dir("/proc/self/task").unwrap().flatten().map(|thread| thread.path());
     let of_manager = threads.filter(|thread| {
@@ -84,7 +84,7 @@ fn cpu() -> Duration {
     Duration::from_nanos(nanos.sum())
 }
 
-/// For what part of the time a browser that shows the page has nothing to do.
+/// The idle fraction of a browser that shows the web UI.
 fn idle(swarm: &Swarm) -> Option<f64> {
     let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let mut browser = Command::new("node");

@@ -1,4 +1,4 @@
-//! A manager, and nodes that only say what they run.
+//! A manager, and nodes that only send reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -33,12 +33,12 @@ use tonic::transport::{Channel, Endpoint, Uri};
 pub(crate) const NODES: usize = 50;
 pub(crate) const TASKS: usize = 1000;
 const SERVICES: usize = 20;
-/// On each node a task fails so often: 36 a second in all, each of which ends, is replaced and is forgotten.
+/// The interval between task failures per node: 36 per second in total, each replaced and reaped.
 const FAILURE_PERIOD: Duration = Duration::from_millis(1400);
 
-/// A manager with its page, and the nodes.
+/// A manager with its web UI, and the nodes.
 pub(crate) struct Swarm {
-    /// What happened to tasks.
+    /// The task event count.
     pub(crate) events: Arc<AtomicU64>,
     door: Arc<Door>,
     address: SocketAddr,
@@ -83,7 +83,7 @@ impl Swarm {
         Self { events, door, address, _manager: manager, _folder: folder }
     }
 
-    /// An address that opens the page once.
+    /// A single-use web UI address.
     pub(crate) fn page(&self) -> String {
         let code = self.door.code(Guest { caller: Caller::Local, role: Role::Admin }).unwrap();
         format!("http://{}/#{code}", self.address)
@@ -102,7 +102,7 @@ fn service(n: usize) -> ServiceSpec {
     spec
 }
 
-/// Reaches the manager's services, which work on its own threads whoever asks.
+/// Reaches the manager's services, which always run on its own threads.
 #[derive(Clone)]
 struct Server {
     router: Router,
@@ -131,7 +131,7 @@ async fn serve(page: Router) -> SocketAddr {
     address
 }
 
-/// Counts what happens to tasks.
+/// Counts task events.
 async fn count(mut control: ControlClient<Channel>, counter: Arc<AtomicU64>) {
     let mut events = control.events(pb::EventsRequest::default()).await.unwrap().into_inner();
     while let Ok(Some(message)) = events.message().await {
@@ -140,7 +140,7 @@ async fn count(mut control: ControlClient<Channel>, counter: Arc<AtomicU64>) {
     }
 }
 
-/// Joins, then says of all tasks that they run, and of one now and then that it failed.
+/// Joins, then reports all tasks as running, with occasional failures.
 async fn work(server: Server, token: String, n: usize) {
     let key = KeyPair::generate().unwrap();
     let csr = CertificateParams::default().serialize_request(&key).unwrap().der().to_vec();
@@ -187,7 +187,7 @@ async fn beat(mut dispatcher: DispatcherClient<Channel>, session_id: String) {
     }
 }
 
-/// Does what a task is wanted to do, in words; `tasks` has the last ones.
+/// Reports a task's desired state; `tasks` has the last reported states.
 fn follow(tasks: &mut BTreeMap<String, TaskState>, item: Item) -> Option<pb::TaskReport> {
     let Item::Task(task) = item else { return None };
     let wants_it = task.desired <= TaskState::Running as u32;
@@ -241,7 +241,7 @@ fn config(folder: &TempDir) -> ManagerConfig {
     }
 }
 
-/// Every image is there.
+/// Every image exists.
 struct Images;
 
 #[tonic::async_trait]

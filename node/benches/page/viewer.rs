@@ -1,13 +1,13 @@
-//! Somebody who looks at the page, as far as the manager can tell.
+//! A simulated web UI viewer.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-/// Reads the page's stream until it is dropped.
+/// Reads the web UI's stream until it is dropped.
 pub(crate) struct Viewer(TcpStream);
 
 impl Viewer {
-    /// Comes in by an address with a code.
+    /// Signs in with a code URL.
     pub(crate) fn look(page: &str) -> Self {
         let (address, code) = page.split_once("/#").unwrap();
         let host = address.trim_start_matches("http://");

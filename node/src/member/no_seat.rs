@@ -37,7 +37,7 @@ impl Member {
 }
 
 impl Common {
-    /// Fails. Only a released manager promotes this node, which then goes on as a worker.
+    /// Fails. Only a released manager promotes this node, which then continues as a worker.
     pub(super) async fn sit(&self) -> Result<Seat> {
         Err(crate::worker_only::no_manager()
             .hint("demote this node with `skep node demote`, or install the `skep` package"))
