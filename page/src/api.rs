@@ -1,4 +1,4 @@
-//! The services behind the page.
+//! The services behind the web UI.
 
 use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::backups_client::BackupsClient;

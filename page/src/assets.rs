@@ -92,7 +92,7 @@ mod tests {
         let all: usize = ASSETS.iter().map(|(_, _, content)| gzip(content).unwrap().len()).sum();
         assert!(all <= PAGE_BYTES_MAX, "{all} bytes");
         for (path, _, content) in ASSETS {
-            // The names of namespaces are no addresses, and services are where the page is.
+            // XML namespaces are not addresses, and services share the web UI's host.
             let content = content.replace("http://www.w3.org/", "");
             let content = content.replace("http://${location.hostname}", "");
             assert!(!content.contains("://"), "{path} leads elsewhere");

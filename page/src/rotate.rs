@@ -18,7 +18,7 @@ pub(crate) struct Wanted {
     name: String,
 }
 
-/// As the page's lists are called.
+/// Named after the web UI's lists.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Kind {
