@@ -506,7 +506,7 @@ mod tests {
         assert_eq!(pre_vote(&[(1, FAILED), (8, GRANTED)]).await, (true, 8));
         assert_eq!(pre_vote(&[(1, GRANTED), (9, FAILED)]).await, (true, 1));
         assert_eq!(pre_vote(&[(1, FAILED), (9, FAILED)]).await, (false, 9));
-        // One grant is no majority of five, and a second refusal does not extend the wait.
+        // One grant is not a majority of five, and a second refusal does not extend the wait.
         let five = [(1, REFUSED), (1, GRANTED), (2, REFUSED), (9, GRANTED)];
         assert_eq!(pre_vote(&five).await, (false, 3));
     }

@@ -58,7 +58,7 @@ impl PingReply {
     }
 }
 
-/// Why a member stops participating for good.
+/// Why a member stops participating permanently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Failure {
