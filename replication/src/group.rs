@@ -18,7 +18,7 @@ use crate::{GroupError, Leadership, Proposal, StateMachine, Stream, Term, Transp
 /// The bits of [`Status::log_position`] that hold the index.
 const INDEX_BITS: u32 = 40;
 
-/// What a member is made of.
+/// A member's configuration.
 #[non_exhaustive]
 pub struct GroupConfig {
     pub(crate) dir: PathBuf,

@@ -2,8 +2,8 @@
 //!
 //! | a member's free space | as a follower | as the leader |
 //! |---|---|---|
-//! | is *low*: below its reserve | takes entries only if the others are no majority with room | hands over to such a majority |
-//! | is *full*: a few megabytes | takes them only if the others are no majority at all | hands over, and proposes only small entries |
+//! | is *low*: below its reserve | takes entries only if the others are not a majority with room | hands over to such a majority |
+//! | is *full*: a few megabytes | takes them only if the others are not a majority at all | hands over, and proposes only small entries |
 //!
 //! Members announce their free bytes in pings once they are low. Without a majority that has room,
 //! the state must not grow, but entries that delete or overwrite data are still committed.
