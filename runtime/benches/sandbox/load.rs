@@ -20,14 +20,14 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Clone)]
 pub(crate) enum Target {
     Guest(Arc<Sandbox>),
-    /// A service without a guest, with the same server before it.
+    /// A service without a guest, behind the same server.
     Hyper,
     /// Whoever listens there.
     At(SocketAddr),
 }
 
 impl Target {
-    /// Has it listen on a port of this machine, as programs do that it is compared with.
+    /// Listens on a local port, like the servers that it is compared with.
     pub(crate) async fn listen(self) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let at = listener.local_addr().unwrap();
@@ -59,7 +59,7 @@ impl Target {
     }
 }
 
-/// How much is asked of it, whether or not it keeps up.
+/// The offered load, whether or not it keeps up.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     pub(crate) per_second: f64,
@@ -100,7 +100,7 @@ async fn ask(client: &mut Client) -> bool {
     answer.status().is_success() && answer.into_body().collect().await.is_ok()
 }
 
-/// Answers a second to so many clients that ask without a pause.
+/// Responses per second with `clients` closed-loop clients.
 pub(crate) async fn rate(target: &Target, clients: usize, span: Duration) -> f64 {
     let begin = Instant::now();
     let mut asking = Vec::with_capacity(clients);
@@ -121,8 +121,8 @@ pub(crate) async fn rate(target: &Target, clients: usize, span: Duration) -> f64
     answers as f64 / begin.elapsed().as_secs_f64()
 }
 
-/// How long answers take to requests that come at their rate, from when each was due: who waits for
-/// a slow answer before it asks again would not notice how slow it was.
+/// Latencies at a fixed request rate, measured from when each request was due, to avoid coordinated
+/// omission.
 pub(crate) async fn latencies(target: &Target, load: Load) -> Seen {
     const CLIENTS: usize = 64;
     let pause = Duration::from_secs_f64(CLIENTS as f64 / load.per_second);

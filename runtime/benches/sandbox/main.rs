@@ -1,4 +1,4 @@
-//! What the sandbox costs, and what its neighbours feel: `cargo xtask bench sandbox`.
+//! The sandbox's cost and its effect on neighbours: `cargo xtask bench sandbox`.
 //!
 //! `cargo bench -p skep-runtime -- http` runs one part of it (`start`, `memory`, `http`, `beside`,
 //! `quota`). Clients, hyper and guests are in one process and share the machine's cores, so that
@@ -22,11 +22,11 @@ use self::stage::{Bench, pss};
 
 /// Starts whose median is taken.
 const STARTS: usize = 200;
-/// How long load is put on.
+/// The duration of the load.
 const SPAN: Duration = Duration::from_secs(4);
-/// How many turns those have who are compared.
+/// Rounds per compared server.
 const ROUNDS: u32 = 4;
-/// Clients that ask as fast as they are answered.
+/// Closed-loop clients.
 const CLIENTS: usize = 32;
 /// Busy loops beside a service.
 const LOOPS: usize = 4;
@@ -88,7 +88,7 @@ async fn memory() {
         ("echo", 1000, "std::net server", "80 KB"),
     ] {
         let bench = Bench::new();
-        // Before it counts: the component's code, the engine, the threads.
+        // Warm up: the component's code, the engine, the threads.
         let first = bench.listening(guest).await;
         let before = pss();
         let mut tasks = Vec::with_capacity(count);
@@ -114,7 +114,7 @@ async fn http() {
     servers
         .extend(peers.0.iter().map(|peer| ("`wasmtime serve`, an instance each", peer.target())));
     servers.extend(peers.1.iter().map(|peer| ("`wasmtime serve`, reused", peer.target())));
-    // Turn by turn: what else the machine does falls on all.
+    // Alternate, so that background load affects all equally.
     let mut rates = vec![0.0; servers.len()];
     for _ in 0..ROUNDS {
         for (sum, (_, server)) in rates.iter_mut().zip(&servers) {

@@ -7,14 +7,14 @@ use std::time::Duration;
 use crate::load::Target;
 use crate::stage::guest;
 
-/// A server, ended with this.
+/// A server, killed on drop.
 pub(crate) struct Peer {
     server: Child,
     at: SocketAddr,
 }
 
 impl Peer {
-    /// Has it serve a guest, with an instance for so many requests; none if it is not installed.
+    /// Serves a guest with `requests_per_instance`; `None` if it is not installed.
     pub(crate) fn start(name: &str, requests_per_instance: u32) -> Option<Self> {
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let at = free.local_addr().unwrap();
@@ -43,7 +43,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.server.kill();
         let _ = self.server.wait();
     }

@@ -1,4 +1,4 @@
-//! What sandboxes are put on: a cache, a network where nobody is, outputs.
+//! Sandbox fixtures: a cache, an empty network and outputs.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ impl Bench {
         self.runtime.start(&self.component(guest).await, plan).unwrap()
     }
 
-    /// A task that has come to where it waits: a server to its first line, a handler past its trial.
+    /// An idle task: a server after its first line, or a handler after its trial run.
     pub(crate) async fn listening(&self, guest: &str) -> Sandbox {
         let output = Arc::<FirstLine>::default();
         let sandbox =
@@ -60,7 +60,7 @@ impl Bench {
         Arc::new(self.start("hello-http", Limits::default()).await)
     }
 
-    /// A service whose instances serve on.
+    /// A service with instance reuse.
     pub(crate) async fn reusing_service(&self) -> Arc<Sandbox> {
         let mut plan = plan("hello-http", Arc::<FirstLine>::default());
         plan.grant.instance_reuse = Some(true);
@@ -68,7 +68,7 @@ impl Bench {
     }
 }
 
-/// Where a guest is.
+/// A guest's path.
 pub(crate) fn guest(name: &str) -> PathBuf {
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/guests");
     target.join(name).with_extension("wasm")
@@ -80,14 +80,14 @@ pub(crate) fn plan(name: &str, output: Arc<dyn Output>) -> Plan {
     Plan { grant, files: Vec::new(), dirs: Vec::new(), network, output, tracer: None }
 }
 
-/// What this process holds of the machine's memory, in KB.
+/// This process's PSS, in KB.
 pub(crate) fn pss() -> u64 {
     let text = std::fs::read_to_string("/proc/self/smaps_rollup").unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).unwrap();
     line.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// Tells that a first line came, and forgets all of them.
+/// Signals the first line and discards all lines.
 #[derive(Default)]
 pub(crate) struct FirstLine(Notify);
 
@@ -103,7 +103,7 @@ impl Output for FirstLine {
     }
 }
 
-/// Tasks may listen, and nobody comes.
+/// Tasks may listen; nothing connects.
 #[derive(Default)]
 struct Nowhere(Mutex<Vec<ListenerHandle>>);
 

@@ -1,5 +1,5 @@
-//! Compilers and tenants in confined processes. Those are processes of this program, so that its tests
-//! are called by its own `main`, one after the other.
+//! Compilers and tenants in confined processes. Those run this same binary, so its own `main` calls
+//! the tests sequentially.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test may panic, and reports")]
 
 mod confinement;
@@ -16,7 +16,7 @@ use skep_runtime::{
     compile_if_asked,
 };
 
-/// More than any component here needs that is not made to waste it.
+/// Enough for every component here that is not deliberately wasteful.
 const ENOUGH: CompileLimits =
     CompileLimits { memory: Bytes::mib(2048), cpu: Duration::from_secs(60) };
 
@@ -113,13 +113,13 @@ fn small() -> Vec<u8> {
     command(r#"(func (export "run") (result i32) i32.const 0)"#)
 }
 
-/// A few kilobytes that a compiler makes hundreds of millions of moves of: each of many jumps may lead to
-/// each of 500 places, with 500 values.
+/// A few kilobytes that compile to hundreds of millions of moves: many jumps, each with 500 targets
+/// and 500 values.
 fn explosive() -> Vec<u8> {
     const PLACES: usize = 500;
     let results = "i32 ".repeat(PLACES);
     let values = "i32.const 1 ".repeat(PLACES);
-    // The place 0 is behind the `if` itself, which takes none.
+    // Label 0 is the `if` itself, which takes no values.
     let places: String = (1..=PLACES).map(|place| format!("{place} ")).collect();
     let jump = format!("local.get 0 if {values} local.get 0 br_table {places} end ");
     command(&format!(
@@ -139,7 +139,7 @@ async fn what_is_compiled_aside_is_loaded_and_kept() {
     assert_eq!(component.kind(), WorkloadKind::Command);
     let kept = node.kept();
     assert!(kept.len() == 1 && kept[0].ends_with(".cwasm"), "{kept:?}");
-    // Without a place to keep code it is compiled all the same.
+    // It still compiles without a cache.
     let node = Node::new(ENOUGH);
     std::fs::write(node.folder.path().join("cache"), "").unwrap();
     node.prepare(&small()).await.unwrap();
@@ -201,6 +201,6 @@ async fn who_does_not_wait_for_a_component_ends_its_compiler() {
         () = started => {}
     }
     assert_eq!(node.kept(), [""; 0]);
-    // The next one has its turn, and need not wait for what nobody wants.
+    // The next compilation does not wait for the cancelled one.
     node.prepare(&small()).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! What the tests stand on: a runtime of their own, a network in memory, the lines that came out.
+//! Test fixtures: a private runtime, an in-memory network and captured output.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -57,7 +57,7 @@ impl Bench {
         self.runtime.prepare(digest(&bytes), file.path()).await.unwrap()
     }
 
-    /// Runs a command to its end, and says how it ended and what it wrote.
+    /// Runs a command and returns its outcome and output.
     pub(crate) async fn run(&self, guest: &str, args: &[&str], stage: Stage) -> (Outcome, String) {
         let output = stage.output.clone();
         let sandbox = self.start(guest, stage.plan(guest, args)).await;
@@ -85,7 +85,7 @@ pub(crate) fn digest(bytes: &[u8]) -> Digest {
     Digest(sha2::Sha256::digest(bytes).into())
 }
 
-/// What a sandbox is put on, to be changed as the test likes.
+/// A sandbox's environment, which tests can change.
 #[derive(Default)]
 pub(crate) struct Stage {
     pub(crate) grant: Grant,
@@ -113,7 +113,7 @@ impl Stage {
     }
 }
 
-/// The lines that came out.
+/// The captured lines.
 #[derive(Default)]
 pub(crate) struct Lines {
     lines: Mutex<Vec<(OutputStream, String)>>,
@@ -275,7 +275,7 @@ impl Network for TestNetwork {
     }
 }
 
-/// What a socket is bound to that asks for an address: the task's own, and its loopback.
+/// The addresses that a socket may bind: the task's own and its loopback.
 fn own_address(at: SocketAddr) -> Result<IpAddr, NetworkError> {
     match at.ip() {
         ip if ip.is_unspecified() => Ok(HERE),

@@ -1,5 +1,6 @@
-//! The same guest on two hosts: here, and on wasmtime-wasi's own implementation with real folders and
-//! the real loopback, which is what `wasmtime run` has. It must see the same, but for what is listed.
+//! The same guest on two hosts: here, and on wasmtime-wasi's own implementation with real
+//! directories and the real loopback, which is what `wasmtime run` has. Results must match, except
+//! as listed.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ use crate::files::{memory, volume};
 
 /// Uses all of files and sockets that `std` has.
 const GUEST: &str = "rt-conform";
-/// How much the guest may say.
+/// The guest's output limit.
 const OUTPUT_MAX: usize = 1 << 20;
 
 /// A step where the two differ: its name, what is seen here, and what on the reference.
@@ -77,7 +78,7 @@ pub(crate) async fn here(guest: &str, args: &[&str], stage: Stage) -> String {
     text
 }
 
-/// The two transcripts must be the same but for the departures, and these must all be there.
+/// The transcripts must differ in exactly the listed departures.
 pub(crate) fn compare(here: &str, reference: &str, departures: &[Departure]) {
     let pair = |line: &str| line.split_once(": ").map(|(a, b)| (a.to_owned(), b.to_owned()));
     let (ours, theirs): (Vec<_>, Vec<_>) = (here.lines().collect(), reference.lines().collect());
@@ -120,8 +121,8 @@ async fn sockets_are_as_on_the_reference() {
     compare(&seen, &reference(&["sockets"], theirs.path()).await, SOCKETS);
 }
 
-/// `..` takes the name before it away, whatever that is: the tree is in the host's memory, and what
-/// lies in it is decided by name.
+/// `..` removes the preceding name, whatever it is: the tree is in the host's memory and is
+/// resolved lexically.
 const BY_NAME: [Departure; 2] = [
     ("dots through a file", "by the other", "error NotADirectory"),
     ("dots through nothing", "by the other", "error NotFound"),
@@ -132,7 +133,7 @@ const VOLUME: &[Departure] = &BY_NAME;
 const MEMORY: &[Departure] = &[
     BY_NAME[0],
     BY_NAME[1],
-    // A stream of such a file can't be had at all, which Linux calls a bad descriptor too.
+    // Such a file cannot provide a stream, which Linux calls a bad descriptor too.
     ("write to what was opened to read", "error number 8", "error number 29"),
     ("read what was opened to write", "error number 8", "error number 29"),
 ];

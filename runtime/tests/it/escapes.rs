@@ -1,4 +1,4 @@
-//! A guest that tries to get out. What it may reach by networks is the worker's matter, and tested there.
+//! A guest that tries to escape. Network access is enforced and tested in the worker.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -11,10 +11,10 @@ use skep_runtime::{FileData, Outcome, PlanDir, PlanFile};
 use crate::bench::{Bench, Stage};
 use crate::files::{file, memory, volume};
 
-/// How many ways out the guest knows, at least.
+/// The fewest escapes that the guest must try.
 const WAYS_MIN: usize = 60;
 
-/// A volume with links out of it, of every kind, and what lies around it.
+/// A volume with every kind of escaping link, and its surroundings.
 fn trap(host: &Path) {
     let root = host.join("volume");
     for folder in ["volume/sub/inner", "ro", "other", "empty"] {
@@ -39,7 +39,7 @@ fn trap(host: &Path) {
     }
 }
 
-/// All files and folders around a volume, with what is in them: nothing of it may change.
+/// All files and directories around a volume, with their content, which must not change.
 fn around(host: &Path) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
     for folder in ["", "ro", "empty", "other"] {

@@ -1,4 +1,4 @@
-//! The one tree of files.
+//! A task's file tree.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) fn volume(path: &str, host: &std::path::Path) -> PlanDir {
     PlanDir { path: path.into(), source: PlanDirSource::HostDir(dir, space), read_only: false }
 }
 
-/// Runs the acts, one a line, and compares what came of each.
+/// Runs the actions, one per line, and compares each result.
 async fn check(stage: Stage, acts: &[(&str, &str)]) {
     let args: Vec<&str> = acts.iter().flat_map(|(act, _)| act.split(' ')).collect();
     let (outcome, text) = Bench::new().run("rt-acts", &args, stage).await;
@@ -241,7 +241,7 @@ async fn a_task_has_so_many_files_open_and_lists_folders_of_any_size() {
     }
     let stage = Stage { dirs: vec![volume("/data", host.path())], ..Stage::default() };
     let (_, text) = Bench::new().run("rt-acts", &["hold", "/data", "count", "/data"], stage).await;
-    // The listing's own folder and the three standard streams are not among them.
+    // The listed directory and the three standard streams are not among them.
     let expected = format!("hold /data: {OPEN_FILES_MAX} held\ncount /data: 2000\n");
     assert_eq!(text, expected);
 }

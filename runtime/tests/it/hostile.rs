@@ -1,4 +1,4 @@
-//! Guests that take more than their share, and what the others feel of it.
+//! Guests that take more than their share, and the effect on others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ async fn start(bench: &Bench, guest: &str, act: &str, stage: Stage, text: &str) 
     sandbox
 }
 
-/// An http service beside the guest; the others feel nothing as long as it answers.
+/// An HTTP service beside the guest, which must keep responding.
 async fn neighbour(bench: &Bench) -> Arc<Sandbox> {
     Arc::new(bench.start("rt-http", http_stage().plan("rt-http", &[])).await)
 }
@@ -68,7 +68,7 @@ async fn beside_guests_that_only_wake_themselves_a_service_answers_and_a_loop_ge
     tokio::time::timeout(LIMIT, gets_on).await.expect("the loop gets on");
 }
 
-/// Exact shares are the bookkeeping's tests; this shows that the time it is told is the real one.
+/// The accounting tests cover exact shares; this checks that it is given real time.
 #[tokio::test]
 async fn a_quota_is_kept_by_a_loop() {
     let bench = Bench::new();
@@ -156,7 +156,7 @@ async fn who_grows_several_memories_and_tables_in_steps_meets_one_limit() {
         let sandbox = bench.runtime.start(&component, plan).unwrap();
         let outcome = tokio::time::timeout(LIMIT, sandbox.wait()).await.unwrap();
         assert_eq!(outcome, Outcome::OutOfMemory { limit }, "steps of {step}");
-        // All of it was given back.
+        // All of it was released.
         assert_eq!(sandbox.memory(), Bytes(0));
     }
 }
@@ -204,7 +204,7 @@ async fn who_writes_without_end_is_made_to_wait() {
     let output = stage.output.clone();
     let chatter = start(&bench, "hostile", "chatter", stage, "chatters").await;
     answers(&neighbour(&bench).await).await;
-    // What it may write at once comes; how much in which time is the bookkeeping's test.
+    // The burst is delivered; the accounting tests cover the rate.
     let burst = async {
         while (output.text().len() as u64) < LOG_BURST_MAX {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -234,7 +234,7 @@ async fn random_bytes_are_no_component() {
         state as u8
     });
     for len in [0, 1, 8, 100, 100_000] {
-        // Such that begin as a component does are the worse ones.
+        // Inputs with a component's header are the harder case.
         for head in [&b""[..], b"\0asm\x0d\0\x01\0"] {
             let bytes: Vec<u8> = head.iter().copied().chain(random.by_ref().take(len)).collect();
             let path = bench.cache.path().join("random.wasm");

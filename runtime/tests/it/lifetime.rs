@@ -1,4 +1,4 @@
-//! How tasks are told to end, and what becomes of those that don't.
+//! How tasks are stopped, including those that ignore it.
 
 use std::time::Duration;
 
@@ -58,6 +58,6 @@ async fn a_component_can_be_run_again_in_its_own_sandbox() {
     let long = "x".repeat(100_000);
     let (_, text) = again(&["print", &long]).await;
     assert!(text.len() < 2 * skep_runtime::AGAIN_OUTPUT_MAX, "{}", text.len());
-    // It is no part of the task's own output.
+    // It is not part of the task's own output.
     assert_eq!(output.text(), told);
 }

@@ -91,7 +91,7 @@ async fn standard_output_comes_out_as_lines() {
     assert_eq!((lines.len(), lines[0].len(), lines[64]), (65, 1023, "written: Ok(())"));
 }
 
-/// A handler that answers one request at a time: each finds the instance of the one before it at rest.
+/// A handler with one request at a time, so each finds the previous instance idle.
 async fn start(mut stage: Stage) -> (Bench, Arc<Sandbox>) {
     stage.grant.limits.requests = 1;
     let bench = Bench::new();
@@ -173,7 +173,7 @@ async fn a_request_that_never_ends_is_cut_off_when_the_grace_is_over() {
         tokio::task::yield_now().await;
     }
     assert_eq!(sandbox.stop(Duration::from_millis(10)).await, Outcome::Killed);
-    // Its client gets an error, or an answer that says so.
+    // Its client gets an error, or an error response.
     let _ = request.await;
 }
 

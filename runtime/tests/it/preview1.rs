@@ -9,7 +9,7 @@ use crate::bench::{Bench, LIMIT, Stage, digest, runtime};
 use crate::components::prepare;
 
 /// Copies `/run/secrets/key` to its output, as a C program does it: by `path_open` from the first
-/// folder that it was given; then looks for a folder beside it, and ends with the code 3.
+/// directory that it was given; then looks for a directory beside it, and ends with the code 3.
 const COPY: &str = r#"(module
     (import "wasi_snapshot_preview1" "path_open"
         (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))

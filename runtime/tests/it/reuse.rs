@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::bench::{Bench, LIMIT};
 use crate::http::{connect, get, stage};
 
-/// A handler that answers so many requests at once. If that is one, a request finds the instance of the one
-/// before it at rest: an answer is there before its guest is done.
+/// A handler with this concurrency. With 1, each request finds the previous instance idle, although
+/// a response can arrive before its guest finishes.
 async fn start(instance_reuse: bool, requests: u32) -> (Bench, Arc<Sandbox>) {
     let mut stage = stage();
     stage.grant.instance_reuse = Some(instance_reuse);

@@ -129,7 +129,7 @@ async fn a_guest_that_is_cut_off_takes_its_connections_with_it() {
     assert!(held.read_u8().await.is_err());
     assert!(waiting.read_u8().await.is_err());
     drop((held, waiting));
-    // Nothing of the guest is left: its output was let go.
+    // Nothing of the guest is left: its output was dropped.
     drop(sandbox);
     assert_eq!(Arc::strong_count(&output), 1);
 }

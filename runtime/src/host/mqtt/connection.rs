@@ -36,7 +36,7 @@ pub(crate) enum Version {
     V5,
 }
 
-/// Who connects, and how.
+/// The client's identity and options.
 #[derive(Clone, Copy)]
 pub(crate) struct Client<'a> {
     pub(crate) id: &'a str,

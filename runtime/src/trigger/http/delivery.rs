@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// How long a handler may go on after its client disconnected: enough to finish a transaction.
+/// How long a handler may run on after its client disconnected: enough to finish a transaction.
 const DISCONNECT_GRACE_MAX: Duration = Duration::from_secs(10);
 /// How long a client may send nothing of its request's body, or read nothing of the response's.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(60);

@@ -29,7 +29,7 @@ use crate::trigger::http::request_log::RequestName;
 
 /// How many requests one instance has at once, and so how many one trap can fail.
 const REQUESTS_PER_INSTANCE_MAX: usize = 128;
-/// How long the work after a response may go on in an instance that is to be dropped.
+/// How long the work after a response may continue in an instance that will be dropped.
 const BACKGROUND_GRACE_MAX: Duration = Duration::from_secs(60);
 /// A request, or work after responses, that has lasted this many checks may never end.
 const LASTING_CHECKS_MIN: u32 = 2;
