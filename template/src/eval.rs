@@ -411,7 +411,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The place of what has none.
+/// Used when there is no location.
 const END: Place = Place { at: 0, from: 0, to: 0 };
 
 /// Whether a branch's value becomes the dot.

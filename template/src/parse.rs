@@ -38,7 +38,7 @@ pub(crate) struct Pipe {
     pub(crate) commands: Vec<Command>,
 }
 
-/// An operand or a call, with its arguments behind it.
+/// An operand or a call, followed by its arguments.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Command {
     pub(crate) args: Vec<Expr>,
@@ -71,7 +71,7 @@ pub(crate) enum ExprKind {
     /// A function that the caller provides.
     External(String),
     Variable(String),
-    /// Fields of something; the something is the dot if it is none.
+    /// Fields of an expression, or of the dot if `None`.
     Fields(Option<Box<Expr>>, Vec<String>),
     Pipe(Pipe),
 }

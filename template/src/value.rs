@@ -7,7 +7,7 @@ use serde_json::Value;
 /// A value: part of the data, or made by a function.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Val<'a> {
-    /// A key that was not there. It goes on through field chains, where `null` is an error.
+    /// A missing key. It propagates through field chains, where `null` is an error.
     Missing,
     Json(Cow<'a, Value>),
 }
@@ -21,7 +21,7 @@ impl<'a> Val<'a> {
         Self::Json(Cow::Owned(value.into()))
     }
 
-    /// The value; what is missing is `null`.
+    /// The value, or `null` if missing.
     pub(crate) fn json(&self) -> &Value {
         match self {
             Self::Missing => &Value::Null,
