@@ -1,7 +1,7 @@
 //! A node's side of its session with the managers (semantics part 8), around its worker.
 //!
-//! While a session lives it beats, takes assignments in, and sends reports, one request at a time.
-//! Whatever of these fails ends the session; another is opened, later each time up to a limit.
+//! During a session it sends heartbeats, receives assignments and sends reports, one request at a
+//! time. Any failure ends the session; it reconnects with bounded backoff.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::clients::Clients;
 use crate::network::{Message, Session};
 use crate::worker::{Turn, Worker};
 
-/// How long an answer may take.
+/// The response timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN_MS: u64 = 100;
 const BACKOFF_MAX_MS: u64 = 8_000;
@@ -26,13 +26,13 @@ pub(crate) struct Agent {
     pub(crate) skew_ms: u64,
     /// Its process, while there is one.
     pub(crate) worker: Option<Worker>,
-    /// What its disk keeps of the managers' word while there is no process.
+    /// The assignments cached on its disk while the process is down.
     pub(crate) kept: Option<Kept>,
-    /// Who uses services through it.
+    /// The clients at this node.
     pub(crate) clients: Clients,
     link: Link,
     tries: u32,
-    /// Since when its session was not interrupted.
+    /// The start of its uninterrupted session.
     pub(crate) linked_since: Option<Time>,
 }
 
@@ -45,13 +45,13 @@ enum Link {
 struct Open {
     manager: usize,
     session: Session,
-    /// How many messages of assignments came.
+    /// Assignment messages received.
     taken: u64,
     beat_at: Time,
-    /// Until when a beat must be answered.
+    /// The heartbeat response deadline.
     beat_until: Option<Time>,
     reporting: Option<(Time, Vec<TaskReport>)>,
-    /// Until when the first assignments must come.
+    /// The deadline for the first assignments.
     first_until: Time,
 }
 
@@ -73,7 +73,7 @@ impl Agent {
         }
     }
 
-    /// Its process ends; the disk keeps what was compiled, and what managers said last.
+    /// Its process ends; the disk keeps compiled code and cached assignments.
     pub(crate) fn crash(&mut self, now: Time) {
         if let Some(worker) = self.worker.take() {
             self.description.compiled = worker.compiled().clone();
@@ -90,7 +90,7 @@ impl Agent {
         self.tries = 0;
     }
 
-    /// Takes a message in.
+    /// Handles a message.
     pub(crate) fn take(&mut self, message: Message, turn: &mut Turn<'_>) {
         let Some(worker) = &mut self.worker else { return };
         match (message, &mut self.link) {
@@ -147,7 +147,7 @@ impl Agent {
         }
     }
 
-    /// Does what is due. `leaders` are the managers that would answer.
+    /// Does what is due. `leaders` are the managers that would respond.
     pub(crate) fn pass(&mut self, leaders: &[usize], turn: &mut Turn<'_>) -> Sent {
         let mut sent = Sent::new();
         let Some(worker) = &mut self.worker else { return sent };
@@ -187,7 +187,7 @@ impl Agent {
         sent
     }
 
-    /// Time went by that nobody noticed.
+    /// Skips unobserved time.
     pub(crate) fn sleep(&mut self, by: Duration) {
         if let Some(worker) = &mut self.worker {
             worker.sleep(by);

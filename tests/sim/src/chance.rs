@@ -33,7 +33,7 @@ impl Chance {
         first + self.0.below(last - first + 1)
     }
 
-    /// So many times out of a thousand.
+    /// True `times` out of a thousand.
     pub(crate) fn permille(&mut self, times: u64) -> bool {
         self.0.below(1000) < times
     }

@@ -1,13 +1,13 @@
-//! Clients of services that sleep while nobody uses them, and what their node tells managers of them.
+//! Clients of scale-to-zero services, and their node's usage reports.
 //!
-//! A client has something open with a service, or waits for a task of it: to managers that is the same.
+//! Managers do not distinguish a client with an open request from one that waits for a task.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_api::{Id, Service, Time};
 
-/// How long a node goes without a word at most while a service is used through it.
+/// The longest interval between a node's reports while a service is in use.
 const TELL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The CPU that each open request costs.
@@ -23,20 +23,20 @@ pub(crate) struct Clients {
 struct Stay {
     since: Time,
     until: Time,
-    /// How much they have open.
+    /// Their open requests.
     open: u64,
 }
 
 impl Clients {
-    /// Clients come to a service, or those that are there stay until then.
+    /// Adds clients to a service, or extends their stay.
     pub(crate) fn come(&mut self, service: Id<Service>, open: u64, (now, until): (Time, Time)) {
         let stay = self.of.entry(service).or_insert(Stay { since: now, until, open });
         (stay.until, stay.open) = (until, open);
-        // Who may find no task has managers told at once.
+        // A client that may find no task is reported at once.
         self.tell_at = now;
     }
 
-    /// What managers are to be told now.
+    /// The usage to report now.
     pub(crate) fn tell(&mut self, now: Time) -> Vec<(Id<Service>, u64)> {
         self.of.retain(|_, stay| stay.until > now);
         if self.tell_at > now {
@@ -46,7 +46,7 @@ impl Clients {
         self.of.iter().map(|(service, stay)| (*service, stay.open)).collect()
     }
 
-    /// How much is open with a service.
+    /// A service's open requests.
     pub(crate) fn open(&self, service: Id<Service>) -> u64 {
         self.of.get(&service).map_or(0, |stay| stay.open)
     }

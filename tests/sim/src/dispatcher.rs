@@ -1,11 +1,11 @@
-//! A leader's side of the sessions: who is there, what each node was told, what they report
-//! (semantics part 8). A small model of the manager's shell.
+//! A leader's side of the sessions: liveness, assignments and reports (semantics part 8). A small
+//! model of the manager's shell.
 //!
 //! | situation | outcome |
 //! |---|---|
-//! | a node opens a session | the one it had is over; the node: READY |
-//! | three beats missed | the node: DOWN, its session is over |
-//! | a manager begins to lead | nodes: UNKNOWN, DOWN unless they are back within six beats |
+//! | a node opens a session | its old one ends; the node: READY |
+//! | three heartbeats missed | the node: DOWN, its session ends |
+//! | a manager becomes leader | nodes: UNKNOWN, DOWN unless they are back within six heartbeats |
 
 use std::collections::BTreeMap;
 
@@ -25,11 +25,11 @@ pub(crate) struct Dispatcher {
     seats: BTreeMap<Id<Node>, Seat>,
     /// Node objects to be written: tried until it succeeds.
     writes: BTreeMap<Id<Node>, NodeWrite>,
-    /// A write of node objects that is under way.
+    /// A node write in flight.
     pub(crate) writing: Option<(Ticket, BTreeMap<Id<Node>, NodeWrite>)>,
-    /// What each node has open with services that sleep otherwise, and when it said so.
+    /// Each node's open requests to scale-to-zero services, with the report time.
     uses: BTreeMap<(Id<Service>, Id<Node>), (u64, Time)>,
-    /// Reports that are being written, and whom to tell.
+    /// Reports that are being written, and their senders.
     pub(crate) reporting: BTreeMap<Ticket, (Id<Node>, Session)>,
 }
 
@@ -46,7 +46,7 @@ struct Open {
     messages: u64,
 }
 
-/// What is to be written of a node.
+/// A pending node update.
 #[derive(Debug, Clone)]
 pub(crate) enum NodeWrite {
     Ready(Box<NodeDescription>),
@@ -55,7 +55,7 @@ pub(crate) enum NodeWrite {
 }
 
 impl Dispatcher {
-    /// A manager begins to lead.
+    /// A manager becomes leader.
     pub(crate) fn begin(view: &View, now: Time) -> Self {
         let mut new = Self::default();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
@@ -81,7 +81,7 @@ impl Dispatcher {
         Some(())
     }
 
-    /// Whether a session lives; a beat keeps it alive.
+    /// Whether a session is alive; this extends it.
     pub(crate) fn beat(&mut self, node: Id<Node>, session: Session, now: Time) -> bool {
         let known = self.knows(node, session);
         if known && let Some(seat) = self.seats.get_mut(&node) {
@@ -95,7 +95,7 @@ impl Dispatcher {
         open.is_some_and(|open| open.id == session)
     }
 
-    /// Ends the sessions of nodes that were not heard of; returns those sessions.
+    /// Ends and returns the sessions of silent nodes.
     pub(crate) fn expire(&mut self, view: &View, now: Time) -> Vec<(Id<Node>, Session)> {
         let mut over = Vec::new();
         self.seats.retain(|node, seat| {
@@ -110,7 +110,7 @@ impl Dispatcher {
         over
     }
 
-    /// A node has so much open with a service; answers how much all nodes have that said so lately.
+    /// Records a node's open requests to a service; returns the sum of all recent reports.
     pub(crate) fn used(&mut self, service: Id<Service>, by: (Id<Node>, u64), now: Time) -> u64 {
         self.uses.retain(|_, (_, told)| now.since(*told) < BEAT * 5);
         self.uses.insert((service, by.0), (by.1, now));
@@ -118,7 +118,7 @@ impl Dispatcher {
         of_service.map(|(_, (open, _))| open).sum()
     }
 
-    /// Whether it is still to be written which nodes have to come back to a manager that just began to lead.
+    /// Whether a new leader has yet to record which nodes must reconnect.
     pub(crate) fn begins(&self) -> bool {
         let tried = self.writing.iter().flat_map(|(_, tried)| tried.values());
         self.writes.values().chain(tried).any(|write| matches!(write, NodeWrite::Unknown))
@@ -148,14 +148,14 @@ impl Dispatcher {
         changes
     }
 
-    /// A write of node objects failed: what was not overtaken by news is tried again.
+    /// Retries a failed node write, except for superseded updates.
     pub(crate) fn write_again(&mut self, tried: BTreeMap<Id<Node>, NodeWrite>) {
         for (node, write) in tried {
             self.writes.entry(node).or_insert(write);
         }
     }
 
-    /// What nodes do not know yet, each with its session.
+    /// Unsent assignments, each with its session.
     pub(crate) fn news(&mut self, view: &View) -> Vec<(Id<Node>, Message)> {
         let mut news = Vec::new();
         for (node, seat) in &mut self.seats {
@@ -184,7 +184,7 @@ impl Dispatcher {
         news
     }
 
-    /// Time went by that nobody noticed.
+    /// Skips unobserved time.
     pub(crate) fn sleep(&mut self, by: std::time::Duration) {
         for seat in self.seats.values_mut() {
             seat.deadline = seat.deadline.map(|at| at.after(by));
@@ -192,7 +192,7 @@ impl Dispatcher {
     }
 }
 
-/// The changes that a node's reports come to: news of its own tasks alone.
+/// The changes for a node's reports: only updates of its own tasks.
 pub(crate) fn report_changes(view: &View, node: Id<Node>, reports: &[TaskReport]) -> Vec<Change> {
     let mut changes = Vec::new();
     for report in reports {

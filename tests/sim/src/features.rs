@@ -1,8 +1,7 @@
-//! What may happen in a run: each seed switches some of it off.
+//! The features of a run; each seed disables some.
 //!
-//! A run in which everything happens all the time hides what needs quiet to go wrong, and what one
-//! fault covers up for another. So every seed draws its own few faults and habits of users (swarm
-//! testing).
+//! Enabling everything hides bugs that need a quiet period, or that another fault masks. So each
+//! seed draws its own few faults and user behaviours (swarm testing).
 
 use skep_api::Compat;
 use skep_manager_core::ENTRY_CHANGES_MAX;
@@ -46,21 +45,21 @@ pub(crate) enum ShellBug {
     IgnoresConditions,
 }
 
-/// How often what goes wrong: times out of a thousand, each tick or each message; zero is never.
+/// Fault rates per thousand ticks or messages; zero is never.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Faults {
     pub(crate) hand_over: u64,
     pub(crate) manager_crash: u64,
     pub(crate) worker_crash: u64,
     pub(crate) disk_loss: u64,
-    /// A machine comes back with less in it, or with more.
+    /// A machine returns with different resources.
     pub(crate) refit: u64,
     pub(crate) partition: u64,
     pub(crate) message_loss: u64,
     pub(crate) message_repeat: u64,
     /// The longest time that a message takes.
     pub(crate) delay_max_ms: u64,
-    /// How far clocks are off at most.
+    /// The largest clock skew.
     pub(crate) skew_max_ms: u64,
     /// A day goes by.
     pub(crate) long_pause: u64,
@@ -73,7 +72,7 @@ pub(crate) struct Faults {
 /// What users do.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Habits {
-    /// How often they do anything: times out of a thousand, each tick.
+    /// Commands per thousand ticks.
     pub(crate) commands: u64,
     pub(crate) services_max: usize,
     pub(crate) replicas_max: u64,
@@ -94,7 +93,7 @@ pub(crate) struct Habits {
     pub(crate) secrets: Use,
     pub(crate) networks: Use,
     pub(crate) options: Use,
-    /// Services that sleep while nobody uses them, and their clients.
+    /// Scale-to-zero services and their clients.
     pub(crate) sleepers: Use,
     pub(crate) autoscaling: Use,
     pub(crate) schedules: Use,
@@ -118,7 +117,7 @@ pub(crate) enum Use {
     Often,
 }
 
-/// What mode a service is made with.
+/// The mode of new services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ModeHabit {
     Replicated,
@@ -128,12 +127,12 @@ pub(crate) enum ModeHabit {
 }
 
 impl Use {
-    /// Whether to use it now: every other time, where it is used at all.
+    /// Whether to use it now: half of the time, if enabled.
     pub(crate) fn now(self, chance: &mut Chance) -> bool {
         self == Self::Often && chance.toss()
     }
 
-    /// For what makes a run slower.
+    /// For features that slow a run.
     fn seldom(chance: &mut Chance) -> Self {
         if chance.permille(250) { Self::Often } else { Self::Never }
     }
@@ -158,7 +157,7 @@ impl Features {
             images: images(chance),
             compat: if chance.permille(150) { Compat::Swarm } else { Compat::Skep },
             history_limit: chance.pick(&[5, 5, 1, 0, 2, -1]),
-            // Few of them, so that what happens to a large decision happens to small ones.
+            // Small entries, so that small decisions are split like large ones.
             entry_changes: match chance.permille(200) {
                 true => chance.between(1, 10) as usize,
                 false => ENTRY_CHANGES_MAX,
@@ -221,7 +220,7 @@ impl Habits {
         Self {
             commands: chance.between(5, 150),
             services_max: chance.between(1, 4) as usize,
-            // Now and then a decision does not fit one entry, and is cut.
+            // Now and then a decision does not fit one entry, and is split.
             replicas_max: if chance.permille(20) { 150 } else { chance.between(1, 8) },
             modes: modes(chance),
             tenants: Use::seldom(chance),

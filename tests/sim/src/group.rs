@@ -1,8 +1,8 @@
-//! The managers' store, as raft makes it look: one object, one leader an epoch.
+//! The managers' store as Raft presents it: one object, one leader per epoch.
 //!
-//! A proposal is written some time after it was made. If its proposer has lost the lead by then, it
-//! may have landed all the same, just before the next leader began, in part or whole, unseen by who
-//! proposed it; or it is lost.
+//! A proposal commits after a delay. If its proposer has lost leadership by then, it is either lost
+//! or committed, partly or fully, just before the next leader starts and without the proposer's
+//! knowledge.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,10 +14,10 @@ use skep_manager_core::{
 
 use crate::chance::Chance;
 
-/// What a proposal is known by.
+/// A proposal's ID.
 pub(crate) type Ticket = u64;
 
-/// What became of a proposal.
+/// A proposal's outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// All of it is written.
@@ -34,11 +34,11 @@ pub(crate) struct Applied {
     pub(crate) after: View,
     pub(crate) entry: Entry,
     pub(crate) events: Vec<Event>,
-    /// The version of the store that the proposer looked at.
+    /// The version of the store that the proposer read.
     pub(crate) seen: u64,
 }
 
-/// The store and what is on its way there.
+/// The store and its pending proposals.
 pub(crate) struct Group {
     store: Store,
     index: u64,
@@ -74,12 +74,12 @@ impl Group {
         self.store.view()
     }
 
-    /// The current leader's; nobody else's proposals are taken.
+    /// The current leader's epoch; others cannot propose.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Whether anything is on its way to the store.
+    /// Whether any proposal is pending.
     pub(crate) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -94,7 +94,7 @@ impl Group {
         self.propose_cut(epoch, changes, ENTRY_CHANGES_MAX, times)
     }
 
-    /// The same with so many changes in an entry.
+    /// The same with a given entry size.
     pub(crate) fn propose_cut(
         &mut self,
         epoch: u64,
@@ -120,7 +120,7 @@ impl Group {
         ticket
     }
 
-    /// What became of a proposal, once it is known; told once.
+    /// Takes a proposal's outcome, once it is known.
     pub(crate) fn outcome(&mut self, ticket: Ticket) -> Option<Outcome> {
         self.outcomes.remove(&ticket)
     }
@@ -135,7 +135,7 @@ impl Group {
         None
     }
 
-    /// Writes the next entry of the proposal at that place. None if it is over.
+    /// Writes the next entry of the proposal at this index; `None` if finished.
     fn write_of(&mut self, place: usize) -> Option<Applied> {
         let proposal = &mut self.waiting[place];
         let (ticket, time, seen) = (proposal.ticket, proposal.time, proposal.seen);
@@ -154,7 +154,7 @@ impl Group {
         }
     }
 
-    /// The lead passes on. What is on its way lands unseen, in part or whole, or is lost.
+    /// Changes the leader. Pending proposals commit unnoticed, partly or fully, or are lost.
     pub(crate) fn hand_over(&mut self, chance: &mut Chance) -> Vec<Applied> {
         let mut landed = Vec::new();
         while let Some(mut proposal) = self.waiting.pop_front() {

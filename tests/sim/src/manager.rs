@@ -10,7 +10,7 @@ use crate::issuer::Issuer;
 
 /// A manager.
 pub(crate) struct Manager {
-    /// Whether its process runs, and since when not.
+    /// Set while its process is down.
     pub(crate) down_until: Option<Time>,
     pub(crate) lead: Option<Lead>,
     /// How far its swarm time is ahead.
@@ -28,23 +28,23 @@ impl Manager {
     }
 }
 
-/// What a manager has while it leads, or believes that it does.
+/// A manager's state while it is, or believes it is, the leader.
 pub(crate) struct Lead {
     pub(crate) epoch: u64,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) issuer: Issuer,
-    /// The store as it saw it last, once it was deposed and does not know it.
+    /// Its last view, if it was deposed without knowing.
     pub(crate) stale: Option<(View, Time)>,
     ids: IdGen,
     dirty: Dirty,
     proposed: Option<(Ticket, Dirty)>,
     retry_at: Option<Time>,
     wake: Option<Time>,
-    /// The store's version when it looked last.
+    /// The store's version at its last pass.
     looked: u64,
 }
 
-/// What one look came to.
+/// The result of one pass.
 pub(crate) struct Look {
     pub(crate) changes: Vec<Change>,
     pub(crate) wake: Option<(Time, &'static str)>,
@@ -71,7 +71,7 @@ impl Lead {
         events.iter().for_each(|event| self.dirty.mark(event));
     }
 
-    /// Whether there is reason to look: the store moved, something is marked, a deadline passed.
+    /// Whether a pass is due: the store changed, something is dirty, or a deadline passed.
     pub(crate) fn is_due(&self, view: &View, now: Time) -> bool {
         let passed = |at: Option<Time>| at.is_some_and(|at| at <= now);
         if self.proposed.is_some() {
@@ -83,12 +83,12 @@ impl Lead {
         }
     }
 
-    /// Whether nothing is on its way and there is no reason to look.
+    /// Whether nothing is in flight and no pass is due.
     pub(crate) fn rests(&self, view: &View, now: Time) -> bool {
         self.proposed.is_none() && self.retry_at.is_none() && !self.is_due(view, now)
     }
 
-    /// Looks, and says what to propose.
+    /// Runs a pass for a proposal.
     pub(crate) fn look(&mut self, view: &View, now: Time) -> Look {
         self.retry_at = None;
         self.looked = view.version();
@@ -98,7 +98,7 @@ impl Lead {
         Look { changes: decision.changes, wake, left: decision.left }
     }
 
-    /// What was looked at is on its way: what is proposed marks itself again.
+    /// The pass was proposed; its changes will mark their objects dirty again.
     pub(crate) fn proposed(&mut self, ticket: Option<Ticket>, left: Dirty) {
         let before = std::mem::replace(&mut self.dirty, left);
         self.proposed = ticket.map(|ticket| (ticket, before));
@@ -108,7 +108,7 @@ impl Lead {
         self.proposed.as_ref().map(|(ticket, _)| *ticket)
     }
 
-    /// The proposal is over: what was refused stays marked.
+    /// The proposal finished; refused work stays dirty.
     pub(crate) fn answered(&mut self, outcome: &Outcome, now: Time) {
         let Some((_, before)) = self.proposed.take() else { return };
         if *outcome != Outcome::Written {
@@ -117,7 +117,7 @@ impl Lead {
         }
     }
 
-    /// When it looks again by itself.
+    /// Its next timer.
     pub(crate) fn next(&self) -> Option<Time> {
         self.retry_at.into_iter().chain(self.wake).min()
     }

@@ -1,5 +1,4 @@
-//! The network between managers and nodes: messages take their time, get lost, come twice, and some
-//! nodes are cut off.
+//! The network between managers and nodes, with delay, loss, duplication and partitions.
 //!
 //! Messages of one session keep their order, as those of one connection do.
 
@@ -13,37 +12,37 @@ use crate::features::Faults;
 /// A session of a node with a manager.
 pub(crate) type Session = u64;
 
-/// Who gets a message.
+/// A recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Peer {
     Manager(usize),
     Node(Id<Node>),
 }
 
-/// What managers and nodes say to each other.
+/// Messages between managers and nodes.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
-    /// A node asks for a session.
+    /// A node requests a session.
     Open(Id<Node>, Box<NodeDescription>),
     /// It has one.
     Opened(usize, Session),
-    /// A beat of a node.
+    /// A node's heartbeat.
     Beat(Id<Node>, Session),
     /// It was heard.
     Heard(Session),
     /// The session is over.
     Over(Session),
-    /// What a node is to run, and the message's place among those of its session.
+    /// Assignments, with their sequence number in the session.
     Assign(Session, u64, Box<Assignments>),
-    /// What became of a node's tasks.
+    /// A node's task reports.
     Report(Id<Node>, Session, Vec<TaskReport>),
-    /// How much is open with services that sleep otherwise.
+    /// Open requests to scale-to-zero services.
     Use(Id<Node>, Session, Vec<(Id<Service>, u64)>),
     /// It is written.
     Reported(Session),
 }
 
-/// All messages on their way.
+/// All messages in flight.
 #[derive(Default)]
 pub(crate) struct Network {
     messages: BTreeMap<(Time, u64), (Peer, Message)>,
@@ -53,7 +52,7 @@ pub(crate) struct Network {
     cut: BTreeSet<Id<Node>>,
     /// Sessions whose connection broke: nothing passes any more, until both ends notice.
     broken: BTreeSet<Session>,
-    /// When something that a node said, or was told, was lost last.
+    /// When a message to or from a node was last lost.
     lost: BTreeMap<Id<Node>, Time>,
 }
 
@@ -107,7 +106,7 @@ impl Network {
         (first.key().0 <= now).then(|| first.remove())
     }
 
-    /// Cuts a node off: what is on its way to it is lost.
+    /// Partitions a node, dropping messages in flight to it.
     pub(crate) fn cut(&mut self, node: Id<Node>) {
         self.cut.insert(node);
         let broken = &mut self.broken;
@@ -125,7 +124,7 @@ impl Network {
         self.cut.remove(&node);
     }
 
-    /// Whether all that a node said, and was told, arrived since then.
+    /// Whether all of a node's messages since `then` arrived.
     pub(crate) fn is_whole_since(&self, node: Id<Node>, then: Time) -> bool {
         !self.is_cut(node) && self.lost.get(&node).is_none_or(|lost| *lost < then)
     }

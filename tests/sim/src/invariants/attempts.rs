@@ -1,6 +1,6 @@
-//! A slot's tasks are restarted as often as the policy says and no more, whoever leads.
+//! A slot's restarts never exceed its policy, even across leader changes.
 //!
-//! Counted for policies without a window: an update or a slot that is filled anew starts at zero.
+//! Counted for policies without a window: an update or a refilled slot starts at zero.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A service is not put to sleep while somebody uses it through a node that can tell managers so, be it that
-//! another one leads. (That it sleeps while nobody does is looked at once the faults have stopped.)
+//! A service is not scaled to zero while it is used through a connected node, even across leader
+//! changes. (That an idle one is scaled to zero is checked after the faults stop.)
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use super::Checked;
 use crate::agent::Agent;
 use crate::group::Applied;
 
-/// How long it takes at most until managers are told of a client and note it, if nothing is lost on the way.
+/// The longest time until managers record a client, without message loss.
 pub(crate) const TOLD_MAX: Duration = Duration::from_secs(10);
-/// How long nodes take to come back to another leader. Those that need longer may miss their time for it.
+/// How long nodes take to reconnect to a new leader. Slower ones may miss the deadline.
 const RETURN_MAX: Duration = Duration::from_secs(5);
-/// What is written may have been decided that long ago, when a node was not back yet.
+/// A write may have been decided this long ago, before a node reconnected.
 const DECIDED_MAX: Duration = Duration::from_secs(1);
 
 /// `heard` are the machines whose messages all arrived for a while.

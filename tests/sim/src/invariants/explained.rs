@@ -1,4 +1,4 @@
-//! Whatever waits says for what.
+//! Every wait has an explanation.
 
 use skep_api::TaskState;
 use skep_manager_core::View;

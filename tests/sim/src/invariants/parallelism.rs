@@ -1,4 +1,4 @@
-//! An update has at most so many tasks on their way as its config says.
+//! An update never has more tasks in flight than its config allows.
 
 use skep_api::{Origin, ServiceOptions, Task};
 

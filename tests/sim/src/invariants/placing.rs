@@ -17,7 +17,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
         };
         let Some(id) = task.node else { continue };
         let node = view.node(id);
-        // A node that changed while the entry was on its way is looked at again.
+        // A node that changed while the entry was in flight is reconciled again.
         if node.is_none_or(|node| node.meta.version > applied.seen) {
             continue;
         }
@@ -55,7 +55,7 @@ fn most_replicas(view: &View, task: &Task, spec: &ServiceSpec) -> Checked {
     let there = view.tasks_on(node).filter(|t| t.service == task.service);
     // A task of another spec is bound by that one's number.
     let there = there.filter(|other| other.spec_version == task.spec_version);
-    // One that another task is to take over from is on its way out.
+    // A task that is being replaced is about to stop.
     let heads = there.filter(|task| {
         let newer =
             |other: &&Task| other.is_wanted() && other.meta.created_at > task.meta.created_at;

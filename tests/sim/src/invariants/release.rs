@@ -1,6 +1,6 @@
-//! A held task is not started before its moment, nor beside the one it follows.
+//! A held task starts neither early nor beside its predecessor.
 //!
-//! The delay of a restart is stored with the task, so whoever leads keeps to it. Stop-first means
+//! The delay of a restart is stored with the task, so every leader honours it. Stop-first means
 //! that the task before has ended, or its node is lost, or it was given a minute.
 
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
             return Err(format!("{} is started {early:?} too early", name(view, task)));
         }
         let first = view.service(task.service).map(|service| order(view, service));
-        // A task that fills a slot anew waits for nobody: those there are to be forgotten.
+        // A task that refills a slot does not wait: the old ones are being removed.
         let waited = now.since(task.meta.created_at) >= STOP_WAIT_MAX;
         if before.is_none() || waited || first == Some(UpdateOrder::StartFirst) {
             continue;
@@ -47,7 +47,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
     Ok(())
 }
 
-/// Whether a node was there as far as whoever decided could know.
+/// Whether a node was up, as far as the deciding leader could know.
 fn was_there(applied: &Applied, node: Id<Node>) -> bool {
     let changed = applied.after.node(node).is_some_and(|n| n.meta.version > applied.seen);
     !is_lost(&applied.after, node) && !changed

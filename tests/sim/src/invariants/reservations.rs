@@ -1,7 +1,7 @@
 //! No node has more reserved than it has, nor more tasks than it can hold.
 //!
-//! Looked at when tasks are placed, by what who placed them could know; and wherever a leader rests,
-//! since a machine may come back with less in it.
+//! Checked at placement, against the scheduler's view, and whenever a leader is idle, since a
+//! machine may return with fewer resources.
 
 use std::collections::BTreeSet;
 

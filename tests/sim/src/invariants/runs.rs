@@ -1,4 +1,4 @@
-//! A node that managers reach runs nothing that they do not want, but for the time it has to stop.
+//! A connected node runs no unwanted task beyond the time that it needs to stop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +10,11 @@ use super::{Checked, name};
 use crate::agent::Agent;
 use crate::group::Applied;
 
-/// How long it takes at most to hear that a task is to stop, over a session that is not interrupted,
-/// and to carry that out: an answer's time for the managers' loop, messages and writes, and the
-/// longest grace period that users give.
+/// The longest time to receive and carry out a stop over an uninterrupted session: one response
+/// timeout for the managers' loop, messages and writes, plus the users' longest grace period.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
-/// When tasks were told to stop, or went.
+/// When tasks were told to stop, or removed.
 #[derive(Default)]
 pub(super) struct Runs {
     told: BTreeMap<Id<Task>, Time>,
@@ -30,7 +29,7 @@ impl Runs {
         self.told.extend(touched.filter_map(|(before, _)| Some((before?.id, now))));
     }
 
-    /// Time went by that nobody noticed.
+    /// Skips unobserved time.
     pub(super) fn sleep(&mut self, by: Duration) {
         self.told.values_mut().for_each(|told| *told = told.after(by));
     }

@@ -1,4 +1,4 @@
-//! One task a slot is meant to run, two where one replaces the other start-first. A held task may
+//! One task per slot is meant to run, two where one replaces the other start-first. A held task may
 //! fetch its image beside the old one, but not start there.
 
 use skep_api::{Origin, Task, TaskState};
@@ -21,7 +21,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
             other.is_wanted() && !other.status.state.is_terminal() && there
         };
         let wanted = view.tasks_in(task.service, task.slot).filter(counts).count();
-        // What was made for a service that is gone by now is taken away with the rest of it.
+        // Tasks created for a service that is now gone are removed with it.
         let Some(service) = view.service(task.service) else { continue };
         let most = if overlaps(view, service) || is_held(task) { 2 } else { 1 };
         if wanted > most {

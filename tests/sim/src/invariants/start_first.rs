@@ -19,7 +19,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
         {
             continue;
         }
-        // A spec that was written meanwhile says what is next, not what was decided.
+        // A spec written meanwhile applies to later decisions, not this one.
         let known = |version: u64| version <= applied.seen || version == view.version();
         let service = view.service(task.service).filter(|s| known(s.meta.version));
         let Some(service) = service else { continue };
@@ -55,7 +55,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
     Ok(())
 }
 
-/// Whether the task's node gives no reason to stop it, and gave none to whoever decided.
+/// Whether the task's node gives no reason to stop it, and gave none at decision time.
 fn can_stay(applied: &Applied, task: &Task) -> bool {
     let node = task.node.and_then(|node| applied.before.node(node));
     let known = task.meta.version <= applied.seen;
