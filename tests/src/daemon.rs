@@ -25,7 +25,7 @@ const LOG_LINES_SHOWN: usize = 60;
 pub struct Setup {
     /// The binary; the one that tests are built beside by default, or `SKEP_BIN`.
     pub binary: Option<PathBuf>,
-    /// The data folder; one in the daemon's own temporary folder by default.
+    /// The data directory; by default inside the daemon's temporary one.
     pub data: Option<PathBuf>,
     /// A program that starts the daemon, and its arguments; it must become the daemon (`exec`).
     pub launcher: Vec<String>,
@@ -39,7 +39,7 @@ pub struct Setup {
     pub client_env: Vec<(String, String)>,
 }
 
-/// A daemon's client, whether the daemon is there or not.
+/// A daemon's client, whether the daemon is running or not.
 #[derive(Debug, Clone)]
 pub struct Remote {
     binary: PathBuf,
@@ -54,7 +54,7 @@ impl Remote {
         &self.socket
     }
 
-    /// Runs a command with that as its standard input, for at most so long.
+    /// Runs a command with this standard input and time limit.
     pub fn run(&self, args: &[&str], stdin: &[u8], limit: Duration) -> Result<Finished> {
         process::run(self.command().args(args), stdin, limit)
     }
@@ -72,7 +72,7 @@ impl Remote {
     }
 }
 
-/// A daemon, ended with its handle.
+/// A daemon, killed on drop.
 pub struct Daemon {
     setup: Setup,
     binary: PathBuf,
@@ -81,7 +81,7 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// A daemon with an empty data folder, ready for commands; not in a swarm.
+    /// A daemon with an empty data directory, ready for commands; not in a swarm.
     pub fn start() -> Result<Self> {
         Self::start_with(Setup::default())
     }
@@ -93,15 +93,15 @@ impl Daemon {
         Ok(daemon)
     }
 
-    /// Makes it the manager of a new swarm. Many tests' swarms share this machine, so that each has
-    /// its port for other nodes somewhere else.
+    /// Makes it the manager of a new swarm. Many tests' swarms share this machine, so each uses a
+    /// different swarm port.
     pub fn init_swarm(&self) -> Result<String> {
         let listen = format!("127.0.0.1:{}", free_port()?);
         let own = ["--advertise-addr", "127.0.0.1", "--listen-addr", &listen];
         self.skep(&[&["swarm", "init"][..], &own].concat())?.ok()
     }
 
-    /// A daemon that is set up in a special way.
+    /// A daemon with a custom setup.
     pub fn start_with(setup: Setup) -> Result<Self> {
         let binary = match &setup.binary {
             Some(binary) => binary.clone(),
@@ -114,7 +114,7 @@ impl Daemon {
         Ok(daemon)
     }
 
-    /// Where all of it is: the data folder, the socket, the log, the client's home.
+    /// The directory with its data, socket and log, and the client's home.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -134,7 +134,7 @@ impl Daemon {
         format!("unix://{}", self.socket().display())
     }
 
-    /// What the daemon wrote so far, over all its starts.
+    /// The daemon's log, across all its starts.
     pub fn log(&self) -> String {
         fs::read(self.log_file())
             .map_or_else(|_| String::new(), |bytes| String::from_utf8_lossy(&bytes).into_owned())
@@ -160,7 +160,7 @@ impl Daemon {
         process::run(client, b"", CLIENT_LIMIT)
     }
 
-    /// The same for at most so long.
+    /// The same with a time limit.
     pub fn run_within(&self, client: &mut Command, limit: Duration) -> Result<Finished> {
         process::run(client, b"", limit)
     }
@@ -176,7 +176,7 @@ impl Daemon {
         }
     }
 
-    /// Waits until a service has so many running tasks.
+    /// Waits until a service has `count` running tasks.
     pub fn wait_running(&self, service: &str, count: usize) -> Result<Vec<Value>> {
         let running = |tasks: &Vec<Value>| {
             let wanted = |task: &&Value| task["DesiredState"] == "running";
@@ -192,7 +192,7 @@ impl Daemon {
         self.remote().command()
     }
 
-    /// The client by itself: for threads that outlive a handle on the daemon.
+    /// A standalone client, for threads that outlive a handle on the daemon.
     pub fn remote(&self) -> Remote {
         Remote {
             binary: self.binary.clone(),
@@ -206,19 +206,19 @@ impl Daemon {
     pub fn load(&self, name: &str, tag: &str) -> Result<()> {
         let path = guest(name)?;
         let path = path.to_string_lossy();
-        // On a busy machine managers may just be electing: nothing was done then.
+        // On a busy machine an election may be in progress; the call then had no effect.
         let load = || self.skep(&["image", "load", &path, "-t", tag]);
         let led = |done: &Finished| !done.stderr.contains("The swarm does not have a leader.");
         wait_for("a leader that takes an image", load, led)?.ok()?;
         Ok(())
     }
 
-    /// Stops the daemon in its tracks, until [`Self::thaw`].
+    /// Pauses the daemon until [`Self::thaw`].
     pub fn freeze(&self) -> Result<()> {
         self.signal(Signal::STOP)
     }
 
-    /// Lets a frozen daemon go on.
+    /// Resumes a frozen daemon.
     pub fn thaw(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
@@ -228,7 +228,7 @@ impl Daemon {
         self.child.is_some()
     }
 
-    /// Takes the data folder away, as a broken disk does.
+    /// Deletes the data directory, as a disk failure would.
     pub fn lose_data(&self) -> Result<()> {
         ensure!(self.child.is_none(), "the daemon is still running");
         Ok(fs::remove_dir_all(self.data())?)
@@ -249,7 +249,7 @@ impl Daemon {
         self.setup.args = args;
     }
 
-    /// Ends the daemon as a power cut ends a process.
+    /// Kills the daemon, as a power cut would.
     pub fn kill(&mut self) -> Result<()> {
         let mut child = self.child.take().context("the daemon is not running")?;
         child.kill()?;
@@ -257,14 +257,14 @@ impl Daemon {
         Ok(())
     }
 
-    /// Tells the daemon to stop, waits for it and answers its exit code.
+    /// Tells the daemon to stop, waits for it and returns its exit code.
     pub fn stop(&mut self) -> Result<i32> {
         self.signal(Signal::TERM)?;
         let mut child = self.child.take().context("the daemon is not running")?;
         process::wait(&mut child, crate::LIMIT).context("the daemon, told to stop")
     }
 
-    /// Starts the daemon again on the same data folder.
+    /// Restarts the daemon on the same data directory.
     pub fn restart(&mut self) -> Result<()> {
         if self.child.is_some() {
             bail!("the daemon is still running");
@@ -272,12 +272,12 @@ impl Daemon {
         self.spawn()
     }
 
-    /// Starts the daemon where it can't start, and answers how it ended.
+    /// Starts a daemon that must fail, and returns its result.
     pub fn start_refused(&self) -> Result<Finished> {
         process::run(&mut self.daemon(), b"", CLIENT_LIMIT)
     }
 
-    /// Leaves the daemon running behind this handle: its folder stays too.
+    /// Detaches the daemon, leaving it running and keeping its directory.
     pub fn leave(mut self) -> Result<u32> {
         let pid = self.pid()?;
         self.child = None;
@@ -363,7 +363,7 @@ impl Drop for Daemon {
             if let Ok(Some(status)) = child.try_wait() {
                 eprintln!("it had ended by itself: {status}");
             }
-            // Then there is nothing to end.
+            // It may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }

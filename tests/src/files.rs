@@ -1,4 +1,4 @@
-//! Where things are in the repository, and what lies in a folder.
+//! Repository paths and directory listings.
 
 use std::fs;
 use std::io;
@@ -22,7 +22,7 @@ pub fn guest(name: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Lets a command find programs in those folders, and the compiler that `cargo xtask guests` used.
+/// Adds these directories and the compiler of `cargo xtask guests` to a command's path.
 pub fn with_guest_compiler(command: &mut Command, mut folders: Vec<PathBuf>) -> Result<()> {
     let path = repository().join("target/guests/compiler");
     let Ok(compiler) = fs::read_to_string(&path) else {
@@ -41,7 +41,7 @@ pub fn with_guest_compiler(command: &mut Command, mut folders: Vec<PathBuf>) -> 
     Ok(())
 }
 
-/// All files below a folder. Those that go away meanwhile are left out.
+/// All files in a directory tree, except those deleted meanwhile.
 pub fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
     let (mut files, mut folders) = (Vec::new(), vec![folder.to_owned()]);
     while let Some(folder) = folders.pop() {

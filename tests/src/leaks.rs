@@ -1,4 +1,4 @@
-//! Looking for secrets where none may be: in files, logs and answers.
+//! Searches files, logs and responses for leaked secrets.
 
 use std::fs;
 use std::path::Path;
@@ -9,15 +9,15 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
 use crate::files_below;
 
-/// So many bytes in a row of a secret are a leak; fewer can be chance.
+/// This many consecutive bytes of a secret are a leak; fewer can be chance.
 const WINDOW: usize = 9;
 
-/// All forms in which pieces of some secrets could be written down, by their first two bytes: files
-/// are large, traces are many.
+/// All encodings of fragments of some secrets, indexed by their first two bytes because files are
+/// large and traces many.
 pub struct Traces(Vec<Vec<Vec<u8>>>);
 
 impl Traces {
-    /// Those of some secrets.
+    /// The traces of secrets.
     pub fn of(secrets: &[&[u8]]) -> Self {
         let mut by_start = vec![Vec::new(); 1 << 16];
         for trace in secrets.iter().flat_map(|secret| traces(secret)) {
@@ -26,7 +26,7 @@ impl Traces {
         Self(by_start)
     }
 
-    /// Which of them a text has.
+    /// The traces in a text.
     pub fn found(&self, text: &[u8]) -> Vec<String> {
         let mut seen = Vec::new();
         for at in 0..text.len().saturating_sub(1) {
@@ -39,11 +39,11 @@ impl Traces {
         seen
     }
 
-    /// No file below the folder has one, neither in its content nor in its name.
+    /// Checks the names and contents of all files in a directory tree.
     ///
     /// # Errors
     ///
-    /// Names the file and what is in it.
+    /// Names the file and the trace found.
     pub fn none_in(&self, folder: &Path, when: &str) -> Result<()> {
         for file in files_below(folder)? {
             // A file may go away between being listed and being read.

@@ -1,6 +1,6 @@
-//! The harness for tests with real processes: a daemon with a data folder and a socket of its own,
-//! its client, a real registry, a small HTTP client, and swarms of several nodes on networks of their
-//! own.
+//! The harness for tests with real processes: a daemon with a data directory and a socket of its
+//! own, its client, a real registry, a small HTTP client, and swarms of several nodes on networks
+//! of their own.
 //!
 //! Nothing here sleeps for a guessed time: tests wait for a condition, with a limit. Every process
 //! that is started is ended when its handle is dropped, and a test that fails shows the end of the

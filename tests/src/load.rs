@@ -1,4 +1,4 @@
-//! Clients that ask a published port again and again, while something happens to what is behind it.
+//! Clients that keep sending requests to a published port while its backends change.
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 use crate::{http, wait_for};
 
-/// Between two requests of a client: the machine has other things to do as well.
+/// The pause between a client's requests, which leaves CPU for other work.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Nobody waits longer for a connection.
+/// The connect timeout.
 const CONNECT_MAX: Duration = Duration::from_secs(20);
 
 /// What a client does on a thread of its own.
 pub type Work = Box<dyn FnOnce() -> Tally + Send>;
 
-/// Clients that ask without end.
+/// Continuous clients.
 pub struct Load {
     over: Arc<AtomicBool>,
     answered: Arc<AtomicUsize>,
@@ -29,11 +29,11 @@ pub struct Load {
 /// What clients saw.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// How many requests were answered with 200.
+    /// The number of 200 responses.
     pub answers: usize,
-    /// What became of the others, and when.
+    /// The other outcomes, with times.
     pub failures: Vec<String>,
-    /// How long the slowest answer took.
+    /// The slowest response time.
     pub slowest: Duration,
 }
 
@@ -47,8 +47,8 @@ enum Habit {
 }
 
 impl Load {
-    /// Two clients for each address, on threads that `spawn` starts: one opens a connection for each
-    /// request, one keeps its own. All have been answered when this returns.
+    /// Two clients for each address, on threads that `spawn` starts: one opens a connection for
+    /// each request, one keeps its own. All have had a response when this returns.
     pub fn start(
         addresses: &[SocketAddr],
         spawn: impl Fn(Work) -> Result<JoinHandle<Tally>>,
@@ -77,14 +77,14 @@ impl Load {
         Ok(load)
     }
 
-    /// Waits until the clients were answered some more times.
+    /// Waits for some more responses.
     pub fn go_on(&self) -> Result<()> {
         let more = self.answered.load(Ordering::Relaxed) + 10 * self.clients.len();
         let answered = || Ok(self.answered.load(Ordering::Relaxed));
         wait_for("more answers", answered, |answers| *answers >= more).map(drop)
     }
 
-    /// Ends them. No request may have failed.
+    /// Stops them. No request may have failed.
     pub fn end(self) -> Result<Tally> {
         self.over.store(true, Ordering::Relaxed);
         let mut all = Tally::default();

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-/// How often a running program is looked at.
+/// The polling interval for a process.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// A program that ended.
+/// A finished process.
 #[derive(Clone)]
 pub struct Finished {
     /// What was run.
@@ -34,7 +34,7 @@ impl fmt::Debug for Finished {
 }
 
 impl Finished {
-    /// Its standard output, if it ended well.
+    /// Its standard output, if it succeeded.
     pub fn ok(self) -> Result<String> {
         if self.code != 0 {
             bail!("{self:?}");
@@ -42,7 +42,7 @@ impl Finished {
         Ok(self.stdout)
     }
 
-    /// Its standard error, if it ended badly, as a refused command should.
+    /// Its standard error, if it failed, as a refused command should.
     pub fn refused(self) -> Result<String> {
         if self.code == 0 {
             bail!("this should have been refused: {self:?}");
@@ -51,7 +51,7 @@ impl Finished {
     }
 }
 
-/// Runs a program to its end, with that as its standard input, for at most so long.
+/// Runs a command with this standard input and time limit.
 pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Result<Finished> {
     let words = command.get_args().map(|word| word.to_string_lossy().into_owned());
     let shown = words.collect::<Vec<_>>().join(" ");
@@ -63,7 +63,7 @@ pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Result<Finis
         .with_context(|| format!("`{shown}` can't be started"))?;
     let (out, err) = (drain(child.stdout.take()), drain(child.stderr.take()));
     if let Some(mut pipe) = child.stdin.take() {
-        // A program that ends without reading its input is judged by what it says.
+        // A process that exits without reading its input is judged by its output.
         let _ = pipe.write_all(stdin);
     }
     let code = wait(&mut child, limit).with_context(|| format!("`{shown}`"));
@@ -77,7 +77,7 @@ pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Result<Finis
     }
 }
 
-/// Waits for a program's end and answers its exit code; ends it when the limit is reached.
+/// Waits for a process and returns its exit code; kills it at the limit.
 pub(crate) fn wait(child: &mut Child, limit: Duration) -> Result<i32> {
     let until = Instant::now() + limit;
     loop {
@@ -97,18 +97,18 @@ fn drain(pipe: Option<impl Read + Send + 'static>) -> std::thread::JoinHandle<Ve
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         if let Some(mut pipe) = pipe {
-            // What was read before an error is what there is.
+            // After an error, keep the partial output.
             let _ = pipe.read_to_end(&mut bytes);
         }
         bytes
     })
 }
 
-/// A port on which nobody listens. Below the range that the kernel gives to outgoing connections,
-/// and a different one each time, so that nobody takes it before it is used.
+/// An unused port. It is below the kernel's ephemeral range and different each time, so nothing
+/// takes it before it is used.
 pub fn free_port() -> Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test programs run at the same time: each starts elsewhere.
+    // Test binaries run concurrently, so each starts elsewhere.
     let start = (std::process::id() % 500) as u16 * 20;
     for _ in 0..10_000 {
         let step = NEXT.fetch_add(1, Ordering::Relaxed);

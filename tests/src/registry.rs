@@ -1,4 +1,4 @@
-//! A real registry: Debian's `docker-registry`, on loopback, with a folder of its own.
+//! A real registry: Debian's `docker-registry`, on loopback, with its own directory.
 
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
@@ -8,14 +8,14 @@ use tempfile::TempDir;
 
 use crate::{http, process, wait_for};
 
-/// Who may use a registry that asks.
+/// The user of a protected registry.
 pub const USER: &str = "bee";
 /// Its password.
 pub const PASSWORD: &str = "sesame";
 /// The password's bcrypt hash, as the registry wants it.
 const PASSWORD_HASH: &str = "$2b$05$abcdefghijklmnopqrstuuKcS.CYWVYVaLiiCKrrc0A5s3mGesJ9O";
 
-/// Whom a registry lets in.
+/// A registry's access mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Everybody.
@@ -24,7 +24,7 @@ pub enum Access {
     Password,
 }
 
-/// A registry, ended with its handle.
+/// A registry, killed on drop.
 pub struct Registry {
     folder: TempDir,
     child: Child,
@@ -92,7 +92,7 @@ impl Registry {
 
 impl Drop for Registry {
     fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to end.
+        // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -16,7 +16,7 @@ pub struct Sample<'a> {
 }
 
 impl<'a> Sample<'a> {
-    /// The sample of that folder, deployed under the folder's name.
+    /// The sample in this directory, deployed under that name.
     pub fn new(daemon: &'a Daemon, folder: &'a str) -> Self {
         let path = repository().join("samples").join(folder);
         Self { daemon, folder: path, stack: folder, variables: Vec::new() }
@@ -28,7 +28,7 @@ impl<'a> Sample<'a> {
         self.variables.push((variable, value.to_string()));
     }
 
-    /// Deploys these files of the sample's folder, and waits until all of it runs.
+    /// Deploys these files of the sample, and waits until all of it runs.
     pub fn deploy(&self, files: &[&str]) -> Result<Finished> {
         self.run(self.daemon.client(), &[], files)
     }

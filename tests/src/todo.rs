@@ -1,4 +1,4 @@
-//! The to-do sample as its users drive it: deployed by the client, looked at over HTTP.
+//! The to-do sample as its users drive it: deployed by the client, checked over HTTP.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ pub struct Todo<'a> {
 /// What `GET /api/items` shows.
 #[derive(Debug, Clone)]
 pub struct Shown {
-    /// The task that answered.
+    /// The task that responded.
     pub task: String,
     /// Where the items are.
     pub storage: String,
@@ -64,12 +64,12 @@ impl<'a> Todo<'a> {
         self.daemon.run(&mut client)
     }
 
-    /// What the page's address answers.
+    /// The page's response.
     pub fn page(&self) -> Result<http::Answer> {
         http::get(self.port, "/")
     }
 
-    /// What programs are shown.
+    /// The API's response.
     pub fn shown(&self) -> Result<Shown> {
         let answer = http::get(self.port, "/api/items")?;
         ensure!(answer.status == 200, "{answer:?}");
@@ -88,7 +88,7 @@ impl<'a> Todo<'a> {
         wait_for(&what, || self.shown(), |shown| shown.storage.contains(word))
     }
 
-    /// Adds an item as a program does, and answers its number.
+    /// Adds an item through the API and returns its number.
     pub fn add(&self, title: &str) -> Result<u64> {
         let body = json!({ "title": title }).to_string();
         let answer = http::send(self.port, "POST", "/api/items", &[], body.as_bytes())?;
@@ -102,7 +102,7 @@ impl<'a> Todo<'a> {
         http::send(self.port, "POST", path, &headers, fields.as_bytes())
     }
 
-    /// Whether somebody listens on the stack's port.
+    /// Whether anything listens on the stack's port.
     pub fn port_is_open(&self) -> bool {
         std::net::TcpStream::connect(("127.0.0.1", self.port)).is_ok()
     }

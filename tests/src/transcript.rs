@@ -1,5 +1,5 @@
-//! What commands print, as two runs of them can be compared: ids, times and digests masked, and of
-//! progress only what does not depend on how fast the machine is.
+//! Normalizes command output for comparison: masks IDs, times and digests, and drops
+//! timing-dependent progress.
 
 /// Whether a line is as wanted, where `<any>` stands for any text.
 pub fn fits(wanted: &str, line: &str) -> bool {
@@ -9,7 +9,7 @@ pub fn fits(wanted: &str, line: &str) -> bool {
     ends.into_iter().any(|at| fits(rest, &behind[at..]))
 }
 
-/// Columns three blanks apart, nothing behind the last.
+/// Columns three spaces apart, with no trailing space.
 pub fn squeezed(line: &str) -> String {
     let mut text = String::with_capacity(line.len());
     let mut blanks = 0;
@@ -59,7 +59,7 @@ fn without_times(line: &str) -> String {
     text + rest
 }
 
-/// What stands before `5 seconds`, `less than a second`, ... at the end of a text.
+/// The part before `5 seconds`, `less than a second`, ... at the end of a text.
 fn before_time(text: &str) -> &str {
     let lower = text.to_lowercase();
     for words in ["less than a second", "about a minute", "about an hour"] {
@@ -71,7 +71,7 @@ fn before_time(text: &str) -> &str {
     without_unit.trim_end_matches(|c: char| c.is_ascii_digit())
 }
 
-/// Progress without what depends on how fast the machine is.
+/// Progress without timing-dependent lines.
 pub fn folded(lines: Vec<String>) -> Vec<String> {
     let mut kept: Vec<String> = Vec::new();
     for line in lines {
@@ -92,7 +92,7 @@ pub fn folded(lines: Vec<String>) -> Vec<String> {
     kept
 }
 
-/// Whether a line counts as many as there are: `3 out of 3 tasks`.
+/// Whether a line shows a full count: `3 out of 3 tasks`.
 fn full_count(line: &str) -> bool {
     let Some((before, behind)) = line.split_once(" out of ") else { return false };
     let count = before.rsplit(' ').next();

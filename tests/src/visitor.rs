@@ -1,11 +1,11 @@
-//! Somebody at the page, without a browser.
+//! A web UI client without a browser.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use crate::http::{self, Answer, Following};
 
-/// Who came in by the page's door.
+/// A signed-in web UI user.
 #[derive(Clone)]
 pub struct Visitor {
     port: u16,
@@ -14,7 +14,7 @@ pub struct Visitor {
 }
 
 impl Visitor {
-    /// Comes in by what `skep ui` printed.
+    /// Signs in with the URL of `skep ui`.
     pub fn enter(url: &str) -> Result<Self> {
         let (address, code) = url.trim().split_once("/#").context("an address with a code")?;
         let port = address.rsplit(':').next().context("a port")?.parse()?;
@@ -26,14 +26,14 @@ impl Visitor {
         Ok(visitor)
     }
 
-    /// Asks as the page does.
+    /// Sends a web UI request.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> Result<Answer> {
         let json = ("content-type", "application/json");
         let headers = [json, ("origin", self.address.as_str()), ("cookie", &self.cookie)];
         http::send(self.port, method, path, &headers, body.as_bytes())
     }
 
-    /// Opens a stream of the page: its status, and what comes.
+    /// Opens a web UI stream; returns its status and body.
     pub fn follow(&self, path: &str) -> Result<(u16, Following)> {
         http::follow(self.port, path, &[("cookie", &self.cookie)])
     }

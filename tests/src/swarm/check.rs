@@ -1,74 +1,72 @@
-//! Whether a recorded history of calls is linearizable: whether each call could have happened at one
-//! moment between being made and being answered, so that all of them in the order of these moments
-//! are what an object does that only one client uses at a time.
+//! Checks that a history of calls is linearizable: each call can be given one instant between its
+//! invocation and its response, such that the resulting order is valid for a sequential object.
 //!
-//! The search is Wing and Gong's, with Lowe's memory of what was tried: of the calls that may be next,
-//! one is taken; where none fits, the last one taken is put back. What is tried is known by the calls
-//! taken so far and the state they led to.
+//! The search is Wing and Gong's, with Lowe's memoization: take one of the calls that may be next,
+//! and backtrack if none fits. The memo key is the set of calls taken and the resulting state.
 //!
-//! A call whose answer never came may have happened, also long after. Values are unique here, so that
-//! what became of it is known: shown by a read, it happened before that read's answer; never shown, it
-//! can be left out, because nothing that was seen depends on it.
+//! A call without a response may have taken effect, even much later. Values are unique, so if a
+//! read shows it, it happened before that read's response; if none does, it can be omitted, because
+//! no observation depends on it.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// An object as one client at a time would see it.
+/// A sequential specification of an object.
 pub trait Model {
-    /// What it is in between.
+    /// Its state.
     type State: Clone + Eq + Hash;
-    /// A call with its answer.
+    /// A call and its response.
     type Op: Clone + Debug;
 
-    /// What it is at first.
+    /// The initial state.
     fn start(&self) -> Self::State;
 
-    /// What it is after a call, if it can give that answer.
+    /// The state after a call, if its response is possible.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
-    /// What a call writes; no other one writes the same.
+    /// The unique value that a call writes.
     fn writes(&self, op: &Self::Op) -> Option<u64>;
 
-    /// Whether an answer shows that this was written.
+    /// Whether a response shows that this was written.
     fn shows(&self, op: &Self::Op, written: u64) -> bool;
 }
 
 /// A call.
 #[derive(Debug, Clone)]
 pub struct Call<O> {
-    /// Who made it, and through whom.
+    /// The client and its manager.
     pub client: String,
-    /// What it was, and what came back.
+    /// The operation and its result.
     pub op: O,
-    /// When it was made, on a clock that only goes forward.
+    /// Its invocation time, on a monotonic clock.
     pub called: u64,
-    /// When its answer came, if one did that says what happened.
+    /// The time of its response, if that was conclusive.
     pub answered: Option<u64>,
 }
 
 /// Why a history is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
-    /// However the calls before it are put in order, this one does not fit.
+    /// This call fits no order of the earlier ones.
     NoOrder {
-        /// The call's place in the history, of the try that came furthest.
+        /// The call's index in the history, from the deepest attempt.
         stuck: usize,
     },
-    /// Two calls write the same: then nothing can be said.
+    /// Two calls write the same value, so the check is void.
     WrittenTwice(u64),
-    /// So many steps were taken without an end.
+    /// The step limit was reached.
     TooLong,
 }
 
-/// So many steps decide any history that tests record, unless it is of another kind than meant.
+/// Enough steps for any history that the tests are meant to record.
 const STEPS_MAX: usize = 20_000_000;
 
-/// Finds out whether a history is linearizable.
+/// Checks whether a history is linearizable.
 ///
 /// # Errors
 ///
-/// Says what is wrong with it.
+/// Describes the violation.
 pub fn linearizable<M: Model>(model: &M, history: &[Call<M::Op>]) -> Result<(), Fault> {
     let calls = settle(model, history)?;
     let mut search = Search::new(model, &calls);
@@ -82,7 +80,7 @@ pub fn linearizable<M: Model>(model: &M, history: &[Call<M::Op>]) -> Result<(), 
         match event {
             Event::Call(call) if search.take(at, call) => at = search.after(HEAD),
             Event::Call(_) => at = search.after(at),
-            // The call of this answer must have been taken before it, and was not.
+            // A response was reached before its call was taken.
             Event::Answer(call) => {
                 if search.taken.len() >= best {
                     (best, stuck) = (search.taken.len(), calls[call].place);
@@ -97,7 +95,7 @@ pub fn linearizable<M: Model>(model: &M, history: &[Call<M::Op>]) -> Result<(), 
     Err(Fault::TooLong)
 }
 
-/// A call that has both its moments, and its place in the history.
+/// A call with both timestamps, and its index in the history.
 struct Settled<'a, O> {
     op: &'a O,
     called: u64,
@@ -137,18 +135,18 @@ enum Event {
 /// The place before the first event, and after the last one.
 const HEAD: usize = 0;
 
-/// Calls and answers in the order of their moments, as a ring from which those of taken calls are out.
+/// Calls and responses in time order, as a ring from which taken calls are unlinked.
 struct Search<'a, M: Model> {
     model: &'a M,
     calls: &'a [Settled<'a, M::Op>],
-    /// The first one only keeps the head's place.
+    /// The first is a placeholder for the head.
     events: Vec<Event>,
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// Where the answer of a call stands among the events.
+    /// The event index of each call's response.
     answers: Vec<usize>,
     state: M::State,
-    /// The calls taken, in order: where they stand, and the state before.
+    /// The calls taken, in order: their index, and the state before.
     taken: Vec<(usize, M::State)>,
     /// The same as a set of bits.
     set: Vec<u64>,
@@ -158,7 +156,7 @@ struct Search<'a, M: Model> {
 impl<'a, M: Model> Search<'a, M> {
     fn new(model: &'a M, calls: &'a [Settled<'a, M::Op>]) -> Self {
         let moments = calls.iter().enumerate().flat_map(|(number, call)| {
-            // Calls before answers: what touches may be at the same time.
+            // Calls before responses: equal times count as concurrent.
             [(call.called, 0, Event::Call(number)), (call.answered, 1, Event::Answer(number))]
         });
         let mut moments: Vec<_> = moments.collect();
@@ -204,7 +202,7 @@ impl<'a, M: Model> Search<'a, M> {
         true
     }
 
-    /// Puts the last call taken back, and answers where it stands.
+    /// Undoes the last call taken, and returns its index.
     fn put_back(&mut self) -> Option<usize> {
         let (at, state) = self.taken.pop()?;
         let Event::Call(call) = self.events[at] else { return None };
@@ -227,7 +225,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 }
 
-/// A value that is written and read; 0 before anybody wrote it.
+/// A read/write register, initially 0.
 #[derive(Debug, Clone, Copy)]
 pub struct Register;
 
@@ -272,7 +270,7 @@ impl Model for Register {
 pub struct Numbers(Vec<u64>);
 
 impl Numbers {
-    /// Adds one; whether it was not there before.
+    /// Adds a number; true if it is new.
     pub fn insert(&mut self, number: u64) -> bool {
         let (word, bit) = Self::place(number);
         if self.0.len() <= word {
@@ -295,7 +293,7 @@ impl Numbers {
         }
     }
 
-    /// Whether it is there.
+    /// Tests membership.
     pub fn contains(&self, number: u64) -> bool {
         let (word, bit) = Self::place(number);
         self.0.get(word).is_some_and(|word| word & bit != 0)
@@ -326,7 +324,7 @@ pub struct GrowingSet;
 pub enum SetOp {
     /// Adds one.
     Add(u64),
-    /// All that were in it.
+    /// All its elements.
     List(Numbers),
 }
 
@@ -364,8 +362,8 @@ impl Model for GrowingSet {
 mod tests {
     use super::*;
 
-    /// A history in a picture: a line a client; `[w1 ]` is a call with its moments, `[w1 ?` one that
-    /// was never answered.
+    /// A history as a diagram, one line per client: `[w1 ]` spans a call, and `[w1 ?` has no
+    /// response.
     fn registers(pictures: &str) -> Result<(), Fault> {
         let op = |text: &str| match text.split_at(1) {
             ("w", value) => RegisterOp::Write(value.parse().expect("a value")),
@@ -403,12 +401,12 @@ mod tests {
             "",
             "[w1] [r1] [w2] [r2]",
             "[r0]",
-            // While a write is on its way, both values may be read, the new one then stays.
+            // During a write either value may be read, but never the old after the new.
             "[w1           ]\n [r0] [r1] [r1]",
             "[w1         ]\n[w2         ]\n [r2] [r1]",
             // Two writes at once: every order that all readers agree about.
             "[w1  ] [w2         ]\n      [r1] [r2]\n        [r1   ]",
-            // Unanswered, and it happened; later than all that was known of it; or never.
+            // A write without a response may take effect, even late, or never.
             "[w1 ?\n     [r0] [r1]",
             "[w1 ?\n     [r0] [w2] [r2] [r1]",
             "[w1 ?\n     [r0] [w2] [r2] [r2]",
@@ -428,7 +426,7 @@ mod tests {
             "[w1           ]\n [r1] [r0]",
             // Two readers that saw two writes in different orders.
             "[w1       ]\n[w2       ]\n [r1 ]      [r2]\n [r2 ]           [r1]",
-            // What is read before it is written.
+            // A value read before it is written.
             "[r1] [w1]",
             "[r1] [w1 ?",
             // It happened, so it can't be undone.
@@ -451,7 +449,7 @@ mod tests {
         for wrong in [
             "[a1] [l]",
             "[a1] [l1] [a2] [l2]",
-            // Each alone would do: one list has this one first, the other has that one.
+            // Each list is valid alone, but they imply different orders.
             "[a1        ]\n[a2        ]\n [l1 ] [l1,2]\n [l2 ]",
             "[a1 ?\n      [l1] [l]",
         ] {
@@ -464,7 +462,7 @@ mod tests {
         assert_eq!(registers("[w1] [r1] [w2] [r1] [r2]"), Err(Fault::NoOrder { stuck: 3 }));
     }
 
-    /// As tests record it: some clients at a time, thousands of calls, many without an answer.
+    /// Like real histories: a few concurrent clients, thousands of calls, many unanswered.
     #[test]
     fn long_histories_are_decided() {
         let mut history = Vec::new();

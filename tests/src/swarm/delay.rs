@@ -1,6 +1,5 @@
-//! Packets that are late. The kernels that tests run on may lack `netem`, so a program of ours holds
-//! them: all that a host sends to its neighbours is led into a TUN device, from which the program
-//! takes it, waits, and gives it back to be forwarded.
+//! Packet delay. Test kernels may lack `netem`, so a host's packets to its neighbours are routed
+//! into a TUN device, where a relay holds them and then reinjects them for forwarding.
 
 use std::io::{BufRead, BufReader};
 use std::net::Ipv4Addr;
@@ -15,10 +14,10 @@ use super::network::{Network, batch};
 /// The device, in every host.
 const DEVICE: &str = "late";
 
-/// The table of routes that is asked for what the host itself sends.
+/// The routing table for the host's own packets.
 const TABLE: u32 = 100;
 
-/// The relay of one host, ended with its handle: then packets take their usual way again.
+/// One host's relay. Dropping it restores normal routing.
 pub(super) struct Relay {
     child: Child,
     namespace: String,
@@ -44,7 +43,7 @@ impl Relay {
         network.inside(host, || {
             let settings = "/proc/sys/net/ipv4";
             std::fs::write(format!("{settings}/ip_forward"), "1")?;
-            // What comes back from the relay has the host's own address as its source.
+            // Relayed packets have the host's own address as its source.
             for (name, value) in [("accept_local", "1"), ("rp_filter", "0")] {
                 std::fs::write(format!("{settings}/conf/{DEVICE}/{name}"), value)?;
             }
@@ -52,7 +51,7 @@ impl Relay {
         })?;
         let [a, b, c, _] = address.octets();
         let subnet = format!("{a}.{b}.{c}.0/24");
-        // `iif lo`: what this host sends. What it forwards, as from the relay, goes its usual way.
+        // `iif lo` matches the host's own packets. Forwarded and relayed ones route normally.
         batch(
             &relay.namespace,
             &format!(
@@ -66,7 +65,7 @@ impl Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        // With the device its routes go; the rule alone leads nowhere, and may be there only once.
+        // Routes vanish with the device. The rule is then inert, but cannot be added twice.
         let _ = batch(&self.namespace, &format!("rule del priority {TABLE}\n"));
         let _ = self.child.kill();
         let _ = self.child.wait();

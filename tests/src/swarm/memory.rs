@@ -1,4 +1,4 @@
-//! What a process has in its memory.
+//! Searches a process's memory.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -17,12 +17,12 @@ pub fn has_in_memory(pid: u32, bytes: &[u8]) -> Result<bool> {
         let mut at = start;
         while at < end {
             let length = CHUNK.min(usize::try_from(end - at).context("a range of memory")?);
-            // What was unmapped meanwhile can't be read, and is nobody's memory any more.
+            // A region unmapped meanwhile is unreadable and no longer counts.
             let read = memory.read_at(&mut buffer[..length], at).unwrap_or(0);
             if has(&buffer[..read], bytes) {
                 return Ok(true);
             }
-            // Chunks overlap: what stands across an edge is found too.
+            // Chunks overlap, to find matches across a boundary.
             let step = if length < CHUNK { length } else { length - bytes.len() };
             at += u64::try_from(step).context("a step")?;
         }

@@ -1,5 +1,5 @@
-//! A swarm of real daemons, each in a network namespace with an address of its own, and what can
-//! happen to it.
+//! A swarm of real daemons, each in a network namespace with an address of its own, and fault
+//! injection.
 
 mod addresses;
 pub mod check;
@@ -29,7 +29,7 @@ pub const PORT: u16 = 2377;
 /// A host on every swarm's network that runs no node: where clients are.
 pub const CLIENT: &str = "client";
 
-/// What a swarm may take to come to itself after the worst that tests do to it.
+/// The time allowed for recovery from the worst injected faults.
 pub const RECOVERY: Duration = Duration::from_secs(120);
 
 /// A daemon in its namespace.
@@ -55,7 +55,7 @@ impl Node {
         format!("{}:{PORT}", self.address)
     }
 
-    /// The nodes of the swarm as this one tells.
+    /// The nodes of the swarm as this one sees them.
     pub fn nodes(&self) -> Result<Vec<Seen>> {
         let answer = http::get_unix(&self.socket(), "/nodes")?;
         ensure!(answer.status == 200, "{answer:?}");
@@ -63,7 +63,7 @@ impl Node {
         nodes.as_array().context("the nodes are a list")?.iter().map(Seen::read).collect()
     }
 
-    /// A node of the swarm as this one tells; the only one of that name.
+    /// The only node with this name, as this node sees it.
     pub fn seen(&self, name: &str) -> Result<Seen> {
         let mut found: Vec<Seen> = self.nodes()?;
         found.retain(|node| node.name == name);
@@ -94,14 +94,14 @@ impl DerefMut for Node {
     }
 }
 
-/// What `GET /nodes` tells of a node.
+/// A node in `GET /nodes`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Seen {
     /// Its id.
     pub id: String,
     /// Its host name.
     pub name: String,
-    /// `worker` or `manager`: what it is meant to be.
+    /// The desired role: `worker` or `manager`.
     pub role: String,
     /// `active`, `pause` or `drain`.
     pub availability: String,
@@ -116,7 +116,7 @@ pub struct Seen {
 }
 
 impl fmt::Debug for Seen {
-    /// In a line: failures show many of them, again and again.
+    /// One line, since failures print many of them.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { id, name, role, availability, state, reachability, leads, all } = self;
         let message = all["Status"]["Message"].as_str().unwrap_or_default();
@@ -140,18 +140,18 @@ impl Seen {
         })
     }
 
-    /// Whether it is there and votes.
+    /// Whether it is up and votes.
     pub fn is_manager(&self) -> bool {
         self.role == "manager" && self.reachability == "reachable" && self.state == "ready"
     }
 
-    /// Whether it is there and does not vote.
+    /// Whether it is up and does not vote.
     pub fn is_worker(&self) -> bool {
         self.role == "worker" && self.reachability.is_empty() && self.state == "ready"
     }
 }
 
-/// A task: its id, the name of its node, what it is and what it is to be.
+/// A task's ID, node name, and observed and desired state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Task {
     /// Its id.
@@ -175,7 +175,7 @@ impl Task {
 
 /// Daemons on one network, in a swarm or not yet.
 pub struct Swarm {
-    // Ended in this order: daemons before their namespaces.
+    // Dropped in this order: daemons before their namespaces.
     nodes: BTreeMap<String, Node>,
     network: Network,
 }
@@ -188,12 +188,12 @@ impl Swarm {
         Ok(Self { nodes: BTreeMap::new(), network })
     }
 
-    /// A swarm of so many managers, `m1`, `m2`, …, and workers, `w1`, `w2`, …
+    /// A swarm with managers `m1`, `m2`, … and workers `w1`, `w2`, …
     pub fn form(managers: usize, workers: usize) -> Result<Self> {
         Self::form_with(managers, workers, &Setup::default(), &[])
     }
 
-    /// The same with daemons set up in a special way and further arguments for `swarm init`.
+    /// The same with a custom setup and further arguments for `swarm init`.
     pub fn form_with(
         managers: usize,
         workers: usize,
@@ -223,14 +223,14 @@ impl Swarm {
         self.add_with(name, Setup::default())
     }
 
-    /// The same, set up in a special way.
+    /// The same with a custom setup.
     pub fn add_with(&mut self, name: &str, mut setup: Setup) -> Result<&mut Node> {
         let address = self.network.add(name)?;
         setup.args.extend(["--node-name".to_owned(), name.to_owned()]);
         self.start_at(name, address, setup)
     }
 
-    /// The same with a name to the swarm that is in the arguments, or is the machine's.
+    /// The same, with the node name from the arguments or the machine.
     pub fn add_unnamed(&mut self, host: &str, setup: Setup) -> Result<&mut Node> {
         let address = self.network.add(host)?;
         self.start_at(host, address, setup)
@@ -269,7 +269,7 @@ impl Swarm {
         self[name].skep(&["swarm", "join", "--token", token, "--advertise-addr", &own, remote])
     }
 
-    /// Waits until all started daemons are seen to be there, as what they are called, by a manager.
+    /// Waits until a manager sees all started daemons up, in the roles that their names imply.
     pub fn wait_settled(&self, by: &str) -> Result<Vec<Seen>> {
         let there: Vec<&Node> = self.nodes.values().filter(|node| node.is_started()).collect();
         let settled = |seen: &Vec<Seen>| {
@@ -285,7 +285,7 @@ impl Swarm {
         wait_for_within(RECOVERY, &what, || self[by].nodes(), settled)
     }
 
-    /// Waits until a node is what is wanted of it, as another one sees it.
+    /// Waits until a node meets a condition, as another node sees it.
     pub fn wait_seen(
         &self,
         by: &str,
@@ -297,7 +297,7 @@ impl Swarm {
         wait_for_within(RECOVERY, &what, || self[by].seen(name), good)
     }
 
-    /// Waits until one of some nodes leads and all of them say so; answers its name.
+    /// Waits until these nodes agree on a leader among them; returns its name.
     pub fn wait_leader(&self, among: &[&str]) -> Result<String> {
         let leaders = || {
             let mut leaders = Vec::new();
@@ -317,13 +317,13 @@ impl Swarm {
         leaders?.into_iter().flatten().next().context("nobody was asked")
     }
 
-    /// The managers of [`Self::form`] but some.
+    /// The managers of [`Self::form`] except `but`.
     pub fn managers_but(&self, but: &[&str]) -> Vec<String> {
         let managers = self.nodes.keys().filter(|name| name.starts_with('m'));
         managers.filter(|name| !but.contains(&name.as_str())).cloned().collect()
     }
 
-    /// The tasks of a service as a manager tells.
+    /// The tasks of a service as a manager sees them.
     pub fn tasks(&self, by: &str, service: &str) -> Result<Vec<Task>> {
         let nodes = self[by].nodes()?;
         let name = |id: &Value| {
@@ -347,7 +347,7 @@ impl Swarm {
         Ok(tasks)
     }
 
-    /// Waits until a service has exactly so many running tasks, all on nodes that are wanted.
+    /// Waits until a service has an exact number of running tasks, all on accepted nodes.
     pub fn wait_tasks(
         &self,
         by: &str,
@@ -372,7 +372,7 @@ impl Swarm {
         http::get_over(stream, &address.to_string(), path)
     }
 
-    /// Waits until a port of a node answers.
+    /// Waits until a port of a node responds.
     pub fn wait_http(&self, node: &str, port: u16) -> Result<http::Answer> {
         let what = format!("an answer on {node}:{port}");
         wait_for(&what, || self.get(node, port, "/"), |answer| answer.status == 200)
@@ -411,7 +411,7 @@ pub fn printed_join(output: &str) -> Result<Vec<String>> {
     Ok(line.split_whitespace().skip(1).map(str::to_owned).collect())
 }
 
-/// Waits for a manager to answer with an error that has those words in it.
+/// Waits until a manager returns an error that contains `words`.
 pub fn wait_refusal(node: &Node, args: &[&str], words: &str) -> Result<Finished> {
     let what = format!("`{}` to be refused for: {words}", args.join(" "));
     let refused = |done: &Finished| done.code != 0 && done.stderr.contains(words);

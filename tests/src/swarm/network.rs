@@ -1,9 +1,9 @@
-//! Machines on a network of their own: network namespaces with an address each, joined by a bridge
-//! that stands in a namespace too, so that nothing of it touches this machine's own network.
+//! An isolated test network: one namespace and address per host, joined by a bridge in its own
+//! namespace, so that the machine's network is untouched.
 //!
-//! Links can be pulled, packets between hosts be lost (all of them, or so many in a hundred) and be
-//! late. All of it goes away with its handle. What a run left behind that was ended by force is
-//! cleared away by the next one: names say which process they belong to.
+//! Links can be unplugged, and packets dropped (all or a percentage) or delayed. Dropping the
+//! handle removes everything. Names include the process ID, so the next run cleans up after a
+//! killed one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -23,7 +23,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use super::delay::Relay;
 use crate::process;
 
-/// What the names of all our namespaces begin with; the process's id and a number follow.
+/// The prefix of namespace names; the process ID and a number follow.
 const PREFIX: &str = "skt";
 
 /// Where `ip netns` keeps namespaces.
@@ -32,10 +32,10 @@ const NAMESPACES: &str = "/run/netns";
 /// Where `ip netns exec` finds files that a host has in place of this machine's.
 const ETC: &str = "/etc/netns";
 
-/// The network of every swarm: they don't see each other.
+/// The subnet of every swarm; they are isolated.
 const SUBNET: [u8; 3] = [192, 168, 99];
 
-/// The address of the bridge, to which all that leads elsewhere goes: nowhere.
+/// The bridge's address: the default gateway, which leads nowhere.
 const BRIDGE: u8 = 254;
 
 /// Nothing that sets up an interface takes longer.
@@ -53,14 +53,14 @@ pub struct Network {
 #[derive(Default)]
 struct State {
     hosts: BTreeMap<String, Host>,
-    /// In a hundred, of what each host is sent.
+    /// The percentage of incoming packets lost.
     loss: u32,
 }
 
 /// A namespace with an address.
 struct Host {
     address: Ipv4Addr,
-    /// Whose packets it gets none of.
+    /// The hosts whose packets it drops.
     deaf_to: BTreeSet<String>,
     relay: Option<Relay>,
 }
@@ -70,7 +70,7 @@ impl Network {
     ///
     /// # Errors
     ///
-    /// Fails where namespaces can't be made, and says what they need.
+    /// Fails with the requirements if namespaces are unavailable.
     pub fn new() -> Result<Self> {
         static SWEPT: Once = Once::new();
         static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -95,7 +95,7 @@ impl Network {
         Ok(network)
     }
 
-    /// Puts a host with that name on the switch and answers its address.
+    /// Adds a host to the switch and returns its address.
     pub fn add(&self, name: &str) -> Result<Ipv4Addr> {
         let mut state = self.state.lock();
         let [a, b, c] = SUBNET;
@@ -109,7 +109,7 @@ impl Network {
         let pair = ["type", "veth", "peer", "name", "eth0", "netns", &namespace];
         ip(&[&["link", "add", "name", name, "netns", &switch][..], &pair].concat())?;
         batch(&switch, &format!("link set dev {name} master switch up\n"))?;
-        // Version 6 addresses are only checked for doubles, and that takes a second.
+        // IPv6 would only add a second of duplicate address detection.
         self.inside(name, || Ok(fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "1")?))?;
         batch(
             &namespace,
@@ -130,8 +130,8 @@ impl Network {
         Ok(address)
     }
 
-    /// What the host's own file says of names, `192.0.2.1 api.example`; for programs that start later.
-    /// They have no name server, and need not wait to find that out.
+    /// Sets a host's hosts file (`192.0.2.1 api.example`) for later processes. They have no name
+    /// server, and other lookups fail immediately.
     pub fn set_hosts(&self, name: &str, text: &str) -> Result<()> {
         let folder = Path::new(ETC).join(self.namespace(name));
         fs::create_dir_all(&folder)?;
@@ -142,18 +142,18 @@ impl Network {
         Ok(fs::write(folder.join("hosts"), text)?)
     }
 
-    /// What starts a program on a host: it becomes the program.
+    /// The command prefix that execs a binary on a host.
     pub fn launcher(&self, name: &str) -> Vec<String> {
         ["ip", "netns", "exec", &self.namespace(name)].map(str::to_owned).into()
     }
 
-    /// Loses all that passes between two sets of hosts, both ways.
+    /// Partitions two sets of hosts in both directions.
     pub fn part(&self, these: &[&str], those: &[&str]) -> Result<()> {
         self.lose(these, those)?;
         self.lose(those, these)
     }
 
-    /// Loses all that the first hosts send to the others; the way back stays open.
+    /// Drops packets from the first hosts to the others, in that direction only.
     pub fn lose(&self, from: &[&str], to: &[&str]) -> Result<()> {
         let mut state = self.state.lock();
         for name in to {
@@ -163,14 +163,14 @@ impl Network {
         self.apply(&state)
     }
 
-    /// Loses so many of a hundred packets, whoever they are for; 0 ends it.
+    /// Drops a percentage of all packets; 0 disables it.
     pub fn lose_some(&self, percent: u32) -> Result<()> {
         let mut state = self.state.lock();
         state.loss = percent;
         self.apply(&state)
     }
 
-    /// Makes all that hosts send to each other late; zero ends it.
+    /// Delays all packets between hosts; zero disables it.
     pub fn delay(&self, by: Duration) -> Result<()> {
         let mut state = self.state.lock();
         for (name, host) in &mut state.hosts {
@@ -183,7 +183,7 @@ impl Network {
         Ok(())
     }
 
-    /// Ends loss and delay, and joins what was parted. Pulled links stay pulled.
+    /// Ends loss, delay and partitions. Unplugged links stay unplugged.
     pub fn heal(&self) -> Result<()> {
         let mut state = self.state.lock();
         state.loss = 0;
@@ -226,7 +226,7 @@ impl Network {
         })
     }
 
-    /// Does some work on a host, on a thread that goes on by itself.
+    /// Runs work on a host, on a background thread.
     pub fn spawn_inside<T: Send + 'static>(
         &self,
         name: &str,
@@ -238,7 +238,7 @@ impl Network {
         let thread = std::thread::spawn(move || {
             let there =
                 move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network));
-            // Whoever started it waits for that.
+            // The caller waits for this.
             let _ = sender.send(there);
             work()
         });
@@ -255,8 +255,7 @@ impl Network {
         self.namespace("switch")
     }
 
-    /// Gives every host the rules for what it is to lose. All of them are made anew each time, so
-    /// that nothing is left of what was there before.
+    /// Installs every host's drop rules, replacing all earlier ones.
     fn apply(&self, state: &State) -> Result<()> {
         for (name, host) in &state.hosts {
             let mut rules = String::from(
@@ -268,7 +267,7 @@ impl Network {
                 rules += &format!("    ip saddr {} drop\n", from.address);
             }
             if state.loss > 0 {
-                // On the way in alone, and not from itself: each packet is judged once.
+                // Only on input and not from itself, so each packet is judged once.
                 let some = format!("numgen random mod 100 < {}", state.loss);
                 rules += &format!("    iifname \"eth0\" {some} drop\n");
             }
@@ -290,7 +289,7 @@ impl State {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Relays first: what runs in a namespace keeps it alive.
+        // Relays first: a process in a namespace keeps it alive.
         let names: Vec<String> = std::mem::take(&mut self.state.lock().hosts).into_keys().collect();
         for name in names {
             remove(&self.namespace(&name));
@@ -299,7 +298,7 @@ impl Drop for Network {
     }
 }
 
-/// Removes the namespaces of processes that are gone, and ends what still runs there.
+/// Removes the namespaces of dead processes, killing anything inside.
 pub fn sweep() {
     let Ok(entries) = fs::read_dir(NAMESPACES) else { return };
     for entry in entries.flatten() {
@@ -310,13 +309,13 @@ pub fn sweep() {
     }
 }
 
-/// Whose namespace this is, if it is one of ours.
+/// The owning process of a test namespace.
 fn owner(namespace: &str) -> Option<u32> {
     namespace.strip_prefix(PREFIX)?.strip_prefix('-')?.split('-').next()?.parse().ok()
 }
 
-/// Ends what runs in a namespace and removes it with its links. Another process may do the same at
-/// this moment: what is gone already is no failure.
+/// Kills a namespace's processes and removes it with its links. Another process may do so
+/// concurrently, so missing items are not errors.
 fn remove(namespace: &str) {
     if let Ok(pids) = ip(&["netns", "pids", namespace]) {
         for pid in pids.split_whitespace().filter_map(|pid| pid.parse().ok()) {

@@ -1,9 +1,8 @@
-//! Clients that write and read through every manager while something happens to the swarm, and
-//! remember each call and its answer.
+//! Clients that write and read through every manager during faults, and record each call and
+//! response.
 //!
-//! They make configs whose names have a counter, and set a label of a service and one of a node. At
-//! the end everything that was acknowledged must be there, through whichever manager one looks, and
-//! the whole history must be linearizable.
+//! They create numbered configs, and set one service label and one node label. At the end every
+//! acknowledged write must be visible through every manager, and the history must be linearizable.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,13 +24,13 @@ pub const WRITES_MIN: usize = 100;
 /// The service whose label is one of the registers. It has no tasks: only its label matters.
 const SERVICE: &str = "register";
 
-/// A write whose answer takes longer counts as unanswered.
+/// A write whose response takes longer counts as unanswered.
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Between two reads of a client: a machine has better to do than to answer readers.
+/// The pause between a client's reads, which leaves CPU for other work.
 const READ_EVERY: Duration = Duration::from_millis(20);
 
-/// After a call that failed: where nobody answers, nobody is asked a thousand times.
+/// The pause after a failed call, which avoids a tight retry loop.
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// How many of the last calls a failure shows.
@@ -48,7 +47,7 @@ pub struct Recording {
     known: Mutex<Known>,
 }
 
-/// What is known so far.
+/// The results so far.
 #[derive(Default)]
 struct Known {
     configs: Vec<Call<SetOp>>,
@@ -60,12 +59,12 @@ struct Known {
     acknowledged_at: u64,
     /// The longest time without one.
     silence: u64,
-    /// Who was seen to lead, one after the other.
+    /// The observed leaders, in order.
     leaders: Vec<String>,
     log: Vec<String>,
 }
 
-/// What became of a write.
+/// A write's outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Done,
@@ -77,22 +76,22 @@ enum Outcome {
 /// How clients write.
 #[derive(Debug, Clone, Copy)]
 pub struct Clients {
-    /// So many writers through each manager.
+    /// Writers per manager.
     pub writers: usize,
 }
 
-/// Makes what the clients write to; once for a swarm.
+/// Creates the objects to write, once per swarm.
 pub fn prepare(swarm: &Swarm, through: &str) -> Result<()> {
-    // Whether the image is there does not matter to a service without tasks.
+    // A service without tasks does not need its image.
     let create = ["service", "create", "-d", "--name", SERVICE, "--replicas", "0", "none:1"];
     swarm[through].skep(&create)?.ok()?;
     Ok(())
 }
 
-/// Lets clients call through all managers while something happens, then looks at what they saw. Answers
-/// the longest time in which no write was acknowledged.
+/// Runs clients against all managers during a fault, then checks their history. Returns the longest
+/// time without an acknowledged write.
 ///
-/// `round` tells one round on a swarm from others; `node` is a node that stays.
+/// `round` identifies the round; `node` is a node that stays.
 pub fn record(
     swarm: &mut Swarm,
     round: &str,
@@ -114,7 +113,7 @@ pub fn record(
         .map(|name| (name.clone(), swarm[&name].remote()))
         .collect();
     std::thread::scope(|scope| {
-        // However this ends: the clients end with it.
+        // Stop the clients on every exit path.
         let over = Over(&recording.over);
         for (name, remote) in &managers {
             for _ in 0..clients.writers {
@@ -132,7 +131,7 @@ pub fn record(
     .with_context(|| format!("round {round}; the last calls:\n{}", recording.last_calls()))
 }
 
-/// Ends the clients when dropped.
+/// Stops the clients when dropped.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -142,7 +141,7 @@ impl Drop for Over<'_> {
 }
 
 impl Recording {
-    /// Waits until so many writes were acknowledged in all.
+    /// Waits until `count` writes were acknowledged in all.
     pub fn wait_total(&self, count: usize) -> Result<()> {
         let what = format!("{count} acknowledged writes");
         let seen = || Ok(self.known.lock().acknowledged.values().sum::<usize>());
@@ -150,7 +149,7 @@ impl Recording {
         Ok(())
     }
 
-    /// Waits until so many more writes were acknowledged than now, through each of some managers.
+    /// Waits for `count` more acknowledged writes through each of these managers.
     pub fn wait_more(&self, managers: &[&str], count: usize) -> Result<()> {
         let through = |known: &Known, name: &str| known.acknowledged.get(name).map_or(0, |n| *n);
         let before: Vec<usize> = {
@@ -170,7 +169,7 @@ impl Recording {
         self.known.lock().acknowledged.values().sum()
     }
 
-    /// Who was seen to lead so far, one after the other.
+    /// The leaders observed so far, in order.
     pub fn leaders(&self) -> Vec<String> {
         self.known.lock().leaders.clone()
     }
@@ -183,7 +182,7 @@ impl Recording {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// Writes through a manager, until it is over.
+    /// Writes through a manager until stopped.
     fn write_on(&self, manager: &str, remote: &Remote) {
         while !self.is_over() {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -222,7 +221,7 @@ impl Recording {
         outcome
     }
 
-    /// Writes, and answers what is to be remembered of it: nothing of what certainly did not happen.
+    /// Writes, and returns the call to record unless it certainly had no effect.
     fn write<O>(
         &self,
         manager: &str,
@@ -255,7 +254,7 @@ impl Recording {
         (outcome, (outcome != Outcome::Refused).then_some(call))
     }
 
-    /// Reads through a manager, until it is over.
+    /// Reads through a manager until stopped.
     fn read_on(&self, manager: &str, remote: &Remote) {
         while !self.is_over() {
             let pause = match self.read_all(manager, remote) {
@@ -266,7 +265,7 @@ impl Recording {
         }
     }
 
-    /// Reads each object once. What fails says nothing and is not remembered.
+    /// Reads each object once. Failed reads are not recorded.
     fn read_all(&self, manager: &str, remote: &Remote) -> Result<()> {
         let (listed, called, answered) = self.get(manager, remote, "/configs")?;
         let listed = self.numbers(&listed)?;
@@ -319,7 +318,7 @@ impl Recording {
         ours.map(|number| number.parse().with_context(|| format!("config {number}"))).collect()
     }
 
-    /// Everything once more through every manager, each of which must answer.
+    /// Final reads through every manager, each of which must respond.
     fn last_reads(&self, managers: &[(String, Remote)]) -> Result<()> {
         for (name, remote) in managers {
             let what = format!("{name} to answer in the end");
@@ -328,7 +327,7 @@ impl Recording {
         Ok(())
     }
 
-    /// Nothing acknowledged is lost, and all that was seen has an order.
+    /// Checks that no acknowledged write is lost, and linearizability.
     fn judge(&self) -> Result<()> {
         let known = self.known.lock();
         let last = known.configs.iter().rev().find_map(|call| match &call.op {

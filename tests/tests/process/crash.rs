@@ -1,5 +1,5 @@
-//! The daemon is killed at random moments while objects are created, updated and removed: what was
-//! acknowledged is there after every restart, and services converge.
+//! The daemon is killed at random moments while objects are created, updated and removed:
+//! acknowledged writes survive every restart, and services converge.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +12,22 @@ use skep_tests::{Daemon, wait_for};
 /// How often the daemon is killed.
 const KILLS: u32 = 50;
 
-/// The kill comes at most so long after the first command of its round: some commands are through by
-/// then, one is on its way.
+/// The latest kill after a round's first command: some commands have finished by then, and one is
+/// in flight.
 const ROUND_MAX: Duration = Duration::from_millis(700);
 
-/// Few enough to be looked at after each restart, enough to get in each other's way. No name can be
-/// the beginning of an id: that would be looked up as well.
+/// Few enough to check after each restart, and enough to conflict. No name can be an ID prefix,
+/// which lookups would also match.
 const NAMES: [&str; 3] = ["crash-a", "crash-b", "crash-c"];
 
-/// What an object is known to be.
+/// An object's expected state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Known {
-    /// It is not there.
+    /// Absent.
     Gone,
-    /// It is there: a service with this value in its environment and so many replicas, or a config.
+    /// Present: a service with this environment value and replica count, or a config.
     There { value: u64, replicas: u64 },
-    /// The kill came before the answer: the one or the other, as a whole.
+    /// Killed before the response: exactly one of the two states.
     Either(Box<Known>, Box<Known>),
 }
 
@@ -40,7 +40,7 @@ impl Known {
     }
 }
 
-/// What is known of services and configs, by kind and name, and how it came about.
+/// The expected services and configs, by kind and name, and the command history.
 struct World {
     known: BTreeMap<(&'static str, &'static str), Known>,
     history: Vec<String>,
@@ -85,7 +85,7 @@ fn fifty_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
     Ok(())
 }
 
-/// Gives commands until the daemon is killed from the side, and starts it again.
+/// Runs commands until another thread kills the daemon, then restarts it.
 fn round(
     daemon: &mut Daemon,
     world: &mut World,
@@ -96,7 +96,7 @@ fn round(
     let pid = rustix::process::Pid::from_raw(daemon.pid()?.try_into()?).context("a process id")?;
     std::thread::scope(|scope| -> Result<()> {
         scope.spawn(|| {
-            // The random moment is what is tested here, not something that is waited for.
+            // This sleep picks the random kill time; it does not wait for a condition.
             std::thread::sleep(when);
             let mut killed = killed.lock();
             *killed = true;
@@ -126,7 +126,7 @@ fn round(
     daemon.restart()
 }
 
-/// The next command, what it is about, and what that becomes.
+/// The next command, its object and the resulting state.
 fn command(
     world: &World,
     numbers: &mut Numbers,
@@ -165,7 +165,7 @@ fn command(
     }
 }
 
-/// Looks at every object: each must be what is known of it, and services must converge.
+/// Checks every object against its expected state; services must converge.
 fn settle(daemon: &Daemon, world: &mut World) -> Result<()> {
     world.history.push("(killed and started again)".to_owned());
     for ((kind, name), known) in &mut world.known {

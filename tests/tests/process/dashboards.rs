@@ -1,5 +1,5 @@
-//! What Swarm's users install to see their swarm: every call that Docker's visualizer and Swarmpit with its
-//! agent make, and every field that they can't do without. The lists were taken from their sources.
+//! Swarm dashboards: every call that Docker's visualizer and Swarmpit with its agent make, and
+//! every field that they require. The lists were taken from their sources.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use skep_tests::{Daemon, http, wait_for};
 
-/// What is asked for, and pointers to what is read of the answer. `SERVICE`, `TASK` and `CONTAINER` stand for
-/// the ids of those that there are.
+/// Request paths, with pointers to the response fields read. `SERVICE`, `TASK` and `CONTAINER` are
+/// replaced with real IDs.
 type Reads = &'static [(&'static str, &'static [&'static str])];
 
 /// <https://github.com/dockersamples/docker-swarm-visualizer>
@@ -93,7 +93,7 @@ const SWARMPIT: Reads = &[
     ]),
 ];
 
-/// What Swarmpit's agent passes on of events, by their type, and what Swarmpit finds out by it.
+/// The event types that Swarmpit's agent forwards, and the fields that Swarmpit reads.
 #[rustfmt::skip]
 const EVENTS: Reads = &[
     ("service", &["/Action", "/Actor/ID", "/Actor/Attributes/name"]),
@@ -152,7 +152,7 @@ fn form(secret: &Value, config: &Value, replicas: u64) -> Value {
     })
 }
 
-/// Fails unless all of that is there.
+/// Fails unless all fields exist.
 fn check(what: &str, answer: &Value, fields: &[&str]) -> Result<()> {
     for field in fields {
         let found = answer.pointer(field);
@@ -161,7 +161,7 @@ fn check(what: &str, answer: &Value, fields: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// A query as programs send it.
+/// A URL-encoded query.
 fn encoded(path: &str) -> String {
     path.chars().fold(String::new(), |path, letter| match letter {
         '{' | '}' | '"' | '[' | ']' | ',' => path + &format!("%{:02X}", u32::from(letter)),

@@ -1,4 +1,4 @@
-//! Many tasks on one node: all of them run, are listed, answer and stop.
+//! Many tasks on one node: all of them run, are listed, respond and stop.
 
 use std::fmt::Write as _;
 use std::io::{Read, Write as _};
@@ -35,7 +35,7 @@ fn many_tasks_run_at_once_are_listed_answer_and_stop() -> Result<()> {
     for port in web {
         ensure!(http::get(port, "/")?.status == 200, "the service at port {port} answers");
     }
-    // A new connection goes to one that has fewer: so many reach nearly all of them.
+    // New connections go to less loaded tasks, so these reach nearly all.
     for nth in 0..servers {
         ensure!(talk(echo).with_context(|| format!("connection {nth}"))? == "hello");
     }
@@ -46,7 +46,7 @@ fn many_tasks_run_at_once_are_listed_answer_and_stop() -> Result<()> {
 
 /// One service of TCP servers, and many of five http tasks each.
 fn stack(echo: u16, servers: usize, web: &[u16]) -> Result<String> {
-    // Networks have 254 addresses unless they are asked for more.
+    // Networks have 254 addresses by default.
     let mut stack = format!(
         "networks: {{default: {{ipam: {{config: [{{subnet: 10.200.0.0/16}}]}}}}}}\n\
          services:\n  echo:\n    image: echo:1\n    command: ['7777']\n    \

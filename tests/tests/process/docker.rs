@@ -111,7 +111,7 @@ fn dockers_own_client_creates_updates_and_removes_services() -> Result<()> {
     docker(&daemon, &[&create[..], &sees, &folder, &["echo:1", "7777"]].concat())?;
     daemon.wait_running("front", 2)?;
 
-    // Read, changed in one place, and written back: the rest is as it was.
+    // A read-modify-write leaves the other fields unchanged.
     let before = docker(&daemon, &["service", "inspect", "front"])?;
     let before: Value = serde_json::from_str(&before)?;
     docker(&daemon, &["service", "scale", "front=3"])?;
@@ -283,7 +283,7 @@ fn dockers_own_client_shows_what_tasks_use() -> Result<()> {
     let fields: Vec<&str> = shown.trim().split('|').collect();
     let [name, cpu, memory] = fields[..] else { anyhow::bail!("{shown}") };
     ensure!(name.starts_with("busy.1.") && memory.ends_with(" / 64MiB"), "{shown}");
-    // A fifth of a CPU; less on a machine that has no time for it.
+    // A fifth of a CPU; less on a busy machine.
     let cpu: f64 = cpu.trim_end_matches('%').parse()?;
     ensure!(cpu > 0.0 && cpu < 40.0, "{shown}");
     Ok(())

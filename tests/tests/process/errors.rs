@@ -1,5 +1,5 @@
-//! What users get wrong: each is told by Swarm's text where Swarm has one, nothing half-created
-//! stays, and nothing is lost.
+//! User errors: each has Swarm's text where Swarm has one, nothing half-created stays, and nothing
+//! is lost.
 
 use std::fs;
 use std::net::TcpListener;
@@ -71,7 +71,7 @@ fn compose_files_are_refused_before_anything_is_made() -> Result<()> {
         deploy_refused(&daemon, &format!("{web}{more}"), text)?;
         nothing_was_made(&daemon)?;
     }
-    // What comes before the fault in the file is not made either.
+    // Objects before the error in the file are not created either.
     let late = "services:\n  a:\n    image: web:1\n    configs: [c]\n    secrets: [s]\n  b:\n    image: web:1\n    \
                 deploy: {placement: {constraints: ['nonsense']}}\nconfigs: {c: {file: ./bad.yml}}\n\
                 secrets: {s: {file: ./bad.yml}}\n";
@@ -147,7 +147,7 @@ fn a_trap_a_missing_image_and_a_port_that_is_taken_are_told_by_service_ps() -> R
     daemon.load("hello-http", "web:1")?;
     let once = ["--restart-condition", "none", "trap:1"];
     daemon.skep(&[&["service", "create", "-d", "--name", "t"][..], &once[..]].concat())?.ok()?;
-    // As in Swarm the image may still come: the service is made, with a warning.
+    // As in Swarm the image may appear later: the service is created, with a warning.
     let missing = daemon.skep(&["service", "create", "-d", "--name", "m", "nosuch:1"])?;
     let warning = "image nosuch:1 could not be accessed on a registry to record its digest";
     assert!(missing.code == 0 && missing.stderr.contains(warning), "{missing:?}");
@@ -161,7 +161,7 @@ fn a_trap_a_missing_image_and_a_port_that_is_taken_are_told_by_service_ps() -> R
         let ps = ["service", "ps", "--no-trunc", "--format", "{{.Error}}", service];
         wait_for("the reason", || daemon.skep(&ps)?.ok(), |shown| shown.contains(text))?;
     }
-    // The port is taken as soon as it is free.
+    // The port is bound as soon as it is free.
     drop(taken);
     let get = || skep_tests::http::get(port, "/");
     wait_for("an answer on the port", get, |answer| answer.status == 200)?;
@@ -232,7 +232,7 @@ fn a_full_disk_is_told_and_loses_nothing() -> Result<()> {
         "the reason is told: {error}"
     );
 
-    // Whatever it does now, what was acknowledged is there once there is room again.
+    // Acknowledged writes must be present once there is space again.
     daemon.kill()?;
     disk.make_room()?;
     daemon.restart()?;

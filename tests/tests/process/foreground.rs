@@ -16,7 +16,7 @@ fn a_job_is_attached_and_ends_as_its_task_does() -> Result<()> {
     let done = daemon.skep(&["run", "--rm", "exit:1", "3"])?;
     let said = (done.code, done.stdout.as_str(), done.stderr.as_str());
     assert_eq!(said, (3, "standard output before the end\n", "ends with 3\n"));
-    // All of it comes, however quickly it was written.
+    // All output arrives, however quickly it was written.
     let many = [&["run", "--rm", "files:1"][..], &["args"; 500]].concat();
     assert_eq!(daemon.skep(&many)?.ok()?, "args : 501\n".repeat(500));
     assert_eq!(daemon.skep(&["service", "ls", "-q"])?.ok()?, "", "nothing is left");

@@ -1,5 +1,5 @@
-//! Published ports of one node: who answers, what they are told, and that nothing is lost while tasks
-//! come and go.
+//! Published ports of one node: which task responds, what it receives, and that nothing is lost as
+//! tasks change.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,7 +13,7 @@ fn load(port: u16) -> Result<Load> {
     Load::start(&[address], |client| Ok(std::thread::spawn(client)))
 }
 
-/// A service that answers http, and its port.
+/// An HTTP service and its port.
 fn publish(daemon: &Daemon, name: &str, more: &[&str]) -> Result<u16> {
     let port = free_port()?;
     let published = format!("{port}:80");
@@ -46,7 +46,7 @@ fn each_request_of_a_connection_may_go_to_another_task_and_says_who_asks() -> Re
     Ok(())
 }
 
-/// A page with a number, and what draws it: each sleeps as soon as silence says that nobody uses it.
+/// A page with a number, and its backend: each scales to zero as soon as it is idle.
 const SLEEPERS: &str = r#"
 services:
   web:
@@ -87,10 +87,10 @@ fn services_that_nobody_uses_sleep_until_a_client_or_another_service_wakes_them(
     let wakes =
         "dice_web is asleep, unused for 1s or more: the next connection or request wakes it";
     ensure!(ps.code == 0 && ps.stderr.contains(wakes), "{ps:?}");
-    // Nobody uses them by deploying what is there; whoever changes one sees it run.
+    // An unchanged deploy does not wake them; a change starts the service.
     deploy()?.ok()?;
     daemon.skep(&["service", "update", "--env-add", "N=1", "dice_numbers-api"])?.ok()?;
-    // Clients that go on keep both awake, and lose nothing.
+    // Continuous clients keep both awake, and lose nothing.
     let clients = Load::start(&[SocketAddr::from(([127, 0, 0, 1], port))], |client| {
         Ok(std::thread::spawn(client))
     })?;
@@ -133,7 +133,7 @@ fn no_request_is_lost_while_a_service_is_updated_and_scaled() -> Result<()> {
 
 /// How many connections come and go; `cargo xtask soak ports` asks for more.
 const CONNECTIONS: usize = 2_000;
-/// How much more memory the node may have for itself after them, whatever their number.
+/// The allowed growth of the node's private memory, for any number of them.
 const GROWTH_MAX_KB: usize = 48 << 10;
 
 #[test]
@@ -150,7 +150,7 @@ fn connections_that_come_and_go_by_the_thousand_cost_nobody_anything() -> Result
     for name in ["web", "other", "db"] {
         daemon.wait_running(name, 1)?;
     }
-    // Once before it counts.
+    // Warm-up.
     come_and_go([web, db], 200)?;
     let before = Held::by(&daemon)?;
     let clients = load(other)?;
@@ -172,8 +172,8 @@ fn connections_that_come_and_go_by_the_thousand_cost_nobody_anything() -> Result
     Ok(())
 }
 
-/// Opens connections to an http service and to another one in turn and closes them: some without a word,
-/// some in the middle of one, some before they read the answer.
+/// Opens connections to an HTTP service and another one in turn, and closes them: before a request,
+/// during one, or before reading the response.
 fn come_and_go([web, db]: [u16; 2], count: usize) -> Result<()> {
     for nth in 0..count {
         let (port, words) = match nth % 2 {
@@ -195,7 +195,7 @@ fn ask_line(port: u16) -> Result<String> {
     Ok(answer)
 }
 
-/// What a daemon has of its machine.
+/// A daemon's resource usage.
 #[derive(Debug)]
 struct Held {
     files: usize,

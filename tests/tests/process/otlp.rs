@@ -1,5 +1,4 @@
-//! What a collector of OpenTelemetry is told: how tasks start, which way a request takes from service to
-//! service, and what tasks write.
+//! OpenTelemetry export: task starts, request traces across services, and task logs.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -14,7 +13,7 @@ use skep_wire::pb::otlp::{
     ExportLogsServiceRequest, ExportTraceServiceRequest, KeyValue, LogRecord, Resource, Span,
 };
 
-/// What came, with the name of the service that it is about.
+/// The received records, with their service names.
 #[derive(Debug, Clone, Default)]
 struct Told {
     spans: Vec<(String, Span)>,
@@ -23,7 +22,7 @@ struct Told {
     metrics: Vec<u8>,
 }
 
-/// Takes OTLP over HTTP, and keeps what it is told.
+/// Receives OTLP over HTTP and records it.
 struct Collector {
     port: u16,
     told: Arc<Mutex<Told>>,
@@ -38,7 +37,7 @@ impl Collector {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let told = keeper.clone();
-                // What it can't read is missed by the test.
+                // The test notices any unreadable record.
                 std::thread::spawn(move || serve(stream, &told));
             }
         });
@@ -49,7 +48,7 @@ impl Collector {
         self.told.lock().clone()
     }
 
-    /// The spans of a trace, in the order in which they lead to each other, as service and name.
+    /// The spans of a trace, from parent to child, as service and name.
     fn way(&self, trace: &[u8]) -> Vec<(String, Span)> {
         let mut spans = self.told().spans;
         spans.retain(|(_, span)| span.trace_id == trace);
@@ -180,7 +179,7 @@ fn a_collector_sees_starts_requests_from_service_to_service_and_lines() -> Resul
         daemon.skep(&[&["service", "create"], arguments].concat())?.ok()?;
     }
 
-    // A client that is part of a trace: what the guests do for it is too, though they know of no trace.
+    // The guests' calls join the client's trace, although the guests are not instrumented.
     let trace = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736_u128;
     let parent = format!("00-{trace:032x}-00f067aa0ba902b7-01");
     let answer = http::send(port, "GET", "/number", &[("traceparent", &parent)], b"")?;
@@ -215,7 +214,7 @@ fn a_collector_sees_starts_requests_from_service_to_service_and_lines() -> Resul
         "{metrics}"
     );
 
-    // A request of nobody's trace begins one, and a node that stops sends what it has still to tell.
+    // An untraced request starts a trace, and a stopping node flushes its records.
     let before = collector.told().spans.len();
     ensure!(http::get(port, "/number")?.status == 200);
     daemon.stop()?;

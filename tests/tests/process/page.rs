@@ -1,8 +1,8 @@
-//! The page in headless Chromium: what people do with it, at a desk and on a phone. What is done and
-//! looked for stands in `tests/browser/page.mjs`.
+//! The web UI in headless Chromium, at desktop and phone sizes. The steps and checks are in
+//! `tests/browser/page.mjs`.
 //!
-//! It keeps pictures of what it saw in `target/page`. With `SKEP_PICTURES=renew` those of the manual, in
-//! `docs/page`, become what they are now.
+//! Screenshots go to `target/page`. `SKEP_PICTURES=renew` also updates those of the manual, in
+//! `docs/page`.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};

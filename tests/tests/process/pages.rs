@@ -1,4 +1,4 @@
-//! The pages of `docs/` that people paste commands from, played as they stand there.
+//! Runs the commands in the pages of `docs/` exactly as written.
 //!
 //! block | what becomes of it
 //! --- | ---
@@ -22,8 +22,8 @@ use skep_tests::{Daemon, free_port, repository, with_guest_compiler};
 /// Where `cargo xtask test` puts compilers for other languages.
 const COMPILERS: &str = "target/sdk";
 
-/// A page takes seconds, but for the interpreters that are compiled whole: on a machine that builds
-/// beside it, that takes its time.
+/// A page takes seconds, except those that compile a whole interpreter, which is slow on a busy
+/// machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(600);
 
 /// Commands, and what they print.
@@ -41,7 +41,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Reads a part of a page: all behind a heading, up to the next one like it; all of it for "".
+    /// Reads the section from a heading to the next of its level; the whole page for "".
     pub(crate) fn read(text: &str, heading: &str) -> Result<Self> {
         let behind = text.split_once(heading).with_context(|| format!("no part `{heading}`"))?.1;
         let part =
@@ -103,7 +103,7 @@ pub(crate) fn run_steps(daemon: &Daemon, folder: &Path, page: &Page, port: &str)
         free_port()?
     );
     fs::create_dir_all(folder)?;
-    // What npm installs is found from there upwards.
+    // npm packages are resolved upwards from there.
     let packages = repository().join(COMPILERS).join("node_modules");
     std::os::unix::fs::symlink(packages, folder.join("node_modules"))?;
     // A reader has a clone in which `cargo xtask guests` has run.

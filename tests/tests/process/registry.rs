@@ -1,4 +1,4 @@
-//! Images by way of a real registry: pushed here, read by an independent client, pulled by a node
+//! Images through a real registry: pushed here, read by an independent client, pulled by a node
 //! that never saw them; and everything that is refused.
 
 use std::fs;
@@ -15,7 +15,7 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const WASM_CONFIG: &str = "application/vnd.wasm.config.v0+json";
 const WASM: &str = "application/wasm";
 
-/// What an independent client says of an image.
+/// An independent client's view of an image.
 fn skopeo(command: &[&str], image: &str) -> Result<String> {
     let url = format!("docker://{image}");
     let output = Command::new("skopeo")
@@ -27,7 +27,7 @@ fn skopeo(command: &[&str], image: &str) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Puts `hello-http` into a registry, by way of a node, and answers its name there.
+/// Pushes `hello-http` to a registry through a node, and returns its name there.
 fn push_hello(daemon: &Daemon, registry: &Registry) -> Result<String> {
     let image = registry.image("demo/hello:1.0");
     daemon.load("hello-http", &image)?;
@@ -166,7 +166,7 @@ fn digest(bytes: &[u8]) -> String {
     format!("sha256:{hex}")
 }
 
-/// Puts a blob into a registry and answers its descriptor.
+/// Puts a blob into a registry and returns its descriptor.
 pub(crate) fn put_blob(registry: &Registry, kind: &str, bytes: &[u8]) -> Result<Value> {
     let begin = http::send(registry.port(), "POST", "/v2/odd/blobs/uploads/", &[], b"")?;
     let location = begin.header("location").context("no location")?;
@@ -178,7 +178,7 @@ pub(crate) fn put_blob(registry: &Registry, kind: &str, bytes: &[u8]) -> Result<
     Ok(json!({ "mediaType": kind, "digest": digest(bytes), "size": bytes.len() }))
 }
 
-/// Puts an image into a registry as it is, and answers its name.
+/// Puts an image into a registry as it is, and returns its name.
 pub(crate) fn put_image(
     registry: &Registry,
     tag: &str,
@@ -196,7 +196,7 @@ pub(crate) fn put_image(
     Ok(registry.image(&format!("odd:{tag}")))
 }
 
-/// A pull of it is refused with that text and a way out, and leaves nothing in the store.
+/// A pull of it is refused with that text and a hint, and leaves nothing in the store.
 fn refused(daemon: &Daemon, image: &str, text: &str) -> Result<()> {
     let error = daemon.skep(&["image", "pull", image])?.refused()?;
     ensure!(error.contains(text), "{image}: waited for `{text}`, got: {error}");
@@ -229,7 +229,7 @@ fn what_can_never_run_is_refused_with_the_reason() -> Result<()> {
     refused(&daemon, &image, "is not WebAssembly")
 }
 
-/// A config as the layout wants it, for one layer.
+/// A valid wasm config for one layer.
 fn wasm_config(registry: &Registry, layer: &[u8]) -> Result<Value> {
     let config = json!({
         "created": "2026-01-01T00:00:00Z", "architecture": "wasm", "os": "wasip2",

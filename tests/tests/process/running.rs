@@ -1,4 +1,4 @@
-//! Tasks as they run: reached on their ports, ended, started again, and heard through their logs.
+//! Running tasks: their ports, stops, restarts and logs.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -44,7 +44,7 @@ fn a_client_that_waits_returns_once_all_tasks_run() -> Result<()> {
         &["service", "update", "--env-add", "A=b", "e"],
     ] {
         let told = daemon.skep(command)?.ok()?;
-        // By its name, or by its id after `create`, as Docker's client says it.
+        // By its name, or by its id after `create`, as Docker's client prints it.
         let converged = told.lines().last().is_some_and(|line| {
             line.starts_with("verify: Service ") && line.ends_with(" converged")
         });
@@ -218,7 +218,7 @@ fn a_daemon_starts_anew_with_the_program_that_is_there_then() -> Result<()> {
         let mut client = std::process::Command::new(&real);
         daemon.run(client.args(["-H", &daemon.host(), "daemon", "restart"]))
     };
-    // One that does not run takes nothing down.
+    // A broken binary takes nothing down.
     std::fs::remove_file(&program)?;
     std::os::unix::fs::symlink("/bin/false", &program)?;
     let refused = restart()?;

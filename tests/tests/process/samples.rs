@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use skep_tests::{Daemon, Sample, free_port, http, wait_for};
 
-/// A line for a server that speaks in lines, and the first line of its answer.
+/// Sends a line to a line-based server and returns the first response line.
 fn say(port: u16, line: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(skep_tests::LIMIT))?;
@@ -57,7 +57,7 @@ impl Numbers<'_> {
         Ok(wanted.filter_map(|task| task["ID"].as_str()).map(str::to_owned).collect())
     }
 
-    /// Does something while somebody asks for numbers all the time, who must always get one.
+    /// Runs `act` while a client keeps requesting numbers, which must always succeed.
     fn while_asked<T>(&self, act: impl FnOnce() -> Result<T>) -> Result<T> {
         let is_done = AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -108,7 +108,7 @@ fn numbers_get_stuck_heal_are_replaced_and_go_back() -> Result<()> {
         ensure!(numbers.draw()?.is_some(), "stuck after {at} numbers");
     }
 
-    // Other rules for updates replace no task, and what is bad replaces three at most.
+    // A new update config replaces no task, and a bad update replaces at most three.
     let before = numbers.tasks()?;
     numbers.sample.deploy_detached(&["core.yml", "v4.yml"])?.ok()?;
     let bad = || numbers.sample.deploy(&["core.yml", "v5-bad.yml"]);
@@ -202,7 +202,7 @@ fn the_daily_logs_networks_say_who_reaches_whom_and_restarts_heal_it() -> Result
     let entries = serde_json::json!(["The linden & the clover bloom"]);
     wait_for("the entries", || get("/entries"), |seen| *seen == entries)?;
 
-    // As Docker Swarm starts it: all at once, whatever depends on what.
+    // As Docker Swarm starts it: all at once, ignoring dependencies.
     daemon.skep(&["stack", "rm", "dailylog"])?.ok()?;
     daemon.skep(&["swarm", "update", "--compat", "swarm"])?.ok()?;
     let later = daemon.folder().join("later.yml");

@@ -52,7 +52,7 @@ fn spec() -> ServiceSpec {
     }
 }
 
-/// Waits for something that a stream brings.
+/// Waits for a stream's item.
 async fn within<T>(what: &str, future: impl Future<Output = T>) -> Result<T> {
     tokio::time::timeout(LIMIT, future).await.with_context(|| format!("waited for {what}"))
 }
@@ -69,7 +69,7 @@ async fn with_bollard(daemon: &Daemon) -> Result<()> {
     let path = daemon.socket().display().to_string();
     let docker = Docker::connect_with_unix(&path, 60, bollard::API_DEFAULT_VERSION)?;
     let docker = docker.negotiate_version().await?;
-    // It asks when the first event is waited for: by then it is over, and told of all the same.
+    // The request is sent on the first poll, after the event, which is still delivered.
     let filters = [("type", vec!["service"])].into();
     let options = EventsOptionsBuilder::new().since("1").filters(&filters).build();
     let mut events = docker.events(Some(options));

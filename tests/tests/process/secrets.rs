@@ -1,5 +1,5 @@
 //! A secret is nowhere on the disk and in no log, whatever happens to the tasks that use it, and no
-//! answer of the API shows it.
+//! API response shows it.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ const BYTES: &[u8] = &[
     0x1c, 0x85, 0xee, 0x29,
 ];
 
-/// No file below the folder has a trace of the secrets.
+/// No file in the directory has a trace of the secrets.
 fn nothing_in(folder: &Path, when: &str) -> Result<()> {
     Traces::of(&[TEXT, NEXT, BYTES]).none_in(folder, when)
 }
@@ -30,7 +30,7 @@ fn no_byte_of_a_secret_is_on_the_disk_in_a_log_or_in_an_answer() -> Result<()> {
     let mut daemon = Daemon::start_swarm()?;
     daemon.load("files", "files:1")?;
     daemon.load("trap", "trap:1")?;
-    // From standard input: a file of ours would be a find of its own.
+    // From standard input: the test's own file would count as a leak.
     daemon.skep_input(&["secret", "create", "text", "-"], TEXT)?.ok()?;
     daemon.skep_input(&["secret", "create", "bytes", "-"], BYTES)?.ok()?;
     nothing_in(daemon.folder(), "after create")?;

@@ -1,4 +1,4 @@
-//! The daemon's TCP socket: certificates on both sides, or loopback in clear without browsers.
+//! The daemon's TCP socket: certificates on both sides, or plaintext loopback without browsers.
 
 use std::fs;
 use std::path::Path;
@@ -141,13 +141,13 @@ fn headers_without_end_are_cut_off_and_others_are_served_meanwhile() -> Result<(
     endless.set_write_timeout(Some(LIMIT))?;
     endless.set_read_timeout(Some(LIMIT))?;
     endless.write_all(b"GET /info HTTP/1.1\r\nhost: skep\r\nx-long: ")?;
-    // More than anybody means; the node may close the connection before all of it is written.
+    // Oversized; the node may close the connection before all of it is written.
     let written = endless.write_all(&vec![b'a'; 8 << 20]);
     let mut answer = String::new();
     let read = endless.read_to_string(&mut answer);
     let is_refused = answer.starts_with("HTTP/1.1 431");
     assert!(is_refused || written.is_err() || read.is_err(), "{answer}");
-    // A body that is announced and does not come keeps nobody else waiting.
+    // An announced body that never arrives blocks no other client.
     let mut slow = std::os::unix::net::UnixStream::connect(daemon.socket())?;
     slow.write_all(
         b"POST /services/create HTTP/1.1\r\nhost: skep\r\ncontent-type: application/json\r\n\

@@ -1,5 +1,5 @@
-//! What `skep stack` does beyond Docker's client: it waits, rehearses, rotates, goes back, and finds
-//! what runs again.
+//! What `skep stack` adds to Docker's client: waiting, dry runs, rotation, rollback and exporting a
+//! running stack.
 
 use std::fs;
 
@@ -38,7 +38,7 @@ fn a_stack_is_rehearsed_deployed_changed_and_put_back() -> Result<()> {
     ends(&rehearsed, 0, "+ network site_default\n+ config site_page\n")?;
     ends(&daemon.skep(&["stack", "ps", "site"])?, 1, "nothing found in stack: site")?;
 
-    // The name stands in the file, and the command comes back once all of it runs.
+    // The name is in the file, and the command returns once everything runs.
     ends(&deploy(&daemon, &one, &[])?, 0, "Creating service site_web")?;
     assert_eq!(daemon.wait_running("site_web", 1)?.len(), 1);
     ends(&deploy(&daemon, &one, &["--dry-run"])?, 0, "nothing would change")?;
@@ -98,7 +98,7 @@ fn a_deploy_that_does_not_work_says_so_with_its_exit_code() -> Result<()> {
     ends(&put_back, 2, "stack site was rolled back: site_web: ")?;
     let file = daemon.skep(&["stack", "config", "site"])?.ok()?;
     ensure!(!file.contains("trap"), "{file}");
-    // What it depends on is not there: its tasks wait, and say for what.
+    // Its dependency is missing: its tasks wait and give the reason.
     let alone = "services: {a: {image: 'web:1', labels: {x: y}, deploy: {labels: \
                  {skep.depends_on: nobody}}}}";
     ends(&deploy(&daemon, alone, &["--detach", "alone"])?, 0, "Creating service alone_a")?;

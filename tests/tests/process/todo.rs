@@ -66,10 +66,10 @@ fn one_task_with_a_folder(todo: &Todo<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The lists of the tasks that answer, by task.
+/// The lists of the tasks that respond, by task.
 fn lists(todo: &Todo<'_>) -> Result<BTreeMap<String, Vec<String>>> {
     let mut lists = BTreeMap::new();
-    // Twice as many requests as there are tasks, so that each is asked whoever is first.
+    // Twice as many requests as tasks, so that each gets one in any order.
     for _ in 0..4 {
         let shown = todo.shown()?;
         lists.insert(shown.task.clone(), shown.titles().into_iter().map(str::to_owned).collect());
@@ -197,7 +197,7 @@ fn sum(bytes: &[u8]) -> String {
 fn a_config_is_rotated_the_immutable_way_and_binary_content_comes_back() -> Result<()> {
     let daemon = Daemon::start_swarm()?;
     daemon.load("files", "files:1")?;
-    // Every byte there is, line ends of all kinds included, and no text.
+    // Binary data with every byte value and all kinds of line endings.
     let first: Vec<u8> = (0..5000_u32).map(|at| (at * at % 256) as u8).chain(0..=255).collect();
     let second: Vec<u8> = first.iter().rev().copied().collect();
     for (name, content) in [("data-1", &first), ("data-2", &second)] {

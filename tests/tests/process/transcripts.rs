@@ -12,11 +12,10 @@
 //! `! text` | a line of standard error, after the lines of standard output
 //! `= CODE` | ends a step: the exit code
 //!
-//! Before they are compared, both sides lose what no two runs share. Ids become `<id>`, times
-//! `<ago>`, digests are cut, columns stand three blanks apart. Of progress, which depends on how
-//! fast the machine is, the lines that can't depend on it are left: the first and the full counts,
-//! not those between, and not the passing errors of single slots. `<any>` in an expected line
-//! stands for any text.
+//! Both sides are normalized before comparison. IDs become `<id>`, times `<ago>`, digests are
+//! truncated, and columns are three spaces apart. Only timing-independent progress remains: the
+//! first and full counts, without intermediate ones or transient slot errors. `<any>` in an
+//! expected line matches any text.
 
 use std::fs;
 use std::path::PathBuf;
@@ -34,7 +33,7 @@ macro_rules! scenarios {
             }
         )*
 
-        /// A file that no test plays proves nothing.
+        /// A file that no test runs proves nothing.
         #[test]
         fn every_scenario_is_played() -> Result<()> {
             let mut files: Vec<String> = Vec::new();
@@ -69,7 +68,7 @@ fn folder() -> PathBuf {
     repository().join("tests/tests/transcripts")
 }
 
-/// One thing to do, and what is expected of it.
+/// An action and its expected result.
 #[derive(Debug)]
 enum Step {
     Load { guest: String, tag: String },
@@ -80,11 +79,11 @@ enum Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum How {
     Once,
-    /// Until it says what is expected: the cluster gets there in its own time.
+    /// Until its output matches, since the cluster converges asynchronously.
     Until,
 }
 
-/// What a command says and does.
+/// A command's result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Said {
     out: Vec<String>,
@@ -177,7 +176,7 @@ fn parse(text: &str) -> Result<Vec<Step>> {
     Ok(steps)
 }
 
-/// Words at blanks; `'...'` keeps its blanks.
+/// Splits at spaces, except inside `'...'`.
 fn split(command: &str) -> Result<Vec<String>> {
     let (mut words, mut word, mut quoted) = (Vec::new(), None::<String>, false);
     for letter in command.chars() {
@@ -195,7 +194,7 @@ fn split(command: &str) -> Result<Vec<String>> {
     Ok(words)
 }
 
-/// What a command said, without what no two runs share.
+/// A command's normalized output.
 fn normal(finished: &Finished) -> Said {
     let lines =
         |text: &str| -> Vec<String> { text.lines().map(|line| squeezed(&masked(line))).collect() };

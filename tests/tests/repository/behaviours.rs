@@ -1,8 +1,8 @@
 //! Every behaviour that Swarm's own tests assert has a test here, or a reason why not.
 //!
-//! The behaviours are numbered (semantics part 14). A test carries the numbers it covers in its name:
-//! `behaviour_35_...`, `behaviour_42_and_43_...`. What carries no number is in [`NOT_HERE`], with the
-//! reason. A number in both is a mistake: the list is for what is left.
+//! The behaviours are numbered (semantics part 14). A test carries the numbers it covers in its
+//! name: `behaviour_35_...`, `behaviour_42_and_43_...`. Uncovered numbers are in [`NOT_HERE`], with
+//! the reason. A number in both is a mistake: the list is for what is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -117,7 +117,7 @@ const PURE: &[&str] =
 const IMPURE: &[&str] = &["tokio", "tonic", "openraft", "redb", "hyper", "rustix", "getrandom"];
 
 /// Licences that code under Apache-2.0 can be shipped with. All but two are permissive. MPL-2.0's
-/// duties end at its own files, which nobody changes here. CDLA-Permissive-2.0 is for data alone.
+/// duties end at its own files, which are unmodified. CDLA-Permissive-2.0 is for data alone.
 const LICENCES: &[&str] = &[
     "0BSD",
     "Apache-2.0",

@@ -1,7 +1,7 @@
 //! Files and functions stay small enough to be read: a ratchet.
 //!
-//! Nothing may cross a line, and what is over it already, listed in `tidy.allow`, may only shrink.
-//! When something listed became smaller, the test says what its line is to be.
+//! Nothing may exceed a limit, and the exceptions in `tidy.allow` may only shrink. When one
+//! shrinks, the test prints its new entry.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -88,8 +88,8 @@ fn measure(file: &Path, over: &mut Sizes) -> Result<()> {
     Ok(())
 }
 
-/// The functions of a file and how many lines each has. The sources are formatted, so a function ends
-/// with the first `}` that stands as far left as its `fn`.
+/// The functions of a file and how many lines each has. The sources are formatted, so a function
+/// ends with the first `}` indented like its `fn`.
 fn functions(text: &str) -> Vec<(String, usize)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();

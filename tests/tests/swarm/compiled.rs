@@ -29,7 +29,7 @@ fn managers_compile_for_a_worker_that_can_not() -> Result<()> {
     swarm.wait_tasks("m1", "web", 1, |node| node == "w1")?;
     swarm.wait_http("w1", 8080)?;
 
-    // What it was given it keeps: it starts again where no manager is in reach.
+    // It caches the code, so it can restart with no manager reachable.
     let (ran, kept) = (SystemTime::now(), swarm["w1"].data().join("worker/kept/assignments"));
     // The cache may be up to date already, so a change makes the worker write it again.
     swarm["m1"].skep(&["service", "scale", "-d", "web=2"])?.ok()?;
@@ -40,7 +40,7 @@ fn managers_compile_for_a_worker_that_can_not() -> Result<()> {
     swarm.wait_http("w1", 8080)?;
     swarm.network().heal()?;
 
-    // Managers that can't either say so.
+    // Managers without a compiler say so.
     let alone = Setup { binary: Some(without_compiler()?), ..Setup::default() };
     swarm.add_with("m9", alone)?;
     let address = swarm["m9"].address().to_string();

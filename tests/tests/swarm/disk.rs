@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::addresses::{serve_on, wait_info};
 use crate::failures::check_time;
 
-/// What is left on a full disk: enough for the few bytes that a manager writes while nothing happens.
+/// The space left on a full disk: enough for the few bytes that a manager writes when idle.
 const LEFT: u64 = 3 << 19;
 
 /// A small disk.
@@ -48,7 +48,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // What is still used goes away with who uses it.
+        // A busy mount goes away with its last user.
         let _ = Command::new("umount").arg("--lazy").arg(self.path()).status();
     }
 }
@@ -104,14 +104,14 @@ fn a_leader_whose_disk_is_full_leaves_the_lead_to_one_that_can_write() -> Result
     let (disks, swarm) = form(managers)?;
     let write = |by: &str, name: &str| {
         let create = || swarm[by].skep_input(&["config", "create", name, "-"], b"x");
-        // Who asks just then is told to ask again.
+        // A request at that moment must be retried.
         wait_for("a write", create, |done| done.code == 0)
     };
     let full = swarm.wait_leader(&managers)?;
     disks[&full].fill(LEFT)?;
     write(&full, "one")?;
     ensure!(swarm.wait_leader(&managers)? != full, "who can't write does not lead");
-    // With room again it counts: without it there would be no majority.
+    // With space again it must count, or there would be no majority.
     disks[&full].make_room()?;
     let others = swarm.managers_but(&[&full]);
     swarm[&others[0]].freeze()?;

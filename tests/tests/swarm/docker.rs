@@ -1,6 +1,6 @@
 //! Docker's own client drives a swarm of three nodes, in the words of Docker's own walk-through.
 //!
-//! `docker.txt` has the commands and what Docker answers to them, from top to bottom:
+//! `docker.txt` has the commands and Docker's output, from top to bottom:
 //!
 //! line | meaning
 //! --- | ---
@@ -14,10 +14,10 @@
 //! `+| text` | a line that is there instead
 //! `= CODE` | ends a step: the exit code
 //!
-//! Both outputs are one, as on a terminal. Masked are ids, times, tokens and what of progress depends
-//! on the machine; `rpc error: code = … desc = ` is taken out of Docker's errors, which tells nobody
-//! anything; `<any>` stands for any text. The nodes' addresses are Docker's in that walk-through;
-//! commands have them as `$NODE1`, and the nodes' sockets as `$NODE1_HOST`.
+//! Both streams are merged, as on a terminal. IDs, times, tokens and timing-dependent progress are
+//! masked; the uninformative `rpc error: code = … desc = ` is removed from Docker's errors; `<any>`
+//! matches any text. The nodes have the addresses of Docker's walk-through; commands get them as
+//! `$NODE1`, and the sockets as `$NODE1_HOST`.
 
 use std::fs;
 use std::process::Command;
@@ -59,7 +59,7 @@ fn dockers_own_client_drives_three_nodes_as_its_walk_through_says() -> Result<()
                 };
                 let seen = match until {
                     false => said()?,
-                    // What it said last is worth more than that it never said it.
+                    // The last output is more useful than a timeout error.
                     true => match wait_for(&command, said, matches) {
                         Ok(seen) => seen,
                         Err(_) => said()?,
@@ -81,7 +81,7 @@ fn dockers_own_client_drives_three_nodes_as_its_walk_through_says() -> Result<()
     Ok(())
 }
 
-/// What a line of shell says, and how it ends.
+/// A shell line's output and exit code.
 fn run(swarm: &Swarm, node: &Node, line: &str) -> Result<(Vec<String>, i32)> {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("exec 2>&1; {line}")]).current_dir(node.folder());
@@ -103,7 +103,7 @@ fn run(swarm: &Swarm, node: &Node, line: &str) -> Result<(Vec<String>, i32)> {
     Ok((folded(lines.collect()), finished.code))
 }
 
-/// Where a task runs is the managers' to choose: its node's name is masked in tables of tasks.
+/// Managers choose a task's node, so task tables mask its name.
 fn without_nodes(line: &str) -> String {
     let nodes = NODES.iter().map(|name| format!("   {name}   "));
     let is_task = line.contains("   demo:");
@@ -111,7 +111,7 @@ fn without_nodes(line: &str) -> String {
     if is_task { nodes.fold(line.to_owned(), masked) } else { line.to_owned() }
 }
 
-/// Tokens, keys and moments masked.
+/// Tokens, keys and times masked.
 fn without_secrets_and_moments(line: &str) -> String {
     let is_end = |c: char| c.is_whitespace() || c == '"' || c == ',';
     let mut text = String::with_capacity(line.len());

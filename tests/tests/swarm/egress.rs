@@ -1,5 +1,5 @@
-//! Tasks and the world outside the swarm: a host that runs no node, with a name, servers for http and
-//! https, and addresses of both families.
+//! Egress to an external host that runs no node, with a name, servers for http and https, and
+//! addresses of both families.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -14,12 +14,12 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use skep_tests::swarm::{CLIENT, PORT, Swarm};
 use skep_tests::{Setup, http, wait_for};
 
-/// The host outside, and its names; it has a certificate for the first.
+/// The external host, and its names; it has a certificate for the first.
 const WORLD: &str = "world";
 const NAME: &str = "api.world.test";
 const OTHER_NAME: &str = "other.world.test";
 
-/// Answers every request with that text, for as long as the test runs.
+/// Serves this text, for as long as the test runs.
 fn serve(listener: TcpListener, text: &'static str, tls: Option<Arc<ServerConfig>>) {
     fn answer(mut stream: impl Read + Write, text: &str) -> std::io::Result<()> {
         let mut request = Vec::new();
@@ -36,7 +36,7 @@ fn serve(listener: TcpListener, text: &'static str, tls: Option<Arc<ServerConfig
     }
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            // A client that goes away, or does not like the certificate, is its own matter.
+            // Ignore clients that disconnect or reject the certificate.
             let _ = match &tls {
                 None => answer(stream, text),
                 Some(config) => match ServerConnection::new(config.clone()) {
@@ -48,7 +48,7 @@ fn serve(listener: TcpListener, text: &'static str, tls: Option<Arc<ServerConfig
     });
 }
 
-/// An authority, whose certificate is written to `file`, and a server's settings with a certificate of it.
+/// Writes a CA certificate to `file`, and returns a server config that it signed.
 fn certified(file: &Path) -> Result<Arc<ServerConfig>> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(Vec::new())?;
@@ -66,7 +66,7 @@ fn certified(file: &Path) -> Result<Arc<ServerConfig>> {
     Ok(Arc::new(config))
 }
 
-/// A manager and a worker on a network with the host outside, which both know by its names.
+/// A manager and a worker on a network with the external host, which both can resolve.
 fn swarm(folder: &Path) -> Result<(Swarm, Ipv6Addr)> {
     let authority = folder.join("authority.pem");
     let tls = certified(&authority)?;
@@ -108,7 +108,7 @@ fn swarm(folder: &Path) -> Result<(Swarm, Ipv6Addr)> {
     Ok((swarm, world6))
 }
 
-/// What a task on `w1` that is published at `port` gets from there.
+/// The result of a fetch by the task on `w1` published at `port`.
 fn got(swarm: &Swarm, port: u16, path: &str) -> Result<String> {
     Ok(swarm.get("w1", port, path)?.body)
 }
@@ -119,7 +119,7 @@ fn expect(swarm: &Swarm, port: u16, path: &str, start: &str) -> Result<()> {
     Ok(())
 }
 
-/// What follows from a change that is on its way to the node.
+/// Waits for a change to take effect on the node.
 fn expect_soon(swarm: &Swarm, port: u16, path: &str, start: &str) -> Result<()> {
     wait_for(&format!("{path}: {start}"), || got(swarm, port, path), |b| b.starts_with(start))?;
     Ok(())
@@ -150,7 +150,7 @@ fn tasks_reach_the_world_as_far_as_they_are_let_and_never_their_own_swarm() -> R
     let far = || swarm.get("m1", 8080, "/count");
     wait_for("the way from m1, over IPv6", far, |answer| answer.status == 200)?;
 
-    // By name and address, in clear and not, over both families.
+    // By name and address, with and without TLS, over both families.
     let plain = format!("/get/{NAME}/");
     let secret = format!("/gets/{NAME}/");
     expect(&swarm, 8080, &plain, "200: hello")?;
@@ -159,7 +159,7 @@ fn tasks_reach_the_world_as_far_as_they_are_let_and_never_their_own_swarm() -> R
     let wrong = "error: ErrorCode::TlsCertificateError";
     expect(&swarm, 8080, &format!("/gets/{OTHER_NAME}/"), wrong)?;
     expect(&swarm, 8080, "/get/nobody.world.test/", NO_NAME)?;
-    // Its own node at a published port, and at no other; no manager; whatever leads there.
+    // By any route, it reaches its own node only at published ports, and no manager.
     let (own, other) = (swarm["w1"].address(), manager.address());
     expect(&swarm, 8080, &format!("/get/{own}:8081/count"), "200: ")?;
     for there in [
@@ -173,7 +173,7 @@ fn tasks_reach_the_world_as_far_as_they_are_let_and_never_their_own_swarm() -> R
         let refused = [PROHIBITED, NO_NAME, "error: ErrorCode::ConnectionRefused"];
         ensure!(refused.iter().any(|refused| body.starts_with(refused)), "{there}: {body}");
     }
-    // Published ports are there over IPv6 too.
+    // Published ports work over IPv6 too.
     swarm.network().add_v6(CLIENT)?;
     let own6 = swarm["m1"].seen("w1")?.all["Status"]["Addr"].clone();
     let own6: Ipv6Addr = serde_json::from_value(own6)?;
@@ -181,7 +181,7 @@ fn tasks_reach_the_world_as_far_as_they_are_let_and_never_their_own_swarm() -> R
     let answer = http::get_over(swarm.network().connect(CLIENT, at)?, "w1", "/headers")?;
     ensure!(answer.status == 200, "{answer:?}");
 
-    // From internal networks nothing is reached; elsewhere what the service names, without a restart.
+    // Internal networks reach nothing; others reach the listed destinations, without a restart.
     expect(&swarm, 8081, &plain, NO_NAME)?;
     let before = swarm.tasks("m1", "open")?;
     let only = format!("skep.egress={NAME}:443");

@@ -1,8 +1,9 @@
 //! Managers fail in every way, round after round, while clients write and read through all of them:
-//! nothing acknowledged is lost, all that is read has an order, and the majority goes on.
+//! nothing acknowledged is lost, reads are linearizable, and the majority continues.
 //!
-//! `SKEP_SWARM_ROUNDS` says how many rounds; `cargo xtask soak swarm` asks for more of them, for minutes of
-//! loss (`SKEP_SWARM_MINUTES`), and has times checked, since nothing runs beside it (`SKEP_SWARM_TIMES`).
+//! `SKEP_SWARM_ROUNDS` sets the rounds; `cargo xtask soak swarm` asks for more of them, for minutes
+//! of loss (`SKEP_SWARM_MINUTES`), and has times checked, since nothing runs beside it
+//! (`SKEP_SWARM_TIMES`).
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -12,16 +13,16 @@ use skep_tests::swarm::record::{Clients, Recording, WRITES_MIN, prepare, record}
 use skep_tests::swarm::{RECOVERY, Seen, Swarm, wait_refusal};
 use skep_tests::wait_for_within;
 
-/// How long nobody can write after a fault that leaves a majority, or after the start of one.
+/// The longest write outage after a fault that leaves a majority, or after one forms.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How long a command takes to say that there is no majority.
+/// How long a command takes to report that there is no majority.
 const REFUSAL_MAX: Duration = Duration::from_secs(3);
 
-/// Enough writes to be sure that they go on, few enough to be quick.
+/// Enough writes to show progress, few enough to be quick.
 const SOME: usize = 10;
 
-/// What a command says without a majority.
+/// The error without a majority.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are \
                          online. Make sure more than half of the managers are online.";
 
@@ -30,7 +31,7 @@ pub(crate) fn number(variable: &str, otherwise: u64) -> u64 {
     set.and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }
 
-/// Tells how long something took and refuses what is too long, where times say something.
+/// Prints a duration, and fails if it is too long and times are being checked.
 #[expect(clippy::print_stderr, reason = "who asks for times wants to see them")]
 pub(crate) fn check_time(what: &str, took: Duration, max: Duration) -> Result<()> {
     if std::env::var_os("SKEP_SWARM_TIMES").is_some() {
@@ -66,7 +67,7 @@ fn words(names: &[String]) -> Vec<&str> {
     names.iter().map(String::as_str).collect()
 }
 
-/// Who leads, and the other managers.
+/// The leader and the other managers.
 fn leader_and_others(swarm: &Swarm) -> Result<(String, Vec<String>)> {
     let leader = swarm.wait_leader(&words(&swarm.managers_but(&[])))?;
     let others = swarm.managers_but(&[&leader]);
@@ -139,7 +140,7 @@ fn all_managers_are_killed_at_once_and_started_again() -> Result<()> {
 fn behaviour_160_a_manager_without_its_disk_joins_again_as_another() -> Result<()> {
     rounds(|round, swarm, recording| {
         let (leader, others) = leader_and_others(swarm)?;
-        // In turns one that follows and the one that leads.
+        // Alternate between a follower and the leader.
         let lost = if round % 2 == 1 { others[0].clone() } else { leader };
         let rest = swarm.managers_but(&[&lost]);
         let old = swarm[&lost].id()?;
@@ -163,12 +164,12 @@ fn behaviour_160_a_manager_without_its_disk_joins_again_as_another() -> Result<(
 
 #[test]
 fn a_bad_link_is_slow_and_loses_nothing() -> Result<()> {
-    /// Rounds of one swarm. It waits most of the time: others have theirs beside it.
+    /// Rounds per swarm. Each mostly waits, so several run concurrently.
     const ROUNDS_EACH: usize = 4;
     let rounds: Vec<u64> = (1..=number("SKEP_SWARM_ROUNDS", 3)).collect();
     std::thread::scope(|scope| {
         let swarms = rounds.chunks(ROUNDS_EACH).map(|rounds| scope.spawn(|| bad_links(rounds)));
-        // All of them are started before one is waited for.
+        // Start all before waiting for any.
         let swarms: Vec<_> = swarms.collect();
         swarms.into_iter().try_for_each(|swarm| {
             swarm.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -179,7 +180,7 @@ fn a_bad_link_is_slow_and_loses_nothing() -> Result<()> {
 fn bad_links(rounds: &[u64]) -> Result<()> {
     const LOSS_PERCENT: u32 = 20;
     const DELAY: Duration = Duration::from_millis(200);
-    /// Some calls wait for packets to be sent again: others go on meanwhile.
+    /// Some calls wait for retransmissions while others proceed.
     const CLIENTS: Clients = Clients { writers: 4 };
     let mut swarm = Swarm::form(3, 1)?;
     prepare(&swarm, "m1")?;
@@ -188,7 +189,7 @@ fn bad_links(rounds: &[u64]) -> Result<()> {
             recording.wait_total(2 * SOME)?;
             swarm.network().delay(DELAY)?;
             swarm.network().lose_some(LOSS_PERCENT)?;
-            // How fast it goes is the link's matter; that it goes, through each of them, is ours.
+            // The rate depends on the link; only progress through each manager is checked.
             let before = recording.acknowledged();
             recording.wait_more(&["m1", "m2", "m3"], 1)?;
             recording.wait_total(before + SOME)?;
@@ -215,7 +216,7 @@ pub(crate) fn check_never_down(swarm: &Swarm, nodes: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// In each minute of a bad link something is written, and hardly ever the leader changes.
+/// On a bad link, each minute has a write, and the leader rarely changes.
 fn a_minute(minute: u64, recording: &Recording) -> Result<()> {
     let (writes, leaders) = (recording.acknowledged(), recording.leaders().len());
     let_pass(Duration::from_secs(60))?;
@@ -244,7 +245,7 @@ fn a_follower_that_was_cut_off_for_a_while_changes_no_leader() -> Result<()> {
         let unreachable = |seen: &Seen| seen.reachability == "unreachable";
         swarm.wait_seen(&leader, cut, "unreachable", unreachable)?;
         wait_refusal(&swarm[cut], &["node", "ls"], NO_LEADER)?;
-        // As long as a hundred writes of the majority take: many times what an election waits for.
+        // As long as a hundred writes of the majority take: many times the election timeout.
         recording.wait_more(&[&leader], WRITES_MIN)?;
         swarm.network().plug(cut)?;
         swarm.wait_settled(&leader)?;
@@ -288,7 +289,7 @@ fn without_a_majority_commands_say_so_and_tasks_go_on_serving() -> Result<()> {
         served.context("a request failed").and(seen)
     });
     last?;
-    // With its majority back the swarm takes up what it was.
+    // With its majority back the swarm resumes.
     for name in swarm.managers_but(&[&leader]) {
         swarm[&name].thaw()?;
     }
@@ -298,7 +299,7 @@ fn without_a_majority_commands_say_so_and_tasks_go_on_serving() -> Result<()> {
     Ok(())
 }
 
-/// Freezes all managers but one and looks at what that one says.
+/// Freezes all managers except one, and checks its responses.
 fn lost_majority(swarm: &Swarm, last: &str, served: &AtomicUsize, count: usize) -> Result<()> {
     for name in swarm.managers_but(&[last]) {
         swarm[&name].freeze()?;

@@ -1,4 +1,4 @@
-//! The routing mesh: published ports answer on every node, and lose nothing while tasks, nodes and
+//! The routing mesh: published ports respond on every node, and lose nothing while tasks, nodes and
 //! managers come and go.
 
 use std::io::{Read, Write};
@@ -41,7 +41,7 @@ fn update(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
-/// Every node leads to both tasks, and who asks is known wherever they run.
+/// Every node routes to both tasks, which see the client's address.
 fn check_ports(swarm: &Swarm) -> Result<()> {
     let host = format!("mode=host,published={HOST_PORT},target=80");
     create(swarm, "host", &["--constraint", "node.hostname==w1", "-p", &host])?;
@@ -63,7 +63,7 @@ fn check_ports(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
-/// A client that a task reads from, and that has not said all of what it asks.
+/// A client with a partly sent request that a task is reading.
 fn begin(swarm: &Swarm, node: &str) -> Result<TcpStream> {
     let address = SocketAddr::from((swarm[node].address(), PORT));
     let mut client = swarm.network().connect(CLIENT, address)?;
@@ -78,7 +78,7 @@ fn begin(swarm: &Swarm, node: &str) -> Result<TcpStream> {
     Ok(client)
 }
 
-/// Stops a node that clients have asked something: they are answered, and whoever comes later is refused.
+/// Stops a node with requests in flight: they complete, and later ones are refused.
 fn stop(swarm: &mut Swarm, node: &str) -> Result<()> {
     let address = SocketAddr::from((swarm[node].address(), PORT));
     let clients: Vec<_> = (0..4).map(|_| begin(swarm, node)).collect::<Result<_>>()?;
@@ -129,7 +129,7 @@ fn published_ports_answer_everywhere_and_lose_nothing_that_nodes_can_keep() -> R
     let clients = load(&swarm, &[&others[0], &others[1], "w2"])?;
     stop(&mut swarm, "w1")?;
     swarm.wait_seen(&others[0], "w1", "down", |seen: &Seen| seen.state == "down")?;
-    // What a task is answering breaks when its node is killed: the leader's tasks move away before.
+    // Killing a node breaks its tasks' requests, so drain the leader first.
     let drain = ["node", "update", "--availability", "drain", &leader];
     swarm[&others[0]].skep(&drain)?.ok()?;
     swarm.wait_tasks(&others[0], "web", 10, |node| node != "w1" && node != leader)?;
@@ -139,7 +139,7 @@ fn published_ports_answer_everywhere_and_lose_nothing_that_nodes_can_keep() -> R
     clients.go_on()?;
     clients.end()?;
 
-    // That is all that breaks: whoever asks after the end is answered, though nobody knows of it yet.
+    // Nothing else breaks: later requests succeed even before the failure is detected.
     swarm["w2"].kill()?;
     let clients = load(&swarm, &[&others[0], &others[1]])?;
     clients.end()?;

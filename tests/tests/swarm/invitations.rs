@@ -30,7 +30,7 @@ fn a_change_of_leader_spends_no_use_twice_and_leaves_no_half_tenant() -> Result<
         let invitation = invitation.clone();
         let accepted = accepted.clone();
         swarm.network().spawn_inside(&follower, move || {
-            // Like the page, it repeats only a request that may succeed later.
+            // Like the web UI, it repeats only a request that may succeed later.
             let accept = || invitation.accept("", &credential);
             let response = wait_for("a leader", accept, |response| response.status != 503)?;
             ensure!(response.status == 200, "{response:?}");

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use skep_tests::swarm::{Seen, Swarm, printed_join};
 use skep_tests::{Finished, Setup, wait_for};
 
-/// `swarm join` ends after ten seconds at the latest; so much more is left to a busy machine.
+/// `swarm join` ends after ten seconds at the latest; the rest is slack for a busy machine.
 const JOIN_LIMIT: std::time::Duration = std::time::Duration::from_secs(40);
 
 fn join(swarm: &Swarm, name: &str, token: &str, remote: &str) -> Result<Finished> {
@@ -119,7 +119,7 @@ fn behaviour_149_and_151_tokens_decide_who_joins_as_what() -> Result<()> {
     ensure!(rotated.trim() != token, "a new token");
     refused(&swarm, "w1", &token, &remote, &[necessary])?;
     join(&swarm, "w1", rotated.trim(), &remote)?.ok()?;
-    // The other role's token is as it was.
+    // The other role's token is unchanged.
     swarm.join("m2", "manager", "m1")?.ok()?;
     swarm.wait_seen("m1", "m2", "a manager", Seen::is_manager)?;
     swarm.wait_seen("m1", "w1", "a worker", Seen::is_worker)?;
@@ -146,13 +146,13 @@ fn an_address_where_no_manager_answers_is_named_with_its_port_and_the_way_out() 
     // There is no such host.
     let nowhere = "192.168.99.200:2377";
     refused(&swarm, "new", &token, nowhere, &["192.168.99.200", "2377", "hint: "])?;
-    // Somebody listens who never says a word, and somebody who hangs up.
+    // One listener never responds, and another hangs up.
     let address = SocketAddr::from((swarm.network().add("silent")?, 2377));
     let silent = swarm.network().inside("silent", || Ok(TcpListener::bind(address)?))?;
     let told = address.to_string();
     refused(&swarm, "new", &token, &told, &[&address.ip().to_string(), "2377", "hint: "])?;
     let hang_up = std::thread::spawn(move || {
-        // Until the thread's listener is told to end by a connection that says so.
+        // Until a connection tells the listener to stop.
         while let Ok((mut stream, _)) = silent.accept() {
             let mut word = [0; 3];
             if stream.read_exact(&mut word).is_ok() && word == *b"end" {
@@ -163,9 +163,9 @@ fn an_address_where_no_manager_answers_is_named_with_its_port_and_the_way_out() 
     refused(&swarm, "new", &token, &told, &[&address.ip().to_string(), "2377", "hint: "])?;
     swarm.network().connect("silent", address)?.write_all(b"end")?;
     hang_up.join().map_err(|_| anyhow::anyhow!("who hangs up panicked"))?;
-    // A worker is no manager.
+    // A worker is not a manager.
     refused(&swarm, "new", &token, &swarm["w1"].manager_addr(), &["2377"])?;
-    // And then it joins all the same.
+    // It can still join afterwards.
     join(&swarm, "new", &token, &remote)?.ok()?;
     Ok(())
 }
@@ -181,7 +181,7 @@ fn behaviour_160_a_manager_that_cant_be_reached_back_is_not_taken() -> Result<()
     let error = swarm["m2"].skep(&args)?.refused()?;
     let text = "could not connect to prospective new cluster member using its advertised address";
     ensure!(error.contains(text), "{error}");
-    // The swarm is as it was: one manager that can be written to.
+    // The swarm is unchanged: one writable manager.
     swarm["m1"].skep_input(&["config", "create", "c", "-"], b"x")?.ok()?;
     let managers =
         |nodes: &Vec<Seen>| nodes.iter().filter(|node| !node.reachability.is_empty()).count() == 1;
@@ -216,12 +216,12 @@ fn two_nodes_may_have_one_name_and_are_told_apart_by_their_ids() -> Result<()> {
     Ok(())
 }
 
-/// Debian's library that tells a program another time.
+/// Uses Debian's libfaketime.
 pub(crate) fn at_another_time(offset: &str) -> Result<Setup> {
     let env = [
         ("LD_PRELOAD", skep_tests::Clock::library()?),
         ("FAKETIME", offset),
-        // Deadlines count on the other clock, which nobody can set.
+        // Deadlines use the monotonic clock, which cannot be set.
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
     ];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
@@ -236,7 +236,7 @@ fn a_clock_two_days_off_does_the_swarm_no_harm() -> Result<()> {
     for (name, offset) in [("ahead", "+2d"), ("behind", "-2d")] {
         swarm.add_with(name, at_another_time(offset)?)?;
         let joined = join(&swarm, name, &token, &remote)?;
-        // Who is behind takes the swarm's root for one of the future.
+        // A slow clock sees the swarm's root as not yet valid.
         let told = joined.code == 0 || joined.stderr.contains("clock");
         ensure!(told, "the reason is told: {joined:?}");
         if joined.code == 0 {
@@ -278,7 +278,7 @@ fn a_worker_refuses_what_only_managers_do_in_dockers_words() -> Result<()> {
         let told = swarm["w1"].skep(args)?.refused()?;
         ensure!(told.contains(text), "{args:?}: {told}");
     }
-    // What is the node's own it answers.
+    // It serves node-local requests.
     for args in [&["info"][..], &["image", "ls"], &["volume", "ls"]] {
         swarm["w1"].skep(args)?.ok()?;
     }

@@ -1,4 +1,4 @@
-//! Keys and certificates: autolock, and another authority while the swarm runs.
+//! Keys and certificates: autolock, and CA rotation while the swarm runs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -40,7 +40,7 @@ fn behaviour_153_a_locked_manager_opens_with_the_key_and_with_nothing_else() -> 
     let asked = swarm["m2"].skep(&["swarm", "unlock-key", "-q"])?.ok()?;
     ensure!(asked.trim() == key, "all managers tell the same key");
 
-    // Each manager seals its own keys once it hears of it; then a restart locks it.
+    // Each manager encrypts its own keys once it learns of it; then a restart locks it.
     for name in ["m2", "m3"] {
         let mut locked = false;
         let sealed = || {
@@ -69,8 +69,8 @@ fn behaviour_153_a_locked_manager_opens_with_the_key_and_with_nothing_else() -> 
 
     copied_folder_opens_nothing(&mut swarm, &key)?;
 
-    // Another key, and then none. Who was killed before it heard of that opens with the one or the
-    // other, and hears of it then.
+    // Rotate the key, then remove it. A manager killed before it applied that unlocks with either
+    // key, and then catches up.
     let other = swarm["m3"].skep(&["swarm", "unlock-key", "--rotate", "-q"])?.ok()?;
     ensure!(other.trim() != key, "another key");
     swarm["m1"].skep(&["swarm", "update", "--autolock=false"])?.ok()?;
@@ -97,7 +97,7 @@ fn a_manager_that_was_not_taken_in_yet_is_locked_all_the_same() -> Result<()> {
     let key = swarm["m1"].skep(&["swarm", "unlock-key", "-q"])?.ok()?;
     swarm.add("m2")?;
     let (token, remote) = (swarm.token("manager", "m1")?, swarm["m1"].manager_addr());
-    // The others don't reach it there: it goes on trying.
+    // That address is unreachable, so it keeps retrying.
     let nowhere = ["swarm", "join", "--token", &token, "--advertise-addr", "192.168.99.200"];
     swarm["m2"].skep(&[&nowhere[..], &[&remote]].concat())?.refused()?;
     swarm["m2"].kill()?;
@@ -113,7 +113,7 @@ fn a_manager_that_was_not_taken_in_yet_is_locked_all_the_same() -> Result<()> {
     Ok(())
 }
 
-/// On another machine, and even with the swarm out of reach, the folder of a manager tells nothing.
+/// A manager's directory reveals nothing on another machine, even with the swarm unreachable.
 fn copied_folder_opens_nothing(swarm: &mut Swarm, key: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data");
@@ -135,7 +135,7 @@ fn copied_folder_opens_nothing(swarm: &mut Swarm, key: &str) -> Result<()> {
     swarm.network().heal()
 }
 
-/// Who issued the nodes' certificates, as the swarm tells.
+/// The issuers of the nodes' certificates.
 fn issuers(swarm: &Swarm) -> Result<BTreeSet<String>> {
     let nodes = swarm["m1"].nodes()?;
     let issuer = |node: &skep_tests::swarm::Seen| {
@@ -163,7 +163,7 @@ fn behaviour_155_the_authority_is_replaced_while_the_swarm_runs() -> Result<()> 
     let join = printed_join(&told)?;
     let join: Vec<&str> = join.iter().map(String::as_str).collect();
     swarm["w3"].skep(&join)?.ok()?;
-    // Started again all of them know each other.
+    // After a restart they still trust each other.
     for name in ["m1", "m2", "m3", "w1", "w2"] {
         swarm[name].kill()?;
     }

@@ -22,7 +22,7 @@ fn write(swarm: &Swarm, through: &str, name: &str) -> Result<()> {
 #[test]
 fn behaviour_107_and_157_and_163_managers_are_promoted_and_demoted_in_any_order() -> Result<()> {
     let mut swarm = Swarm::form(3, 2)?;
-    // A worker becomes a manager, and answers as one.
+    // A worker becomes a manager, and serves as one.
     let told = on_m1(&swarm, &["node", "promote", "w1"])?.ok()?;
     ensure!(told.contains("Node w1 promoted to a manager in the swarm."), "{told}");
     swarm.wait_seen("m1", "w1", "a manager", Seen::is_manager)?;
@@ -46,7 +46,7 @@ fn behaviour_107_and_157_and_163_managers_are_promoted_and_demoted_in_any_order(
         wait_for("a demoted node to answer as a worker", refused, is_worker)?;
         write(&swarm, other, &format!("after-{round}"))?;
     }
-    // Down to one, which still takes writes, and stays.
+    // Down to one, which still accepts writes, and stays.
     let left = loop {
         let some = swarm.names();
         let by = some.iter().find(|name| swarm[name].nodes().is_ok()).context("a manager")?;
@@ -65,7 +65,7 @@ fn behaviour_107_and_157_and_163_managers_are_promoted_and_demoted_in_any_order(
     for name in ["by-w1", "after-0", "after-1", "alone"] {
         ensure!(listed.lines().any(|line| line == name), "{name} is gone: {listed}");
     }
-    // It remembers all of it when it starts again.
+    // This survives a restart.
     swarm[last].kill()?;
     swarm[last].restart()?;
     let five = |nodes: &Vec<Seen>| nodes.iter().filter(|node| node.state == "ready").count() == 5;
@@ -73,7 +73,7 @@ fn behaviour_107_and_157_and_163_managers_are_promoted_and_demoted_in_any_order(
     Ok(())
 }
 
-/// The names of those that vote.
+/// The names of the voters.
 fn managers(swarm: &Swarm, by: &str) -> Result<Vec<String>> {
     let voting = |nodes: &Vec<Seen>| {
         nodes.iter().all(|node| (node.role == "manager") == (node.reachability == "reachable"))
@@ -94,7 +94,7 @@ fn behaviour_105_a_majority_is_kept_and_who_is_unreachable_is_told() -> Result<(
     refused(&told, "can't remove member from the raft: this would result in a loss of quorum")?;
     let leads = swarm[here].nodes()?.into_iter().filter(|node| node.leads).count();
     ensure!(leads == 1, "{leads} lead");
-    // Who was demoted while down is a worker once back.
+    // A manager demoted while down returns as a worker.
     swarm[&leader].skep(&["node", "demote", gone])?.ok()?;
     swarm[gone].restart()?;
     swarm.wait_seen(&leader, gone, "a worker", Seen::is_worker)?;
@@ -125,7 +125,7 @@ fn drained_and_paused_nodes_keep_and_take_what_they_should() -> Result<()> {
 
     on_m1(&swarm, &["node", "update", "--availability", "drain", "w1"])?.ok()?;
     let moved = swarm.wait_tasks("m1", "s", 4, |node| node == "w2")?;
-    // Back in use it gets nothing until there is something new.
+    // Active again, it gets only new tasks.
     on_m1(&swarm, &["node", "update", "--availability", "active", "w1"])?.ok()?;
     swarm.wait_seen("m1", "w1", "active", |seen| seen.availability == "active")?;
     on_m1(&swarm, &["service", "scale", "-d", "s=5"])?.ok()?;
@@ -133,7 +133,7 @@ fn drained_and_paused_nodes_keep_and_take_what_they_should() -> Result<()> {
     ensure!(moved.iter().all(|task| after.contains(task)), "nothing moved back: {after:?}");
     ensure!(after.iter().filter(|task| task.node == "w1").count() == 1, "{after:?}");
 
-    // Paused it keeps what it has and takes nothing new.
+    // Paused, it keeps its tasks and gets no new ones.
     on_m1(&swarm, &["node", "update", "--availability", "pause", "w1"])?.ok()?;
     on_m1(&swarm, &["service", "scale", "-d", "s=8"])?.ok()?;
     let paused = swarm.wait_tasks("m1", "s", 8, |_| true)?;
@@ -161,12 +161,12 @@ fn workers_leave_and_are_removed() -> Result<()> {
     on_m1(&swarm, &["node", "rm", "w1"])?.ok()?;
     let told = on_m1(&swarm, &["node", "inspect", &id])?;
     refused(&told, &format!("node {id} not found"))?;
-    // Joining again it is another node.
+    // It rejoins as a new node.
     swarm.join("w1", "worker", "m1")?.ok()?;
     swarm.wait_seen("m1", "w1", "a worker", Seen::is_worker)?;
     ensure!(swarm["w1"].id()? != id, "a new id");
 
-    // A restart brings back nothing of what was left.
+    // A restart does not restore the old membership.
     swarm["w2"].skep(&["swarm", "leave"])?.ok()?;
     swarm["w2"].kill()?;
     swarm["w2"].restart()?;
@@ -177,7 +177,7 @@ fn workers_leave_and_are_removed() -> Result<()> {
 
 #[test]
 fn a_follower_passes_on_any_number_of_calls() -> Result<()> {
-    // After a hundred empty frames the `h2` crate closes a connection, and all that went over it fails.
+    // After a hundred empty frames the `h2` crate closes a connection, failing all its calls.
     const CALLS: usize = 250;
     let swarm = Swarm::form(2, 0)?;
     let leader = swarm.wait_leader(&["m1", "m2"])?;
@@ -199,7 +199,7 @@ fn behaviour_102_and_103_a_removed_node_is_shown_the_door() -> Result<()> {
     let id = swarm["w1"].id()?;
     on_m1(&swarm, &["node", "rm", "--force", "w1"])?.ok()?;
     swarm.wait_tasks("m1", "s", 2, |node| node == "w2")?;
-    // Neither as it runs nor started again does it come back.
+    // It cannot return, with or without a restart.
     let logged = || Ok(swarm["w1"].log());
     let told = |log: &String| log.contains("removed from its swarm");
     wait_for("w1 to hear that it was removed", logged, told)?;
@@ -224,7 +224,7 @@ fn managers_are_removed_only_after_they_were_demoted() -> Result<()> {
         "You are attempting to leave the swarm on a node that is participating as a manager.",
     )?;
     refused(&told, "Use `--force` to suppress this message.")?;
-    // Left by force it still counts as a member, until it is demoted.
+    // After a forced leave it still counts as a member, until it is demoted.
     swarm["m3"].skep(&["swarm", "leave", "--force"])?.ok()?;
     swarm.wait_seen("m1", "m3", "unreachable", |seen| seen.reachability == "unreachable")?;
     refused(&on_m1(&swarm, &["node", "rm", "--force", "m3"])?, text)?;
@@ -235,7 +235,7 @@ fn managers_are_removed_only_after_they_were_demoted() -> Result<()> {
     swarm.join("m3", "manager", "m2")?.ok()?;
     swarm.wait_settled("m1")?;
     write(&swarm, "m3", "c")?;
-    // The last manager of all says what is lost with it.
+    // The last manager warns about the data loss.
     let alone = Swarm::form(1, 0)?;
     let told = alone["m1"].skep(&["swarm", "leave"])?;
     refused(&told, "Removing the last manager erases all current state of the swarm.")?;
@@ -257,7 +257,7 @@ fn behaviour_162_one_manager_makes_a_swarm_of_what_it_has() -> Result<()> {
         write(&swarm, "m2", &format!("c{number}"))?;
     }
     let before = swarm.wait_tasks("m1", "s", 1, |node| node == "w1")?;
-    // The process of one is gone, the whole machine of the other: it refuses nothing, and is silent.
+    // One loses its process, the other its whole machine, which then sends no refusals.
     swarm["m2"].kill()?;
     swarm.network().unplug("m3")?;
     let address = swarm["m1"].address().to_string();

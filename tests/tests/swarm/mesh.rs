@@ -1,4 +1,4 @@
-//! Connections between tasks on different nodes: whom they reach, and what breaks them.
+//! Connections between tasks on different nodes: reachability and failures.
 
 mod forger;
 
@@ -13,7 +13,7 @@ use skep_tests::wait_for;
 
 use forger::{Forger, Known, call};
 
-/// A service whose task does what it is told at 7000.
+/// A service whose task takes commands on port 7000.
 struct Service {
     name: &'static str,
     networks: &'static [&'static str],
@@ -53,8 +53,8 @@ fn on(node: &str) -> String {
     format!("deploy: {{placement: {{constraints: [node.hostname=={node}]}}}}")
 }
 
-/// The services, and one for datagrams. They have no way outside, where addresses that their networks
-/// don't know would be tried.
+/// The services, and one for datagrams. They have no egress, where unknown addresses would be
+/// tried.
 fn stack() -> String {
     let mut stack = "services:\n".to_owned();
     for Service { name, networks, node, port } in &SERVICES {
@@ -71,12 +71,12 @@ fn stack() -> String {
     stack + &format!("networks: {{{}}}\n", networks.join(", "))
 }
 
-/// Where nodes take connections between tasks.
+/// The nodes' mesh port.
 const MESH_PORT: u16 = 7946;
 
 const SILENCE: Duration = skep_tests::LIMIT;
 
-/// Has a task do something, and answers what it says. It is told through a node that does not run it.
+/// Sends a task a command through a node that does not run it, and returns the output.
 fn act(swarm: &Swarm, by: &Service, words: &str) -> Result<String> {
     act_through(swarm, if by.node == "m1" { "w1" } else { "m1" }, by, words)
 }
@@ -92,7 +92,7 @@ fn act_through(swarm: &Swarm, node: &str, by: &Service, words: &str) -> Result<S
     Ok(said.trim_end().to_owned())
 }
 
-/// Five nodes; every published port answers on each of them.
+/// Five nodes; every published port responds on each of them.
 fn form() -> Result<Swarm> {
     let swarm = Swarm::form(1, 4)?;
     swarm["m1"].load("rt-acts", "acts:1")?;
@@ -107,12 +107,12 @@ fn form() -> Result<Swarm> {
 /// All pairs of services.
 fn check_who_reaches_whom(swarm: &Swarm) -> Result<()> {
     for to in &SERVICES {
-        // Its own address on each of its networks, where nobody else's table matters.
+        // Its own address on each of its networks, independent of other tables.
         let own = act(swarm, to, &format!("resolve tasks.{}", to.name))?;
         let virtual_ones = act(swarm, to, &format!("resolve {}", to.name))?;
         let addresses: Vec<_> = own.split(' ').chain(virtual_ones.split(' ')).collect();
         ensure!(addresses.iter().all(|address| address.starts_with("10.")), "{addresses:?}");
-        // A task that obeys has no ear for itself.
+        // A task running a command cannot serve itself.
         for from in SERVICES.iter().filter(|from| from.name != to.name) {
             let (pair, shares) =
                 (format!("{} to {}", from.name, to.name), from.shares_a_network_with(to));
@@ -159,7 +159,7 @@ fn check_datagrams(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
-/// A node that falls silent: what was open to it breaks within seconds, the rest goes on.
+/// A silent node: its connections break within seconds, and others continue.
 fn check_silence(swarm: &Swarm) -> Result<()> {
     /// The link is given up after five seconds; the machine may be busy.
     const NOTICED_MAX: Duration = Duration::from_secs(15);
@@ -171,11 +171,11 @@ fn check_silence(swarm: &Swarm) -> Result<()> {
         swarm["w2"].freeze()?;
         let frozen = Instant::now();
         let said = hanging.join().map_err(|_| anyhow::anyhow!("the client panicked"))??;
-        // So a guest's library calls a stream that broke; one that ended would have no bytes.
+        // The guest's error for a broken stream; a clean end would return no bytes.
         ensure!(said == "error: Io", "{said}");
         crate::failures::check_time("detecting a silent node", frozen.elapsed(), NOTICED_MAX)
     })?;
-    // Nodes that answer are none the worse.
+    // Responsive nodes are unaffected.
     ensure!(act(swarm, d, "cwd")? == "/", "d is on w3, and w3 is well");
     swarm["w2"].thaw()?;
     let again = || act(swarm, a, "talk b 7000 cwd");
@@ -183,7 +183,7 @@ fn check_silence(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
-/// Strangers who send what nobody asked for, at the port for other nodes.
+/// Garbage from strangers at the mesh port.
 fn check_noise(swarm: &Swarm) -> Result<()> {
     let port = SocketAddr::from((swarm["w2"].address(), MESH_PORT));
     let noise = swarm.network().inside(CLIENT, || Ok(UdpSocket::bind("0.0.0.0:0")?))?;
@@ -197,7 +197,7 @@ fn check_noise(swarm: &Swarm) -> Result<()> {
                     (random >> 24) as u8
                 })
                 .collect();
-            // What the network has no room for is noise all the same.
+            // It does not matter if some is dropped.
             let _ = noise.send_to(&bytes, port);
         }
         ensure!(act(swarm, a, "talk b 7000 cwd")? == "/", "nodes hear each other");
@@ -205,7 +205,7 @@ fn check_noise(swarm: &Swarm) -> Result<()> {
     Ok(())
 }
 
-/// Has a node's firewall do something with what comes from the other nodes' links.
+/// Applies a firewall action to a node's incoming mesh traffic.
 fn filter(swarm: &Swarm, node: &str, what: &str) -> Result<()> {
     let rules = format!(
         "table inet firewall {{ chain incoming {{ type filter hook input priority 0; \
@@ -217,7 +217,7 @@ fn filter(swarm: &Swarm, node: &str, what: &str) -> Result<()> {
     Ok(())
 }
 
-/// One packet of five is lost between the nodes: nothing of what tasks say is.
+/// With 20 % packet loss between nodes, tasks lose no data.
 fn check_loss(swarm: &Swarm) -> Result<()> {
     filter(swarm, "w2", "numgen random mod 5 == 0 drop")?;
     let [a, ..] = &SERVICES;
@@ -227,7 +227,7 @@ fn check_loss(swarm: &Swarm) -> Result<()> {
     swarm.network().heal()
 }
 
-/// A node that no UDP reaches: its tasks are reached all the same, over TCP.
+/// With UDP blocked, a node's tasks are still reachable over TCP.
 fn check_without_udp(swarm: &Swarm) -> Result<()> {
     let check = || swarm["m1"].skep(&["network", "check"]);
     ensure!(check()?.ok()? == "20 node-to-node paths are reachable\n");
@@ -275,17 +275,17 @@ fn tasks_reach_those_of_other_nodes_on_shared_networks_alone() -> Result<()> {
     runtime.block_on(check_forgers(&swarm))
 }
 
-/// What a certificate of a worker opens, and what it does not.
+/// The limits of a worker certificate's access.
 async fn check_forgers(swarm: &Swarm) -> Result<()> {
     ensure!(Forger::new(swarm, None)?.is_refused(swarm, "m1").await, "no certificate");
-    // Each address as one tells it that shares just this network.
+    // Each address, resolved by a task that shares only this network.
     let known = |of: &Service, network, by: &Service| {
         let addr = act(swarm, by, &format!("resolve tasks.{}", of.name))?;
         Known::find(swarm, of.name, network, &addr)
     };
     let [a, b, c, ..] = &SERVICES;
     let (a, b, c) = (known(a, "front", a)?, known(b, "back", c)?, known(c, "back", b)?);
-    // Whoever has all that w2 has may do what tasks of w2 may do.
+    // w2's credentials allow what w2's tasks may do.
     let second = Forger::new(swarm, Some("w2"))?;
     let connection = second.connect(swarm, "m1").await?;
     ensure!(call(&connection, &b, &c).await?, "b and c share a network");
@@ -295,7 +295,7 @@ async fn check_forgers(swarm: &Swarm) -> Result<()> {
     for (name, caller) in [("a task of another node", &b), ("a network it is not on", &disguised)] {
         ensure!(!call(&connection, caller, &c).await?, "{name}");
     }
-    // Once its node is removed, what was stolen from it opens nothing.
+    // Stolen credentials are useless once their node is removed.
     swarm["m1"].skep(&["node", "rm", "-f", "w1"])?.ok()?;
     tokio::time::timeout(SILENCE, connection.closed()).await.context("it is closed at once")?;
     ensure!(first.is_refused(swarm, "m1").await, "a removed node");

@@ -11,7 +11,7 @@ use skep_tests::{Setup, http, wait_for};
 const SCRAPED: u16 = 9323;
 const WEB: u16 = 9090;
 
-/// A Prometheus beside the nodes, ended with its handle.
+/// A Prometheus beside the nodes, killed on drop.
 struct Prometheus<'a> {
     swarm: &'a Swarm,
     process: Child,
@@ -40,7 +40,7 @@ impl<'a> Prometheus<'a> {
         Ok(Self { swarm, process })
     }
 
-    /// What an expression that is one number comes to.
+    /// Evaluates a single-valued expression.
     fn ask(&self, expression: &str) -> Result<f64> {
         let hex = expression.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
         let stream =
@@ -54,7 +54,7 @@ impl<'a> Prometheus<'a> {
 
 impl Drop for Prometheus<'_> {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -69,7 +69,7 @@ fn a_prometheus_that_scrapes_all_nodes_sees_one_swarm() -> Result<()> {
     let place = ["--constraint", "node.role==worker", "-e", "TASK={{.Task.Slot}}", "web:1"];
     swarm["m1"].skep(&[&create[..], &place].concat())?.ok()?;
     swarm.wait_tasks("m1", "web", 2, |node| node.starts_with('w'))?;
-    // The node that is asked may hear of one task later than of the other.
+    // The node may learn of one task later than the other.
     for slot in [1, 2, 1, 2] {
         let greeting = format!("Hello from {slot}\n");
         let of_slot = |answer: &http::Answer| answer.body.contains(&greeting);

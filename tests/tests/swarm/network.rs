@@ -1,4 +1,4 @@
-//! The networks that all other tests here stand on: what they lose is lost, and nothing else.
+//! The test network itself: it drops exactly the packets that it should.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -11,10 +11,10 @@ use skep_tests::wait_for;
 
 const PORT: u16 = 4000;
 
-/// Nobody who waits so long gets an answer.
+/// After this long, no reply is expected.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// A socket on a host that sends everything back, until it is dropped.
+/// An echo socket on a host, until dropped.
 struct Echo {
     address: SocketAddr,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -31,7 +31,7 @@ impl Echo {
                 if buffer[..length] == *b"end" {
                     return;
                 }
-                // What can't be sent is lost, as packets are.
+                // A failed send counts as packet loss.
                 let _ = socket.send_to(&buffer[..length], from);
             }
         });
@@ -51,7 +51,7 @@ fn socket(network: &Network, host: &str) -> Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Whether what is sent comes back.
+/// Whether a packet is echoed.
 fn comes_back(socket: &UdpSocket, echo: &Echo) -> Result<bool> {
     // Numbered, so that a late echo does not pass for a later one.
     static NEXT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
@@ -69,7 +69,7 @@ fn comes_back(socket: &UdpSocket, echo: &Echo) -> Result<bool> {
     Ok(false)
 }
 
-/// Waits for an answer: on a busy machine one may take longer than nobody's silence.
+/// Waits for an echo, which may take longer than `SILENCE` on a busy machine.
 fn wait_for_echo(socket: &UdpSocket, echo: &Echo, when: &str) -> Result<()> {
     wait_for(&format!("an echo {when}"), || comes_back(socket, echo), |back| *back).map(drop)
 }
@@ -128,7 +128,7 @@ fn some_packets_are_lost_and_streams_get_through() -> Result<()> {
         for _ in 0..10 {
             from.send_to(b"x", to)?;
         }
-        // Few at a time, so that nothing is lost for want of room.
+        // A few at a time, so that no buffer overflows.
         while heard < SENT && bound.recv(&mut [0; 64]).is_ok() {
             heard += 1;
             bound.set_read_timeout(Some(Duration::from_millis(5)))?;
@@ -163,7 +163,7 @@ fn packets_are_late_by_as_much_as_was_said() -> Result<()> {
     ensure!(comes_back(&a, &echo)?, "no delayed echo");
     let took = start.elapsed();
     ensure!(took >= DELAY * 2, "there and back took {took:?}");
-    // Streams too, with packets as large as the link takes, and through what loses some.
+    // Streams too, with full-size packets and some loss.
     let listener = network.inside("b", || Ok(TcpListener::bind(echo.address)?))?;
     let server = std::thread::spawn(move || -> Result<usize> {
         let mut bytes = Vec::new();
@@ -172,7 +172,7 @@ fn packets_are_late_by_as_much_as_was_said() -> Result<()> {
     network.connect("a", echo.address)?.write_all(&[7; 200_000])?;
     let length = server.join().map_err(|_| anyhow::anyhow!("the server panicked"))??;
     ensure!(length == 200_000, "a stream is whole");
-    // Another delay takes the place of the first, and healing ends it.
+    // A new delay replaces the first, and healing ends it.
     network.delay(Duration::from_millis(1))?;
     wait_for_echo(&a, &echo, "with a shorter delay")?;
     network.heal()?;

@@ -1,4 +1,4 @@
-//! Nodes that are started anew, and those that start while no manager is in reach.
+//! Node restarts, including with no manager reachable.
 
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,7 +10,7 @@ use skep_tests::wait_for;
 
 /// How long users wait for the tasks of a node that starts without managers.
 const START_MAX: Duration = Duration::from_secs(5);
-/// For how long the secret of a service is lent to its node.
+/// How long a node may use a service's cached secret.
 const LENT: Duration = Duration::from_secs(30);
 /// Nothing else here looks like it.
 const SECRET: &[u8] = b"comb-of-4417-cells-and-a-drone-Hx7pL2";
@@ -29,7 +29,8 @@ fn wait_ps(swarm: &Swarm, task: &str, words: &[&str]) -> Result<String> {
     wait_for(&format!("{task} to be {words:?}"), || ps(swarm), good)
 }
 
-/// Services on the worker: one without a secret, one with, and one whose secret is lent to the node.
+/// Services on the worker: one without a secret, one with, and one whose secret is cached on the
+/// node.
 fn create(swarm: &Swarm) -> Result<Vec<Task>> {
     let manager = &swarm["m1"];
     manager.load("hello-http", "web:1")?;
@@ -92,14 +93,14 @@ fn a_worker_that_starts_without_managers_runs_what_it_knew() -> Result<()> {
     }
     traces.none_in(swarm["w1"].folder(), "on the worker, with managers again")?;
 
-    // Who leaves keeps nothing to start by.
+    // Leaving erases the cached assignments.
     swarm["w1"].skep(&["swarm", "leave"])?.ok()?;
     let kept = swarm["w1"].data().join("worker/kept");
     ensure!(!kept.exists() && !swarm["w1"].data().join("seal.key").exists(), "it is still there");
     Ok(())
 }
 
-/// A worker that reaches no manager tells of what is its own, and says why it does not tell the rest.
+/// A partitioned worker serves local requests, and explains why others fail.
 fn answers_for_itself(swarm: &Swarm) -> Result<()> {
     let worker = &swarm["w1"];
     for command in [&["image", "ls"][..], &["volume", "ls"], &["info"], &["system", "df"]] {

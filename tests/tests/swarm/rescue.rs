@@ -1,5 +1,4 @@
-//! What keeps a swarm over the years: versions that follow each other, backups, clocks, and managers that
-//! are there and of no use.
+//! Long-term operation: upgrades, backups, clocks, and managers that are up but cannot serve.
 
 use std::fs;
 
@@ -21,7 +20,7 @@ fn ids(tasks: &[Task]) -> Vec<&str> {
     tasks.iter().map(|task| task.id.as_str()).collect()
 }
 
-/// The feature level that a manager tells.
+/// The feature level that a manager reports.
 fn level(swarm: &Swarm, manager: &str) -> Result<u64> {
     let info = http::get_unix(&swarm[manager].socket(), "/info")?.json()?;
     Ok(info["SkepFeatureLevel"].as_u64().unwrap_or_default())
@@ -62,7 +61,7 @@ fn a_version_one_level_up_takes_over_node_by_node_under_writes() -> Result<()> {
     goes_not_back(&mut swarm, now)
 }
 
-/// The version before is refused, says what it would have to know, and harms nothing.
+/// The previous version is refused, names the required level, and damages nothing.
 fn goes_not_back(swarm: &mut Swarm, old: u64) -> Result<()> {
     let new = old + 1;
     swarm["m3"].stop()?;
@@ -93,7 +92,7 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     serve(&swarm, "2")?;
     swarm["m2"].skep_input(&["secret", "create", "hush", "-"], b"hunter2hunter2")?.ok()?;
     let before = swarm.wait_tasks("m1", "s", 2, |node| node.starts_with('w'))?;
-    // From any manager, into a file that shows nothing.
+    // From any manager, into an encrypted file.
     let folder = tempfile::tempdir()?;
     let path = folder.path().join("swarm.backup");
     let file = path.to_string_lossy().into_owned();
@@ -104,14 +103,14 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     ensure!(again.contains("already exists"), "{again}");
     swarm["m1"].skep_input(&["config", "create", "late", "-"], b"x")?.ok()?;
 
-    // While the swarm is there, nobody makes it a second time.
+    // A live swarm cannot be restored a second time.
     swarm.add("new")?;
     let refused = restore(&swarm, "new", &file, &key)?.refused()?;
     ensure!(refused.contains("the swarm of this backup is still running"), "{refused}");
     let refused = restore(&swarm, "m1", &file, &key)?.refused()?;
     ensure!(refused.contains("This node is already part of a swarm."), "{refused}");
 
-    // All managers burn. Another machine takes their place, at an address that no node knows.
+    // All managers are lost. Another machine replaces them, at an address that no node knows.
     for name in ["m1", "m2", "m3"] {
         swarm[name].kill()?;
         swarm[name].lose_data()?;
@@ -128,12 +127,12 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     }
     restore(&swarm, "new", &file, &key)?.ok()?;
     is_the_swarm_of_before(&swarm, "new", &before)?;
-    // What was loaded is there again: it runs where it never was.
+    // Loaded images are restored, and run on a new node.
     let place = ["--constraint", "node.hostname==new", "echo:1"];
     swarm["new"].skep(&[&["service", "create", "-d", "--name", "t"][..], &place].concat())?.ok()?;
     swarm.wait_tasks("new", "t", 1, |node| node == "new")?;
 
-    // That one burns too. One with the address of a manager of before takes its place, tasks and all.
+    // That one is lost too. A node at a former manager's address takes over, with its tasks.
     swarm["new"].kill()?;
     swarm["new"].lose_data()?;
     swarm["m1"].restart()?;
@@ -141,7 +140,7 @@ fn a_backup_makes_the_swarm_again_and_its_workers_find_it() -> Result<()> {
     is_the_swarm_of_before(&swarm, "m1", &before)?;
     ensure!(swarm["m1"].nodes()?.iter().all(|node| node.name != "new"), "m1 is who it was");
     swarm["m1"].skep_input(&["config", "create", "late", "-"], b"x")?.ok()?;
-    // What is lost is removed, and it grows again, and starts again.
+    // Remove the lost nodes, then grow and restart the swarm.
     swarm["m1"].skep(&["node", "rm", "--force", "m2", "m3"])?.ok()?;
     swarm["new"].restart()?;
     swarm.join("new", "manager", "m1")?.ok()?;
@@ -171,7 +170,7 @@ fn a_worker_leaves_a_manager_that_is_cut_off_from_the_others() -> Result<()> {
     let swarm = Swarm::form(3, 1)?;
     serve(&swarm, "1")?;
     swarm.wait_tasks("m1", "s", 1, |node| node == "w1")?;
-    // It joined by way of m1, and stays in touch with it alone: m1 with no majority serves nobody.
+    // It joined through m1 and is connected only to it; without a majority, m1 cannot serve.
     swarm.network().part(&["m1"], &["m2", "m3"])?;
     swarm.wait_leader(&["m2", "m3"])?;
     swarm.wait_seen("m2", "w1", "ready", |seen| seen.state == "ready")?;

@@ -1,4 +1,4 @@
-//! A secret is on no manager's disk in clear, and with no node that does not need it.
+//! A secret is never in plaintext on a manager's disk, nor on a node that does not need it.
 
 use anyhow::{Result, ensure};
 use skep_tests::leaks::Traces;
@@ -79,7 +79,7 @@ fn behaviour_121_and_147_a_secret_is_only_where_a_task_uses_it() -> Result<()> {
     swarm["m1"].skep(&["service", "rm", "uses"])?.ok()?;
     wait_for("the end of the task", || swarm.tasks("m1", "uses"), Vec::is_empty)?;
     wait_for("the node of the task to have it no more", || has("w1"), |has| !has)?;
-    // What is made after the task is gone is not sent there either.
+    // Nor does that node get it for tasks created after its own ended.
     run("elsewhere", "w3", &["--secret", "key"])?;
     wait_for("the other node to have it", || has("w3"), |has| *has)?;
     ensure!(!has("w2")?, "a node whose task does not use it was sent it");

@@ -1,4 +1,4 @@
-//! Who knocks at the nodes' port without being a node: nobody is let in, and nobody else waits.
+//! Strangers at the swarm port are refused and delay no other client.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,10 +14,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, StreamOwned};
 use skep_tests::swarm::{CLIENT, PORT, Seen, Swarm};
 
-/// A node gives up on who says nothing long before.
+/// A node drops a silent client much sooner.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// The first words of HTTP/2, and settings that are all as usual.
+/// The HTTP/2 preface with default settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 fn knock(swarm: &Swarm) -> Result<TcpStream> {
@@ -27,7 +27,7 @@ fn knock(swarm: &Swarm) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// The swarm answers, takes writes and takes nodes.
+/// The swarm accepts reads, writes and joins.
 fn is_well(swarm: &mut Swarm, new: &str) -> Result<()> {
     swarm["m1"].skep_input(&["config", "create", new, "-"], b"x")?.ok()?;
     swarm.add(new)?;
@@ -45,12 +45,12 @@ fn garbage_on_the_port_lets_nobody_in_and_harms_nobody() -> Result<()> {
         b"GET /nodes HTTP/1.1\r\nhost: m1\r\n\r\n".to_vec(),
         PREFACE.to_vec(),
         noise,
-        // A record of TLS that claims to be longer than any.
+        // A TLS record with an impossible length.
         b"\x16\x03\x01\xff\xff\x01".to_vec(),
         Vec::new(),
     ] {
         let mut stream = knock(&swarm)?;
-        // It may hang up before it heard all.
+        // It may close before reading everything.
         let _ = stream.write_all(&said);
         let mut back = Vec::new();
         let ended = stream.read_to_end(&mut back);
@@ -65,7 +65,7 @@ fn garbage_on_the_port_lets_nobody_in_and_harms_nobody() -> Result<()> {
 
 #[test]
 fn thousands_of_half_open_connections_keep_no_node_out() -> Result<()> {
-    // Many times what any node keeps of those that did not say who they are.
+    // Many times a node's limit on unauthenticated connections.
     const CONNECTIONS: usize = 10_000;
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
@@ -76,10 +76,10 @@ fn thousands_of_half_open_connections_keep_no_node_out() -> Result<()> {
         Ok((0..CONNECTIONS).filter_map(connect).collect::<Vec<_>>())
     })?;
     ensure!(open.len() == CONNECTIONS, "only {} connections were taken", open.len());
-    // Who is in notices nothing.
+    // Members are unaffected.
     swarm["m1"].skep_input(&["config", "create", "c", "-"], b"x")?.ok()?;
     ensure!(swarm["m1"].seen("w1")?.is_worker(), "the worker is still there");
-    // Who is new does not have to wait for them.
+    // A new node is not delayed by them.
     swarm.add("w2")?;
     swarm.join("w2", "worker", "m1")?.ok()?;
     swarm.wait_seen("m1", "w2", "a worker", Seen::is_worker)?;
@@ -127,7 +127,7 @@ impl ServerCertVerifier for Anybody {
     }
 }
 
-/// A certificate that says of its owner what a manager's says, by an authority of that name.
+/// A certificate with a manager's subject, from a CA with this name.
 fn forged(authority: &str, node: &str, swarm: &str) -> Result<(CertificateDer<'static>, KeyPair)> {
     let mut root = CertificateParams::new(Vec::new())?;
     root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -143,7 +143,7 @@ fn forged(authority: &str, node: &str, swarm: &str) -> Result<(CertificateDer<'s
     Ok((certificate.der().clone(), key))
 }
 
-/// Shakes hands and says the first words of HTTP/2; whether anything is said back.
+/// Completes a handshake and sends the HTTP/2 preface; true if there is a reply.
 fn is_answered(
     swarm: &Swarm,
     versions: &[&'static rustls::SupportedProtocolVersion],
@@ -166,7 +166,7 @@ fn is_answered(
     let name = ServerName::try_from("swarm-manager")?;
     let connection = ClientConnection::new(Arc::new(config), name)?;
     let mut stream = StreamOwned::new(connection, knock(swarm)?);
-    // Whoever is not wanted is told so in the middle of the handshake, or right after it.
+    // A refusal comes during the handshake or right after it.
     Ok(stream.write_all(PREFACE).is_ok() && stream.read_exact(&mut [0; 9]).is_ok())
 }
 
@@ -179,7 +179,7 @@ fn behaviour_116_certificates_of_others_open_nothing() -> Result<()> {
     ensure!(!is_answered(&swarm, old, None)?, "older versions of TLS are not spoken");
     let info = skep_tests::http::get_unix(&swarm["m1"].socket(), "/info")?.json()?;
     let cluster = info["Swarm"]["Cluster"]["ID"].as_str().context("the swarm has an id")?;
-    // As like the swarm's own as can be without its key.
+    // As close to the real one as possible without its key.
     let forged = forged("swarm-ca", &swarm["m1"].id()?, cluster)?;
     ensure!(!is_answered(&swarm, new, Some(forged))?, "a forged certificate");
     is_well(&mut swarm, "w2")

@@ -32,7 +32,7 @@ fn behaviour_118_a_killed_workers_tasks_run_elsewhere() -> Result<()> {
     let after = swarm.wait_tasks("m1", "s", 2, |node| node == "w2")?;
     let stayed = before.iter().filter(|task| after.contains(task)).count();
     ensure!(stayed == 1, "the task on w2 stays: {before:?} {after:?}");
-    // Back it has nothing to do, and takes new tasks.
+    // It returns empty and accepts new tasks.
     swarm["w1"].restart()?;
     swarm.wait_seen("m1", "w1", "ready", ready)?;
     swarm["m1"].skep(&["service", "scale", "-d", "s=4"])?.ok()?;
@@ -50,14 +50,14 @@ fn a_worker_whose_link_is_cut_loses_its_tasks_and_stops_them_when_back() -> Resu
     swarm.wait_http("w1", 8080)?;
     swarm.network().unplug("w1")?;
     swarm.wait_seen("m1", "w1", "down", down)?;
-    // The port of w2 is taken: the second task waits, and says for what.
+    // The port of w2 is taken: the second task waits, and says why.
     let waits = |tasks: &Vec<Task>| {
         tasks.iter().any(|task| task.node.is_empty() && task.message.contains("host-mode port"))
     };
     wait_for("a task that waits for a port", || swarm.tasks("m1", "s"), waits)?;
     swarm["m1"].skep(&["service", "scale", "-d", "s=1"])?.ok()?;
     swarm.wait_tasks("m1", "s", 1, |node| node == "w2")?;
-    // What runs behind the cut link is stopped once its node hears of it.
+    // The partitioned task is stopped once its node reconnects.
     swarm.network().plug("w1")?;
     swarm.wait_seen("m1", "w1", "ready", ready)?;
     wait_for("the port of w1 to be closed", || Ok(swarm.get("w1", 8080, "/").is_err()), |no| *no)?;
@@ -69,7 +69,7 @@ fn a_worker_whose_link_is_cut_loses_its_tasks_and_stops_them_when_back() -> Resu
 
 #[test]
 fn a_worker_that_stops_says_goodbye_and_its_tasks_move() -> Result<()> {
-    // With a beat a minute the silence alone would be noticed after three.
+    // With one heartbeat a minute, silence is noticed only after three.
     let mut swarm =
         Swarm::form_with(1, 2, &skep_tests::Setup::default(), &["--dispatcher-heartbeat", "60s"])?;
     swarm["m1"].load("echo", "echo:1")?;
@@ -131,7 +131,7 @@ fn behaviour_135_and_136_logs_come_from_every_node() -> Result<()> {
         let count = told.matches(&format!("env WHERE: {node}")).count();
         ensure!(count == 1, "{count} lines of {node}: {told}");
     }
-    // A node that is missing is told, and keeps nobody waiting.
+    // A missing node is reported and blocks nothing.
     swarm["w1"].kill()?;
     swarm.wait_seen("m1", "w1", "down", down)?;
     let missing = swarm["m1"].skep(&["service", "logs", "s"])?;

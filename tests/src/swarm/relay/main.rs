@@ -1,5 +1,5 @@
-//! `skep-tests-relay DEVICE MILLISECONDS`: gives every packet that is sent into a TUN device back,
-//! so much later. It says `ready` once the device is there.
+//! `skep-tests-relay DEVICE MILLISECONDS`: reinjects every packet sent into a TUN device after the
+//! delay. Prints `ready` once the device exists.
 #![expect(clippy::print_stdout, reason = "who started it waits for a line")]
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// longer delay.
 const WAITING_MAX: usize = 20_000;
 
-/// The largest packet that IP knows.
+/// The largest IP packet.
 const PACKET_MAX: usize = 65_535;
 
 fn main() -> Result<()> {
@@ -37,10 +37,10 @@ async fn relay(device: &str, delay: Duration) -> Result<()> {
         }
     };
     let give_back = async {
-        // All wait equally long: the first to come is the first to go.
+        // All delays are equal, so the queue is FIFO.
         while let Some((due, packet)) = queued.recv().await {
             tokio::time::sleep_until(due).await;
-            // What can't be sent is lost.
+            // Dropped on failure.
             let _ = tun.send(&packet).await;
         }
         Ok(())

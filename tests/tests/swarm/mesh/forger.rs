@@ -18,10 +18,10 @@ use skep_wire::pb;
 
 const PORT: u16 = 7946;
 
-/// The answer to a connection that a task took.
+/// The response when a task accepts a connection.
 const TAKEN: u8 = 1;
 
-/// No answer takes longer than the two seconds that a caller may be waited for.
+/// A node waits at most two seconds for a caller's table before responding.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// A task as others know it.
