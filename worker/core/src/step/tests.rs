@@ -1,4 +1,4 @@
-//! One line a row of the module's table, and what follows from it over a task's life.
+//! One case per row of the module's table, and whole task life cycles.
 
 use skep_api::{Grant, Id, Time};
 
@@ -23,7 +23,7 @@ fn wanted(desired: TaskState, stored: TaskState) -> Assignment {
     }
 }
 
-/// A task that reached `state` in this process, having come to it as ASSIGNED.
+/// A task that reached `state` in this process, after arriving as ASSIGNED.
 fn seen(state: TaskState, run: Run) -> Observed {
     let mut seen = Observed::new(&wanted(TaskState::Running, TaskState::Assigned));
     seen.status = TaskStatus { state, message: "before".into(), ..TaskStatus::default() };
@@ -31,7 +31,7 @@ fn seen(state: TaskState, run: Run) -> Observed {
     seen
 }
 
-/// A task that this process came to know in `state`.
+/// A task that this process first saw in `state`.
 fn resumed(state: TaskState, run: Run) -> Observed {
     Observed { run, ..Observed::new(&wanted(TaskState::Running, state)) }
 }
@@ -134,7 +134,7 @@ fn a_task_whose_health_is_checked_starts_until_it_is_healthy_and_fails_when_it_i
     let mut healthy = checked(Running, Healthy, Run::Stopping);
     healthy.stopped(0, NOW);
     check(&[(Shutdown, healthy.clone(), "report shutdown `shutdown` exit 0")]);
-    // The next run begins anew.
+    // The next run starts fresh.
     healthy.started(true);
     assert_eq!((healthy.health, healthy.run), (Some(Starting), Run::Running));
 }
@@ -174,7 +174,7 @@ fn an_error_before_starting_rejects_and_one_after_it_fails() {
     ]);
 }
 
-/// A job's task is wanted to become COMPLETE, and takes the same way as one that is to be RUNNING.
+/// A job's task has desired state COMPLETE, and takes the same steps as for RUNNING.
 #[test]
 fn a_jobs_task_is_run_to_its_end() {
     use TaskState::*;
@@ -212,7 +212,7 @@ fn a_run_that_ends_by_itself_is_complete_or_failed() {
             seen(Running, broken()),
             "report failed `before` err `trap: unreachable` exit 134",
         ),
-        // It ended before the order to stop reached it: what happened is what is told.
+        // It exited before the stop arrived, so its real outcome is reported.
         (Shutdown, seen(Running, exited(0)), "report complete `finished` exit 0"),
         (
             Remove,
@@ -273,7 +273,7 @@ fn behaviour_144_an_unlisted_task_is_ended_before_it_is_removed() {
     ] {
         for state in [TaskState::Running, TaskState::Failed] {
             let seen = seen(state, run.clone());
-            // A run under way whose task already ended as managers see it is ended all the same.
+            // An active run is stopped even if managers consider its task ended.
             assert_eq!(words(&step(Wanted::Unlisted, &seen, NOW)), expected, "{run:?} {state:?}");
         }
     }
@@ -293,7 +293,7 @@ fn a_task_that_ran_before_the_node_restarted_runs_again_and_counts_it() {
         (Running, resumed(Running, Run::Running), "report running `started` restarts 1"),
         (Running, again, "report running `started` restarts 3"),
         (Running, counted, "wait"),
-        // It had not run yet: it goes on from where it was, and nothing is counted.
+        // It had not run yet: it resumes, and nothing is counted.
         (Running, resumed(Preparing, Run::Idle), "prepare"),
         (Running, resumed(Ready, Run::Idle), "prepare"),
         (Running, resumed(Ready, Run::Prepared), "report starting `starting`"),
@@ -371,7 +371,7 @@ fn whatever_is_seen_the_steps_end_and_the_state_only_rises() {
     }
 }
 
-/// Carries reports out and nothing else: they must come to an end and never go back.
+/// Applies only reports, which must terminate and never regress.
 fn settles(desired: TaskState, stored: TaskState, run: &Run) {
     let task = wanted(desired, stored);
     let mut seen = resumed(stored, run.clone());
@@ -519,7 +519,7 @@ fn a_task_that_can_not_go_on_without_managers_waits_and_stays_what_it_was() {
     };
     held.hold(status);
     assert_eq!((next(&held).as_str(), held.state_here()), ("wait", Assigned));
-    // With its secrets it goes on where it was.
+    // With its secrets it resumes.
     check(&[(Running, held, "prepare")]);
 }
 
@@ -533,7 +533,7 @@ fn what_a_node_did_without_managers_and_what_they_know_become_one() {
         seen
     };
     for (mut seen, known, expected) in [
-        // It told of its start already, or what it knew was older than what managers know.
+        // It already reported its start, or its state was older than the managers'.
         (ran(1), known(Running, 0), "wait"),
         (ran(1), known(Running, 1), "report running `started` restarts 2"),
         (ran(1), known(Running, 4), "report running `started` restarts 5"),
@@ -545,7 +545,7 @@ fn what_a_node_did_without_managers_and_what_they_know_become_one() {
         assert!(seen.status.state >= known.state && seen.status.restarts >= known.restarts);
         check(&[(Running, seen, expected)]);
     }
-    // What managers gave up meanwhile is ended.
+    // A task orphaned meanwhile is stopped.
     let mut orphan = ran(1);
     orphan.meet(&known(Orphaned, 0));
     let task = Assignment { status: known(Orphaned, 0), ..wanted(Running, Running) };
