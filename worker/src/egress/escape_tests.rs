@@ -1,5 +1,5 @@
-//! A guest that tries every address and name it knows, on the real network of tasks: nothing answers,
-//! and nothing arrives, neither at the host's own servers nor at tasks on other networks.
+//! A guest that tries every address and name it knows, on the real network of tasks: nothing
+//! responds, and nothing arrives, neither at the host's own servers nor at tasks on other networks.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -17,9 +17,9 @@ use tokio::net::{TcpListener, UdpSocket};
 use crate::fabric::TaskNetwork;
 use crate::fabric::tests::world;
 
-/// How many ways the guest knows, at least: each host by TCP and UDP, URLs, addresses to listen at.
+/// The fewest attempts: each host by TCP and UDP, URLs, addresses to listen at.
 const WAYS_MIN: usize = 120;
-/// How many of them mean the node itself.
+/// How many of them target the node itself.
 const NODE_WAYS_MIN: usize = 80;
 /// Long enough for anything that happens at all, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -34,7 +34,7 @@ impl Output for Lines {
     }
 }
 
-/// Servers of the host at one port, for all its addresses; they count who came.
+/// Servers of the host at one port, for all its addresses; they count clients.
 async fn servers() -> (u16, Arc<AtomicUsize>) {
     let hits = Arc::new(AtomicUsize::new(0));
     let (port, all, datagrams) = loop {
@@ -68,7 +68,7 @@ async fn servers() -> (u16, Arc<AtomicUsize>) {
     (port, hits)
 }
 
-/// Runs the guest on a task's network, and answers its lines.
+/// Runs the guest on a task's network, and returns its lines.
 async fn run(args: &[&str], network: TaskNetwork) -> Vec<String> {
     let wasm = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/guests/rt-escape.wasm");
     let bytes = std::fs::read(&wasm).expect("run `cargo xtask guests`");
@@ -111,7 +111,7 @@ async fn no_address_and_no_name_leads_to_the_host_to_other_networks_or_to_the_wo
     assert_eq!(hits.load(Ordering::Relaxed), 0, "somebody came to the host");
 }
 
-/// The same for a task that may go anywhere outside: its node is no part of that.
+/// The same with unrestricted egress, which excludes the task's node.
 #[tokio::test]
 async fn no_address_and_no_name_leads_a_task_with_egress_to_its_node() {
     let (port, hits) = servers().await;

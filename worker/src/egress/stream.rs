@@ -14,7 +14,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 /// How many bytes are moved at once. The memory is held while there are some only.
 const PIECE_MAX: usize = 16 << 10;
 
-/// Carries both ways until both have ended, or the task has let go of its end; a connection that
+/// Copies both directions until both have ended, or the task has dropped its end; a connection that
 /// breaks on one side breaks on the other. When `denied` completes, both sides are reset.
 pub(super) async fn carry(mut socket: TcpStream, mut pipe: Pipe, denied: impl Future<Output = ()>) {
     let (from, to) = socket.split();
@@ -29,7 +29,7 @@ pub(super) async fn carry(mut socket: TcpStream, mut pipe: Pipe, denied: impl Fu
         let _ = set_socket_linger(&socket, Some(Duration::ZERO));
     }
     if !matches!(ended, Some(Ok(_))) {
-        // Not the end of the stream: what is missing must not look like all there was.
+        // Reset instead of EOF, so that a truncated stream does not look complete.
         pipe.reset();
     }
 }

@@ -1,5 +1,5 @@
-//! Tasks and the world, on real sockets. What is no address of this machine is made so in a network
-//! namespace (`tests/tests/swarm/egress.rs`); here its published ports stand for the world.
+//! Egress on real sockets. Non-local addresses need a network namespace
+//! (`tests/tests/swarm/egress.rs`); here published ports stand in for external hosts.
 
 use std::future::poll_fn;
 
@@ -45,7 +45,7 @@ async fn a_task_reaches_its_node_at_published_ports_alone() {
     let mut got = [0; 4];
     far.read_exact(&mut got).await.expect("read");
     assert_eq!((&got, near.peer), (b"ping", at));
-    // A grant that changed counts for what comes next.
+    // A changed grant applies to later connections.
     fabric.outside().regrant(web.member().task, &grant("192.0.2.7:1"));
     assert_eq!(web.connect(at).await.expect_err("refused"), NetworkError::AccessDenied);
 }
@@ -122,7 +122,7 @@ async fn datagrams_are_answered_by_those_they_were_sent_to() {
     let mut buffer = [0; 64];
     let (len, client) = server.recv_from(&mut buffer).await.expect("a datagram");
     assert_eq!(&buffer[..len], b"question");
-    // A stranger who knows the port is not heard.
+    // A stranger who knows the port is ignored.
     let stranger = UdpSocket::bind((addr, 0)).await.expect("binds");
     stranger.send_to(b"forged", client).await.expect("sent");
     server.send_to(b"answer", client).await.expect("sent");

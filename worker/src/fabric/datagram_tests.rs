@@ -1,4 +1,4 @@
-//! Whose datagrams reach whom, and where answers seem to come from.
+//! Datagram delivery, and the source addresses of replies.
 
 use std::future::poll_fn;
 
@@ -11,7 +11,7 @@ async fn receive(inbox: &mut Inbox) -> Datagram {
     poll_fn(|cx| inbox.poll_receive(cx)).await.expect("a datagram")
 }
 
-/// Takes all that is there.
+/// Empties the inbox.
 fn drain(inbox: &mut Inbox) -> usize {
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
     let taken = std::iter::from_fn(|| match inbox.poll_receive(&mut cx) {
@@ -38,7 +38,7 @@ async fn an_answer_comes_from_the_address_that_was_asked() {
     assert_eq!(question, Datagram { data: "question".into(), peer: at(FRONT, 11, from.port()) });
     api.send(server.addr(), question.peer, "answer".into()).expect("sent");
     assert_eq!(receive(&mut client).await, Datagram { data: "answer".into(), peer: vip });
-    // To the task's own address there is no other.
+    // A task's own address has no alternative.
     web.send(from, at(FRONT, 21, 53), "again".into()).expect("sent");
     assert_eq!(receive(&mut server).await.data, "again");
 }
@@ -85,7 +85,7 @@ async fn datagrams_reach_shared_networks_and_nothing_else() {
         assert_eq!(web.send(socket.addr(), to, "x".into()), Err(expected), "{to}");
     }
     assert_eq!(drain(&mut secret), 0);
-    // Nothing is sent from an address that the task has no socket at, as an answer or otherwise.
+    // Nothing is sent from an address that the task has no socket at, as a reply or otherwise.
     assert!(web.send(at(FRONT, 11, 9), at(BACK, 31, 53), "x".into()).is_err());
     assert_eq!(drain(&mut secret), 0);
 }

@@ -1,4 +1,4 @@
-//! Who resolves what, who reaches whom, and who does not.
+//! Name resolution and reachability between tasks.
 
 use std::future::poll_fn;
 
@@ -216,7 +216,7 @@ async fn connections_are_counted_by_who_opened_them() {
     for _ in 0..3 {
         caller.connect(at(FRONT, 20, 5432)).await.expect("connected");
     }
-    // Nobody listens there, and it was asked all the same.
+    // Nothing listens there, but the call still counts.
     called.connect(at(FRONT, 10, 80)).await.expect_err("refused");
     assert_eq!(fabric.calls().callers(), [((web, db), 3), ((db, web), 1)].into());
 }

@@ -1,4 +1,4 @@
-//! Requests of real clients, and fake tasks that take them or don't.
+//! Requests of real clients, and fake tasks that accept or refuse.
 
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
@@ -147,7 +147,7 @@ async fn a_request_waits_for_a_task() {
     world.start(1, "new");
     world.publisher.set([patient(&[1])].into_iter()).await;
     assert_eq!(asked.await.expect("ends"), "new PUT /a body");
-    // For as long as its service says, and no longer.
+    // Only for its service's wait time.
     let short = PortRoute { wait: Duration::from_millis(5), ..http_route(port, &[]) };
     world.publisher.set([short].into_iter()).await;
     let (status, text) = Client::connect(port).await.ask("GET", "").await;

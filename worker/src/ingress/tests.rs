@@ -82,7 +82,7 @@ pub(super) async fn wait_for(mut is_there: impl FnMut() -> bool) {
     timeout(LIMIT, waiting).await.expect("it comes to be");
 }
 
-/// A port that nothing listens on: given out by the system, and let go again.
+/// An unused port, allocated by the system and released.
 pub(super) async fn free_port() -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("listens");
     listener.local_addr().expect("an address").port()
@@ -131,7 +131,7 @@ async fn connections_go_to_the_running_tasks_in_turn() {
     for (task, name) in tasks.iter().zip(names) {
         task.member().serve_http(FakeRun::says(name));
     }
-    // Task 3 is not running here: it is passed over.
+    // Task 3 is not running here: it is skipped.
     world.publisher.set([route(port, &[1, 2, 3])].into_iter()).await;
     let mut answers = Vec::new();
     for _ in 0..4 {
@@ -179,7 +179,7 @@ async fn a_client_waits_for_a_task_that_takes_its_connection() {
     world.publisher.set([patient(&[])].into_iter()).await;
     let asked = tokio::spawn(ask(port, ""));
     wait_for(|| world.traffic().connections == 1).await;
-    // It is on its way, and does not listen yet.
+    // It is starting, and does not listen yet.
     let task = world.join(1);
     world.publisher.set([patient(&[1])].into_iter()).await;
     let early = tokio::spawn(ask(port, ""));
@@ -189,7 +189,7 @@ async fn a_client_waits_for_a_task_that_takes_its_connection() {
         assert_eq!(asked.await.expect("ends").expect("answered"), "here");
     }
     assert_eq!(world.traffic().failures, 0);
-    // Nobody is waited for where no task is to come.
+    // There is no wait if no task is expected.
     world.publisher.set([route(port, &[])].into_iter()).await;
     assert_eq!(ask(port, "").await.unwrap_or_default(), "");
     let Traffic { connections, requests, failures, received, sent, .. } = world.traffic();
@@ -273,7 +273,7 @@ async fn datagrams_come_in_and_are_answered_through_the_published_port() {
                 (text.as_bytes(), client.local_addr().expect("one"))
             );
             served.push(which);
-            // Its own task alone can answer it.
+            // Only its own task can reply.
             let reply = |task: usize| tasks[task].send(at, got.peer, "answer".into());
             assert_eq!(reply(which), Ok(()));
             // To the other one that address is its own loopback.

@@ -16,8 +16,8 @@ use super::bulk::{self, EXPECT_BYTES, Expected, Moved, Rate};
 use super::exchange::Called;
 use super::link::{Link, PathWatch};
 
-/// A stream of a link. As with TCP, each direction ends by itself; dropped before it was shut down, it
-/// is reset, and so it is if the link breaks.
+/// A stream of a link. As with TCP, each direction ends independently. It is reset if dropped
+/// before shutdown or if the link breaks.
 pub(super) struct LinkStream {
     send: SendStream,
     recv: RecvStream,
@@ -173,7 +173,7 @@ impl AsyncWrite for LinkStream {
 impl Drop for LinkStream {
     fn drop(&mut self) {
         if !self.is_finished {
-            // An end that nobody meant would pass for a complete answer.
+            // An unintended EOF would look like a complete response.
             let _ = self.send.reset(0_u32.into());
             return;
         }

@@ -1,4 +1,4 @@
-//! Nodes that are linked over loopback: real certificates, real QUIC, tasks that are played by the test.
+//! Nodes that are linked over loopback: real certificates, real QUIC, fake tasks.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -31,7 +31,7 @@ pub(crate) const TWO: u128 = 11;
 
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// Who signs the nodes' certificates, and what they are known by.
+/// The CA of the test nodes.
 pub(crate) struct Authority {
     root: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
@@ -46,7 +46,7 @@ impl Authority {
         Self { root, issuer: Issuer::new(params, key) }
     }
 
-    /// What the node `id` proves who it is with.
+    /// The credentials of node `id`.
     pub(crate) fn passport(&self, id: u128) -> Papers {
         let key = KeyPair::generate().expect("a key");
         let name = Id::<Node>::from_u128(id).to_string();
@@ -101,7 +101,7 @@ impl Passport for Papers {
         Arc::new(config)
     }
 
-    /// The name in it stands in the certificate as it is written.
+    /// The name appears verbatim in the certificate.
     fn node_of(&self, certificate: &[u8]) -> Option<Id<Node>> {
         let named = |id: &u128| {
             let name = Id::<Node>::from_u128(*id).to_string();
@@ -115,7 +115,7 @@ impl Passport for Papers {
 pub(crate) struct Side {
     pub(crate) fabric: Arc<Fabric>,
     links: Links,
-    /// Where it was told that managers are.
+    /// The announced manager addresses.
     heard: mpsc::UnboundedReceiver<SocketAddr>,
 }
 

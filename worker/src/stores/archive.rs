@@ -97,7 +97,7 @@ fn open_checked(
     if len == 0 || len != used_bytes(&archive)? {
         return Err(failed("it is not a complete SQLite database"));
     }
-    // A guest may store rows that break its own constraints, and that is no damage.
+    // A guest may store rows that break its own constraints, and that is not damage.
     archive.execute_batch("PRAGMA ignore_check_constraints = ON").map_err(sqlite)?;
     let check = archive.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
     match check.map_err(sqlite)? {

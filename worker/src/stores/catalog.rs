@@ -259,7 +259,7 @@ impl Catalog {
         }
         self.edit(|inventory| {
             inventory.directories.extend(written);
-            // A store whose identity could not be written is served all the same.
+            // A store whose identity could not be written is still served.
             inventory.fresh.retain(|id| !ids.contains(id));
         });
         self.changed.send_replace(());

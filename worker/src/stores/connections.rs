@@ -25,7 +25,7 @@ pub(super) struct Connections(Mutex<Option<Vec<Weak<StoreConnection>>>>);
 
 /// A connection that is opened by its first use.
 pub(super) struct StoreConnection {
-    /// Set to interrupt it for good.
+    /// Set to interrupt it permanently.
     pub(super) cancelled: Arc<AtomicBool>,
     state: Mutex<Option<State>>,
 }

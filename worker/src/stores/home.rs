@@ -162,7 +162,7 @@ impl Home {
     }
 
     /// Holds back new calls, and gives running calls and open transactions `grace` to end. Then it
-    /// closes the store's connections or process, and waits for that. Followers go on.
+    /// closes the store's connections or process, and waits for that. Followers continue.
     pub(super) async fn freeze(&self, id: Id<StoreRecord>, grace: Duration) -> Frozen {
         self.store(id).freeze(grace).await
     }

@@ -26,7 +26,7 @@ pub(super) const TABLE_WAIT: Duration = Duration::from_secs(3);
 const ROUNDS_MAX: usize = 8;
 /// A round of this size is sent in a moment, even over a slow link.
 const SMALL_ROUND_BYTES: usize = 256 << 10;
-/// How long open transactions may go on once calls are held.
+/// How long open transactions may continue once calls are held.
 const TRANSACTION_GRACE: Duration = Duration::from_secs(2);
 /// How long calls are held before the fence: well within their own time limit.
 const FREEZE_TIME_MAX: Duration = Duration::from_secs(6);
@@ -36,7 +36,7 @@ const FENCE_TIME_MAX: Duration = Duration::from_secs(20);
 const UNSYNCED_BYTES_MAX: usize = 8 << 20;
 
 impl NodeStores {
-    /// Sends a snapshot. For a move, it goes on until the store is fenced and everything is sent.
+    /// Sends a snapshot. For a move, it continues until the store is fenced and everything is sent.
     pub(super) async fn send_store(
         self: &Arc<Self>,
         job: pb::SendStore,

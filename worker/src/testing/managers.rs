@@ -17,10 +17,10 @@ use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status};
 
-/// How long a test waits for what must come.
+/// The timeout for expected events.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// What tests say as managers, and what they were told.
+/// Scripted managers that record what they receive.
 #[derive(Default)]
 pub(crate) struct Managers {
     /// Refuses sessions and everything else.
@@ -32,17 +32,17 @@ pub(crate) struct Managers {
     /// How many heartbeats arrived.
     pub(crate) heartbeats: AtomicUsize,
     sessions: watch::Sender<usize>,
-    /// How often somebody asked for one.
+    /// The number of session requests.
     asked: watch::Sender<usize>,
-    /// What the node said of itself last.
+    /// The node's last description.
     pub(crate) description: Mutex<Option<NodeDescription>>,
-    /// All that was assigned, for a session that begins.
+    /// The full assignments, for a new session.
     complete: Mutex<Option<Assignments>>,
     assign: Mutex<Option<Sender<pb::AssignmentsMessage>>>,
     session: Mutex<Option<Sender<pb::SessionMessage>>>,
     /// Whether the node said that it returns, at each goodbye.
     pub(crate) goodbyes: Mutex<Vec<bool>>,
-    /// Which services the node said are used, when it said so last.
+    /// The node's last report of service use.
     pub(crate) used: watch::Sender<Vec<pb::ServiceUse>>,
     /// The batches of reports.
     batches: watch::Sender<Vec<Vec<TaskReport>>>,
@@ -52,7 +52,7 @@ type Sender<T> = mpsc::UnboundedSender<Result<T, Status>>;
 type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Managers {
-    /// Managers, and the way to them.
+    /// Managers and a channel to them.
     pub(crate) fn start() -> (Arc<Self>, Channel) {
         let managers = Arc::new(Self::default());
         let (connections, incoming) = mpsc::channel::<std::io::Result<DuplexStream>>(1);
@@ -74,7 +74,7 @@ impl Managers {
         (managers, endpoint.connect_with_connector_lazy(connector))
     }
 
-    /// Sets all that a node is to run, for this session or the next.
+    /// Sets the node's assignments, for this session or the next.
     pub(crate) fn assign(&self, assignments: Assignments) {
         if let Some(sender) = &*self.assign.lock() {
             // A session that ended gets it when it is back.
@@ -83,13 +83,13 @@ impl Managers {
         *self.complete.lock() = Some(assignments);
     }
 
-    /// Says just this to the node.
+    /// Sends exactly this message.
     pub(crate) fn say(&self, message: pb::AssignmentsMessage) {
         let sender = self.assign.lock();
         sender.as_ref().expect("a session").send(Ok(message)).expect("open");
     }
 
-    /// Says this of the node itself.
+    /// Sends a session message.
     pub(crate) fn tell(&self, message: pb::SessionMessage) {
         let sender = self.session.lock();
         sender.as_ref().expect("a session").send(Ok(message)).expect("open");
@@ -106,7 +106,7 @@ impl Managers {
         self.batches.borrow().clone()
     }
 
-    /// Waits until so many sessions were opened.
+    /// Waits for this many opened sessions.
     pub(crate) async fn opened(&self, sessions: usize) {
         let mut opened = self.sessions.subscribe();
         let opened = opened.wait_for(|opened| *opened >= sessions);
@@ -114,7 +114,7 @@ impl Managers {
         assert_eq!(opened, Ok(true), "no session number {sessions}");
     }
 
-    /// Waits until sessions were asked for so often more.
+    /// Waits for `more` further session requests.
     pub(crate) async fn asked(&self, more: usize) {
         let mut asked = self.asked.subscribe();
         let enough = *asked.borrow() + more;

@@ -27,18 +27,18 @@ pub(crate) use managers::Managers;
 
 /// A run that ends when the test says so.
 pub(crate) struct FakeRun {
-    /// What it answers on a connection; without, what it was asked.
+    /// Its response on a connection; `None` echoes the input.
     says: Option<&'static str>,
     outcome: watch::Sender<Option<Outcome>>,
     /// Whether it has too many requests already.
     pub(crate) busy: AtomicBool,
-    /// What its health check says, if it fails.
+    /// The output of its failing health check.
     ails: Mutex<Option<&'static str>>,
     /// Whether its output is full.
     pub(crate) is_full: AtomicBool,
     /// Whether it uses all of its grace period.
     pub(crate) ignores_stop: AtomicBool,
-    /// How often it was asked for its health.
+    /// The number of health checks.
     pub(crate) asked: watch::Sender<usize>,
     pub(crate) plan: Option<Plan>,
 }
@@ -51,7 +51,7 @@ impl FakeRun {
         Arc::new(Self { says, outcome, busy, ails, is_full, ignores_stop, asked, plan })
     }
 
-    /// Answers with what it is asked.
+    /// Echoes its input.
     pub(crate) fn echo() -> Arc<Self> {
         Self::new(None, None)
     }
@@ -61,7 +61,7 @@ impl FakeRun {
         Self::new(Some(text), None)
     }
 
-    /// Its health checks fail from now on, or go well.
+    /// Its health checks fail from now on, or pass.
     pub(crate) fn ail(&self, says: Option<&'static str>) {
         *self.ails.lock() = says;
     }
@@ -105,7 +105,7 @@ impl Running for FakeRun {
     }
 }
 
-/// A visit that is served as the run says.
+/// A permit served by the fake run.
 struct FakeVisit {
     says: Option<&'static str>,
     is_busy: bool,
@@ -154,9 +154,9 @@ async fn answer(name: &str, request: Request<HttpBody>) -> Response<HttpBody> {
 /// What a task on another node does with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Far {
-    /// It answers http requests, with its name first.
+    /// It serves HTTP, prefixing its name.
     Says(&'static str),
-    /// It is lost as soon as it was asked something.
+    /// It is lost as soon as it gets a request.
     Breaks,
 }
 
@@ -164,7 +164,7 @@ pub(crate) enum Far {
 #[derive(Default)]
 pub(crate) struct FakeMesh {
     pub(crate) tasks: Mutex<BTreeMap<Id<Task>, Far>>,
-    /// What was opened, or refused.
+    /// Accepted and refused calls.
     pub(crate) calls: Mutex<Vec<Call>>,
 }
 
@@ -198,17 +198,17 @@ impl Mesh for FakeMesh {
     fn set_peers(&self, _: Vec<PeerNode>) {}
 }
 
-/// An engine whose images are what the test says.
+/// An engine with scripted images.
 pub(crate) struct FakeEngine {
-    /// Errors by image; every other image is there.
+    /// Errors by image; every other image exists.
     pub(crate) missing: Mutex<BTreeMap<String, Error>>,
     /// While it is held, nothing becomes ready.
     pub(crate) hold: Mutex<Option<Arc<Notify>>>,
     /// The runs so far, in the order they started.
     pub(crate) runs: Arc<Mutex<Vec<Arc<FakeRun>>>>,
-    /// What the images are.
+    /// The images' kind.
     pub(crate) kind: Mutex<WorkloadKind>,
-    /// What health checks of new runs say, if they fail.
+    /// The output of new runs' failing health checks.
     pub(crate) ails: Mutex<Option<&'static str>>,
     /// The images that are compiled.
     pub(crate) compiled: Mutex<BTreeSet<Digest>>,
@@ -227,7 +227,7 @@ impl Default for FakeEngine {
     }
 }
 
-/// The test's side of a fake engine is its own: the worker has this one.
+/// The worker's handle to a fake engine that the test also holds.
 pub(crate) struct Shared(pub(crate) Arc<FakeEngine>);
 
 struct FakeReady {

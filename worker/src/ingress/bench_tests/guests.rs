@@ -9,13 +9,13 @@ use skep_runtime::{Network, Output, OutputStream, Plan, Runtime, RuntimeConfig, 
 
 use super::*;
 
-/// What runs the guests of `cargo xtask guests`.
+/// Runs the guests of `cargo xtask guests`.
 pub(super) struct Guests {
     runtime: Runtime,
     _cache: tempfile::TempDir,
 }
 
-/// What a guest said.
+/// A guest's output.
 #[derive(Default)]
 pub(super) struct Said(Mutex<String>);
 

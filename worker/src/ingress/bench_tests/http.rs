@@ -12,7 +12,7 @@ use super::*;
 use crate::ingress::http_tests::http_route;
 use crate::tasks::engine::Running;
 
-/// Clients that ask without a pause, each on a connection of its own.
+/// Closed-loop clients, each with its own connection.
 const CLIENTS: usize = 32;
 
 /// Starts a task that says hello.
@@ -29,7 +29,7 @@ async fn ask(client: &mut SendRequest<Empty<Bytes>>) {
     answer.into_body().collect().await.expect("a body");
 }
 
-/// Has clients ask a port for one round.
+/// Loads a port for one round.
 pub(super) async fn measure(port: u16) -> Measured {
     let begin = Instant::now();
     let mut asking = Vec::new();
@@ -54,8 +54,8 @@ pub(super) async fn measure(port: u16) -> Measured {
     Measured::each(times, begin.elapsed())
 }
 
-/// A published port, beside the same task on whole connections, where hyper serves the accepted socket
-/// and nothing stands between.
+/// A published port, beside the same task on whole connections, where hyper serves the accepted
+/// socket directly.
 pub(super) async fn compare_local(task: &Arc<dyn Running>) {
     let mut world = world();
     let network = world.join(1);

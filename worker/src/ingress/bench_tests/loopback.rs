@@ -1,4 +1,4 @@
-//! What the machine's own programs have of its loopback: TCP, in clear or under TLS.
+//! The native loopback baseline: TCP, with or without TLS.
 
 use rustls::pki_types::ServerName;
 use skep_api::Id;
@@ -10,7 +10,7 @@ use crate::mesh::Passport as _;
 use crate::mesh::tests::{Authority, ONE, TWO};
 use crate::tasks::engine::Stream;
 
-/// TLS between two sides that both show a certificate, as nodes do.
+/// Mutual TLS, as between nodes.
 #[derive(Clone)]
 pub(super) struct Tls {
     acceptor: TlsAcceptor,

@@ -1,7 +1,7 @@
-//! What the way from a client to a task costs, and from task to task: `cargo xtask bench network`.
+//! The cost of client-to-task and task-to-task traffic: `cargo xtask bench network`.
 //!
-//! Each row stands beside what could be in its place at best, measured in turn with it in the same run:
-//! the machine may be busy with other things.
+//! Each row is compared with a best-case baseline. They alternate in one run, since the machine may
+//! have other load.
 #![expect(clippy::print_stdout, reason = "a measurement is there to be read")]
 
 mod guests;
@@ -20,17 +20,17 @@ use super::*;
 const ROUNDS: usize = 21;
 const ROUND: Duration = Duration::from_millis(400);
 
-/// What was measured of one thing in one round.
+/// One round's measurement.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 struct Measured {
-    /// How much a second.
+    /// Per second.
     rate: f64,
-    /// How long the slowest of a hundred took, where many things were done.
+    /// The p99 latency, if there were many operations.
     slow: Option<Duration>,
 }
 
 impl Measured {
-    /// So many things in that time, each of which took so long.
+    /// From individual durations and the total time.
     fn each(mut times: Vec<Duration>, took: Duration) -> Self {
         times.sort();
         let slow = times.get(times.len() * 99 / 100).copied();
@@ -44,7 +44,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Measures ours and the other in turn, and prints both, with the ratio of their rates.
+/// Measures Skep and the baseline in turn, and prints both, with the ratio of their rates.
 async fn compare(
     what: &str,
     (ours, other): (&str, &str),
@@ -75,7 +75,7 @@ async fn compare(
     println!("  {:42} {ratio:10.2}   {goal}", "ratio");
 }
 
-/// Whose turn it is.
+/// The side measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Whose {
     Ours,

@@ -35,7 +35,7 @@ pub(super) async fn compare_requests(task: &Arc<dyn Running>) {
     compare(what, names, "goal: 0.8", async |whose| measure(whose.of(ports)).await).await;
 }
 
-/// Leads each connection to the task over a connection of its own, encrypted; answers the port.
+/// Proxies each connection to the task over its own TLS connection; returns the port.
 async fn proxies(task: Arc<dyn Running>) -> u16 {
     let ((front, port), (back, back_port), tls) = (listen().await, listen().await, Tls::new());
     let behind = tls.clone();

@@ -1,4 +1,4 @@
-//! Connections from task to task: how fast they are made, and how many bytes they carry.
+//! Task-to-task connections: setup rate and throughput.
 
 use skep_runtime::{Connection, Listener, Network as _};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,7 +11,7 @@ use crate::fabric::tests::{FRONT, accept, assignment, at, named, table};
 use crate::mesh::tests::{ONE, TWO, World};
 use crate::tasks::engine::Stream;
 
-/// What is written at once, by guests too.
+/// The write size, for guests too.
 const BLOCK: usize = 64 << 10;
 /// How many MiB one round carries.
 const MIB: usize = 256;
@@ -25,7 +25,7 @@ struct Tasks {
     far: Arc<TaskNetwork>,
 }
 
-/// Whom web calls, and what is like it over the machine's loopback.
+/// The task that web calls, and its loopback baseline.
 struct Called<'a> {
     what: &'static str,
     last: u8,
@@ -61,8 +61,8 @@ impl Tasks {
     }
 }
 
-/// Connects, sends a byte there and one back, and goes, one after the other. Without the sandboxes
-/// around, which cost the same wherever the other task is.
+/// Sequentially connects, exchanges one byte and closes. Excludes the sandboxes, whose cost does
+/// not depend on the peer's location.
 pub(super) async fn compare_connections() {
     let tasks = Tasks::new();
     for Called { what, last, network, other, tls } in tasks.called() {
@@ -98,7 +98,7 @@ async fn greet(mut near: impl Stream, mut far: impl Stream) {
     assert_eq!(near.read_u8().await.expect("read"), b'!');
 }
 
-/// One stream from guest to guest, as fast as `std::net` takes and gives it.
+/// One stream from guest to guest, as fast as `std::net` allows.
 pub(super) async fn compare_bytes(guests: &Guests) {
     let tasks = Tasks::new();
     for Called { what, last, network, other, tls } in tasks.called() {

@@ -68,7 +68,7 @@ async fn a_published_port_leads_datagrams_to_another_node_and_back() {
     let got = in_time("an answer", client.recv_from(&mut buffer)).await.expect("received");
     assert_eq!((&buffer[..got.0], got.1), (&b"answer"[..], entrance.local_addr().expect("bound")));
 
-    // Nobody but the task that was asked speaks through the port, and to nobody who did not ask.
+    // Only the addressed task can reply through the port, and only to its clients.
     let stranger = UdpSocket::bind(("127.0.0.1", 0)).await.expect("binds");
     let other = stranger.local_addr().expect("an address");
     let two = &world.sides[&TWO].links;

@@ -1,11 +1,11 @@
-//! What goes over TCP, because UDP does not come through.
+//! The TCP fallback when UDP is blocked.
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 
-/// A way to a node that lets TCP through and nothing else.
+/// A path to a node that allows only TCP.
 async fn firewall(world: &World, node: u128) -> PeerNode {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("listens");
     let addr = listener.local_addr().expect("an address");
@@ -56,8 +56,8 @@ async fn where_udp_is_blocked_connections_and_datagrams_go_over_tcp() {
         assert_eq!(answer.expect("the socket is open").peer, at(FRONT, 20, 53));
     }
 
-    // Node two answered over a link: it is taken from then on. What was open over TCP stays, and breaks
-    // as a link does when the node is removed.
+    // Once node two responds over a link, that link is used. Open TCP connections remain, and break
+    // like a link when the node is removed.
     let (near, far) = pair().await;
     assert!(world.sides[&ONE].links.connection_to(TWO).is_some());
     drop((near, far));

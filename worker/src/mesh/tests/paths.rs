@@ -13,7 +13,7 @@ use super::*;
 struct Faults {
     /// Datagrams of this length and more are lost; none if it is zero.
     too_long: AtomicUsize,
-    /// Every so many datagrams one is lost; none if it is zero.
+    /// Every Nth datagram is lost; none if zero.
     loss_period: AtomicUsize,
     datagrams: AtomicUsize,
     /// New TCP connections get no response.

@@ -14,7 +14,7 @@ use crate::tasks::engine::{Running, Visit};
 
 const PORT: u16 = 8080;
 
-/// api, which is published at 80, and answers http.
+/// api, which is published at 80, and serves HTTP.
 fn serve(world: &World, run: Arc<dyn Running>) -> TaskNetwork {
     let port = PortConfig { published: 80, target: PORT, ..PortConfig::default() };
     let api = Assignment { ports: vec![port], ..assignment(21, &[FRONT]) };
@@ -76,7 +76,7 @@ async fn a_request_is_answered_whole_or_comes_back() {
     assert_eq!((load.calls.total(), load.failures), (5, 5));
 }
 
-/// A task that never answers, and tells when nobody waits any more.
+/// A task that never responds, and signals cancellation.
 struct Hangs(Arc<Notify>);
 
 struct Waited(Arc<Notify>);

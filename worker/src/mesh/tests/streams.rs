@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What `call` says to a task of node two, from node one.
+/// The result of a call from node one to a task of node two.
 async fn call(world: &World, call: Call) -> Result<(), NetworkError> {
     in_time("a call", world.sides[&ONE].links.open(Id::from_u128(TWO), call)).await.map(drop)
 }
@@ -80,7 +80,7 @@ async fn what_breaks_on_one_side_breaks_on_the_other() {
     near.pipe.reset();
     assert!(is_reset(&mut far).await);
 
-    // The swarm goes on without node one: its connections break at once, and it gets no others.
+    // Node one is removed: its connections break at once, and it gets no others.
     let (mut near, mut far) = pair().await;
     let removed = PeerNode { node: Id::from_u128(ONE), place: PeerPlace::Removed };
     world.introduce(TWO, &[removed]);

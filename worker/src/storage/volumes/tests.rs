@@ -1,4 +1,4 @@
-//! Real folders: what is kept, what is refused, what goes.
+//! Keeping, refusing and removing real volumes.
 
 use super::*;
 
@@ -132,7 +132,7 @@ fn no_path_leads_out_of_a_volume() {
 async fn a_volume_of_any_depth_is_removed() {
     let (root, volumes) = volumes();
     let (dir, _) = volumes.open_named("deep", None).expect("made");
-    // Deeper than a path can name, and than there are descriptors for.
+    // Deeper than the limits on path length and descriptors.
     let mut at = dir;
     for _ in 0..3000 {
         at.create_dir("d").expect("made");

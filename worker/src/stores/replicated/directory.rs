@@ -261,7 +261,7 @@ pub fn holds_replicated_stores(root: &Path) -> bool {
     matches!(read(&root.join("replicas/member")), Ok(Disk::Intact(_)))
 }
 
-/// Returns when the member cannot go on with its files.
+/// Returns when the member cannot continue with its files.
 async fn failure(member: Option<Arc<Member>>) -> (Owner, GroupError) {
     let Some(member) = member else { return std::future::pending().await };
     tokio::select! {

@@ -182,7 +182,7 @@ impl Replicas {
         }
     }
 
-    /// Reports all stores, and follows the answer. Returns whether managers have decided.
+    /// Reports all stores, and acts on the response. Returns whether managers have decided.
     async fn report_stores(&self, member: &Member, term: Term) -> StoreResult<bool> {
         let mut stores = member.list();
         let jobs = member.jobs.borrow().clone();

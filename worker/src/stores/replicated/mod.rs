@@ -12,7 +12,7 @@
 //! | `machine`, `entry`, `snapshot` | the state machine |
 //! | `copy`, `index` | its files |
 //!
-//! A node that is no member has no file, thread, timer or connection for them.
+//! A non-member has no file, thread, timer or connection for them.
 
 mod client;
 mod copy;

@@ -16,7 +16,7 @@ use super::index::{Index, Owner};
 use super::member::{Member, describe_files};
 use super::{Replicas, on_disk};
 
-/// How long managers may take to answer.
+/// How long managers may take to respond.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the leader looks at its followers, and a report is repeated until it shows.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);

@@ -34,7 +34,7 @@ use crate::stores::database::blocking;
 const STATEMENT_TIME_MAX: Duration = Duration::from_millis(20);
 /// For what a commit does before it writes, such as merging a full-text index.
 const PREPARATION_TIME_MAX: Duration = Duration::from_secs(1);
-/// The memory that beginning and committing need is no task's, so that no task can fail them.
+/// The memory that beginning and committing need belongs to no task, so that none can fail them.
 const MEMORY_OWNER: &str = "batches";
 
 /// At most one write per session.

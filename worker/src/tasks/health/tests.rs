@@ -1,4 +1,4 @@
-//! What is asked, over connections in memory to a task that answers as the test says.
+//! Health probes over in-memory connections to a scripted task.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::fabric::Fabric;
 use crate::mesh::Alone;
 use crate::tasks::engine::{Stream, Visit};
 
-/// Answers a request with that text, whatever it was.
+/// Responds to any request with this text.
 struct Page(&'static str, WorkloadKind);
 
 #[async_trait]
@@ -133,7 +133,7 @@ async fn a_server_is_asked_for_a_connection_where_it_listens() {
     assert_eq!(silent.ask(&Probe::Default).await, listens_nowhere);
     let _other = silent.member.listen(([127, 0, 0, 1], 5432).into()).expect("listens");
     assert_eq!(silent.ask(&Probe::Default).await, Ok(()));
-    // What the service publishes counts first.
+    // A published port takes precedence.
     let silent = patient(WorkloadKind::Command, "", &[80]);
     let _other = silent.member.listen(([0, 0, 0, 0], 5432).into()).expect("listens");
     let answer = silent.ask(&Probe::Default).await;

@@ -1,4 +1,4 @@
-//! A worker with a fake engine and fake managers: what it does and what it tells.
+//! A worker with a fake engine and fake managers: its actions and reports.
 
 mod offline;
 mod stopping;
@@ -72,7 +72,7 @@ impl Swarm {
         self.managers.assign(Assignments { kind, set, remove: Vec::new() });
     }
 
-    /// Waits until managers were told of that state of a task.
+    /// Waits until a task is reported in this state.
     async fn reaches(&self, task: u128, state: TaskState) -> TaskStatus {
         let task = Id::from_u128(task);
         let is_it = |r: &TaskReport| r.task == task && r.status.state == state;
@@ -172,7 +172,7 @@ async fn a_held_task_is_ready_and_starts_when_it_is_wanted() {
     assert_eq!(swarm.runs(), 1);
 }
 
-/// A task of a command whose health is asked for every millisecond.
+/// A task of a command whose health is checked every millisecond.
 fn checked(id: u128) -> Assignment {
     let often = Duration::from_millis(1);
     let mut task = assignment(id, TaskState::Running);
@@ -367,8 +367,8 @@ async fn tasks_run_on_without_managers_and_what_became_of_them_is_told_later() {
     swarm.managers.away.store(true, Ordering::SeqCst);
     swarm.managers.hang_up();
     swarm.run(0).end(Outcome::Exited(3));
-    // Managers that come back have forgotten what they were told: the other task is told again.
-    // Which of the two was started first, and so is the one that ended, is not said.
+    // Returning managers have lost the reports, so the other task is reported again. Which of the
+    // two started first, and so ended, is unspecified.
     let before = swarm.managers.batches().concat().len();
     swarm.managers.away.store(false, Ordering::SeqCst);
     let again = |told: &[TaskReport]| {

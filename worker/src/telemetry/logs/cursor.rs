@@ -64,7 +64,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// The next line that matches; none at the end of what there is now.
+    /// The next line that matches; none at the current end.
     pub(super) fn next(&mut self, options: &LogOptions) -> io::Result<Option<LogLine>> {
         loop {
             if let Some(file) = self.files.front_mut()

@@ -51,7 +51,7 @@ struct Backlog {
 }
 
 impl Journal {
-    /// Fails if nobody listens there.
+    /// Fails if nothing listens there.
     pub(super) fn open(path: &Path, task: &Assignment, tag: &str) -> Result<Self, Error> {
         connect(path).map_err(|error| {
             let text = format!(

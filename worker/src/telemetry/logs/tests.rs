@@ -1,4 +1,4 @@
-//! What is written is read back: in order, across rotation, restarts and followers.
+//! Logs are read back: in order, across rotation, restarts and followers.
 
 use futures_util::StreamExt;
 use skep_api::Grant;
@@ -145,7 +145,7 @@ async fn a_service_says_how_much_is_kept_of_its_tasks() {
         kept.len()
     };
     let five = lines(5, 0).await;
-    // Of what was there before, the rest goes.
+    // The excess older files are deleted.
     assert!(five > 4 * lines(1, 200).await);
 }
 
@@ -311,7 +311,7 @@ async fn lines_go_with_their_task() {
     }
     logs.remove(task(1));
     assert_eq!(read(&logs, services(), LogOptions::default()).await.len(), 2);
-    // After a restart, what no manager lists is left over.
+    // After a restart, unassigned tasks' logs remain.
     let logs = open(root.path(), 1 << 20);
     std::fs::create_dir(root.path().join("not-a-task")).expect("made");
     logs.know(task(2), service());
@@ -324,7 +324,7 @@ async fn lines_go_with_their_task() {
 async fn a_disk_that_takes_nothing_stops_no_task() {
     let (root, logs) = logs(1 << 20);
     let log = logs.writer(task(1), service(), LogFiles::default());
-    // A file where the task's folder should be: no line can be written.
+    // A file where the task's directory should be: no line can be written.
     std::fs::write(root.path().join(task(1).to_string()), b"").expect("written");
     out(&log, "lost");
     std::fs::remove_file(root.path().join(task(1).to_string())).expect("removed");

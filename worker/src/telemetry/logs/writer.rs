@@ -68,7 +68,7 @@ impl TaskLog {
         Self { dir, limits, task, service, followers, state: Mutex::default() }
     }
 
-    /// Writes a line. A line that can't be written is lost: the task must go on.
+    /// Writes a line. A line that can't be written is lost: the task must continue.
     pub(super) fn write(&self, stream: LogStream, text: &[u8]) {
         let mut state = self.state.lock();
         let now = clock::now();
@@ -140,7 +140,7 @@ impl Output for TaskLog {
     }
 }
 
-/// The names of a task's files, in the order they were written. None if it has no folder.
+/// The names of a task's files, in the order they were written. Empty without a directory.
 pub(super) fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

@@ -1,4 +1,4 @@
-//! A collector that is not always there.
+//! An intermittent collector.
 
 use std::convert::Infallible;
 
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::testing::clock::advance_in_small_steps;
 
-/// Answers with these, the last one first, then takes all; says what it was asked.
+/// Responds with these statuses, last first, then accepts all; records the requests.
 async fn collector(answers: Vec<StatusCode>) -> (String, mpsc::UnboundedReceiver<(String, Bytes)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let address = format!("http://{}/", listener.local_addr().expect("an address"));
@@ -52,7 +52,7 @@ fn record(text: &str) -> LogRecord {
     LogRecord { body: Some(AnyValue { value }), ..LogRecord::default() }
 }
 
-/// A span and a line in the bytes that OpenTelemetry's own library for Python makes of them.
+/// A span and a log line as encoded by OpenTelemetry's Python library.
 const TRACES: &str = "0a790a170a150a0c736572766963652e6e616d6512050a03776562125e0a090a04736b6570120131\
     12510a10010101010101010101010101010101011208020202020202020222080303030303030303\
     2a0347455430023904000000000000004105000000000000004a080a0163120318f4037a0612026e\

@@ -1,11 +1,11 @@
-//! A worker that starts while no manager is in reach.
+//! A worker that starts while no manager is reachable.
 
 use std::sync::atomic::AtomicU64;
 
 use super::*;
 use crate::storage::assignment_cache::Keep;
 
-/// What a test's node takes for the time, in seconds.
+/// The test node's clock, in seconds.
 type Hour = Arc<AtomicU64>;
 
 /// Starts a node whose managers are away.
@@ -15,7 +15,7 @@ fn start_alone(root: tempfile::TempDir, hour: &Hour) -> Swarm {
     Swarm::start_with(root, clock, |managers| managers.away.store(true, Ordering::SeqCst))
 }
 
-/// A task that reads secret 5, which may be lent for so many seconds.
+/// A task that reads secret 5, which may be cached for `lent` seconds.
 fn reads(id: u128, lent: Option<u64>) -> AssignmentItem {
     let mut task = assignment(id, TaskState::Running);
     let source = FileSource::Secret(Id::from_u128(5));
@@ -29,7 +29,7 @@ fn all() -> Vec<AssignmentItem> {
     vec![wanted(1), reads(2, None), reads(3, Some(1000)), secret]
 }
 
-/// Waits until the tasks here are in these states, by their ids; answers what they wait for.
+/// Waits until the tasks here are in these states, by their ids; returns what they wait for.
 async fn here(swarm: &Swarm, expected: [TaskState; 3]) -> Vec<String> {
     let limit = Instant::now() + Duration::from_secs(120);
     loop {
@@ -98,7 +98,7 @@ async fn secrets_that_were_lent_are_of_no_use_when_their_time_is_over() {
     };
     assert_eq!(secrets(), 1);
 
-    // The clock stands, the time goes on all the same: the third runs for as long as is left.
+    // The calendar is frozen but time passes: the third runs for the remaining period.
     hour.store(5985, Ordering::SeqCst);
     let swarm = start_alone(swarm.root, &hour);
     let limit = Instant::now() + Duration::from_secs(120);
@@ -111,7 +111,7 @@ async fn secrets_that_were_lent_are_of_no_use_when_their_time_is_over() {
     swarm.worker.stop(Parting::Silent).await;
     assert_eq!(secrets(), 0, "it is erased");
 
-    // Nor is it of use again when the clock goes back.
+    // Setting the clock back does not revive it.
     hour.store(0, Ordering::SeqCst);
     let swarm = start_alone(swarm.root, &hour);
     here(&swarm, [Running, Assigned, Assigned]).await;
