@@ -103,7 +103,7 @@ impl Site {
     }
 
     fn visit(&self, name: &str, arrived: Instant) -> Result<Visit> {
-        // Like the page, it repeats a request that the node could not serve.
+        // Like the web UI, it repeats a request that the node could not serve.
         let call = |path: &str, rest: &str| {
             let body = format!(r#"{{"token":"{}"{rest}}}"#, self.token);
             wait_for(path, || self.https("console", path, Some(&body)), |_| true)
