@@ -137,7 +137,7 @@ mod tests {
             (7, "idle=60s,max=5", Some((9, 9)), (7, false)),
             (0, "idle=60s", None, (0, true)),
             (0, "idle=60s", Some((1, 9)), (1, false)),
-            // Written since it fell asleep.
+            // Updated since it went idle.
             (2, "idle=60s", Some((0, 4)), (2, false)),
             (0, "idle=60s", Some((0, 4)), (0, true)),
         ] {

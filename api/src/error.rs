@@ -7,13 +7,13 @@ use std::fmt;
 pub enum ErrorKind {
     /// The request breaks a rule. gRPC INVALID_ARGUMENT, HTTP 400.
     InvalidArgument,
-    /// There is no such thing. gRPC NOT_FOUND, HTTP 404.
+    /// The object does not exist. gRPC NOT_FOUND, HTTP 404.
     NotFound,
     /// The name is taken. gRPC ALREADY_EXISTS, HTTP 409.
     AlreadyExists,
     /// Not now: something else must happen first. gRPC FAILED_PRECONDITION, HTTP 400.
     FailedPrecondition,
-    /// The caller may not. gRPC PERMISSION_DENIED, HTTP 403.
+    /// Not permitted. gRPC PERMISSION_DENIED, HTTP 403.
     PermissionDenied,
     /// This swarm does not do that. gRPC UNIMPLEMENTED, HTTP 501.
     Unimplemented,
@@ -21,7 +21,7 @@ pub enum ErrorKind {
     Unavailable,
     /// The caller read an older version than is stored. gRPC ABORTED, HTTP 500 as in Swarm.
     OutOfSequence,
-    /// Something broke on our side. gRPC INTERNAL, HTTP 500.
+    /// An internal failure. gRPC INTERNAL, HTTP 500.
     Internal,
 }
 
@@ -80,12 +80,12 @@ impl Error {
         Self::new(ErrorKind::InvalidArgument, message)
     }
 
-    /// Something that is not there.
+    /// A missing object.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::NotFound, message)
     }
 
-    /// Something that broke on our side.
+    /// An internal failure.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Internal, message)
     }

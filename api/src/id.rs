@@ -1,8 +1,8 @@
 //! Ids: 128 bits, written as 25 characters of base 36, as Swarm writes its own.
 //!
-//! The upper half is random: people tell ids apart by their first characters. The lower half counts,
-//! and ids order by it. A store of a million tasks would else keep each one that comes or goes in
-//! another corner of every index.
+//! The upper half is random, since users tell IDs apart by their first characters. The lower half
+//! is a counter and defines the order. Otherwise each of a million tasks would be inserted or
+//! removed at a random position in every index.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -16,7 +16,7 @@ use rand_core::{Rng, SeedableRng};
 /// Characters of a written id. 36^25 is a little more than 2^128.
 const ID_LEN: usize = 25;
 
-/// The id of a `T`. Those of one generator order as it made them.
+/// The ID of a `T`. IDs of one generator sort in creation order.
 //
 // In two halves, the high one first: a `u128` is aligned to 16 bytes, and a store of a million tasks
 // keeps ids beside smaller things a dozen million times.
@@ -130,7 +130,7 @@ impl<T> FromStr for Id<T> {
     }
 }
 
-/// Makes ids. The same seed gives the same ids: decisions must repeat byte for byte.
+/// Generates IDs. The same seed gives the same ids: decisions must repeat byte for byte.
 #[derive(Debug, Clone)]
 pub struct IdGen {
     random: ChaCha12Rng,

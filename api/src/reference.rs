@@ -3,7 +3,7 @@
 /// A name of an image, in its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reference<'a> {
-    /// The registry, `localhost:5000`. What stands before the first slash is one if it has a dot, a
+    /// The registry, `localhost:5000`. The part before the first slash is one if it has a dot, a
     /// colon or a capital letter, or is `localhost`.
     pub host: Option<&'a str>,
     /// `team/web`.
@@ -22,7 +22,7 @@ impl<'a> Reference<'a> {
     /// How many digits a digest has at least.
     const DIGITS_MIN: usize = 32;
 
-    /// The parts of a text, if the grammar has it. How long a name may be is not a part of that.
+    /// Splits a name that matches the grammar. The name's length is not checked.
     pub fn parse(text: &'a str) -> Option<Self> {
         let ((name, tag), (_, digest)) = (Self::split_tag(text), cut(text, '@'));
         let (host, path) = match name.split_once('/') {
@@ -75,7 +75,7 @@ fn is_host(text: &str) -> bool {
     name.split('.').all(is_label) && port.is_none_or(is_port)
 }
 
-/// Small letters and digits, between which `.`, `_`, `__` or any number of `-` may stand.
+/// Lower-case letters and digits, separated by `.`, `_`, `__` or any number of `-`.
 fn is_part(text: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let mut between = text.split(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit());

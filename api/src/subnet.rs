@@ -1,4 +1,4 @@
-//! Blocks of IPv4 addresses: what networks take their addresses from.
+//! The IPv4 subnets of networks.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -35,13 +35,13 @@ impl Subnet {
         Ipv4Addr::from_bits(self.base | !mask(self.bits))
     }
 
-    /// Its size, as the number of bits that all its addresses begin with.
+    /// Its prefix length.
     pub const fn bits(self) -> u8 {
         self.bits
     }
 
-    /// The addresses that can be given out: not the network's own, not the first, which is the
-    /// gateway's in Swarm, not the last.
+    /// The allocatable addresses: all except the network address, the first (Swarm's gateway) and
+    /// the last.
     pub fn hosts(self) -> Option<(Ipv4Addr, Ipv4Addr)> {
         let first = self.base.checked_add(2)?;
         let last = self.last().to_bits().checked_sub(1)?;

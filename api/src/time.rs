@@ -59,13 +59,13 @@ impl Time {
         self.0
     }
 
-    /// This moment and `by` more; stops at the end of time instead of wrapping.
+    /// Adds `by`, saturating.
     #[must_use]
     pub fn after(self, by: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// How long it is from `earlier` to this moment; zero if `earlier` is later.
+    /// The time since `earlier`; zero if that is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -78,7 +78,7 @@ pub struct Skew {
 }
 
 impl Skew {
-    /// From the nanoseconds that it is ahead; fewer than none if it is behind.
+    /// From the nanoseconds that it is ahead; negative if it is behind.
     pub const fn from_nanos_ahead(ahead_nanos: i64) -> Self {
         Self { ahead_nanos }
     }
@@ -88,7 +88,7 @@ impl Skew {
         self.ahead_nanos
     }
 
-    /// That of a clock which shows `shown` while the other one shows `right`.
+    /// The skew of a clock that shows `shown` when the reference shows `right`.
     pub fn between(shown: Time, right: Time) -> Self {
         let ahead = i128::from(shown.0) - i128::from(right.0);
         let limit = if ahead < 0 { i64::MIN } else { i64::MAX };

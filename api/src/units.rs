@@ -33,7 +33,7 @@ impl Bytes {
 }
 
 /// As Docker reads sizes: a number, then `b`, `k`, `m`, `g`, `t` or `p` (powers of 1024), with an
-/// optional `b` or `ib` behind, in either case; fractions are cut.
+/// optional `b` or `ib` suffix, in either case; fractions are cut.
 impl FromStr for Bytes {
     type Err = ParseUnitError;
 

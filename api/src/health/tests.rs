@@ -1,4 +1,4 @@
-//! One line a test as people write it.
+//! One check per line, as users write it.
 
 use super::*;
 
