@@ -7,7 +7,7 @@ use skep_api::{Digest, Id};
 
 use crate::WireError;
 
-/// A message that must be there.
+/// A required message.
 pub(crate) fn message<P, D>(field: &'static str, value: Option<P>) -> Result<D, WireError>
 where
     D: TryFrom<P, Error = WireError>,
@@ -15,7 +15,7 @@ where
     value.ok_or(WireError::Missing { field })?.try_into()
 }
 
-/// A message that may be there.
+/// An optional message.
 pub(crate) fn optional<P, D>(value: Option<P>) -> Result<Option<D>, WireError>
 where
     D: TryFrom<P, Error = WireError>,
@@ -23,7 +23,7 @@ where
     value.map(D::try_from).transpose()
 }
 
-/// Messages in a row; the first bad one is the error.
+/// Repeated messages; the first bad one is the error.
 pub(crate) fn list<P, D>(values: Vec<P>) -> Result<Vec<D>, WireError>
 where
     D: TryFrom<P, Error = WireError>,

@@ -1,4 +1,4 @@
-//! Grants: all that one task may touch.
+//! Grants: everything that a task may access.
 
 use std::time::Duration;
 

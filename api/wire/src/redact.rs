@@ -124,7 +124,7 @@ impl fmt::Debug for pb::Assignment {
     }
 }
 
-/// Of these nothing is printed but which message it is: keys, tokens, and what goes with them.
+/// Only the message name is printed for these: keys, tokens and related data.
 macro_rules! nothing_of {
     ($($message:ident),+ $(,)?) => {$(
         impl fmt::Debug for pb::$message {
@@ -185,7 +185,7 @@ mod tests {
         assert!(!print.contains("hunter2"), "{print}");
     }
 
-    /// Its size is told in its place.
+    /// Its size is printed instead.
     fn assert_hidden(print: &str) {
         assert_absent(print);
         assert!(print.contains("<7 bytes>"), "{print}");

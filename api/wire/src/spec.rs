@@ -237,7 +237,7 @@ impl From<&UpdateConfig> for pb::UpdateConfig {
     }
 }
 
-/// The only number that is not equal to itself is refused: specs are compared.
+/// NaN is rejected, because specs are compared.
 impl TryFrom<pb::UpdateConfig> for UpdateConfig {
     type Error = WireError;
 

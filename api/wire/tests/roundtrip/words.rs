@@ -1,4 +1,4 @@
-//! Any value of the words that cross the wire.
+//! Arbitrary values of the wire's domain types.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,4 @@
-//! All that a task may touch.
+//! Arbitrary grants.
 
 use super::*;
 
