@@ -1,4 +1,4 @@
-//! Times as Docker's tables tell them: how long ago, roughly.
+//! Approximate relative times, as in Docker's tables.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

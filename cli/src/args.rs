@@ -1,7 +1,6 @@
 //! The command line: Docker's grammar, verb by verb.
 //!
-//! Doc comments here are the help texts. What Docker's client calls a flag is called the same here;
-//! defaults are Swarm's.
+//! Doc comments here are the help texts. Flags have Docker's names; defaults are Swarm's.
 
 mod access;
 mod backup;

@@ -16,7 +16,7 @@ use crate::error::{CliError, CliResult};
 use crate::out;
 use crate::user_file::{decode, read_bounded};
 
-/// The ports a single flag may stand for: the longest range there is.
+/// The most ports per flag: the longest possible range.
 const RANGE_MAX: u16 = u16::MAX;
 
 /// Reads `[[address:]published:]target[/protocol]`, ranges too, or

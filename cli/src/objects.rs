@@ -67,7 +67,7 @@ async fn create(
     out::line(&created.into_inner().id)
 }
 
-/// Gives one another content, and waits for the services that use it.
+/// Replaces the content, and waits for the services that use it.
 async fn rotate(
     client: &Client,
     kind: Kind,

@@ -11,7 +11,7 @@ use skep_template::Template;
 use crate::error::{CliError, CliResult, Errors};
 use crate::escape;
 
-/// Writes a line. A reader that has gone away (`| head`) ends the command without a word.
+/// Writes a line. A reader that has gone away (`| head`) ends the command silently.
 pub(crate) fn line(text: &str) -> CliResult<()> {
     raw(format!("{}\n", escape::block(text)).as_bytes())
 }
@@ -25,7 +25,7 @@ pub(crate) fn raw(bytes: &[u8]) -> CliResult<()> {
     }
 }
 
-/// A line for the person, not for the pipe.
+/// Writes a line to standard error.
 pub(crate) fn note(text: &str) {
     // Nothing is left to be done when standard error is closed.
     let _ = writeln!(std::io::stderr().lock(), "{}", escape::block(text));
@@ -77,7 +77,7 @@ pub(crate) fn row<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Val
 }
 
 impl List {
-    /// Prints the list as `--format` and `-q` want it.
+    /// Prints the list according to `--format` and `-q`.
     pub(crate) fn print(mut self, format: Option<&str>, quiet: bool) -> CliResult<()> {
         for row in &mut self.rows {
             row.sort_keys();

@@ -40,7 +40,7 @@ fn show(pb::OpenPageResponse { url, code }: pb::OpenPageResponse) -> CliResult<(
     if cfg!(target_os = "macos") || has_desktop {
         let mut browser = Command::new(opener);
         browser.arg(&address).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        // Where no browser can be opened, the address is there to be clicked.
+        // Without a browser, the user can still click the address.
         let _ = browser.spawn();
     }
     Ok(())

@@ -22,7 +22,7 @@ pub(super) async fn run(client: &Client, args: &ListArgs, name: &str) -> CliResu
         .rev()
         .map(|revision| {
             let version = revision.version.to_string();
-            // The star is for people: neither `-q` nor a template shows it.
+            // The star is for tables: neither `-q` nor a template shows it.
             let shown = if revision.current && starred { format!("{version} *") } else { version };
             row([
                 ("Version", shown.into()),
@@ -38,7 +38,7 @@ pub(super) async fn run(client: &Client, args: &ListArgs, name: &str) -> CliResu
         .print(args.format.as_deref(), args.quiet)
 }
 
-/// Goes back to an earlier spec, the one before the current one if no version is named.
+/// Rolls back to the named version, or else to the previous spec.
 pub(super) async fn rollback(
     client: &Client,
     name: &str,

@@ -9,8 +9,7 @@ use crate::error::{CliError, CliResult, Errors};
 use crate::progress::{self, After};
 use crate::{out, spec};
 
-/// Sets the number of tasks of several services; what one can't be given keeps the others from
-/// nothing. Then waits for each.
+/// Scales several services, continuing after a failure. Then waits for each.
 pub(super) async fn run(client: &Client, waiting: Waiting, scales: &[String]) -> CliResult<()> {
     let wanted = scales.iter().map(|scale| parse(scale)).collect::<CliResult<Vec<_>>>()?;
     let (mut errors, mut scaled) = (Errors::default(), Vec::new());

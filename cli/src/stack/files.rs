@@ -1,4 +1,4 @@
-//! Compose files: found, read, and understood.
+//! Finds and loads compose files.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ impl ReadFile for BeforeBuild {
     }
 }
 
-/// What compose files say, and where they were found.
+/// Loaded compose files, and where they were found.
 pub(super) struct Found {
     pub(super) loaded: Loaded,
     /// The base directory of relative paths.

@@ -125,8 +125,8 @@ async fn follow(client: &Client, mut screen: Screen, nodes: u64) -> CliResult<pb
     }
 }
 
-/// How far a rotation is. Nodes trust the new root alone once all have a certificate of it: then
-/// managers count no longer, and all `nodes` there are have changed over.
+/// A rotation's progress. Once all nodes have a new certificate, they trust only the new root and
+/// managers stop counting, so all `nodes` are done.
 pub(super) fn lines(root: &pb::RootCaState, nodes: u64) -> Vec<Line> {
     // Of the text, as Docker's client has it.
     let digest = skep_api::Digest(Sha256::digest(root.cert.as_bytes()).into());

@@ -1,4 +1,4 @@
-//! The terminal, while it is one page that changes.
+//! The full-screen terminal.
 
 use std::fmt::Write;
 use std::io::{self, Read};
@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::tables::{Line, Look};
 use crate::escape;
 
-/// Keys that wait to be heeded.
+/// The key queue's length.
 const KEYS_MAX: usize = 16;
 
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
