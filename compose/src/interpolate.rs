@@ -27,8 +27,7 @@ pub(crate) fn interpolate(
     )
 }
 
-/// The same by the rules of the compose specification: variables nest, and what a text is read as is
-/// found out later.
+/// The same for the compose specification: variables nest, and casts happen later.
 pub(crate) fn interpolate_spec(
     root: Value,
     variables: &BTreeMap<String, String>,
@@ -76,7 +75,7 @@ pub(crate) enum Cast {
     Boolean,
 }
 
-/// Where texts are read as something else.
+/// Where strings are cast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Casts {
     /// Where Docker's client does so, after a substitution.
@@ -117,7 +116,7 @@ const CASTS: &[(&str, Cast)] = &[
     ("configs.*.external", Cast::Boolean),
 ];
 
-/// Where texts are read as something else by the compose specification only.
+/// Casts of the compose specification only.
 const SPEC_CASTS: &[(&str, Cast)] = &[
     ("services.*.init", Cast::Boolean),
     ("services.*.use_api_socket", Cast::Boolean),
@@ -312,8 +311,8 @@ fn expression(text: &str) -> Option<(&str, &str)> {
 }
 
 fn evaluate(expression: &str, variables: &BTreeMap<String, String>) -> Result<String, BadTemplate> {
-    // In Docker's order: what stands first in this list is looked for first, wherever it is in the
-    // text, so that `A-b:-c` is the variable `A-b` with the default `c`, which is never set.
+    // In Docker's order: earlier operators in this list win, wherever they are in the text, so that
+    // `A-b:-c` is the variable `A-b` with the default `c`, which is never set.
     for operator in [":-", "-", ":?", "?"] {
         let Some((name, operand)) = expression.split_once(operator) else { continue };
         let value = variables.get(name).filter(|v| !operator.starts_with(':') || !v.is_empty());

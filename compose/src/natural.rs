@@ -1,5 +1,5 @@
 //! The order in which Go's yaml.v3 writes the keys of a map: letters by their code, numbers inside
-//! names by their value, so that `web2` stands before `web10`.
+//! names by their value, so that `web2` sorts before `web10`.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -87,7 +87,7 @@ fn compare(a: &str, b: &str) -> Ordering {
     a.len().cmp(&b.len())
 }
 
-/// Compares from a place on where both have something else than letters.
+/// Compares from a position where neither has a letter.
 fn compare_numbers(a: &[char], b: &[char], i: usize) -> Ordering {
     // Digits before this place are the same in both; a leading one that is not 0 makes the zeroes
     // here count.

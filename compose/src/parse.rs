@@ -57,12 +57,12 @@ impl Spot {
     }
 }
 
-/// What a file says about how a value is put over an earlier file's.
+/// A tag that controls how a value merges with an earlier file's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// `!reset`: the earlier value goes, and this one with it.
+    /// `!reset`: removes both the earlier value and this one.
     Reset,
-    /// `!override`: this value stands instead of the earlier one, nothing is merged.
+    /// `!override`: replaces the earlier value without merging.
     Override,
 }
 
@@ -95,7 +95,7 @@ enum KeyName {
     Text(String),
     /// A plain `<<`.
     Merge,
-    /// Anything else, as Go writes it; refused once it is known where it stands.
+    /// Anything else, as Go writes it; refused once its path is known.
     Other(String),
 }
 
@@ -411,8 +411,8 @@ fn height(node: &Node) -> usize {
     }
 }
 
-/// Puts what `<<` names behind a mapping's own keys: those always win, and of several mappings in
-/// a list the first does.
+/// Appends the `<<` entries to a mapping's own keys: those always win, and of several mappings in a
+/// list the first does.
 fn merge_entries(entries: Vec<(Key, Node)>) -> Result<Vec<(Key, Node)>, ComposeError> {
     let (merges, mut own): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(key, _)| key.name == KeyName::Merge);
@@ -451,7 +451,7 @@ fn scalar_value(
     let resolved = match core {
         Some("str" | "binary" | "timestamp") => Scalar::Text,
         Some("int" | "float" | "bool" | "null") => scalar::resolve(text),
-        // Other tags, `!` among them, say nothing that a compose file has use for.
+        // Other tags, including `!`, mean nothing in a compose file.
         _ if tag.is_some() || style != ScalarStyle::Plain => Scalar::Text,
         _ => scalar::resolve(text),
     };

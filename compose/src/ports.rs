@@ -91,7 +91,7 @@ impl ShortPorts {
     }
 }
 
-/// The address, the published port and the rest; what stands before the last two colons is the
+/// The address, the published port and the rest; everything before the last two colons is the
 /// address, with colons of its own if it is IPv6.
 fn split(text: &str) -> (&str, &str, &str) {
     let Some((before, target)) = text.rsplit_once(':') else { return ("", "", text) };

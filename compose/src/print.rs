@@ -59,7 +59,7 @@ fn indent(width: usize, out: &mut String) {
     out.extend(std::iter::repeat_n(' ', width));
 }
 
-/// Writes a mapping whose first key stands where the text ends, the others below it.
+/// Writes a mapping whose first key continues the line, the others below it.
 fn mapping(map: &Map<String, Value>, at: usize, out: &mut String) {
     for (index, (key, value)) in map.iter().enumerate() {
         if index > 0 {
@@ -94,7 +94,7 @@ fn mapping(map: &Map<String, Value>, at: usize, out: &mut String) {
     }
 }
 
-/// Writes a list whose first item stands where the text ends, the others below it.
+/// Writes a list whose first item continues the line, the others below it.
 fn list(items: &[Value], at: usize, out: &mut String) {
     for (index, item) in items.iter().enumerate() {
         if index > 0 {
@@ -105,7 +105,7 @@ fn list(items: &[Value], at: usize, out: &mut String) {
     }
 }
 
-/// Writes a value behind a `- `, a `: ` or a key; what it consists of is indented once more.
+/// Writes a value after `- `, `: ` or a key; its children are indented further.
 fn node(value: &Value, at: usize, out: &mut String) {
     match value {
         Value::Object(map) if !map.is_empty() => return mapping(map, at + INDENT, out),
@@ -120,7 +120,7 @@ fn node(value: &Value, at: usize, out: &mut String) {
     out.push('\n');
 }
 
-/// Where a text stands: behind a key its line ends here, a key is followed by a colon.
+/// A string's position: a value ends its line, and a key is followed by a colon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     Key,
@@ -234,7 +234,7 @@ fn analyze(text: &str) -> Analysis {
     }
 }
 
-/// Whether something in it means something in YAML, outside of brackets.
+/// Whether it contains YAML indicators, in block context.
 fn has_indicators(text: &str) -> bool {
     let Some(first) = text.chars().next() else { return false };
     let blank_after = |at: usize| match text.as_bytes().get(at) {
@@ -295,7 +295,7 @@ fn double_quoted(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// Writes lines below a `|`, with what says how the first is indented and how the last one ends.
+/// Writes a `|` block with its indentation and chomping indicators.
 fn literal(text: &str, at: usize, out: &mut String) {
     out.push('|');
     if text.starts_with(' ') {

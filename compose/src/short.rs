@@ -1,7 +1,7 @@
-//! The short forms that compose files may use, written out while a tree becomes a record.
+//! The short forms that compose files may use, expanded while a tree becomes a record.
 //!
-//! Trees that come here fit the schema; what a short form of its own has wrong (a volume, a command
-//! with an open quote, a size) is found here.
+//! These trees already match the schema. Errors inside a short form (a volume, an unclosed quote, a
+//! size) are found here.
 
 use std::collections::BTreeMap;
 

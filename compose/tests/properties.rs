@@ -325,7 +325,7 @@ proptest! {
         let files = [SourceFile { name: "a", text: &a }, SourceFile { name: "b", text: &b }];
         let merged = load(&files, &options(), &NoFiles).expect("both are good");
         let printed = print(&merged.project);
-        // Lists are put one behind the other: one item may be there twice, which no file may say.
+        // Lists are concatenated, which can produce duplicates that are invalid in a file.
         match load_as(&printed, Compat::Swarm) {
             Ok(again) => prop_assert_eq!(again.project, merged.project),
             Err(error) => prop_assert!(error.message.contains("must be unique"), "{}", error),

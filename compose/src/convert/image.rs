@@ -1,4 +1,4 @@
-//! Whether every service has an image that can be one.
+//! Checks that every service has a valid image.
 
 use skep_api::Reference;
 

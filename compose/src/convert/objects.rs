@@ -20,7 +20,7 @@ const MODE_DEFAULT: u32 = 0o444;
 /// Ids are not known here: managers look objects up by name.
 const ID_UNKNOWN: u128 = 0;
 
-/// The secrets to make, with their content.
+/// The secrets to create, with their content.
 pub(crate) fn secrets(
     stack: Stack<'_>,
     project: &Project,
@@ -50,7 +50,7 @@ pub(crate) fn secrets(
     .collect()
 }
 
-/// The configs to make, with their content.
+/// The configs to create, with their content.
 pub(crate) fn configs(
     stack: Stack<'_>,
     project: &Project,

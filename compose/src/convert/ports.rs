@@ -5,7 +5,7 @@ use skep_api::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
 use crate::model::{Port, Service};
 use crate::{ComposeError, host_ip};
 
-/// The endpoint, with its ports sorted by what nodes listen on.
+/// The endpoint, with its ports sorted by published port.
 pub(crate) fn endpoint(service: &Service) -> Result<EndpointSpec, ComposeError> {
     let mode = match service.deploy.endpoint_mode.to_lowercase().as_str() {
         "" | "vip" => EndpointMode::Vip,

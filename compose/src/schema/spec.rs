@@ -1,7 +1,7 @@
-//! The compose specification: a file's top level, and what stands beside its services.
+//! The compose specification: a file's top level, and its other sections.
 //!
-//! Where a number or a boolean belongs, a text is allowed too, since a variable may stand for it; what
-//! the text says is checked when it is read.
+//! Numbers and booleans may also be strings, since a variable may supply them; the string is
+//! checked when it is cast.
 
 use super::spec_service::SERVICE_FIELDS;
 use super::{

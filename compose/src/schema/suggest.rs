@@ -1,4 +1,4 @@
-//! Ways out of a breach: the key that was probably meant, quotes to add or to leave out.
+//! Hints for violations: the key that was probably meant, or quotes to add or remove.
 
 use serde_json::Value;
 
@@ -99,12 +99,12 @@ pub(crate) fn for_format(format: &str, value: &Value) -> Option<String> {
     })
 }
 
-/// The name that is at most two slips of the finger away, fewer for short names.
+/// The name that is at most two edits away, fewer for short names.
 pub(crate) fn nearest<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let slips_max = match key.chars().count() {
         0..=2 => return None,
         3..=4 => 1,
-        // A long key can't be a slip away from any name.
+        // A long key cannot be a typo of any name.
         65.. => return None,
         _ => 2,
     };

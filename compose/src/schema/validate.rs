@@ -57,7 +57,7 @@ struct Breach {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BreachKind {
     Type,
-    /// None of several alternatives; the breaches of the best one follow.
+    /// None of several alternatives; the violations of the best one follow.
     Alternatives,
     Other,
 }

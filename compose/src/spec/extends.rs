@@ -1,4 +1,4 @@
-//! `extends`: a service that is put over another one, of the same file or another.
+//! `extends`: a service that overrides another one, of the same file or another.
 
 use std::rc::Rc;
 

@@ -6,9 +6,9 @@
 //! all files: merge as trees, choose profiles, check `depends_on`, lower to what the model knows
 //! ```
 //!
-//! Where this differs from compose-go: errors about a file's shape have the texts of Docker's client,
-//! one file is checked before the next one is put over it, so that an error has a place in a file;
-//! nothing is loaded from elsewhere (`remote` resources).
+//! Where this differs from compose-go: errors about a file's shape have the texts of Docker's
+//! client, one file is checked before the next one is merged, so that an error has a location in a
+//! file; nothing is loaded from elsewhere (`remote` resources).
 
 #[cfg(test)]
 mod corpus;
@@ -42,7 +42,7 @@ pub(crate) use template::{RESULT_BYTES_MAX, TemplateError, substitute};
 /// How many files a project may consist of. Big ones include a few dozen; each is at most 4 MB.
 const FILES_MAX: usize = 100;
 
-/// Reads compose files; each one is put over the ones before it.
+/// Loads compose files; each overrides the earlier ones.
 pub(crate) fn load(
     files: &[SourceFile<'_>],
     options: &Options,
@@ -111,14 +111,14 @@ pub(crate) fn with_env_files(
 
 /// A file's text.
 struct Source {
-    /// What it is called in errors.
+    /// Its name in errors.
     name: String,
     /// Its absolute path.
     path: String,
     text: String,
 }
 
-/// What holds for the files of one project: the main one, or one that is included.
+/// The context of one project: the main one, or one that is included.
 #[derive(Clone)]
 struct Scope {
     /// Where relative paths start.
@@ -228,8 +228,7 @@ impl Loader<'_> {
         self.options.profiles.iter().cloned().chain(from_env.map(str::to_owned)).collect()
     }
 
-    /// Puts the place to an error that was found when files were merged already: it is in the last
-    /// file that has most of its path.
+    /// Locates an error found after merging, in the last file that has most of its path.
     fn place(&self, error: ComposeError) -> ComposeError {
         let found = self.sources.iter().max_by_key(|(_, node)| node.find(&error.path).1);
         match found {

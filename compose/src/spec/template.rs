@@ -9,13 +9,13 @@ pub(crate) const RESULT_BYTES_MAX: usize = 4 << 20;
 /// How many defaults in one text may have an unmatched `{`: each costs a scan to the end.
 const UNMATCHED_MAX: usize = 8;
 
-/// Why a text can't be filled in.
+/// An interpolation error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TemplateError {
     /// Invalid syntax.
     #[error("Invalid template: {0:?}")]
     Invalid(String),
-    /// A variable has no value, and must.
+    /// A required variable has no value.
     #[error("required variable {name} is missing a value: {message}")]
     Required { name: String, message: String },
     /// It would become longer than [`RESULT_BYTES_MAX`].
@@ -82,7 +82,7 @@ fn fill<S: AsRef<str>>(
     Ok(out)
 }
 
-/// How long the name is that a text starts with.
+/// The length of the leading name.
 fn name_length(text: &str) -> usize {
     match text.as_bytes().first() {
         Some(first) if first.is_ascii_alphabetic() || *first == b'_' => {
@@ -92,7 +92,7 @@ fn name_length(text: &str) -> usize {
     }
 }
 
-/// Where the brace is that closes an expression. Braces inside count, so that JSON can be a default;
+/// Finds the brace that closes an expression. Braces inside count, so that JSON can be a default;
 /// where they don't match, only those of variables do.
 fn closing_brace(body: &str, unmatched: &mut usize) -> Option<usize> {
     let find = |opens: &dyn Fn(usize) -> bool| {

@@ -191,7 +191,7 @@ fn corpus_cycles_of_services_are_refused() {
     );
 }
 
-/// What the reference implementation is known to make of a file.
+/// The reference implementation's known result for a file.
 #[derive(Clone, Copy)]
 enum Stated {
     Loads,
@@ -237,7 +237,7 @@ const FILES: [(&str, Stated); 32] = [
     ("loader/subdir/compose-test-extends-imported.yaml", Loads),
 ];
 
-/// Where the result is another, and why.
+/// Where the result differs, and why.
 const DEPARTURES: [(&str, &str); 4] = [
     (
         "loader/compose-depends-on-profile-no-cycle.yaml",
@@ -248,8 +248,8 @@ const DEPARTURES: [(&str, &str); 4] = [
     ("dotenv/custom.format", "there are no formats of variables but the usual one"),
 ];
 
-/// Cases that other tests hold to the letter: templates, lines and files with variables, merges.
-/// Each of those tests counts its own.
+/// Cases that other tests check exactly: templates, lines and files with variables, merges. Each of
+/// those tests counts its own.
 const HELD_ELSEWHERE: usize = 67 + 47 + 8 + 13 + 60;
 
 #[test]
