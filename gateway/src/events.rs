@@ -55,7 +55,7 @@ fn lines(events: Streaming<pb::EventsMessage>) -> impl Stream<Item = Vec<u8>> + 
 
 #[derive(Serialize)]
 struct Event {
-    /// What clients from before 2016 read, of containers.
+    /// Container fields for clients from before 2016.
     #[serde(flatten)]
     old: Option<Old>,
     #[serde(rename = "Type")]

@@ -10,7 +10,7 @@ use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 use serde_json::{Error, Value};
 
-/// Reads a value whose fields are matched so. An error says at which of them.
+/// Reads a value with case-insensitive fields. An error names the field.
 pub(crate) fn read<T: DeserializeOwned>(value: Value) -> Result<T, String> {
     let failed = Rc::default();
     let place = Place { within: None, step: String::new() };
@@ -41,7 +41,7 @@ impl Display for Place {
     }
 }
 
-/// JSON whose fields are matched so.
+/// Case-insensitive JSON.
 #[derive(Debug)]
 struct Loose {
     value: Value,
@@ -109,7 +109,7 @@ impl<'de> Deserializer<'de> for Loose {
         visitor: V,
     ) -> Result<V::Value, Error> {
         if let Value::Object(fields) = &mut self.value {
-            // Of a field that is there twice the last one counts.
+            // The last duplicate field wins.
             let mut named = serde_json::Map::new();
             for (key, value) in std::mem::take(fields) {
                 let name = names.iter().find(|name| name.eq_ignore_ascii_case(&key));

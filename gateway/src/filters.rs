@@ -11,13 +11,13 @@ use crate::failure::Failure;
 /// A request's query; of a key given twice, the last value counts.
 pub(crate) type Params = Query<BTreeMap<String, String>>;
 
-/// Whether a query says yes, by Docker's rule: anything but nothing and the words for no.
+/// A boolean parameter, by Docker's rule: true unless empty or a word for false.
 pub(crate) fn flag(params: &Params, key: &str) -> bool {
     let value = params.get(key).map(|value| value.trim().to_lowercase()).unwrap_or_default();
     !matches!(value.as_str(), "" | "0" | "no" | "false" | "none")
 }
 
-/// A moment of a query, `1700000000.000000005`, in nanoseconds since 1970; none if it is zero.
+/// A query's timestamp, `1700000000.000000005`, in nanoseconds since 1970; none if it is zero.
 pub(crate) fn moment(params: &Params, key: &str) -> Result<Option<u64>, Failure> {
     let text = params.get(key).map_or("", String::as_str);
     if text.is_empty() {
@@ -102,12 +102,12 @@ pub(crate) fn refuse_until(filters: &mut Filters) -> Result<(), Failure> {
     }
 }
 
-/// Whether something may pass that a filter has no say in, or that one of its values names.
+/// Whether a filter is empty or one of its values matches.
 pub(crate) fn passes(values: &[String], accepts: impl Fn(&str) -> bool) -> bool {
     values.is_empty() || values.iter().any(|value| accepts(value))
 }
 
-/// Whether something may pass a filter whose values are yes or no, such as `dangling`.
+/// Whether a boolean filter, such as `dangling`, matches.
 pub(crate) fn passes_flag(key: &str, values: &[String], is: bool) -> Result<bool, Failure> {
     let mut wanted = values.iter().map(|value| match value.as_str() {
         "1" | "true" => Ok(true),

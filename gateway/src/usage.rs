@@ -1,4 +1,4 @@
-//! What takes how much of the node's disk, and clearing it up.
+//! The node's disk usage, and pruning.
 
 use axum::extract::State;
 use axum::response::IntoResponse;
@@ -58,7 +58,7 @@ struct Usage {
     builder_size: u64,
 }
 
-/// Compiled code, in the place that Docker has for what builds leave behind: it may be deleted, too.
+/// Compiled code, shown as Docker's build cache, since both may be deleted.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Cache {

@@ -1,8 +1,8 @@
 //! The ids of containers: a task's own, in the form that Docker's have, 64 hexadecimal digits.
 //!
-//! A task and its container have different ids in Docker, and people inspect both by id: `docker
-//! inspect $(docker service ps -q web)` is to find tasks, `docker inspect $(docker ps -q)` their
-//! containers.
+//! A task and its container have different ids in Docker, and people inspect both by id:
+//! `docker inspect $(docker service ps -q web)` must find tasks, `docker inspect $(docker ps -q)`
+//! their containers.
 
 use skep_api::{Id, Task};
 
