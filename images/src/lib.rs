@@ -1,4 +1,4 @@
-//! The images of a node: components in a content-addressed store on disk, and the way to and from
+//! The images of a node: components in a content-addressed store on disk, and transfers to and from
 //! registries.
 //!
 //! An image is an OCI manifest in one of the layouts of the `layout` module. Its digest is the
@@ -15,7 +15,7 @@
 //! - Credentials go only to their own origin, on every hop of a redirect.
 //! - A name without a host never means a registry that the operator did not name.
 //!
-//! It knows no service, task or node. That an image is in use is the caller's to know.
+//! It knows no service, task or node. The caller tracks which images are in use.
 
 mod artifact;
 mod auth;

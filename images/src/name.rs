@@ -1,7 +1,6 @@
 //! Names of images: `[host[:port]/]repository[:tag][@digest]`.
 //!
-//! The grammar is Docker's. What Docker adds to a short name is not: a name without a host stays
-//! without one, it never means `docker.io`.
+//! The grammar is Docker's, but a name without a host never defaults to `docker.io`.
 
 use std::fmt;
 
@@ -15,7 +14,7 @@ const NAME_MAX: usize = 1024;
 /// The tag of a name that gives neither a tag nor a digest.
 const TAG_DEFAULT: &str = "latest";
 
-/// A name that was read.
+/// A parsed name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ImageName {
     /// `ghcr.io`, `localhost:5000`; none means the local store.
@@ -24,7 +23,7 @@ pub(crate) struct ImageName {
     pub(crate) repository: String,
     /// `1.0`.
     pub(crate) tag: Option<String>,
-    /// The digest behind the `@`.
+    /// The digest after the `@`.
     pub(crate) digest: Option<Digest>,
 }
 

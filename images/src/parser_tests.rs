@@ -25,7 +25,7 @@ fn is_short(refused: &NotRunnable) -> bool {
     refused.to_string().len() <= REASON_MAX
 }
 
-/// Files that are right, to be bent: a component and a module.
+/// Valid files to mutate: a component and a module.
 fn right() -> Vec<Vec<u8>> {
     let component = r#"(component (import "wasi:io/error@0.2.0" (instance))
         (core module (memory 1) (data "0123456789")) (type (func (param "a" string)))
@@ -36,7 +36,7 @@ fn right() -> Vec<Vec<u8>> {
     [component, module].iter().map(|text| wat::parse_str(text).expect("text")).collect()
 }
 
-/// A change of some bytes: another value, something put in, something cut out.
+/// A mutation: replaces, inserts or deletes bytes.
 fn bend() -> impl Strategy<Value = (prop::sample::Index, u8, Vec<u8>)> {
     (any::<prop::sample::Index>(), 0..4_u8, proptest::collection::vec(any::<u8>(), 1..12))
 }

@@ -31,7 +31,7 @@ use crate::{ImageError, artifact};
 pub(super) const ARCHIVE_MAX: Bytes = Bytes::mib(1100);
 /// The most entries of an archive, and of its index: as many as the store has names.
 const FILES_MAX: usize = 4096;
-/// How much is handed on at once.
+/// The chunk size.
 const PIECE_SIZE: usize = 256 << 10;
 /// Pieces that wait for a slow reader; the archive's writer waits then.
 const PIECES_WAITING_MAX: usize = 4;
@@ -42,7 +42,7 @@ const LAYOUT_FILE: &str = "oci-layout";
 const LAYOUT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
 const INDEX_FILE: &str = "index.json";
 const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
-/// Where a name stands: by the specification, and where `docker save` puts the whole of it.
+/// The name annotations: the specification's, and the full name of `docker save`.
 const NAME: &str = "org.opencontainers.image.ref.name";
 const WHOLE_NAME: &str = "io.containerd.image.name";
 
@@ -72,7 +72,7 @@ enum Part {
     Blob(PathBuf),
 }
 
-/// Where a file of an archive lies.
+/// A file's location in an archive.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     at: u64,
@@ -199,7 +199,7 @@ impl Inner {
     ) -> Result<Vec<ImageInfo>, ImageError> {
         let file = self.blobs.receive(source, "the request", "archive", ARCHIVE_MAX).await?;
         let archive = on_files(self, move |_| Archive::list(file)).await?;
-        // All of them are read before the first is entered: an archive that is cut off gives none.
+        // Read all before indexing any, so that a truncated archive adds none.
         let (mut images, mut names) = (BTreeMap::new(), Vec::new());
         for descriptor in archive.index().await? {
             let name = name_of(&descriptor)?;
@@ -324,7 +324,7 @@ fn blob_path(digest: Digest) -> String {
     format!("blobs/sha256/{}", digest.hex())
 }
 
-/// Writes an archive; nothing in it says when, so that the same images give the same bytes.
+/// Writes an archive; it has no timestamps, so that the same images give the same bytes.
 fn write(parts: BTreeMap<String, Part>, sink: Sink) -> io::Result<()> {
     let mut archive = tar::Builder::new(sink);
     for (path, part) in parts {

@@ -235,7 +235,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Finds out what a component is, and refuses what cannot run here.
+    /// Analyses a component, and rejects one that cannot run here.
     pub(super) async fn examine(
         &self,
         name: &str,

@@ -16,7 +16,7 @@ const THIS_TEST: &str =
     "crash::a_kill_at_any_moment_loses_no_acknowledged_image_and_shows_no_wrong_blob";
 const KILLS: u64 = 12;
 
-/// What the process does that is killed.
+/// The work of the killed process.
 fn load_and_remove_for_ever(root: &Path) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let mut acknowledged = OpenOptions::new()
