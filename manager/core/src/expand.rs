@@ -1,7 +1,7 @@
 //! The templates of a service spec, `{{.Task.Slot}}` (semantics part 1.10).
 //!
 //! Only what needs no control flow: a field, or a label by `{{index .Service.Labels "key"}}`. All
-//! else is refused when the service is written, and not left in a variable for a task to stumble on.
+//! else is refused when the service is written, instead of reaching a task unexpanded.
 
 use std::collections::BTreeMap;
 

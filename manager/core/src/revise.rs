@@ -1,4 +1,4 @@
-//! A service with another spec, and the specs that it keeps for going back.
+//! Spec updates, and the history kept for rollbacks.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::store::View;
 /// written with every change of the service, which has to fit into one raft entry.
 pub const REVISIONS_MAX: usize = 20;
 
-/// The service with another spec. The one it had becomes the one before and joins its history; the
+/// The service with a new spec. The old one becomes the previous spec and joins its history; the
 /// update status is cleared, as with every write of a spec (semantics part 4).
 ///
 /// A spec that still waits for its migration was never in effect, so no rollback may lead to it.

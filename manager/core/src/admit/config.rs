@@ -1,4 +1,4 @@
-//! Configs (semantics part 1.8): made, relabelled, removed; never changed.
+//! Configs (semantics part 1.8): created, relabelled, removed; never changed.
 
 use skep_api::{Config, ConfigSpec, Error, ErrorKind, Id, IdGen, Meta, Result};
 
@@ -33,7 +33,7 @@ pub fn admit_create_config(
     Ok(Admitted { id, changes: vec![Change::Create(Object::Config(config))] })
 }
 
-/// Admits other labels of a config. Its content, if given, must be the one it has.
+/// Admits new labels of a config. Its content, if given, must be the one it has.
 pub fn admit_update_config(
     view: &View,
     id: Id<Config>,
@@ -59,7 +59,7 @@ pub fn admit_update_config(
     Ok(vec![Change::Update(Object::Config(next))])
 }
 
-/// Admits that a config goes, unless a service uses it.
+/// Admits a config's removal, unless a service uses it.
 pub fn admit_remove_config(view: &View, id: Id<Config>) -> Result<Vec<Change>> {
     let config = view.config(id).ok_or_else(|| not_found("config", &id.to_string()))?;
     reference::refuse_if_used("config", &config.spec.name, view, |spec| {

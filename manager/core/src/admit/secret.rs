@@ -1,4 +1,4 @@
-//! Secrets (semantics part 1.7): made, relabelled, removed; never changed.
+//! Secrets (semantics part 1.7): created, relabelled, removed; never changed.
 
 use skep_api::{Error, ErrorKind, Id, IdGen, Meta, Result, Secret, SecretSpec};
 
@@ -36,7 +36,7 @@ pub fn admit_create_secret(
     Ok(Admitted { id, changes: vec![Change::Create(Object::Secret(secret))] })
 }
 
-/// Admits other labels of a secret. Its content, if given, must be the one it has.
+/// Admits new labels of a secret. Its content, if given, must be the one it has.
 pub fn admit_update_secret(
     view: &View,
     id: Id<Secret>,
@@ -62,7 +62,7 @@ pub fn admit_update_secret(
     Ok(vec![Change::Update(Object::Secret(next))])
 }
 
-/// Admits that a secret goes, unless a service uses it.
+/// Admits a secret's removal, unless a service uses it.
 pub fn admit_remove_secret(view: &View, id: Id<Secret>) -> Result<Vec<Change>> {
     let secret = view.secret(id).ok_or_else(|| not_found("secret", &id.to_string()))?;
     reference::refuse_if_used("secret", &secret.spec.name, view, |spec| {

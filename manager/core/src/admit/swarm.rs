@@ -130,8 +130,7 @@ fn with_defaults(mut spec: ClusterSpec, old: &ClusterSpec) -> ClusterSpec {
     spec
 }
 
-/// Checks settings by themselves. A negative heartbeat can't be: it is refused where text becomes a
-/// duration.
+/// Checks settings in isolation. A negative heartbeat is already rejected when it is parsed.
 fn check(spec: &ClusterSpec) -> Result<()> {
     if spec.node_cert_expiry < CERT_EXPIRY_MIN {
         let least = format_duration(CERT_EXPIRY_MIN);

@@ -12,7 +12,7 @@
 //! | a closed node has live tasks | desired SHUTDOWN, unless they stay ([`super::disconnect`]); nothing is created elsewhere |
 //! | a node that is gone has tasks | desired REMOVE: its slot will never be filled again |
 //! | a paused node | none: what fails there is not restarted until the node is active |
-//! | several live tasks of one spec version on a node | all but the one that came furthest: desired SHUTDOWN |
+//! | several live tasks of one spec version on a node | all but the most advanced: desired SHUTDOWN |
 //! | an open node has an out-of-date task, and the service's update is over | it is told to stop, a new one waits for that |
 //! | ... and the update is under way or paused | none: [`super::update`] sets the pace |
 //!
@@ -173,7 +173,7 @@ fn one_node(
 }
 
 /// Whether a task is out of date and no update will replace it any more: its node was paused while
-/// the others were updated. Where the update had its turn, and its task failed, it stays.
+/// the others were updated. It stays if the update reached it and the new task failed.
 fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &Task) -> bool {
     let over = service.update_status.as_ref().is_some_and(|update| {
         matches!(update.state, UpdateState::Completed | UpdateState::RollbackCompleted)

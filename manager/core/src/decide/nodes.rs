@@ -10,7 +10,7 @@
 //! | an active node has less than its tasks reserve, or can't hold as many | the newest of those that do not fit: REJECTED |
 //! | an active node lost generic resources that a task was given | the task: REJECTED |
 //! | a node is paused, unknown or disconnected | none |
-//! | a node came back, or takes tasks again | none here: what waits for a place is tried in every pass |
+//! | a node came back, or accepts tasks again | none here: pending tasks are retried in every pass |
 //!
 //! The service's current constraints apply, not those that the task was created with. A task that
 //! an update has yet to replace may meet its own instead: the update stops it gracefully, and a
@@ -184,7 +184,7 @@ impl Room {
             && task.generic.iter().all(|(kind, given)| self.has(kind, given))
     }
 
-    /// Whether these are there, and are still of that sort.
+    /// Whether these still exist in the same form.
     fn has(&self, kind: &str, given: &Generic) -> bool {
         match (self.generic.get(kind), given) {
             (Some(Generic::Count(left)), Generic::Count(given)) => given <= left,

@@ -2,7 +2,7 @@
 //!
 //! | criterion, in order | better |
 //! |---|---|
-//! | placement preferences, one level a label | the branch with fewer tasks of the service |
+//! | placement preferences, one level per label | the branch with fewer tasks of the service |
 //! | five failures of the service's spec or more in five minutes, on either | fewer |
 //! | tasks of the service, then all tasks (`strategy: binpack`: reserved memory, then CPU) | fewer (binpack: more) |
 //! | whether it holds the compiled image: it starts sooner there (not in Swarm) | it does |

@@ -5,7 +5,7 @@
 //! | a task is to be removed, and it ended or never had a node | removed |
 //! | a task of a service that is gone ended or never had a node | removed |
 //! | a slot has more tasks than the history limit | the oldest that ended, or are unwanted and never had a node, are removed |
-//! | several tasks of a slot are live | none: the slot is in the middle of something |
+//! | several tasks of a slot are live | none: the slot is in transition |
 //! | a task of a suspended tenant had a node | none: its log is kept |
 //!
 //! The limit counts the live task too. A policy with a number of attempts overrides it, since

@@ -8,9 +8,9 @@
 //! | any other service, one with named volumes, `strategy: binpack`, `--compat=swarm` | nothing: Swarm never moves a task |
 //!
 //! The scheduler chooses where the new task goes, so a move is only made if it would choose a node
-//! that is better. Every move makes the sum of the squares of the nodes' counts smaller, so that
-//! moving ends. Where placement preferences and nodes disagree, preferences win: they are asked
-//! first, and nothing moves against them.
+//! that is better. Every move makes the sum of the squares of the nodes' counts smaller, so it
+//! terminates. Where placement preferences and nodes disagree, preferences win: they rank first,
+//! and nothing moves against them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

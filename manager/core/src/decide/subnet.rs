@@ -2,8 +2,8 @@
 //!
 //! | situation | change |
 //! |---|---|
-//! | a network has no subnet | the lowest one of the pool that no network and no living address is in |
-//! | a network is to have a certain subnet | that one, once no other network and no living address is in it |
+//! | a network has no subnet | the lowest one of the pool that no network and no live address is in |
+//! | a network requests a subnet | that one, once no other network and no live address is in it |
 //! | the pool is used up, or the subnet is taken | none: the network's tasks wait and say why |
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -27,14 +27,14 @@ pub(crate) fn allocate(view: &View) -> Vec<Change> {
         let (subnet, network) = (subnet.to_string(), network.clone());
         changes.push(Change::Update(Object::Network(Network { subnet, ..network })));
     };
-    // Those first that can have but one: the pool has more.
+    // Networks with a fixed subnet first: the others have a choice.
     for network in needy() {
         let Some(subnet) = Subnet::parse(&network.spec.ipam.subnet) else { continue };
         let is_taken = taken.iter().any(|other| other.overlaps(subnet));
         if !is_taken && !is_lived_in(view, subnet) {
             give(network, subnet);
         }
-        // One that has to wait keeps it from the pool.
+        // A waiting network still reserves it.
         taken.push(subnet);
     }
     taken.sort_unstable();
@@ -52,7 +52,7 @@ pub(crate) fn first_subnet(spec: &ClusterSpec) -> Option<String> {
     candidates(spec)?.next().map(|subnet| subnet.to_string())
 }
 
-/// The first and the last address that a network gives out. The one of its gateway may be in between.
+/// A network's first and last allocatable address. Its gateway may be in between.
 pub(crate) fn given_out(network: &Network) -> Option<(Ipv4Addr, Ipv4Addr)> {
     let (first, last) = Subnet::parse(&network.subnet)?.hosts()?;
     let Some(range) = Subnet::parse(&network.spec.ipam.ip_range) else {
@@ -65,7 +65,7 @@ pub(crate) fn given_out(network: &Network) -> Option<(Ipv4Addr, Ipv4Addr)> {
 fn candidates(spec: &ClusterSpec) -> Option<impl Iterator<Item = Subnet>> {
     let pool = Subnet::parse(&spec.default_addr_pool)?;
     let bits = spec.subnet_size;
-    // At least two addresses that can be given out, or no subnet would be of use.
+    // A useful subnet has at least two allocatable addresses.
     let step = 1_u32.checked_shl(32_u32.checked_sub(bits.into())?).filter(|step| *step >= 8)?;
     let fits = bits >= pool.bits();
     let (first, last) = (pool.first().to_bits(), pool.last().to_bits());
@@ -83,7 +83,7 @@ fn first_free(view: &View, spec: &ClusterSpec, taken: &[Subnet]) -> Option<Subne
     })
 }
 
-/// Whether a living task of a network that is gone still has an address in it.
+/// Whether a live task of a removed network still has an address in it.
 fn is_lived_in(view: &View, subnet: Subnet) -> bool {
     let mut from = view.addresses().from(&(IpAddr::V4(subnet.first()), Id::from_u128(0)));
     from.next().is_some_and(|(addr, _)| *addr <= IpAddr::V4(subnet.last()))

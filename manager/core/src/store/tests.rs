@@ -127,7 +127,7 @@ fn a_tasks_parts_only_move_forward() {
     apply(&mut store, status(TaskState::Running, "")).expect("ok");
     assert_eq!(apply(&mut store, status(TaskState::Starting, "late")).as_deref(), Ok(none));
     assert_eq!(apply(&mut store, status(TaskState::Running, "")).as_deref(), Ok(none));
-    // The same state with something new to say keeps the moment that it was reached at.
+    // A new message in the same state keeps the state's timestamp.
     apply(&mut store, status(TaskState::Running, "hm")).expect("ok");
     let (at, running) = (Time::from_secs(20), TaskState::Running);
     assert_eq!(seen(&store), (running, at, "hm".to_owned(), running));

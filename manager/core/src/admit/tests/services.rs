@@ -7,7 +7,7 @@ use skep_api::{
 use crate::testing::{check, cluster, service_spec};
 use crate::*;
 
-/// What becomes of a spec that `change` was done to.
+/// The error for a spec after `change`.
 fn refused(change: impl FnOnce(&mut ServiceSpec)) -> String {
     let cluster = cluster("secret key\nsecret other\nconfig site");
     let mut spec = service_spec("web", &[]);

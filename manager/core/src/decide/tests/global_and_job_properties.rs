@@ -91,7 +91,7 @@ fn play(steps: &[String]) -> Cluster {
     cluster
 }
 
-/// At no time are more of a job's slots at work than may be, nor slots that it does not have.
+/// A job's active slots never exceed its concurrency or its range.
 fn check_jobs(view: &View) {
     for service in view.services() {
         let Mode::ReplicatedJob { max_concurrent, total_completions } = service.spec.mode else {
@@ -154,7 +154,7 @@ proptest! {
         check_jobs(&view);
     }
 
-    /// With enough nodes and no more faults, jobs come to their end.
+    /// With enough nodes and no more faults, jobs finish.
     #[test]
     fn jobs_whose_tasks_complete_come_to_their_end(steps in prop::collection::vec(step(), 0..30)) {
         let mut cluster = play(&steps);

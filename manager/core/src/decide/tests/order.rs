@@ -1,5 +1,4 @@
-//! Update order, and the handling of new tasks that do not run. Numbers are those of semantics part
-//! 14.
+//! Update order, and new tasks that do not run. Numbers are those of semantics part 14.
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! How services go back to the spec before, or to an older one. Numbers are those of semantics part 14.
+//! Rollbacks to the previous spec or an older one. Numbers are those of semantics part 14.
 
 use expect_test::expect;
 

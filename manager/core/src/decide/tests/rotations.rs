@@ -23,7 +23,7 @@ fn issued_by(made: &mut Cluster, node: &str, root: &[u8]) {
     made.apply(vec![Change::Update(Object::Node(node))]);
 }
 
-/// What a pass makes of the authority.
+/// The authority after a pass.
 fn decided(made: &Cluster, dirty: &Dirty) -> Option<Authority> {
     let decision = decide(&made.view(), dirty, SINCE, &mut IdGen::from_u64(5));
     decision.changes.into_iter().find_map(|change| match change {

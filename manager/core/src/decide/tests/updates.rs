@@ -208,7 +208,7 @@ fn behaviour_50_and_52_a_node_that_no_longer_meets_the_constraints_loses_the_tas
 
 #[test]
 fn new_constraints_let_the_old_task_stop_in_order_whoever_looks() {
-    // A new leader looks at every node too, and must not throw the task out instead.
+    // A new leader looks at every node too, and must not evict the task instead.
     check(
         "node n1
          node n2 label.zone=a
