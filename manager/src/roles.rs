@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::raft::Group;
 
-/// How long to wait before a member that could not be taken out is tried again; Swarm's number.
+/// The delay before retrying a failed member removal, as in Swarm.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Removes members until `stop`.

@@ -318,19 +318,19 @@ impl Sessions {
         }
     }
 
-    /// When the next node is lost unless it beats.
+    /// The next heartbeat deadline of any node.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.nodes.values().filter_map(|entry| entry.deadline).map(|(at, _)| at).min()
     }
 }
 
-/// How long a node is believed after it was heard.
+/// How long a node stays up after a heartbeat.
 fn grace(now: Time, period: Duration) -> Time {
     now.after(SessionTiming::new(period).silence_max())
 }
 
-/// When the node is to beat again: the period and up to a tenth more or less, so that nodes which
-/// came together do not beat together. `random` is any number.
+/// The delay until the next heartbeat: the period with up to 10 % jitter, so that nodes that
+/// connected together spread out. `random` is any number.
 pub(crate) fn next_beat(period: Duration, random: u8) -> Duration {
     let spread = period.saturating_mul(2) / 10;
     let early = period.saturating_sub(spread / 2);

@@ -76,7 +76,7 @@ impl Manager {
         Ok(manager)
     }
 
-    /// Asks the leader to be taken in, and waits until the swarm's state is here.
+    /// Asks the leader for membership, and waits until the swarm's state arrives.
     async fn ask_to_join(&self, member: pb::Member, remote: &str, mut retries: u32) -> Result<()> {
         let mut client = RaftMembershipClient::new(self.group.member.links.to(remote));
         let level = self.group.member.level;

@@ -198,7 +198,7 @@ async fn write(db: Arc<Db>, known: &mut Acknowledged, rng: &mut IdGen) {
                 let id = format!("snapshot at {next}");
                 let meta = pb::SnapshotMeta { id: id.clone(), ..Default::default() };
                 let bytes = vec![7; rng.below(30_000) as usize];
-                // A snapshot that was not finished leaves the one before or is there whole.
+                // An interrupted snapshot is either complete or leaves the previous one.
                 let saved = db.write(|batch| batch.put_snapshot(&meta, &bytes));
                 known.snapshot = saved.is_ok().then_some(id);
                 if saved.is_err() {
@@ -294,7 +294,7 @@ fn what_was_acknowledged_survives_a_power_cut() {
 
 #[test]
 fn a_disk_without_syncs_loses_what_was_acknowledged() {
-    // The test above must be able to fail: with the syncs taken away, it does.
+    // The test above must be able to fail: without syncs, it does.
     #[derive(Debug)]
     struct Careless(Disk);
     impl StorageBackend for Careless {

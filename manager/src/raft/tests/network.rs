@@ -91,7 +91,7 @@ impl Switchboard {
         self.line(from, to).send_modify(|line| line.cut = cut);
     }
 
-    /// Cuts a manager off from all others of `all`, or heals that.
+    /// Partitions a manager from the rest of `all`, or heals that.
     pub(super) fn cut_off(&self, n: u8, all: &[u8], cut: bool) {
         for other in all.iter().filter(|other| **other != n) {
             self.cut(n, *other, cut);
