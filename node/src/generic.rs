@@ -1,11 +1,11 @@
-//! What a node says that it has besides CPUs and memory (semantics part 6.6).
+//! A node's advertised generic resources (semantics part 6.6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Error, Generic, Result};
 
-/// Reads `KIND=NUM` and `KIND=ID`, by themselves or several between commas. Each further name of a
-/// kind adds to it; a kind has a number or names, not both.
+/// Reads `KIND=NUM` and `KIND=ID`, singly or comma-separated. Each further name of a kind adds to
+/// it; a kind has a number or names, not both.
 pub fn generic_resources(texts: &[String]) -> Result<BTreeMap<String, Generic>> {
     let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for term in texts.iter().flat_map(|text| text.split(',')) {

@@ -30,7 +30,7 @@ pub(crate) type OwnManager = (Manager, Bound);
 pub(super) struct Seat {
     manager: Arc<Manager>,
     port: Port,
-    /// Seals the node's key as the manager says.
+    /// Encrypts the node's key for autolock.
     sealing: AbortOnDropHandle<()>,
     pinging: AbortOnDropHandle<()>,
 }
@@ -64,7 +64,7 @@ impl Seat {
         Self { manager: Arc::new(manager), port, sealing, pinging: AbortOnDropHandle::new(pinging) }
     }
 
-    /// Hands the lead over, and stops.
+    /// Transfers leadership and stops.
     pub(super) async fn give_up(self, remotes: &Remotes) {
         self.manager.step_aside().await;
         remotes.set_own(None);
@@ -133,7 +133,7 @@ impl Common {
         })
     }
 
-    /// Comes back when the manager takes no part any more.
+    /// Returns when the manager stops participating.
     pub(super) async fn manager_failed(&self) -> Error {
         let manager = self.seat.lock().await.as_ref().map(|seat| seat.manager.clone());
         match manager {
@@ -164,7 +164,7 @@ pub(super) async fn contact_nodes(common: Arc<Common>) {
     }
 }
 
-/// Seals the node's key on the disk as the manager says, while managers are autolocked.
+/// Keeps the node's key encrypted on disk while managers are autolocked.
 async fn keep_sealed(seals: impl Stream<Item = Option<NodeSeal>>, identity: Arc<Identity>) {
     tokio::pin!(seals);
     while let Some(seal) = seals.next().await {
@@ -175,7 +175,7 @@ async fn keep_sealed(seals: impl Stream<Item = Option<NodeSeal>>, identity: Arc<
     }
 }
 
-/// The manager's services to the worker of its own node, by the certificate of the moment.
+/// The manager's services for its own node's worker, under the current certificate.
 fn as_peer(router: Router, identity: Arc<Identity>) -> Router {
     router.layer(from_fn(move |mut request: Request, next: Next| {
         request.extensions_mut().insert(Caller::Node(identity.current().peer));

@@ -13,13 +13,13 @@ pub(crate) use self::watch::follow_machine;
 use crate::port::Bound;
 use crate::{NodeOptions, addr};
 
-/// The node's place in its swarm.
+/// The node's swarm membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) node_id: Id<Node>,
     /// Where the others reach it, `192.0.2.7:2377` or `manager.example:2377`.
     pub(crate) advertise_addr: String,
-    /// Where its port for the swarm's nodes is, while it is a manager.
+    /// The listen address of its swarm port, while it is a manager.
     pub(crate) listen_addr: SocketAddr,
     pub(crate) addressing: Addressing,
 }
