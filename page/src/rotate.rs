@@ -1,5 +1,5 @@
-//! `POST /api/rotate/secrets/NAME` and `/configs/NAME`: another content, which is the request's body as it stands.
-//! So it can be any file, and is in no text that is taken apart and could be quoted in an error.
+//! `POST /api/rotate/secrets/NAME` and `/configs/NAME`. The new content is the unparsed request
+//! body, so it can be any file and no error can quote it.
 
 use axum::Json;
 use axum::body::Bytes;
