@@ -1,6 +1,5 @@
-//! The same guest on two hosts: here, and on wasmtime-wasi's own implementation with real
-//! directories and the real loopback, which is what `wasmtime run` has. Results must match, except
-//! as listed.
+//! The same guest on two hosts: Skep, and wasmtime-wasi with real directories and the real
+//! loopback, as in `wasmtime run`. Results must match, except as listed.
 
 use std::path::Path;
 

@@ -13,7 +13,7 @@ use skep_runtime::{CompileElsewhere, Compiled, Outcome, PrepareError, Runtime};
 
 use crate::bench::{Bench, Stage, guest_file, runtime};
 
-/// Compiles for another runtime, and is believed as long as its word is the right one.
+/// Compiles for another runtime, and is trusted while its proof is valid.
 struct Friend {
     runtime: Runtime,
     wasm: PathBuf,
@@ -68,7 +68,7 @@ async fn what_others_compiled_runs_as_long_as_they_vouch_for_it() {
     }
 }
 
-/// Sends code without the right word.
+/// Sends code without a valid proof.
 struct Forger(Arc<Friend>);
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! Components that others made, or that their compilers make: `cargo xtask test` gets them.
+//! Third-party components and compiler output, which `cargo xtask test` fetches.
 
 use std::path::Path;
 use std::time::Duration;

@@ -55,7 +55,7 @@ pub(crate) struct SocketQuota {
     freed: tokio::sync::Notify,
 }
 
-/// The right to hold one socket.
+/// A permit for one socket.
 pub(crate) struct SocketPermit {
     quota: Arc<SocketQuota>,
     _buffer: Charge,
