@@ -9,7 +9,7 @@ use crate::functions::{self, Function, call};
 use crate::parse::{Branch, Command, Expr, ExprKind, Node, Pipe, Place};
 use crate::value::{Val, heap_bytes, type_name};
 
-/// The longest text that a template may make, as a whole or in one value.
+/// The longest text that a template may produce, as a whole or in one value.
 pub(crate) const OUTPUT_MAX: usize = 16 << 20;
 /// The same for a templated file, which a task holds in memory.
 const FILE_OUTPUT_MAX: usize = 4 << 20;
@@ -249,7 +249,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// `and` and `or` evaluate no further than they must.
+    /// `and` and `or` short-circuit.
     fn shortcut(
         &mut self,
         function: Function,

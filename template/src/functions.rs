@@ -68,7 +68,7 @@ const TABLE: [(Function, &str, usize, usize); 23] = [
 /// How many parts `split` may return: each takes about 100 bytes, however short it is.
 const PARTS_MAX: usize = 100_000;
 
-/// As many arguments as one likes.
+/// Any number of arguments.
 const ANY: usize = usize::MAX;
 
 impl Function {

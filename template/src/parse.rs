@@ -7,7 +7,7 @@ use crate::error::line_of;
 use crate::functions::Function;
 use crate::lex::{Kind, Token, lex};
 
-/// How deep control structures and parentheses may nest: each level is a call of ours.
+/// How deep control structures and parentheses may nest: each level recurses.
 const DEPTH_MAX: usize = 64;
 /// How many variables may be in scope: each use searches them all.
 const VARIABLES_MAX: usize = 256;
@@ -169,7 +169,7 @@ impl Parser<'_> {
         Ok(Branch { pipe, then, otherwise })
     }
 
-    /// Behind `else`: the end of the action, or another `if` (`with`) that shares our `end`.
+    /// After `else`: the end of the action, or another `if` (`with`) that shares our `end`.
     fn otherwise(&mut self, word: &str) -> Result<Vec<Node>, TemplateError> {
         self.spaces();
         match self.peek_word() {
@@ -322,7 +322,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Fields right behind an operand, without a space.
+    /// Fields right after an operand, without a space.
     fn chain(&mut self, head: Expr) -> Result<Expr, TemplateError> {
         let at = self.at();
         let mut more = Vec::new();
