@@ -1,4 +1,4 @@
-//! Everything that is left to chance in a run, out of its seed.
+//! All randomness of a run, derived from its seed.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ impl Chance {
         Self(IdGen::from_u64(seed))
     }
 
-    /// Another source, which is not moved by what this one is asked from now on.
+    /// A new source, independent of this one's later use.
     pub(crate) fn fork(&mut self) -> Self {
         Self::new(self.0.below(u64::MAX))
     }

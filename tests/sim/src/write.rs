@@ -1,4 +1,4 @@
-//! Random specs, as users of a run's habits write them.
+//! Random specs that use a run's features.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

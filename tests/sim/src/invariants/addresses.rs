@@ -1,4 +1,4 @@
-//! An address is one service's or one living task's; a published port is one service's.
+//! An address belongs to one service or live task, and a published port to one service.
 
 use std::collections::{BTreeMap, BTreeSet};
 

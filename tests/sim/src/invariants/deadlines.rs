@@ -1,5 +1,5 @@
-//! Nothing due stays undone: where a leader rests, looking at everything finds nothing to do, and
-//! no deadline has passed.
+//! No due work is missed: when a leader is idle, a full pass finds nothing to do and no deadline
+//! has passed.
 
 use skep_api::{IdGen, Time};
 use skep_manager_core::{Dirty, View, decide, wake_at};
@@ -7,7 +7,7 @@ use skep_manager_core::{Dirty, View, decide, wake_at};
 use super::Checked;
 use crate::manager::Look;
 
-/// A deadline that has passed and that nothing is done about would have the leader look for ever.
+/// A past deadline that causes no action would make the leader spin.
 pub(super) fn looked(look: &Look, time: Time) -> Checked {
     match look.wake {
         Some((at, why)) if at <= time && look.changes.is_empty() && look.left.is_empty() => {
@@ -17,7 +17,7 @@ pub(super) fn looked(look: &Look, time: Time) -> Checked {
     }
 }
 
-/// Marks and deadlines are a shortcut: without them the same is decided.
+/// Marks and deadlines are an optimization that must not change decisions.
 pub(super) fn at_rest(view: &View, time: Time) -> Checked {
     let mut ids = IdGen::from_u64(0);
     let missed = decide(view, &Dirty::everything(), time, &mut ids).changes;

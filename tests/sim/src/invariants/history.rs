@@ -51,7 +51,7 @@ pub(super) fn at_rest(view: &View) -> Checked {
         // A roll-out counts the last failure.
         let failure = i64::from(ended.iter().any(has_stages));
         let most = limit.max(counted.unwrap_or_default()) + BESIDE + failure;
-        // In the middle of something nothing is forgotten.
+        // A slot in transition is not trimmed.
         let live = |task: &&Task| task.is_wanted() && !task.status.state.is_terminal();
         let is_busy = view.tasks_in(*service, *slot).filter(live).count() > 1;
         if ended.len() as i64 > most && !is_busy {

@@ -17,7 +17,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
         }
         let most = config(service).map_or(1, |config| config.parallelism);
         let options = ServiceOptions::parse(&service.spec.labels).unwrap_or_default();
-        // One that took too long is a failure, and no longer on its way.
+        // One that took too long is a failure, and no longer in flight.
         let is_late = |other: &Task| {
             let deadline = options.start_deadline;
             !deadline.is_zero() && view.time().since(other.meta.created_at) >= deadline

@@ -1,5 +1,5 @@
-//! Nodes that are drained, paused, down or unheard of get nothing new; constraints and the most
-//! replicas a node may have are kept.
+//! Drained, paused, down and unknown nodes get no new tasks; constraints and per-node replica
+//! limits hold.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
             return Err(format!("{} was put on a node that takes none", name(view, task)));
         };
         let Some(spec) = view.spec_of(task) else { continue };
-        // A spec of before is as good: the task is out of date, not out of place.
+        // An earlier spec counts too: the task is outdated, not misplaced.
         if let Some(constraint) = spec.task.placement.constraints.iter().find(|c| !holds(c, node)) {
             let (what, host) = (name(view, task), &node.description.hostname);
             return Err(format!("{what} was put on {host} in spite of {constraint}"));
