@@ -12,7 +12,7 @@ pub const LIMIT: Duration = Duration::from_secs(180);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Looks until `seen` is what `good` accepts, for at most [`LIMIT`]; the error shows the last look.
+/// Polls until `good` accepts `seen`, for at most [`LIMIT`]; the error shows the last value.
 pub fn wait_for<T: Debug>(
     what: &str,
     seen: impl FnMut() -> Result<T>,

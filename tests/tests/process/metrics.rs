@@ -1,4 +1,4 @@
-//! What a node measures, as a Prometheus reads it, and as `skep top` shows it.
+//! A node's metrics, in Prometheus and in `skep top`.
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skep_tests::{Daemon, Setup, binary, free_port, http, repository, wait_for};
 
-/// The value of a series, by all that stands before it.
+/// The value of a series, by its name and labels.
 fn value(page: &str, series: &str) -> Option<f64> {
     page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }

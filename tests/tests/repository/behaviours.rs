@@ -120,7 +120,7 @@ fn tests(sources: &[String]) -> BTreeSet<String> {
             let function = line.split_once("fn ").filter(|_| is_test);
             let name = function.and_then(|(_, rest)| rest.split_once('(')).map(|(name, _)| name);
             names.extend(name.map(str::to_owned));
-            // A comment between the two parts nothing.
+            // A comment may come between the two.
             is_test &= line.starts_with("//");
         }
     }

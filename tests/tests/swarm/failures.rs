@@ -1,9 +1,8 @@
 //! Managers fail in every way, round after round, while clients write and read through all of them:
 //! nothing acknowledged is lost, reads are linearizable, and the majority continues.
 //!
-//! `SKEP_SWARM_ROUNDS` sets the rounds; `cargo xtask soak swarm` asks for more of them, for minutes
-//! of loss (`SKEP_SWARM_MINUTES`), and has times checked, since nothing runs beside it
-//! (`SKEP_SWARM_TIMES`).
+//! `SKEP_SWARM_ROUNDS` sets the rounds. `cargo xtask soak swarm` raises it, adds minutes of loss
+//! (`SKEP_SWARM_MINUTES`) and, since it runs alone, checks times (`SKEP_SWARM_TIMES`).
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};

@@ -29,8 +29,7 @@ fn wait_ps(swarm: &Swarm, task: &str, words: &[&str]) -> Result<String> {
     wait_for(&format!("{task} to be {words:?}"), || ps(swarm), good)
 }
 
-/// Services on the worker: one without a secret, one with, and one whose secret is cached on the
-/// node.
+/// Services on the worker: one without a secret, one with, and one with a cached secret.
 fn create(swarm: &Swarm) -> Result<Vec<Task>> {
     let manager = &swarm["m1"];
     manager.load("hello-http", "web:1")?;

@@ -1,4 +1,4 @@
-//! A worker that was taken over: it speaks the nodes' own protocol with a certificate of the swarm.
+//! A compromised worker: it speaks the nodes' own protocol with a certificate of the swarm.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ fn id(text: &str) -> Result<Vec<u8>> {
     Ok(text.parse::<Id<()>>()?.as_u128().to_be_bytes().to_vec())
 }
 
-/// The certificate of a node, or none, in hands that should not have it.
+/// An attacker with a node's stolen certificate, or none.
 pub(super) struct Forger {
     endpoint: Endpoint,
     config: ClientConfig,
@@ -97,7 +97,7 @@ impl Forger {
     }
 }
 
-/// Says to be `caller` and calls a task; whether that takes the connection.
+/// Calls a task, claiming to be `caller`; true if it accepts.
 pub(super) async fn call(connection: &Connection, caller: &Known, callee: &Known) -> Result<bool> {
     let from = pb::MeshTask {
         task: id(&caller.task)?,
