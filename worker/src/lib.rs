@@ -21,9 +21,9 @@
 //! - a task reaches the services it shares a network with, and outside the swarm what its grant names;
 //!   never the node itself;
 //! - the node listens on a port exactly while it is published;
-//! - secrets are in memory only, and only while a task here uses them; on the disk are those that
-//!   their service lends to the node for a time, sealed;
-//! - losing the managers ends no task, and stopping the node tells them of no end.
+//! - secrets are held in memory only, while a local task uses them, unless their service allows a
+//!   temporary encrypted copy on disk;
+//! - losing the managers stops no task, and stopping the node reports none as ended.
 //!
 //! It decides nothing that managers decide, and knows nothing of the store or of Raft. It starts
 //! as cheaply as it can: an idle worker is three futures that wait, and no open file.

@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
-/// How many bytes are moved at once. The memory is held while there are some only.
+/// The copy buffer's size. It is allocated only while there is data.
 const PIECE_MAX: usize = 16 << 10;
 
 /// Copies both directions until both have ended, or the task has dropped its end; a connection that

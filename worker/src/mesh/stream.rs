@@ -191,7 +191,7 @@ async fn finish(mut moved: Box<Moved>) {
     }
 }
 
-/// Whatever became of the link, for a task it is a connection that broke.
+/// A task sees any link failure as a broken connection.
 fn broken(error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionReset, error)
 }

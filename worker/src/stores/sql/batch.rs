@@ -51,7 +51,7 @@ struct Write {
 /// With the session's counters afterwards.
 type Outcome = (StoreResult<Response>, Counters);
 
-/// What became of a write.
+/// A write's outcome.
 pub(super) enum Written {
     Done(Outcome),
     /// It has had no effect, and must run alone.

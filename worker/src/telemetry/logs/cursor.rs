@@ -16,12 +16,11 @@ pub(super) struct Cursor {
     task: Id<Task>,
     service: Id<Service>,
     dir: PathBuf,
-    /// The file that is read, and later ones that are there. An open file stays readable when rotation
-    /// takes its name away.
+    /// The current file and any later ones. An open file stays readable after rotation unlinks it.
     files: VecDeque<BufReader<File>>,
     /// The number of the last file that was opened.
     last: Option<u64>,
-    /// The beginning of a record whose end was not there yet.
+    /// The start of an incomplete record.
     partial: Vec<u8>,
 }
 
@@ -76,8 +75,8 @@ impl Cursor {
                     return Ok(Some(line));
                 }
             } else if self.files.len() > 1 {
-                // A later file was there before this one's end was read: nothing is written here any more,
-                // and the end of a torn record will not come.
+                // A later file existed before this EOF, so this file is final and a torn record
+                // will never be completed.
                 self.files.pop_front();
                 self.partial.clear();
             } else if !self.open_later()? {
@@ -104,7 +103,7 @@ impl Cursor {
 }
 
 impl LogOptions {
-    /// Whether a line is asked for.
+    /// Whether a line is selected.
     fn has(&self, line: &LogLine) -> bool {
         self.since.is_none_or(|since| line.at >= since)
             && self.stream.is_none_or(|stream| line.stream == stream)

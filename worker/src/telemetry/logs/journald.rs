@@ -1,5 +1,5 @@
-//! Lines for the machine's journal, in its own protocol: a datagram an entry, of fields with their length
-//! (systemd.io/JOURNAL_NATIVE_PROTOCOL).
+//! Lines for the machine's journal, in its own protocol: one datagram of length-prefixed fields per
+//! entry (systemd.io/JOURNAL_NATIVE_PROTOCOL).
 //!
 //! `journalctl -t TAG`, `CONTAINER_NAME=` and `CONTAINER_TAG=` find them as they do with Docker.
 
@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 
 /// Where journald listens.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
-/// What syslog calls errors and information.
+/// syslog's error and info priorities.
 const PRIORITY_ERROR: &[u8] = b"3";
 const PRIORITY_INFO: &[u8] = b"6";
 /// How many bytes of one task's lines may wait for the journal: a full burst.

@@ -6,7 +6,7 @@ use super::LogStream;
 
 /// Digits of a moment: a `u64` never has more.
 const AT_LEN: usize = 20;
-/// What stands before the text: the moment, a space, the stream, a space.
+/// The prefix: the time, a space, the stream, a space.
 pub(super) const HEADER_LEN: usize = AT_LEN + 3;
 
 /// Appends a record to `out`; a newline in the text ends the line, so that it stays one record.

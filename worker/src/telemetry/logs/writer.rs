@@ -26,7 +26,7 @@ static OPEN_FILES: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new(DescriptorShares::of(getrlimit(Resource::Nofile).current).files / 2)
 });
 
-/// How much of a task's lines is kept.
+/// A task's log retention.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogLimits {
     /// What one file holds.
@@ -78,7 +78,7 @@ impl TaskLog {
         record::encode(&mut bytes, at, stream, text);
         state.last_at = at;
         if let Err(error) = self.append(&mut state, &bytes) {
-            // Perhaps half a record was written: opening the file again looks after that.
+            // A partial record may have been written; reopening repairs that.
             state.file = None;
             state.lost += 1;
             if state.lost == 1 {
