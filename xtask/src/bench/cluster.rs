@@ -29,7 +29,7 @@ pub(crate) fn run(runs: usize) -> Result<()> {
     let setup = Setup { binary: Some(binary), ..Setup::default() };
     let mut swarm = Swarm::form_with(3, 2, &setup, &[])?;
     swarm["m1"].load("echo", "echo:1")?;
-    // Once before it counts: both workers have the image, compiled.
+    // Warm-up: both workers have the image, compiled.
     lose_worker(&mut swarm, "warm-up", Loss::CutOff)?;
     println!("losing a worker {runs} times by SIGKILL, {runs} times by cutting its link");
     let killed = times(runs, "killed", |name| lose_worker(&mut swarm, name, Loss::Killed))?;
@@ -63,7 +63,7 @@ fn times(
     (0..runs).map(|run| measure(&format!("{name}-{run}"))).collect()
 }
 
-/// Waits for a condition closely, and says how long it took since then.
+/// Polls a condition quickly, and returns the time since `since`.
 fn until(since: Instant, what: &str, mut good: impl FnMut() -> bool) -> Result<Duration> {
     while !good() {
         ensure!(since.elapsed() < RUN_LIMIT, "waited too long for {what}");
@@ -109,7 +109,7 @@ fn lose_leader(swarm: &mut Swarm, name: &str) -> Result<Duration> {
     let mut tries = 0;
     let took = until(since, "a write to be accepted", || {
         tries += 1;
-        // A name each: one that was not answered may have been made.
+        // Unique names: a request without a response may have succeeded.
         let config = format!("{name}-{tries}");
         let create = ["config", "create", &config, "-"];
         swarm[&other].skep_input(&create, b"x").is_ok_and(|done| done.code == 0)
