@@ -1,10 +1,10 @@
 //! Go's `text/template`, as far as Docker's `--format` and templated specs use it.
 //!
-//! Data is JSON. It supports field chains, variables, pipelines, parentheses, literals, `if`,
+//! Data is JSON. Supported: field chains, variables, pipelines, parentheses, literals, `if`,
 //! `range`, `with`, comments, trimming (`{{-`, `-}}`), Go's functions
 //! (`and or not eq ne lt le gt ge len index slice print printf println`) and Docker's
 //! (`json split join title lower upper pad truncate`). Named templates (`define`, `template`,
-//! `block`) are unsupported.
+//! `block`) are not.
 //!
 //! Invariants: a template and its data give the same text everywhere; neither can make rendering
 //! run or grow without bound. The crate knows nothing of what is rendered.
