@@ -34,7 +34,7 @@ pub(crate) async fn run(client: &Client, verb: System) -> CliResult<()> {
         System::Events(args) => events::run(client, &args).await,
         System::Info(args) => info::info(client, &args).await,
         System::Prune { all, volumes, force } => {
-            let what = Clearing { all, volumes };
+            let what = PruneScope { all, volumes };
             if force || confirmed(&what.warning())? {
                 return what.clear(client).await;
             }
@@ -182,12 +182,12 @@ fn print_each(usage: &pb::DiskUsageResponse, stores: &[pb::StoreFiles]) -> CliRe
 
 /// What `system prune` removes.
 #[derive(Debug, Clone, Copy)]
-struct Clearing {
+struct PruneScope {
     all: bool,
     volumes: bool,
 }
 
-impl Clearing {
+impl PruneScope {
     fn warning(self) -> String {
         let images = if self.all { "all unused images" } else { "all unused untagged images" };
         let mut lines = vec!["all unused networks", images];

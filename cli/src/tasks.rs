@@ -11,7 +11,7 @@ use crate::args::TaskListArgs;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
 use crate::out::{Column, List, row};
-use crate::waits::{Waits, Whose};
+use crate::waits::{ExplainScope, Waits};
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
@@ -36,7 +36,8 @@ pub(crate) async fn print(
     rows: Vec<pb::TaskRow>,
     args: &TaskListArgs,
 ) -> CliResult<()> {
-    let whose = if explains(args) || args.no_trunc { Whose::All } else { Whose::Waiting };
+    let whose =
+        if explains(args) || args.no_trunc { ExplainScope::All } else { ExplainScope::Waiting };
     let waits = Waits::of_rows(client, &rows, whose).await?;
     print_rows(rows, &waits, args)
 }

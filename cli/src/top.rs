@@ -16,7 +16,7 @@ use skep_wire::pb;
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::Streaming;
 
-use self::model::Seen;
+use self::model::Model;
 use self::screen::{Keys, Screen};
 use self::tables::{Order, tables};
 use crate::client::Client;
@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client) -> CliResult<()> {
     if io::stdout().is_terminal() && io::stdin().is_terminal() {
         return Watch::new()?.run(client).await;
     }
-    let mut seen = Seen::default();
+    let mut seen = Model::default();
     let mut usage = usage(client, false).await?;
     while let Some(message) = usage.message().await? {
         seen.add(message.usage);
@@ -52,13 +52,13 @@ struct Watch {
     screen: Screen,
     keys: Keys,
     order: Order,
-    seen: Seen,
+    seen: Model,
 }
 
 impl Watch {
     fn new() -> CliResult<Self> {
         let screen = Screen::open()?;
-        let (order, seen) = (Order::Cpu, Seen::default());
+        let (order, seen) = (Order::Cpu, Model::default());
         Ok(Self { screen, keys: screen::keys(), order, seen })
     }
 
@@ -69,7 +69,7 @@ impl Watch {
                 Err(error) if self.seen.has_listed() => {
                     self.draw(&format!("{}; retrying", error.message))?;
                     if let Ok(key) = tokio::time::timeout(DRAW_EVERY, self.keys.recv()).await
-                        && self.heed(key).is_none()
+                        && self.handle_key(key).is_none()
                     {
                         return Ok(());
                     }
@@ -105,7 +105,7 @@ impl Watch {
                 }
                 _ = resized.recv() => {}
                 key = self.keys.recv() => {
-                    if self.heed(key).is_none() {
+                    if self.handle_key(key).is_none() {
                         return Ok(());
                     }
                 }
@@ -115,7 +115,7 @@ impl Watch {
     }
 
     /// Handles a key; `None` means quit.
-    fn heed(&mut self, key: Option<u8>) -> Option<()> {
+    fn handle_key(&mut self, key: Option<u8>) -> Option<()> {
         const CTRL_C: u8 = 3;
         let key = key.filter(|key| ![b'q', CTRL_C].contains(key))?;
         if let Some(order) = Order::ALL.into_iter().find(|order| order.key() == char::from(key)) {

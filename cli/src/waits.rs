@@ -36,10 +36,11 @@ impl Waits {
     pub(crate) async fn of_rows(
         client: &Client,
         rows: &[pb::TaskRow],
-        whose: Whose,
+        whose: ExplainScope,
     ) -> CliResult<Self> {
         let tasks = rows.iter().filter_map(|row| row.task.as_ref());
-        let asked = tasks.filter(|task| whose == Whose::All || waits(task.desired, state(task)));
+        let asked =
+            tasks.filter(|task| whose == ExplainScope::All || waits(task.desired, state(task)));
         let services: BTreeSet<&String> = asked.map(|task| &task.service).collect();
         let mut all = Self::default();
         for id in services {
@@ -81,7 +82,7 @@ impl Waits {
 
 /// Which services to explain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Whose {
+pub(crate) enum ExplainScope {
     /// Of every service.
     All,
     /// Of services with tasks that wait: most lists have none, and need not ask.

@@ -56,7 +56,7 @@ pub(super) async fn run(client: &Client, args: &ListArgs, wide: bool) -> CliResu
     let (request, membership) = wanted(&args.filters)?;
     let answer = client.control().list_nodes(request).await?.into_inner();
     let root = if shows_tls(args) { root(client).await } else { None };
-    let about = About {
+    let about = RowContext {
         leader: answer.leader,
         reachable: answer.reachable.into_iter().collect(),
         own: super::own_id(client).await?,
@@ -164,7 +164,7 @@ pub(super) fn digest(pem: &str) -> Option<Digest> {
 }
 
 /// Row data from outside the node object.
-pub(super) struct About {
+pub(super) struct RowContext {
     pub(super) leader: String,
     /// Managers that the leader can reach.
     pub(super) reachable: BTreeSet<String>,
@@ -172,7 +172,7 @@ pub(super) struct About {
     pub(super) root: Option<Digest>,
 }
 
-impl About {
+impl RowContext {
     /// A row. The star is for tables: neither `-q` nor a template shows it.
     pub(super) fn row(&self, node: &Node, starred: bool) -> Map<String, Value> {
         let id = node.id.to_string();

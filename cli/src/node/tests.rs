@@ -6,7 +6,7 @@ use skep_api::{
     Bytes, Digest, Id, Meta, NanoCpus, NodeDescription, NodeState, NodeStatus, RaftSeat,
 };
 
-use super::list::{About, digest, more, wanted};
+use super::list::{RowContext, digest, more, wanted};
 use super::*;
 use crate::args::{Cli, Verb};
 
@@ -104,9 +104,9 @@ fn behaviour_191_what_became_of_a_role_is_told_in_dockers_words() {
     }
 }
 
-fn about() -> About {
+fn about() -> RowContext {
     let id = |number: u128| Id::<Node>::from_u128(number).to_string();
-    About {
+    RowContext {
         leader: id(1),
         reachable: [id(1), id(2)].into(),
         own: id(2),
@@ -160,7 +160,7 @@ fn a_certificate_is_of_the_root_or_needs_rotation() {
         node.description.issuer = issuer;
         node
     };
-    let unknown = About { root: None, ..about() };
+    let unknown = RowContext { root: None, ..about() };
     for (about, issuer, status) in [
         (about(), Some(Digest([1; 32])), "Ready"),
         (about(), Some(Digest([2; 32])), "Needs Rotation"),

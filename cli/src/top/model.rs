@@ -10,7 +10,7 @@ use crate::error::CliResult;
 
 /// The swarm and its usage.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Model {
     pub(super) nodes: Vec<Node>,
     /// Each with its running and desired task counts.
     pub(super) services: Vec<(Service, [u64; 2])>,
@@ -32,7 +32,7 @@ pub(super) struct Rates {
     pub(super) failures: f64,
 }
 
-impl Seen {
+impl Model {
     /// Lists the swarm's objects.
     pub(super) async fn list(&mut self, client: &Client) -> CliResult<()> {
         let nodes = client.control().list_nodes(pb::ListRequest::default()).await?.into_inner();

@@ -7,7 +7,7 @@ use console::{Term, style};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::sync::mpsc;
 
-use super::tables::{Line, Look};
+use super::tables::{Line, LineStyle};
 use crate::escape;
 
 /// The key queue's length.
@@ -48,9 +48,9 @@ impl Screen {
         for (row, Line { text: line, look }) in lines.iter().enumerate() {
             let line = style(escape::field(line).chars().take(columns).collect::<String>());
             let line = match look {
-                Look::Title => line.bold(),
-                Look::Plain => line,
-                Look::Trouble => line.yellow(),
+                LineStyle::Title => line.bold(),
+                LineStyle::Plain => line,
+                LineStyle::Trouble => line.yellow(),
             };
             let next = if row == 0 { "" } else { "\r\n" };
             // Writing to memory can't fail.

@@ -6,7 +6,7 @@ use std::fmt;
 
 use skep_api::{Bytes, Id, Node, NodeRole, NodeState, Service, TaskState};
 
-use super::model::{Rates, Seen};
+use super::model::{Model, Rates};
 use crate::out;
 use crate::tasks::{capital, natural};
 
@@ -37,11 +37,11 @@ impl Order {
 #[derive(Debug, PartialEq)]
 pub(super) struct Line {
     pub(super) text: String,
-    pub(super) look: Look,
+    pub(super) look: LineStyle,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum LineStyle {
     Title,
     Plain,
     Trouble,
@@ -66,7 +66,7 @@ const KEYS: &str = "sort by [c]pu [m]emory [r]equests [n]ame    [q]uit";
 const RATES: [&str; 4] = ["CPU %", "MEMORY", "REQ/S", "FAIL/S"];
 
 /// Nodes, services and tasks, highest usage first.
-pub(super) fn tables(seen: &Seen, order: Order) -> [Table; 3] {
+pub(super) fn tables(seen: &Model, order: Order) -> [Table; 3] {
     let hostnames: BTreeMap<Id<Node>, &str> =
         seen.nodes.iter().map(|node| (node.id, node.description.hostname.as_str())).collect();
     let nodes = seen.nodes.iter().map(|node| Row {
@@ -143,8 +143,9 @@ impl Table {
     /// Its lines, with a note about any that do not fit.
     fn lines(&self, room: usize) -> Vec<Line> {
         let text = self.to_string();
-        let looks = self.rows.iter().map(|r| if r.is_well { Look::Plain } else { Look::Trouble });
-        let looks = std::iter::once(Look::Title).chain(looks);
+        let looks =
+            self.rows.iter().map(|r| if r.is_well { LineStyle::Plain } else { LineStyle::Trouble });
+        let looks = std::iter::once(LineStyle::Title).chain(looks);
         let lines = text.lines().zip(looks);
         let mut lines: Vec<_> =
             lines.map(|(text, look)| Line { text: text.trim_end().to_owned(), look }).collect();
@@ -152,7 +153,7 @@ impl Table {
             let kept = room.saturating_sub(1);
             let text = format!("… and {} more", lines.len() - kept);
             lines.truncate(kept);
-            lines.push(Line { text, look: Look::Plain });
+            lines.push(Line { text, look: LineStyle::Plain });
         }
         lines
     }
@@ -160,10 +161,10 @@ impl Table {
 
 /// The whole screen: a summary and the tables. Nodes and services get at most a third if the others
 /// need their space.
-pub(super) fn page(seen: &Seen, order: Order, trouble: &str, rows: usize) -> Vec<Line> {
+pub(super) fn page(seen: &Model, order: Order, trouble: &str, rows: usize) -> Vec<Line> {
     let mut page = vec![match trouble {
-        "" => Line { text: summary(seen), look: Look::Plain },
-        _ => Line { text: trouble.to_owned(), look: Look::Trouble },
+        "" => Line { text: summary(seen), look: LineStyle::Plain },
+        _ => Line { text: trouble.to_owned(), look: LineStyle::Trouble },
     }];
     let tables = tables(seen, order);
     let mut left = rows.saturating_sub(1);
@@ -174,7 +175,7 @@ pub(super) fn page(seen: &Seen, order: Order, trouble: &str, rows: usize) -> Vec
         let others: usize = tables[at + 1..].iter().map(|table| needs(table).min(third)).sum();
         let room = left.saturating_sub(others).min(needs(table));
         if room > 2 {
-            page.push(Line { text: String::new(), look: Look::Plain });
+            page.push(Line { text: String::new(), look: LineStyle::Plain });
             page.extend(table.lines(room - 1));
             left -= room;
         }
@@ -182,7 +183,7 @@ pub(super) fn page(seen: &Seen, order: Order, trouble: &str, rows: usize) -> Vec
     page
 }
 
-fn summary(seen: &Seen) -> String {
+fn summary(seen: &Model) -> String {
     let rates = seen.nodes.iter().filter_map(|node| seen.of_node(node.id));
     let Rates { cpus, memory, requests, .. } = rates.reduce(Rates::and).unwrap_or_default();
     let (memory, requests) = (Bytes(memory), rate(requests));

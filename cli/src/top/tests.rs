@@ -4,17 +4,17 @@ use skep_api::{
 };
 use skep_wire::pb;
 
-use super::model::Seen;
-use super::tables::{Line, Look, Order, page, tables};
+use super::model::Model;
+use super::tables::{Line, LineStyle, Order, page, tables};
 
 const SPAN_NS: u64 = 2_000_000_000;
 
 /// Two nodes with a task each, of which the second is down.
-fn seen() -> Seen {
+fn seen() -> Model {
     let mut ids = IdGen::new([7; 32]);
     let spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
     let service = Service::new(ids.next(), spec);
-    let mut seen = Seen::default();
+    let mut seen = Model::default();
     for (slot, name, state) in [(1, "n2", NodeState::Ready), (2, "n10", NodeState::Down)] {
         let node = node(ids.next(), name, state);
         let mut task = Task::new(ids.next(), &service, Slot::Number(slot));
@@ -83,7 +83,7 @@ fn a_page_shows_what_is_used_in_a_second_and_what_is_not_well() {
         web.2     n10       New
     "#]]
     .assert_eq(&text(&page));
-    let troubled = page.iter().filter(|line| line.look == Look::Trouble);
+    let troubled = page.iter().filter(|line| line.look == LineStyle::Trouble);
     let troubled: Vec<_> = troubled.filter_map(|line| line.text.split(' ').next()).collect();
     assert_eq!(troubled, ["n10", "web", "web.2"]);
 }
@@ -108,7 +108,7 @@ fn what_has_no_room_is_counted_and_no_table_takes_that_of_others() {
 #[test]
 fn tables_are_sorted_by_what_is_asked_for_and_then_by_name() {
     let mut seen = seen();
-    let nodes = |seen: &Seen, order| {
+    let nodes = |seen: &Model, order| {
         let table = tables(seen, order)[0].to_string();
         table
             .lines()
