@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::parse::Spot;
+use crate::parse::Position;
 
 /// Why a compose file is refused.
 ///
@@ -55,7 +55,7 @@ impl ComposeError {
         self
     }
 
-    pub(crate) fn on(mut self, spot: Spot) -> Self {
+    pub(crate) fn on(mut self, spot: Position) -> Self {
         self.line = Some(spot.line);
         self.column = Some(spot.column);
         self

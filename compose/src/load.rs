@@ -105,7 +105,8 @@ pub fn load(
             let options = &with_env_files(options, read_file)?;
             swarm(files, options, read_file).or_else(|first| {
                 let loaded = spec::load(files, options, read_file);
-                let mut loaded = loaded.map_err(|second| telling(first.clone(), second))?;
+                let mut loaded =
+                    loaded.map_err(|second| most_useful_error(first.clone(), second))?;
                 let changed =
                     dialect::changed_environment(&loaded.project, &first, options, read_file);
                 loaded.warnings.extend(changed);
@@ -118,7 +119,7 @@ pub fn load(
 /// Chooses the error for a file that both dialects reject. For the same fault it is Docker's, whose
 /// text users search for. Otherwise Docker may only be rejecting newer syntax, so the
 /// specification's error is more useful.
-fn telling(first: ComposeError, second: ComposeError) -> ComposeError {
+fn most_useful_error(first: ComposeError, second: ComposeError) -> ComposeError {
     let same = first.file == second.file && first.path == second.path && first.line == second.line;
     if same { first } else { second }
 }

@@ -38,19 +38,19 @@ const DUPLICATES_MAX: usize = 100;
 /// A node of a file, with where it starts.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
-    pub(crate) at: Spot,
+    pub(crate) at: Position,
     mark: Option<Mark>,
     content: Content,
 }
 
 /// A place in a text, both from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Spot {
+pub(crate) struct Position {
     pub(crate) line: usize,
     pub(crate) column: usize,
 }
 
-impl Spot {
+impl Position {
     /// The parser counts columns from 0.
     fn of(marker: &saphyr_parser::Marker) -> Self {
         Self { line: marker.line(), column: marker.col() + 1 }
@@ -86,7 +86,7 @@ enum Content {
 
 #[derive(Debug, Clone)]
 struct Key {
-    at: Spot,
+    at: Position,
     name: KeyName,
 }
 
@@ -147,7 +147,7 @@ impl Node {
     }
 
     /// The location of the path's longest existing prefix, and that prefix's length.
-    pub(crate) fn find(&self, path: &[String]) -> (Spot, usize) {
+    pub(crate) fn find(&self, path: &[String]) -> (Position, usize) {
         let mut node = self;
         let mut spot = self.at;
         for (depth, part) in path.iter().enumerate() {
@@ -227,7 +227,7 @@ struct Size {
 
 struct Duplicate {
     key: String,
-    at: Spot,
+    at: Position,
     first_line: usize,
 }
 
@@ -258,7 +258,7 @@ impl<'text> Reader<'text> {
         match self.parser.next_event() {
             Some(Ok((event, span))) => {
                 if matches!(event, Event::Scalar(_, style, ..) if style != ScalarStyle::Plain) {
-                    self.spaces.allow(Spot::of(&span.start), Spot::of(&span.end));
+                    self.spaces.allow(Position::of(&span.start), Position::of(&span.end));
                 }
                 self.line = span.end.line();
                 Ok((event, span))
@@ -274,7 +274,7 @@ impl<'text> Reader<'text> {
         span: Span,
         depth: usize,
     ) -> Result<Node, ComposeError> {
-        let at = Spot::of(&span.start);
+        let at = Position::of(&span.start);
         let before = self.size;
         let bytes = if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
         self.count(Size { nodes: 1, bytes }, at)?;
@@ -311,7 +311,7 @@ impl<'text> Reader<'text> {
     }
 
     /// What an alias stands for. An alias of a node that is still being read would have no end.
-    fn alias(&mut self, id: usize, at: Spot, depth: usize) -> Result<Node, ComposeError> {
+    fn alias(&mut self, id: usize, at: Position, depth: usize) -> Result<Node, ComposeError> {
         let itself = || ComposeError::new("yaml: an anchor's value contains itself").on(at);
         let size = self.anchors.get(&id).map(|(_, size)| *size).ok_or_else(itself)?;
         self.count(size, at)?;
@@ -325,7 +325,7 @@ impl<'text> Reader<'text> {
         Ok(node)
     }
 
-    fn count(&mut self, size: Size, at: Spot) -> Result<(), ComposeError> {
+    fn count(&mut self, size: Size, at: Position) -> Result<(), ComposeError> {
         self.size.nodes += size.nodes;
         self.size.bytes += size.bytes;
         if self.size.bytes > EXPANDED_BYTES_MAX {
@@ -445,7 +445,7 @@ fn scalar_value(
     text: &str,
     style: ScalarStyle,
     tag: Option<&Tag>,
-    at: Spot,
+    at: Position,
 ) -> Result<Value, ComposeError> {
     let core = tag.filter(|tag| tag.is_yaml_core_schema()).map(|tag| tag.suffix.as_str());
     let resolved = match core {
@@ -529,7 +529,7 @@ fn duplicate_keys(duplicates: &[Duplicate]) -> ComposeError {
             "\n  line {line}: mapping key {key:?} already defined at line {first_line}"
         ));
     }
-    let at = duplicates.first().map_or(Spot { line: 1, column: 1 }, |duplicate| duplicate.at);
+    let at = duplicates.first().map_or(Position { line: 1, column: 1 }, |duplicate| duplicate.at);
     ComposeError::new(text).on(at)
 }
 
@@ -545,11 +545,11 @@ fn at_tab(error: ComposeError, text: &str) -> ComposeError {
         return error;
     };
     let message = error.message.replacen(&format!("line {from}"), &format!("line {line}"), 1);
-    ComposeError { message, ..error }.on(Spot { line, column: 1 })
+    ComposeError { message, ..error }.on(Position { line, column: 1 })
 }
 
 fn syntax_error(error: &ScanError) -> ComposeError {
-    let at = Spot::of(error.marker());
+    let at = Position::of(error.marker());
     if error.info().contains("recursion limit") {
         return ComposeError::new(format!("yaml: exceeded max depth of {DEPTH_MAX}")).on(at);
     }

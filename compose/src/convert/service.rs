@@ -27,7 +27,7 @@ pub(crate) fn convert(
     project: &Project,
     compat: Compat,
 ) -> Result<ServiceSpec, ComposeError> {
-    refuse_promises(service)?;
+    reject_unsafe_keys(service)?;
     let deploy = &service.deploy;
     let secrets = objects::secret_refs(stack, &service.secrets, project).map_err(at("secrets"))?;
     let configs = objects::config_refs(stack, &service.configs, project).map_err(at("configs"))?;
@@ -137,7 +137,7 @@ fn add_devices(labels: &mut BTreeMap<String, String>, service: &Service) -> skep
 }
 
 /// Rejects keys that are unsafe to ignore.
-fn refuse_promises(service: &Service) -> Result<(), ComposeError> {
+fn reject_unsafe_keys(service: &Service) -> Result<(), ComposeError> {
     let stated = |value: &Option<Value>| match value {
         None | Some(Value::Null) => false,
         Some(Value::Array(items)) => !items.is_empty(),

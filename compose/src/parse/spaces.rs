@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use super::Spot;
+use super::Position;
 use crate::ComposeError;
 
 /// The unusual spaces in indentation or directly after a key's `:` or an item's `-`.
-pub(super) struct UnusualSpaces(BTreeMap<Spot, char>);
+pub(super) struct UnusualSpaces(BTreeMap<Position, char>);
 
 impl UnusualSpaces {
     pub(super) fn find(text: &str) -> Self {
@@ -19,13 +19,13 @@ impl UnusualSpaces {
                 body.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "_.-".contains(c));
             let rest = after_key.strip_prefix(':').or(body.strip_prefix('-')).unwrap_or(body);
             let space = rest.chars().next().filter(|c| is_unusual(*c))?;
-            Some((Spot { line: index + 1, column: line.len() - rest.len() + 1 }, space))
+            Some((Position { line: index + 1, column: line.len() - rest.len() + 1 }, space))
         });
         Self(found.collect())
     }
 
     /// Accepts the spaces inside a quoted or block scalar, where they are content.
-    pub(super) fn allow(&mut self, start: Spot, end: Spot) {
+    pub(super) fn allow(&mut self, start: Position, end: Position) {
         while let Some((&spot, _)) = self.0.range(start..end.max(start)).next() {
             self.0.remove(&spot);
         }

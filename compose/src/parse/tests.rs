@@ -75,7 +75,7 @@ fn bombs_are_refused() {
 fn places_are_found_again() {
     let root = parse("services:\n  web:\n    ports:\n      - 80\n      - 81\n").expect("good");
     let path = |text: &str| text.split('.').map(str::to_owned).collect::<Vec<_>>();
-    let at = |line, column| Spot { line, column };
+    let at = |line, column| Position { line, column };
     assert_eq!(root.find(&path("services.web.ports.1")), (at(5, 9), 4));
     assert_eq!(root.find(&path("services.web.image")), (at(2, 3), 2));
 }

@@ -39,15 +39,15 @@ fn check(schema: &Schema, root: &Value, minor: u8) -> Result<(), ComposeError> {
 
 #[derive(Debug, Default)]
 struct Findings {
-    breaches: Vec<Breach>,
+    breaches: Vec<Violation>,
     /// How well it fits; only compared between alternatives.
     score: i32,
 }
 
 #[derive(Debug)]
-struct Breach {
+struct Violation {
     path: Vec<String>,
-    kind: BreachKind,
+    kind: ViolationKind,
     text: String,
     /// The key that should not be there.
     key: Option<String>,
@@ -55,7 +55,7 @@ struct Breach {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BreachKind {
+enum ViolationKind {
     Type,
     /// None of several alternatives; the violations of the best one follow.
     Alternatives,
@@ -67,7 +67,7 @@ impl Findings {
         self.score += points;
     }
 
-    fn add(&mut self, breach: Breach) {
+    fn add(&mut self, breach: Violation) {
         self.score -= 2;
         if !self.is_full() {
             self.breaches.push(breach);
@@ -84,21 +84,21 @@ impl Findings {
     }
 }
 
-fn most_specific(breaches: &[Breach]) -> ComposeError {
+fn most_specific(breaches: &[Violation]) -> ComposeError {
     // Docker counts the dots of what it shows, so that dots in names count too.
-    let depth = |breach: &Breach| path::display(&breach.path).split('.').count();
+    let depth = |breach: &Violation| path::display(&breach.path).split('.').count();
     let mut best = 0;
     for (index, breach) in breaches.iter().enumerate() {
         let (depth, best_depth) = (depth(breach), depth(&breaches[best]));
         let better_kind =
-            breach.kind == BreachKind::Type && breaches[best].kind != BreachKind::Type;
+            breach.kind == ViolationKind::Type && breaches[best].kind != ViolationKind::Type;
         if depth > best_depth || (depth == best_depth && better_kind) {
             best = index;
         }
     }
     let breach = &breaches[best];
     let cause = match breach.kind {
-        BreachKind::Alternatives => breaches.get(best + 1).unwrap_or(breach),
+        ViolationKind::Alternatives => breaches.get(best + 1).unwrap_or(breach),
         _ => breach,
     };
     let mut place = cause.path.clone();
@@ -117,8 +117,8 @@ struct Walk {
 }
 
 impl Walk {
-    fn breach(&self, kind: BreachKind, text: impl Into<String>) -> Breach {
-        Breach { path: self.path.clone(), kind, text: text.into(), key: None, hint: None }
+    fn breach(&self, kind: ViolationKind, text: impl Into<String>) -> Violation {
+        Violation { path: self.path.clone(), kind, text: text.into(), key: None, hint: None }
     }
 
     fn node(&mut self, schema: &Schema, value: &Value, found: &mut Findings) {
@@ -136,7 +136,7 @@ impl Walk {
         let fits = types.iter().any(|kind| is_type(*kind, value));
         if !fits {
             let mut breach =
-                self.breach(BreachKind::Type, format!("must be a {}", type_names(types)));
+                self.breach(ViolationKind::Type, format!("must be a {}", type_names(types)));
             breach.hint = suggest::for_shape(&self.path, types, value)
                 .or_else(|| suggest::for_type(types, value));
             found.add(breach);
@@ -150,7 +150,7 @@ impl Walk {
             && !types.iter().any(|kind| is_type(*kind, value))
         {
             let mut breach =
-                self.breach(BreachKind::Type, format!("must be a {}", type_names(types)));
+                self.breach(ViolationKind::Type, format!("must be a {}", type_names(types)));
             breach.hint = Some(format!("add a unit, as in {value}s"));
             return found.add(breach);
         }
@@ -161,17 +161,17 @@ impl Walk {
         match breaks_rule(rule, value) {
             Some(Broken::Format(format)) => {
                 let text = format!("Does not match format '{format}'");
-                let mut breach = self.breach(BreachKind::Other, text);
+                let mut breach = self.breach(ViolationKind::Other, text);
                 breach.hint = suggest::for_format(format, value);
                 found.add(breach);
             }
             // Docker's text names the place twice.
             Some(Broken::Among(text)) => {
                 let text = format!("{} {text}", path::display(&self.path));
-                found.add(self.breach(BreachKind::Other, text));
+                found.add(self.breach(ViolationKind::Other, text));
             }
             Some(Broken::Negative) => {
-                found.add(self.breach(BreachKind::Other, "Must be greater than or equal to 0"));
+                found.add(self.breach(ViolationKind::Other, "Must be greater than or equal to 0"));
             }
             None => {}
         }
@@ -195,7 +195,7 @@ impl Walk {
         for (index, value) in list.iter().enumerate() {
             if let Some(first) = seen.insert(value.to_string(), index) {
                 let text = format!("array items[{first},{index}] must be unique");
-                found.add(self.breach(BreachKind::Other, text));
+                found.add(self.breach(ViolationKind::Other, text));
             }
         }
     }
@@ -210,7 +210,7 @@ impl Walk {
             match map.contains_key(*name) {
                 true => found.fits(1),
                 false => {
-                    found.add(self.breach(BreachKind::Other, format!("{name} is required")));
+                    found.add(self.breach(ViolationKind::Other, format!("{name} is required")));
                 }
             }
         }
@@ -247,7 +247,7 @@ impl Walk {
                 _ if found.is_full() => return,
                 (false, _) => {
                     let text = format!("Additional property {key} is not allowed");
-                    let mut breach = self.breach(BreachKind::Other, text);
+                    let mut breach = self.breach(ViolationKind::Other, text);
                     breach.key = Some(key.clone());
                     breach.hint = suggest::for_unknown(key, object, self.minor);
                     found.add(breach);
@@ -278,7 +278,7 @@ impl Walk {
             }
         }
         let text = "Must validate one and only one schema (oneOf)";
-        found.add(self.breach(BreachKind::Alternatives, text));
+        found.add(self.breach(ViolationKind::Alternatives, text));
         if let Some(best) = best {
             found.merge(best);
         }
