@@ -17,7 +17,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 use crate::filters::{Params, flag, moment};
 use crate::stream::body;
-use crate::version::{Asked, FRAMES_NAMED};
+use crate::version::{FRAMES_NAMED, RequestedVersion};
 
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
@@ -26,7 +26,7 @@ const SYSTEM_ERROR: u8 = 3;
 /// `GET /services/{id}/logs`
 pub(crate) async fn of_service(
     State(api): State<Api>,
-    Extension(asked): Extension<Asked>,
+    Extension(asked): Extension<RequestedVersion>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Failure> {
@@ -42,7 +42,7 @@ pub(crate) async fn of_service(
 /// `GET /tasks/{id}/logs`
 pub(crate) async fn of_task(
     State(api): State<Api>,
-    Extension(asked): Extension<Asked>,
+    Extension(asked): Extension<RequestedVersion>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Failure> {
@@ -55,7 +55,7 @@ pub(crate) async fn of_task(
 /// `GET /containers/{id}/logs`
 pub(crate) async fn of_container(
     State(api): State<Api>,
-    Extension(asked): Extension<Asked>,
+    Extension(asked): Extension<RequestedVersion>,
     Path(name): Path<String>,
     params: Params,
 ) -> Result<Response, Failure> {
@@ -106,7 +106,7 @@ fn read(params: &Params, details: Details) -> Result<(pb::LogsRequest, Form), Fa
 
 async fn answer(
     api: &Api,
-    asked: Asked,
+    asked: RequestedVersion,
     request: pb::LogsRequest,
     form: Form,
 ) -> Result<Response, Failure> {

@@ -8,19 +8,19 @@ use http_body_util::BodyExt;
 use crate::failure::Failure;
 
 /// A request of Docker's API, and the command of `skep` that does the same.
-struct Known {
+struct Endpoint {
     method: &'static str,
     /// `*` stands for one part of a path, `**` for several.
     path: &'static str,
     instead: &'static str,
 }
 
-const fn known(method: &'static str, path: &'static str, instead: &'static str) -> Known {
-    Known { method, path, instead }
+const fn known(method: &'static str, path: &'static str, instead: &'static str) -> Endpoint {
+    Endpoint { method, path, instead }
 }
 
 const RUN: &str = "skep service create";
-const KNOWN: [Known; 29] = [
+const KNOWN: [Endpoint; 29] = [
     known("POST", "/networks/*/connect", "skep service update --network-add"),
     known("POST", "/networks/*/disconnect", "skep service update --network-rm"),
     known("PUT", "/volumes/*", ""),
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn the_page_on_compatibility_says_what_is_refused() {
         let page = include_str!("../../docs/docker-compatibility.md");
-        for Known { method, path, .. } in &KNOWN {
+        for Endpoint { method, path, .. } in &KNOWN {
             let row = format!("`{method} {path}`");
             let row = page.lines().find(|line| line.contains(&row));
             assert!(row.is_some_and(|row| row.contains("| refused |")), "{method} {path}");

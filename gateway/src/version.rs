@@ -26,9 +26,9 @@ pub(crate) const FRAMES_NAMED: Version = Version(1, 42);
 
 /// A request's version; the newest by default.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked(Version);
+pub(crate) struct RequestedVersion(Version);
 
-impl Asked {
+impl RequestedVersion {
     pub(crate) fn is_at_least(self, version: Version) -> bool {
         self.0 >= version
     }
@@ -55,9 +55,9 @@ async fn answer(routes: Router, mut request: Request) -> Response {
     match unversioned(request.uri()) {
         Ok((uri, asked)) => {
             *request.uri_mut() = uri;
-            request.extensions_mut().insert(Asked(asked));
+            request.extensions_mut().insert(RequestedVersion(asked));
             let Ok::<_, Infallible>(response) = routes.oneshot(request).await;
-            spoken(response).await
+            with_json_error(response).await
         }
         Err(failure) => failure.into_response(),
     }
@@ -65,7 +65,7 @@ async fn answer(routes: Router, mut request: Request) -> Response {
 
 /// Converts the router's own rejections (an invalid query or path) to the usual error format:
 /// clients print anything else raw.
-async fn spoken(response: Response) -> Response {
+async fn with_json_error(response: Response) -> Response {
     let status = response.status();
     let content_type = response.headers().get(header::CONTENT_TYPE);
     let is_text = content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"text/plain"));
