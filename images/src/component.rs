@@ -50,7 +50,7 @@ pub(crate) struct Findings {
 
 /// Why the analysis failed.
 #[derive(Debug)]
-pub(crate) enum Unread {
+pub(crate) enum AnalysisError {
     /// The file could not be read.
     Io(std::io::Error),
     /// It is readable but cannot run.
@@ -58,12 +58,12 @@ pub(crate) enum Unread {
 }
 
 /// Reads what a component imports and exports, and what kind of workload that makes it.
-pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, Unread> {
+pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, AnalysisError> {
     let form = check_header(file)?;
     let (mut imports, mut exports) = Walk::new(file, form).run()?;
     if form == Form::Module {
         if exports.is_empty() {
-            return Err(Unread::Refused(NotRunnable::NoStart));
+            return Err(AnalysisError::Refused(NotRunnable::NoStart));
         }
         if kind_of(&exports).is_none() && exports.iter().any(|name| name == PREVIEW1_START) {
             exports = vec![PREVIEW1_START.to_owned()];
@@ -79,7 +79,7 @@ pub(crate) fn analyse(file: &mut (impl Read + Seek)) -> Result<Findings, Unread>
         } else {
             format!("it exports {}", list(&exports))
         };
-        Unread::Refused(NotRunnable::NoEntry(listed))
+        AnalysisError::Refused(NotRunnable::NoEntry(listed))
     })?;
     Ok(Findings { kind, imports, exports })
 }
@@ -137,11 +137,11 @@ enum Form {
     Module,
 }
 
-fn check_header(file: &mut (impl Read + Seek)) -> Result<Form, Unread> {
+fn check_header(file: &mut (impl Read + Seek)) -> Result<Form, AnalysisError> {
     let mut header = Vec::with_capacity(8);
-    Read::by_ref(file).take(8).read_to_end(&mut header).map_err(Unread::Io)?;
-    file.seek(SeekFrom::Start(0)).map_err(Unread::Io)?;
-    let refused = |text: &str| Err(Unread::Refused(NotRunnable::NotWasm(text.to_owned())));
+    Read::by_ref(file).take(8).read_to_end(&mut header).map_err(AnalysisError::Io)?;
+    file.seek(SeekFrom::Start(0)).map_err(AnalysisError::Io)?;
+    let refused = |text: &str| Err(AnalysisError::Refused(NotRunnable::NotWasm(text.to_owned())));
     match header.as_slice() {
         [] => refused("it is empty"),
         [0x1f, 0x8b, ..] => refused("it is compressed with gzip"),
@@ -184,7 +184,7 @@ impl<'a, F: Read + Seek> Walk<'a, F> {
         Self { file, form, parser, buffer, ended: false, imports, exports }
     }
 
-    fn run(mut self) -> Result<(Vec<String>, Vec<String>), Unread> {
+    fn run(mut self) -> Result<(Vec<String>, Vec<String>), AnalysisError> {
         loop {
             match self.step()? {
                 Step::Consumed { buffered, skipped } => {
@@ -197,7 +197,7 @@ impl<'a, F: Read + Seek> Walk<'a, F> {
         }
     }
 
-    fn step(&mut self) -> Result<Step, Unread> {
+    fn step(&mut self) -> Result<Step, AnalysisError> {
         let chunk = self.parser.parse(&self.buffer, self.ended).map_err(malformed)?;
         let (consumed, payload) = match chunk {
             Chunk::NeedMoreData(more) => return Ok(Step::Needs(more)),
@@ -264,22 +264,22 @@ impl<'a, F: Read + Seek> Walk<'a, F> {
     }
 
     /// Skips a nested section: drops its buffered part and seeks past the rest.
-    fn skip(&mut self, bytes: u64) -> Result<(), Unread> {
+    fn skip(&mut self, bytes: u64) -> Result<(), AnalysisError> {
         let buffered = bytes.min(self.buffer.len() as u64);
         self.buffer.drain(..buffered as usize);
         let rest = bytes - buffered;
         if rest == 0 {
             return Ok(());
         }
-        let at = self.file.stream_position().map_err(Unread::Io)?;
-        let end = self.file.seek(SeekFrom::End(0)).map_err(Unread::Io)?;
+        let at = self.file.stream_position().map_err(AnalysisError::Io)?;
+        let end = self.file.seek(SeekFrom::End(0)).map_err(AnalysisError::Io)?;
         match at.checked_add(rest).filter(|to| *to <= end) {
-            Some(to) => self.file.seek(SeekFrom::Start(to)).map(drop).map_err(Unread::Io),
+            Some(to) => self.file.seek(SeekFrom::Start(to)).map(drop).map_err(AnalysisError::Io),
             None => Err(refuse("it ends inside a nested module".to_owned())),
         }
     }
 
-    fn fill(&mut self, more: u64) -> Result<(), Unread> {
+    fn fill(&mut self, more: u64) -> Result<(), AnalysisError> {
         let wanted = usize::try_from(more).unwrap_or(usize::MAX).max(READ_SIZE);
         if self.buffer.len().saturating_add(wanted) > SECTION_MAX {
             return Err(refuse(format!("it has a section larger than {SECTION_MAX} bytes")));
@@ -287,7 +287,7 @@ impl<'a, F: Read + Seek> Walk<'a, F> {
         let read = Read::by_ref(&mut *self.file)
             .take(wanted as u64)
             .read_to_end(&mut self.buffer)
-            .map_err(Unread::Io)?;
+            .map_err(AnalysisError::Io)?;
         self.ended = read < wanted;
         Ok(())
     }
@@ -317,11 +317,11 @@ fn exported(function: &str) -> Option<&str> {
     interface.rsplit(']').next().filter(|name| !name.starts_with("cabi_post_"))
 }
 
-fn note_once(names: &mut Vec<String>, name: &str) -> Result<(), Unread> {
+fn note_once(names: &mut Vec<String>, name: &str) -> Result<(), AnalysisError> {
     if names.iter().any(|known| known == name) { Ok(()) } else { note(names, name) }
 }
 
-fn note(names: &mut Vec<String>, name: &str) -> Result<(), Unread> {
+fn note(names: &mut Vec<String>, name: &str) -> Result<(), AnalysisError> {
     if names.len() == ITEMS_MAX {
         return Err(refuse(format!("it has more than {ITEMS_MAX} imports or exports")));
     }
@@ -332,12 +332,12 @@ fn note(names: &mut Vec<String>, name: &str) -> Result<(), Unread> {
     Ok(())
 }
 
-fn malformed(error: wasmparser::BinaryReaderError) -> Unread {
+fn malformed(error: wasmparser::BinaryReaderError) -> AnalysisError {
     refuse(format!("{} (at byte {})", excerpt(error.message()), error.offset()))
 }
 
-fn refuse(reason: String) -> Unread {
-    Unread::Refused(NotRunnable::Malformed(reason))
+fn refuse(reason: String) -> AnalysisError {
+    AnalysisError::Refused(NotRunnable::Malformed(reason))
 }
 
 fn list(names: &[String]) -> String {
@@ -361,8 +361,8 @@ mod tests {
 
     fn bytes(wasm: &[u8]) -> Result<Findings, String> {
         analyse(&mut Cursor::new(wasm)).map_err(|unread| match unread {
-            Unread::Io(error) => panic!("memory is readable: {error}"),
-            Unread::Refused(reason) => reason.to_string(),
+            AnalysisError::Io(error) => panic!("memory is readable: {error}"),
+            AnalysisError::Refused(reason) => reason.to_string(),
         })
     }
 

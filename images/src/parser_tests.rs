@@ -12,7 +12,7 @@ use skep_api::{Digest, WorkloadKind};
 
 use crate::NotRunnable;
 use crate::artifact::{read_config, write};
-use crate::component::{Findings, PREVIEW1, PREVIEW1_START, Unread, analyse};
+use crate::component::{AnalysisError, Findings, PREVIEW1, PREVIEW1_START, analyse};
 use crate::files::{Budget, Unpacker};
 use crate::layout::spin::read_app;
 use crate::layout::{Blob, Manifest, read_manifest};
@@ -174,7 +174,7 @@ proptest! {
     #[test]
     fn fuzz_components(which in 0..2_usize, bends in proptest::collection::vec(bend(), 1..6)) {
         let bytes = bent(right().swap_remove(which), bends);
-        if let Err(Unread::Refused(refused)) = analyse(&mut Cursor::new(&bytes)) {
+        if let Err(AnalysisError::Refused(refused)) = analyse(&mut Cursor::new(&bytes)) {
             prop_assert!(is_short(&refused), "{refused}");
         }
     }
@@ -184,7 +184,7 @@ proptest! {
         prop_assert!(analyse(&mut Cursor::new(&bytes)).is_err());
         prop_assert!(refusals(&bytes).iter().all(is_short));
         let headed = [&b"\0asm\x0d\0\x01\0"[..], &bytes].concat();
-        if let Err(Unread::Refused(refused)) = analyse(&mut Cursor::new(&headed)) {
+        if let Err(AnalysisError::Refused(refused)) = analyse(&mut Cursor::new(&headed)) {
             prop_assert!(is_short(&refused), "{refused}");
         }
     }

@@ -32,7 +32,7 @@ pub struct Tidy {
 
 /// An image as the collector sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Lying {
+struct StoredImage {
     image: Digest,
     bytes: u64,
     /// How long it has been unused; `None` if in use.
@@ -41,11 +41,11 @@ struct Lying {
 
 impl Tidy {
     /// The images to remove, least recently used first.
-    fn outdated(self, mut images: Vec<Lying>) -> Vec<Digest> {
+    fn outdated(self, mut images: Vec<StoredImage>) -> Vec<Digest> {
         let mut total: u64 = images.iter().map(|image| image.bytes).sum();
         images.sort_by_key(|lying| (std::cmp::Reverse(lying.unused), lying.image));
         let mut outdated = Vec::new();
-        for Lying { image, bytes, unused } in images {
+        for StoredImage { image, bytes, unused } in images {
             let Some(unused) = unused.filter(|unused| *unused >= RECENT) else { continue };
             if unused >= self.unused_max || total > self.bytes_max.0 {
                 total = total.saturating_sub(bytes);
@@ -102,7 +102,7 @@ impl ImageStore {
                     if stays { inner.touch(key.0, now) } else { Some(inner.unused(key.0)) };
                 let code: u64 = image.components().map(|component| code_bytes(component).0).sum();
                 let bytes = image.size + image.unpacked_size.unwrap_or(0) + code;
-                Lying { image: key.0, bytes, unused }
+                StoredImage { image: key.0, bytes, unused }
             });
             let lying: Vec<_> = lying.collect();
             let total: u64 = lying.iter().map(|image| image.bytes).sum();
@@ -211,8 +211,12 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn lying(image: u8, bytes: u64, unused_hours: Option<u32>) -> Lying {
-        Lying { image: Digest([image; 32]), bytes, unused: unused_hours.map(|hours| HOUR * hours) }
+    fn lying(image: u8, bytes: u64, unused_hours: Option<u32>) -> StoredImage {
+        StoredImage {
+            image: Digest([image; 32]),
+            bytes,
+            unused: unused_hours.map(|hours| HOUR * hours),
+        }
     }
 
     #[test]

@@ -15,7 +15,9 @@ use super::local::not_runnable;
 use super::{Inner, Job, Pins, no_such_image, on_files};
 use crate::artifact::Claims;
 use crate::blobs::{Partial, check_digest, digest_of};
-use crate::component::{Findings, Unread, analyse, check_imports, check_standalone, triggers_of};
+use crate::component::{
+    AnalysisError, Findings, analyse, check_imports, check_standalone, triggers_of,
+};
 use crate::index::{Image, Key, Origin};
 use crate::layout::spin::{SpinApp, read_app};
 use crate::layout::{
@@ -242,10 +244,10 @@ impl Inner {
         component: Digest,
     ) -> Result<Findings, ImageError> {
         let path = self.blobs.path(&component);
-        let read = move || analyse(&mut std::fs::File::open(path).map_err(Unread::Io)?);
+        let read = move || analyse(&mut std::fs::File::open(path).map_err(AnalysisError::Io)?);
         let findings = crate::blobs::blocking(read).await.map_err(|unread| match unread {
-            Unread::Refused(reason) => not_runnable(name, reason),
-            Unread::Io(error) => ImageError::io("read", self.blobs.path(&component))(error),
+            AnalysisError::Refused(reason) => not_runnable(name, reason),
+            AnalysisError::Io(error) => ImageError::io("read", self.blobs.path(&component))(error),
         })?;
         check_imports(&findings.imports, self.host_offers)
             .map_err(|reason| not_runnable(name, reason))?;
