@@ -22,7 +22,7 @@ pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<()> {
         }
         let (label, key) = (excerpt(label), excerpt(key));
         return Err(
-            Error::invalid(format!("label {label}: unknown option `{key}`")).hint(way_out(&key))
+            Error::invalid(format!("label {label}: unknown option `{key}`")).hint(suggestion(&key))
         );
     }
     ServiceOptions::parse(labels).map(drop)
@@ -34,9 +34,9 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
         Some(policy) if policy.min == 0 => skep_api::Autoscale::LABEL,
         _ => ServiceOptions::SCALE_TO_ZERO,
     };
-    let refused = |why: &str, way_out: &'static str| {
+    let refused = |why: &str, suggestion: &'static str| {
         let message = format!("label {label}: the service could not be woken: {why}");
-        Err(Error::invalid(message).hint(way_out))
+        Err(Error::invalid(message).hint(suggestion))
     };
     if !spec.labels.contains_key(label) {
         return Ok(());
@@ -61,7 +61,7 @@ pub(super) fn check_sleep(spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Suggests the closest option, or else lists all.
-fn way_out(key: &str) -> String {
+fn suggestion(key: &str) -> String {
     let nearest =
         ServiceOption::ALL.iter().map(|known| (distance(key, known.name), known.name)).min();
     match nearest {

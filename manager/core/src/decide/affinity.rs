@@ -20,7 +20,7 @@ use skep_api::{
     Availability, Compat, Id, Node, NodeCondition, NodeState, Origin, Task, Time, UpdateState,
 };
 
-use super::candidate::Seats;
+use super::candidate::Candidates;
 use super::filter::{Filter, Want};
 use super::rank;
 use crate::backup::awaits_restore;
@@ -63,7 +63,7 @@ impl<'a> Affinity<'a> {
     /// The position of the task's home, if the task can go there now.
     pub(super) fn open_home(
         &self,
-        seats: &mut Seats<'_>,
+        seats: &mut Candidates<'_>,
         want: &Want<'a>,
         task: &Task,
     ) -> Option<usize> {
@@ -73,7 +73,7 @@ impl<'a> Affinity<'a> {
     }
 
     /// Applies the module's table to a task that [`Self::open_home`] did not place.
-    pub(super) fn pin(&mut self, seats: &mut Seats<'_>, want: &Want<'a>, task: &Task) -> Pin {
+    pub(super) fn pin(&mut self, seats: &mut Candidates<'_>, want: &Want<'a>, task: &Task) -> Pin {
         let Some(mounts) = self.mounts(task) else { return Pin::Free };
         let is_required = is_required(self.view, task);
         let home = mounts.home();
@@ -164,7 +164,7 @@ impl<'a> Affinity<'a> {
     /// The position of `node`, if the task can go there.
     fn accepting(
         &self,
-        seats: &mut Seats<'_>,
+        seats: &mut Candidates<'_>,
         want: &Want<'a>,
         task: &Task,
         node: Id<Node>,
@@ -176,7 +176,13 @@ impl<'a> Affinity<'a> {
     }
 
     /// Whether `node` refuses the task only for the moment.
-    fn may_accept(&self, seats: &mut Seats<'_>, want: &Want<'a>, task: &Task, node: &Node) -> bool {
+    fn may_accept(
+        &self,
+        seats: &mut Candidates<'_>,
+        want: &Want<'a>,
+        task: &Task,
+        node: &Node,
+    ) -> bool {
         if matches!(node.status.state, NodeState::Unknown | NodeState::Disconnected) {
             return node.spec.availability == Availability::Active
                 && want.constraints.iter().all(|constraint| constraint.holds(node));

@@ -10,7 +10,7 @@ use crate::store::{Load, Room, View};
 
 /// A node's used capacity.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Seat {
+pub(super) struct Candidate {
     pub(super) load: Load,
     /// Tasks of the service that is being placed.
     pub(super) of_service: u64,
@@ -20,10 +20,10 @@ pub(super) struct Seat {
 
 /// All nodes of one pass, by ID. One task may scan ten thousand, so hot fields are contiguous and
 /// rare ones are stored separately.
-pub(super) struct Seats<'a> {
+pub(super) struct Candidates<'a> {
     view: &'a View,
     rooms: &'a [Room],
-    all: Vec<Seat>,
+    all: Vec<Candidate>,
     /// The service whose tasks are counted in `of_service`, and the nodes that have any.
     service: Option<Id<Service>>,
     occupied: Vec<u32>,
@@ -37,7 +37,7 @@ pub(super) struct Seats<'a> {
     placed: BTreeMap<Id<Service>, Vec<u32>>,
 }
 
-impl<'a> Seats<'a> {
+impl<'a> Candidates<'a> {
     pub(super) fn new(view: &'a View) -> Self {
         let rooms = view.rooms();
         let mut loads = view.loads().peekable();
@@ -45,7 +45,7 @@ impl<'a> Seats<'a> {
             // Both are sorted by ID; removed nodes may still have loads.
             while loads.next_if(|(id, _)| *id < room.id).is_some() {}
             let load = loads.next_if(|(id, _)| *id == room.id).map(|(_, load)| load);
-            Seat { load: load.unwrap_or_default(), ..Seat::default() }
+            Candidate { load: load.unwrap_or_default(), ..Candidate::default() }
         };
         let all = rooms.iter().map(seat).collect();
         Self {
@@ -61,7 +61,7 @@ impl<'a> Seats<'a> {
         }
     }
 
-    pub(super) fn seat(&self, at: usize) -> &Seat {
+    pub(super) fn seat(&self, at: usize) -> &Candidate {
         &self.all[at]
     }
 

@@ -11,7 +11,7 @@ use skep_api::{
     StoreScope, StoreSpec, Task, Workload, capability,
 };
 
-use super::candidate::Seats;
+use super::candidate::Candidates;
 use super::constraint::Constraint;
 use super::{devices, prefetch};
 use crate::backup::Hold;
@@ -134,7 +134,7 @@ impl<'a> Want<'a> {
     /// there; unlike in Swarm, the new task inherits its host ports.
     pub(super) fn first_failure(
         &self,
-        seats: &mut Seats<'_>,
+        seats: &mut Candidates<'_>,
         seat: usize,
         predecessor: Option<&Task>,
     ) -> Option<Filter> {
@@ -159,7 +159,7 @@ impl<'a> Want<'a> {
     }
 
     /// The same for a node that [suits](Self::suits) the tasks.
-    pub(super) fn next_failure(&self, seats: &mut Seats<'_>, seat: usize) -> Option<Filter> {
+    pub(super) fn next_failure(&self, seats: &mut Candidates<'_>, seat: usize) -> Option<Filter> {
         // Not in `suits`, whose result is cached for all services with the same constraints.
         if self.hold.bars(&seats.room(seat).node) {
             return Some(Filter::Restore);
@@ -233,7 +233,7 @@ impl<'a> Want<'a> {
             || self.view.tasks_on(room.id).any(has_run)
     }
 
-    fn has_room(&self, seats: &mut Seats<'_>, seat: usize) -> bool {
+    fn has_room(&self, seats: &mut Candidates<'_>, seat: usize) -> bool {
         let reserved = &self.spec.task.reservations;
         let (room, load) = (seats.room(seat), seats.seat(seat).load);
         room.tasks_max.is_none_or(|max| load.tasks < max)
@@ -244,7 +244,7 @@ impl<'a> Want<'a> {
 
     fn port_or_replica_failure(
         &self,
-        seats: &Seats<'_>,
+        seats: &Candidates<'_>,
         seat: usize,
         predecessor: Option<&Task>,
     ) -> Option<Filter> {

@@ -26,7 +26,7 @@ use skep_api::{
 
 use super::SlotKey;
 use super::affinity::{Affinity, Pin};
-use super::candidate::Seats;
+use super::candidate::Candidates;
 use super::endpoint::{Allocation, Given};
 use super::filter::{Filter, Want, is_stranded};
 use super::rank::{Ranking, keeps_failing};
@@ -87,7 +87,7 @@ pub(crate) fn schedule(view: &View, allocation: Allocation, now: Time) -> Schedu
     if preassigned.is_empty() && groups.is_empty() {
         return Scheduled { changes: refused, left: None };
     }
-    let mut seats = Seats::new(view);
+    let mut seats = Candidates::new(view);
     let affinity = Affinity::new(view, now);
     let mut pass = Pass { view, now, seats: &mut seats, affinity, changes: refused, left: None };
     for tasks in preassigned.values_mut().chain(groups.values_mut()) {
@@ -119,7 +119,7 @@ pub(crate) fn schedule(view: &View, allocation: Allocation, now: Time) -> Schedu
 struct Pass<'a, 's> {
     view: &'a View,
     now: Time,
-    seats: &'s mut Seats<'a>,
+    seats: &'s mut Candidates<'a>,
     affinity: Affinity<'a>,
     changes: Vec<Change>,
     left: Option<SlotKey>,
@@ -358,7 +358,7 @@ impl Waiting<'_> {
 pub(crate) fn verdicts<'a>(view: &'a View, task: &Task) -> Vec<(&'a Node, Option<Filter>)> {
     let Some(spec) = view.spec_of(task) else { return Vec::new() };
     let want = Want::new(view, spec, task, &task.ports);
-    let mut seats = Seats::new(view);
+    let mut seats = Candidates::new(view);
     seats.begin(task.service, &want);
     let before = want.predecessor(view, task);
     let verdict = |(at, room): (usize, &'a Room)| {

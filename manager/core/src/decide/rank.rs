@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use skep_api::{Digest, Id, Node, PlacementStrategy, Preference, ServiceSpec, Task, Time};
 
-use super::candidate::{Seat, Seats};
+use super::candidate::{Candidate, Candidates};
 use super::filter::Want;
 use crate::store::{Field, FieldBranch, FieldKey, View};
 
@@ -30,7 +30,7 @@ pub(super) const FAILURES_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// The nodes that suit the tasks of a service whatever is placed on them, in the branches of its
 /// placement preferences.
-pub(super) fn field(seats: &Seats<'_>, view: &View, want: &Want<'_>) -> Arc<Field> {
+pub(super) fn field(seats: &Candidates<'_>, view: &View, want: &Want<'_>) -> Arc<Field> {
     let labels = labels(want.spec).map(str::to_owned).collect();
     let constraints = want.spec.task.placement.constraints.clone();
     let tenant = want.tenant.map(|of| [of.policy.nodes.clone(), of.policy.constraints.clone()]);
@@ -93,7 +93,7 @@ struct Rank {
 
 impl Ranking {
     pub(super) fn new(
-        seats: &mut Seats<'_>,
+        seats: &mut Candidates<'_>,
         view: &View,
         want: &Want<'_>,
         task: &Task,
@@ -119,7 +119,7 @@ impl Ranking {
     }
 
     /// Takes the best node out. Then either [`Self::took`] puts it back, or [`Self::gave_up`] does not.
-    pub(super) fn next(&mut self, seats: &mut Seats<'_>, want: &Want<'_>) -> Option<usize> {
+    pub(super) fn next(&mut self, seats: &mut Candidates<'_>, want: &Want<'_>) -> Option<usize> {
         loop {
             self.path.clear();
             let mut at = 0;
@@ -142,7 +142,7 @@ impl Ranking {
     fn nodes(
         &mut self,
         branch: usize,
-        seats: &mut Seats<'_>,
+        seats: &mut Candidates<'_>,
         want: &Want<'_>,
     ) -> &mut BinaryHeap<Reverse<Rank>> {
         self.branches[branch].nodes.get_or_insert_with(|| {
@@ -158,7 +158,7 @@ impl Ranking {
     }
 
     /// Counts a task that went to the node, and offers the node again.
-    pub(super) fn took(&mut self, at: usize, seats: &Seats<'_>) {
+    pub(super) fn took(&mut self, at: usize, seats: &Candidates<'_>) {
         let rank = self.measure.rank(seats, at as u32);
         let mut child: Option<usize> = None;
         for &branch in self.path.iter().rev() {
@@ -203,7 +203,13 @@ struct Measure {
 }
 
 impl Measure {
-    fn new(view: &View, seats: &Seats<'_>, spec: &ServiceSpec, task: &Task, now: Time) -> Self {
+    fn new(
+        view: &View,
+        seats: &Candidates<'_>,
+        spec: &ServiceSpec,
+        task: &Task,
+        now: Time,
+    ) -> Self {
         let mut failures = BTreeMap::new();
         for node in recent_failures(view, task, now) {
             if let Some(at) = seats.find(node) {
@@ -218,8 +224,8 @@ impl Measure {
         Self { failures, strategy, compiled }
     }
 
-    fn rank(&self, seats: &Seats<'_>, at: u32) -> Rank {
-        let Seat { load, of_service, .. } = seats.seat(at as usize);
+    fn rank(&self, seats: &Candidates<'_>, at: u32) -> Rank {
+        let Candidate { load, of_service, .. } = seats.seat(at as usize);
         let crowd = match self.strategy {
             PlacementStrategy::Spread => [*of_service, load.tasks, 0, 0],
             PlacementStrategy::Binpack => {
@@ -245,7 +251,7 @@ fn recent_failures(view: &View, task: &Task, now: Time) -> impl Iterator<Item = 
 }
 
 /// Whether each node holds an image compiled; nothing if none does.
-fn compiled(view: &View, seats: &Seats<'_>, image: Digest) -> Vec<bool> {
+fn compiled(view: &View, seats: &Candidates<'_>, image: Digest) -> Vec<bool> {
     let mut holders = view.nodes_with(image).peekable();
     if holders.peek().is_none() {
         return Vec::new();

@@ -57,7 +57,7 @@ pub(crate) fn reconcile(view: &View, (service, slot): SlotKey) -> Vec<Change> {
     let Some(newest) = tasks.pop() else { return changes };
     let Some(limit) = limit(view, newest).filter(|_| !is_busy) else { return changes };
     let surplus = number.saturating_sub(limit);
-    let kept = Kept::new(view, newest);
+    let kept = Retained::new(view, newest);
     let has_stages = |task: &Task| view.task_settings(task).is_some_and(|it| !it.stages.is_empty());
     let mut latest_first = [newest].into_iter().chain(tasks.iter().rev().copied());
     let failure = latest_first.find(|task| super::is_failure(view, task) && has_stages(task));
@@ -94,13 +94,13 @@ fn limit(view: &View, newest: &Task) -> Option<usize> {
 }
 
 /// The tasks that a slot keeps regardless of the limit.
-struct Kept<'a> {
+struct Retained<'a> {
     view: &'a View,
     newest: &'a Task,
     counted_max: usize,
 }
 
-impl<'a> Kept<'a> {
+impl<'a> Retained<'a> {
     fn new(view: &'a View, newest: &'a Task) -> Self {
         let attempts = view.spec_of(newest).map_or(0, |spec| spec.task.restart.max_attempts);
         let attempts = usize::try_from(attempts).unwrap_or(COUNTED_MAX);

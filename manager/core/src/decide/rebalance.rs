@@ -20,7 +20,7 @@ use skep_api::{
     UpdateOrder, UpdateState,
 };
 
-use super::candidate::Seats;
+use super::candidate::Candidates;
 use super::filter::Want;
 use super::outdated::Outdated;
 use super::rank::{FAILURES_WINDOW, Ranking, field};
@@ -123,7 +123,7 @@ fn moves<'a>(view: &'a View, service: &Service, order: UpdateOrder, now: Time) -
     let Some(first) = wanted.first() else { return Vec::new() };
     let Some(spec) = view.spec_of(first) else { return Vec::new() };
     let want = Want::new(view, spec, first, &first.ports);
-    let mut seats = Seats::new(view);
+    let mut seats = Candidates::new(view);
     seats.begin(service.id, &want);
     let limit = match service.spec.update.as_ref().map_or(1, |update| update.parallelism) {
         0 => MOVES_MAX,
@@ -137,7 +137,7 @@ fn moves<'a>(view: &'a View, service: &Service, order: UpdateOrder, now: Time) -
 struct Mover<'a> {
     view: &'a View,
     want: Want<'a>,
-    seats: Seats<'a>,
+    seats: Candidates<'a>,
     order: UpdateOrder,
     now: Time,
     /// Tasks that may move, by slot.

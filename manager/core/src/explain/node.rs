@@ -19,7 +19,7 @@ use crate::volumes::warning::waits_for_volume;
 const NODES_MAX: usize = 10;
 
 /// What to do about a task that waits for a node that is lost.
-const WAY_OUT: &str = "to start it on another node without its data, set the service's label \
+const MOVE_HINT: &str = "to start it on another node without its data, set the service's label \
                        `skep.volume_affinity=preferred`";
 
 /// A node and its first failed filter.
@@ -52,7 +52,7 @@ impl<'a> Asked<'a> {
                 let home = Mounts::of(view, task).and_then(|mounts| mounts.home());
                 let way_out = match home.as_ref().is_some_and(|home| awaits_restore(view, home)) {
                     true => Some("run `skep backup restore` again, or add `--abandon`".to_owned()),
-                    false => affinity::is_required(view, task).then(|| WAY_OUT.to_owned()),
+                    false => affinity::is_required(view, task).then(|| MOVE_HINT.to_owned()),
                 };
                 home.and_then(|home| line_of(home.node)).into_iter().chain(way_out).collect()
             }
