@@ -149,7 +149,7 @@ pub struct Backup {
     /// Set if the swarm's nodes are lost too.
     pub(crate) rebuild: Option<Rebuild>,
     images: u32,
-    rest: Reading,
+    rest: BackupReader,
 }
 
 /// The arguments of [`Backup::rebuild`].
@@ -159,7 +159,7 @@ pub(crate) struct Rebuild {
 }
 
 /// The unread rest of a backup.
-struct Reading {
+struct BackupReader {
     file: Box<dyn AsyncRead + Send + Unpin>,
     cipher: Cipher,
     index: u64,
@@ -169,7 +169,7 @@ struct Reading {
     is_damaged: bool,
 }
 
-impl Reading {
+impl BackupReader {
     /// The next part; none if it can't be read.
     async fn part(&mut self) -> Option<Zeroizing<Vec<u8>>> {
         let part = self.read().await;
@@ -217,7 +217,7 @@ impl Backup {
             )));
         }
         let mut rest =
-            Reading { file: Box::new(file), cipher, index, parts, next: 0, is_damaged: false };
+            BackupReader { file: Box::new(file), cipher, index, parts, next: 0, is_damaged: false };
         // Memory follows the parts that arrive, not the number that the header claims.
         let mut pieces = Vec::new();
         for part in 1..=parts {

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tower::ServiceExt;
 
-use self::bodies::{Ending, Unread};
+use self::bodies::{AbortableBody, Unread};
 pub(crate) use self::throttle::Throttle;
 use crate::access::{authorize, expect_manager, is_managers, tenant_of};
 use crate::dispatcher::Heartbeats;
@@ -214,7 +214,7 @@ impl Forward {
                 // A stream that follows the leader's store would stall after a change of leader.
                 let end = leads_no_more(self.group.watch_leadership(), leader.clone(), patience);
                 let end = end.map(|()| lost());
-                let answer = answer.map(|body| Body::new(Ending::new(body, end)));
+                let answer = answer.map(|body| Body::new(AbortableBody::new(body, end)));
                 return Passed::Answered(answer);
             }
             Err(error) => error,

@@ -29,13 +29,13 @@ const KINDS: [&str; 10] = [
 
 /// An event filter.
 #[derive(Debug, Default)]
-struct Wanted {
+struct Selection {
     since: Option<Time>,
     until: Option<Time>,
     filters: BTreeMap<String, Vec<String>>,
 }
 
-impl Wanted {
+impl Selection {
     fn read(request: pb::EventsRequest) -> Result<Self> {
         let mut filters: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for pb::EventFilter { key, values } in request.filters {
@@ -78,7 +78,7 @@ impl Wanted {
 /// A reader of the journal.
 struct Reader {
     inner: Arc<Inner>,
-    wanted: Wanted,
+    wanted: Selection,
     moved: watch::Receiver<u64>,
     next: u64,
 }
@@ -108,7 +108,7 @@ pub(super) fn stream(
     inner: Arc<Inner>,
     request: pb::EventsRequest,
 ) -> Result<impl Stream<Item = std::result::Result<pb::EventsMessage, Status>>> {
-    let wanted = Wanted::read(request)?;
+    let wanted = Selection::read(request)?;
     let journal = &inner.group.reader().journal;
     let mut moved = journal.watch();
     let end = *moved.borrow_and_update();
@@ -218,11 +218,11 @@ mod tests {
             });
             let request = pb::EventsRequest { filters: filters.collect(), ..Default::default() };
             let shown = format!("{request:?}");
-            let wanted = Wanted::read(request).expect("known filters");
+            let wanted = Selection::read(request).expect("known filters");
             assert_eq!(wanted.accepts(&event(), event().at), expected, "{shown}");
         }
         let filters = vec![pb::EventFilter { key: "bogus".to_owned(), values: Vec::new() }];
-        let refused = Wanted::read(pb::EventsRequest { filters, ..Default::default() });
+        let refused = Selection::read(pb::EventsRequest { filters, ..Default::default() });
         assert_eq!(refused.expect_err("unknown").message, "invalid filter 'bogus'");
     }
 
@@ -236,7 +236,7 @@ mod tests {
             (None, Some(99), false),
         ] {
             let [since, until] = [since, until].map(|secs| secs.map(Time::from_secs));
-            let wanted = Wanted { since, until, ..Wanted::default() };
+            let wanted = Selection { since, until, ..Selection::default() };
             assert_eq!(wanted.accepts(&event(), event().at), expected);
         }
     }

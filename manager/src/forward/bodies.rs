@@ -75,12 +75,12 @@ impl Body for Reader {
 }
 
 /// Forwards a body until an event aborts it with a reason.
-pub(super) struct Ending {
+pub(super) struct AbortableBody {
     body: tonic::body::Body,
     end: Option<Pin<Box<dyn Future<Output = Error> + Send>>>,
 }
 
-impl Ending {
+impl AbortableBody {
     pub(super) fn new(
         body: tonic::body::Body,
         end: impl Future<Output = Error> + Send + 'static,
@@ -89,7 +89,7 @@ impl Ending {
     }
 }
 
-impl Body for Ending {
+impl Body for AbortableBody {
     type Data = bytes::Bytes;
     type Error = Status;
 
@@ -155,7 +155,7 @@ mod tests {
             rest.recv().await.map(|frame| (frame, rest))
         });
         let body = tonic::body::Body::new(http_body_util::StreamBody::new(Box::pin(stream)));
-        let mut body = Ending::new(body, ended.map(|_| crate::forward::lost()));
+        let mut body = AbortableBody::new(body, ended.map(|_| crate::forward::lost()));
         part.send(Ok(Frame::data("news".into()))).await.expect("sent");
         let first = body.frame().await.expect("a frame").expect("read");
         assert_eq!(first.into_data().expect("data"), "news");

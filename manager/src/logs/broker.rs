@@ -38,7 +38,7 @@ struct Open {
     /// The ID of the tenant that reads.
     tenant: Option<String>,
     request: pb::LogsRequest,
-    wanted: Wanted,
+    wanted: Selection,
     /// Taken when no more is expected; publishers hold clones until they finish.
     sender: Option<mpsc::Sender<pb::LogsMessage>>,
     nodes: BTreeMap<Id<Node>, Progress>,
@@ -57,14 +57,14 @@ enum Progress {
 
 /// The selected tasks.
 #[derive(Debug, Default)]
-struct Wanted {
+struct Selection {
     tasks: BTreeSet<Id<Task>>,
     services: BTreeSet<Id<Service>>,
     /// Set for requests to all nodes instead of logs: names the data of an absent node.
     of_all: Option<&'static str>,
 }
 
-impl Wanted {
+impl Selection {
     /// Whether `node` is one of [`Self::nodes`], without visiting other nodes' tasks.
     fn includes(&self, view: &View, node: Id<Node>) -> bool {
         let mut assigned = view.tasks_on(node).filter(|t| t.status.state >= TaskState::Assigned);
@@ -195,7 +195,7 @@ impl Broker {
         if request.ways {
             request.others = mesh_places(view).map(|place| (&place).into()).collect();
         }
-        let wanted = Wanted {
+        let wanted = Selection {
             tasks: ids("task", &request.tasks)?,
             services: ids("service", &request.services)?,
             of_all,

@@ -92,7 +92,7 @@ fn is_of(view: &View, stack: &str, request: &pb::LogsRequest) -> Result<()> {
 }
 
 /// Filters node usage to one stack's tasks, which is all that its users may see.
-fn leave_part(view: &View, stack: &str, usage: &mut [pb::NodeUsage]) {
+fn retain_stack_usage(view: &View, stack: &str, usage: &mut [pb::NodeUsage]) {
     let is_own = |key: Option<Key>| {
         key.and_then(|key| view.stack_of(key)).is_some_and(|of| view.is_in_scope(stack, of))
     };
@@ -195,7 +195,7 @@ impl pb::logs_server::Logs for Logs {
             let (inner, messages) = (self.0.clone(), reading(self.0.clone(), opened));
             let part = move |mut message: pb::LogsMessage| {
                 if let Some(stack) = &stack {
-                    leave_part(&inner.group.reader().view(), stack, &mut message.usage);
+                    retain_stack_usage(&inner.group.reader().view(), stack, &mut message.usage);
                 }
                 message
             };

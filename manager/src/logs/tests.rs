@@ -8,7 +8,7 @@ use skep_manager_core::{Change, Entry, Object, Store, View};
 use skep_wire::pb;
 
 use super::broker::{Broker, Reading};
-use super::{is_kept, leave_part};
+use super::{is_kept, retain_stack_usage};
 
 const SERVICE: u128 = 100;
 
@@ -227,7 +227,7 @@ fn people_of_a_stack_see_what_its_tasks_use_and_nothing_else() {
         ..Default::default()
     };
     let mut part = [node];
-    leave_part(&swarm.view(), "shop", &mut part);
+    retain_stack_usage(&swarm.view(), "shop", &mut part);
     let expected =
         pb::NodeUsage { usage: usage(4), services: vec![of(SERVICE + 1, 4)], ..Default::default() };
     assert_eq!(part, [expected]);

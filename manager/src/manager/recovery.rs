@@ -35,7 +35,7 @@ impl Manager {
         let db = Arc::into_inner(db).ok_or_else(|| Error::internal("the database is in use"))?;
         let founded = found((db, ring), &config, StartMode::Restart).await?;
         founded.write_first(founded.own_level()).await?;
-        let changes = founded.seats_of_one(None);
+        let changes = founded.sole_member_changes(None);
         founded.write_first(changes).await?;
         let manager = Self::start(config, founded)?;
         manager.wait_to_lead().await?;
@@ -63,7 +63,7 @@ impl Manager {
         let founded = found((db, ring), &config, StartMode::Restart).await?;
         founded.write_first(founded.own_level()).await?;
         let own = first_node(config.node, member.id, genesis);
-        let mut changes = founded.seats_of_one(Some(own));
+        let mut changes = founded.sole_member_changes(Some(own));
         let set = ids.next::<Backup>().to_string();
         changes.extend(fork(&founded.view(), set));
         founded.write_first(changes).await?;
@@ -90,7 +90,7 @@ impl Founded {
         let seat = view.node(group.member.node).and_then(|node| node.seat.as_ref());
         let finish = async {
             group.propose(self.own_level()).await?;
-            group.propose(self.seats_of_one(None)).await
+            group.propose(self.sole_member_changes(None)).await
         };
         if group.is_alone()
             && seat.is_some_and(|seat| seat.raft_id != group.member.id)
@@ -121,17 +121,22 @@ impl Founded {
     }
 
     /// Makes this node the only Raft member, demoting others. `new` is the node if not yet stored.
-    fn seats_of_one(&self, new: Option<Node>) -> Vec<Change> {
+    fn sole_member_changes(&self, new: Option<Node>) -> Vec<Change> {
         let group = &self.group;
         let view = group.reader().view();
         // First, because the membership distinguishes an interrupted recovery from a complete one.
         let survey = skep_manager_core::begin_store_survey(&view);
-        let seats = seats_of_one(&view, group.member.node, group.own_seat(), new);
+        let seats = sole_member_changes(&view, group.member.node, group.own_seat(), new);
         survey.into_iter().chain(seats).collect()
     }
 }
 
-fn seats_of_one(view: &View, own: Id<Node>, seat: RaftSeat, new: Option<Node>) -> Vec<Change> {
+fn sole_member_changes(
+    view: &View,
+    own: Id<Node>,
+    seat: RaftSeat,
+    new: Option<Node>,
+) -> Vec<Change> {
     let known = view.node(own).is_some();
     let made = new.filter(|_| !known).map(|node| Change::Create(Object::Node(node)));
     let written = view.nodes().filter_map(|node| {
