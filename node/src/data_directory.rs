@@ -117,12 +117,12 @@ impl Folder {
         self.erase_manager()?;
         self.erase(&self.certificates())?;
         self.erase(&self.worker().join("logs"))?;
-        self.erase_kept()?;
+        self.erase_assignment_cache()?;
         self.erase(&self.managers())
     }
 
     /// Erases the cached assignments and their encryption key.
-    pub(crate) fn erase_kept(&self) -> Result<()> {
+    pub(crate) fn erase_assignment_cache(&self) -> Result<()> {
         self.erase(&self.seal_key())?;
         self.erase(&self.worker().join("kept"))
     }

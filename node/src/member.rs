@@ -36,11 +36,11 @@ use tonic::transport::Channel;
 #[cfg(not(manager))]
 pub(crate) use self::no_seat::OwnManager;
 #[cfg(not(manager))]
-use self::no_seat::{Seat, contact_nodes};
+use self::no_seat::{RunningManager, contact_nodes};
 #[cfg(manager)]
 pub(crate) use self::seat::OwnManager;
 #[cfg(manager)]
-use self::seat::{Seat, contact_nodes};
+use self::seat::{RunningManager, contact_nodes};
 use crate::identity::{DesiredCertificate, Identity, keep_renewed};
 use crate::remotes::{self, Remotes};
 use crate::routes::Part;
@@ -76,7 +76,7 @@ struct Common {
     /// The key that unlocked the node, until an interrupted join is complete.
     unlock_key: Mutex<Option<SecretBytes>>,
     worker: Worker,
-    seat: Mutex<Option<Seat>>,
+    seat: Mutex<Option<RunningManager>>,
     seated: watch::Sender<bool>,
     /// Why the node does not have its certificate's role yet.
     delayed: watch::Sender<Option<Error>>,
@@ -116,7 +116,8 @@ impl Member {
         let Parts { machine, place, identity, remotes, mut description, show } = parts;
         description.issuer = identity.current().issuer;
         let description = watch::Sender::new(description);
-        let seat = manager.map(|manager| Seat::open(manager, &machine, &identity, &remotes));
+        let seat =
+            manager.map(|manager| RunningManager::open(manager, &machine, &identity, &remotes));
         let channel = remotes::channel(remotes.clone(), identity.clone());
         let seal_key = load_seal_key(&machine)?;
         let (judge, known) = (identity.clone(), remotes.clone());
@@ -275,7 +276,7 @@ impl Member {
     pub(crate) async fn stop(&self, parting: Parting) {
         self.following.iter().for_each(AbortOnDropHandle::abort);
         let seat = self.common.seat.lock().await.take();
-        let alone = seat.as_ref().is_some_and(Seat::is_only_manager);
+        let alone = seat.as_ref().is_some_and(RunningManager::is_only_manager);
         self.common.worker.stop(if alone { Parting::Silent } else { parting }).await;
         if let Some(seat) = seat {
             seat.give_up(&self.common.remotes).await;
@@ -287,7 +288,7 @@ impl Member {
 async fn change_managers(remotes: Arc<Remotes>, unserved: Arc<Notify>) {
     loop {
         unserved.notified().await;
-        remotes.look_elsewhere();
+        remotes.switch_manager();
     }
 }
 
@@ -296,7 +297,7 @@ impl Common {
         self.place.borrow().clone()
     }
 
-    fn show_part(&self, seat: Option<&Seat>) {
+    fn show_part(&self, seat: Option<&RunningManager>) {
         self.seated.send_replace(seat.is_some());
         (self.show)(match seat {
             Some(seat) => seat.part(),
@@ -380,7 +381,7 @@ async fn follow(
         tokio::select! {
             changed = standing.changed() => if changed.is_err() { return },
             _ = credentials.changed() => {}
-            error = common.manager_failed() => common.lose_seat(error).await,
+            error = common.manager_failed() => common.on_manager_failure(error).await,
             () = sleep(again) => {}
         }
     }
@@ -396,7 +397,7 @@ async fn sleep(wait: Option<Duration>) {
 impl Common {
     /// The manager has left the swarm with `error`. The worker continues with other managers, and a
     /// demotion from them clears the error.
-    async fn lose_seat(&self, error: Error) {
+    async fn on_manager_failure(&self, error: Error) {
         tracing::error!(%error, "this node's manager no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         let seat = self.seat.lock().await.take();
@@ -411,7 +412,7 @@ impl Common {
         tracing::error!(%error, "this node no longer participates in the swarm");
         self.trouble.send_replace(Some(error));
         self.worker.stop(Parting::Silent).await;
-        if let Err(error) = self.machine.folder.erase_kept() {
+        if let Err(error) = self.machine.folder.erase_assignment_cache() {
             tracing::error!(%error, "cannot delete the cached assignments");
         }
     }

@@ -71,13 +71,13 @@ impl Bound {
     #[cfg(manager)]
     pub(crate) fn serve(self, identity: Arc<Identity>, router: Router) -> Port {
         let stop = CancellationToken::new();
-        let door = Door {
+        let door = Acceptor {
             identity,
             router,
             stop: stop.clone(),
-            handshakes: Arc::new(Guests::new(HANDSHAKES_MAX)),
+            handshakes: Arc::new(BoundedTasks::new(HANDSHAKES_MAX)),
             nodes: Arc::new(Semaphore::new(NODES_MAX)),
-            strangers: Arc::new(Guests::new(STRANGERS_MAX)),
+            strangers: Arc::new(BoundedTasks::new(STRANGERS_MAX)),
         };
         let accepting = AbortOnDropHandle::new(tokio::spawn(skep_api::abort_on_panic(
             door.accept(self.listener),
@@ -107,17 +107,17 @@ fn not_opened(addr: SocketAddr, error: &io::Error) -> Error {
 
 /// State shared by connections.
 #[derive(Clone)]
-struct Door {
+struct Acceptor {
     identity: Arc<Identity>,
     router: Router,
     stop: CancellationToken,
-    handshakes: Arc<Guests>,
+    handshakes: Arc<BoundedTasks>,
     nodes: Arc<Semaphore>,
-    strangers: Arc<Guests>,
+    strangers: Arc<BoundedTasks>,
 }
 
 #[cfg(manager)]
-impl Door {
+impl Acceptor {
     async fn accept(self, listener: TcpListener) {
         loop {
             match listener.accept().await {
@@ -125,7 +125,7 @@ impl Door {
                     let door = self.clone();
                     self.handshakes.receive(async move {
                         match tokio::time::timeout(HANDSHAKE_TIMEOUT, door.meet(stream)).await {
-                            Ok(Ok((stream, caller))) => door.lead_in(stream, caller),
+                            Ok(Ok((stream, caller))) => door.spawn_connection(stream, caller),
                             Ok(Err(error)) => {
                                 tracing::debug!(%peer, %error, "rejected a connection")
                             }
@@ -148,7 +148,7 @@ impl Door {
     }
 
     /// Serves a connection in its own task.
-    fn lead_in(self, stream: Connection, caller: Caller) {
+    fn spawn_connection(self, stream: Connection, caller: Caller) {
         let Self { router, stop, nodes, strangers, .. } = self;
         let serving = serve(stream, router, caller);
         if caller == Caller::Stranger {
@@ -168,12 +168,12 @@ impl Door {
 }
 
 /// A bounded set of tasks that evicts the oldest when full.
-struct Guests {
+struct BoundedTasks {
     max: usize,
     here: Mutex<VecDeque<AbortHandle>>,
 }
 
-impl Guests {
+impl BoundedTasks {
     fn new(max: usize) -> Self {
         Self { max, here: Mutex::default() }
     }
@@ -208,7 +208,7 @@ mod tests {
 
     #[tokio::test]
     async fn for_one_more_the_first_to_come_goes_and_who_left_counts_no_more() {
-        let guests = Guests::new(2);
+        let guests = BoundedTasks::new(2);
         let (leave, mut left) = mpsc::unbounded_channel();
         let stays = |name| {
             let guest = Guest(name, leave.clone());

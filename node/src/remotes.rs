@@ -175,7 +175,7 @@ impl Remotes {
 
     /// The session's manager cannot serve the node, perhaps because it cannot reach the leader. Closes
     /// the connection, so that the next one leads to another manager if there is one.
-    pub(crate) fn look_elsewhere(&self) {
+    pub(crate) fn switch_manager(&self) {
         let has_others = !self.others().is_empty();
         let state = &mut *self.state.lock();
         match (state.line.take(), &mut state.own) {
@@ -312,7 +312,7 @@ pub(crate) fn web_ui_channel(remotes: Arc<Remotes>, identity: Arc<Identity>) -> 
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// [`Remotes::look_elsewhere`] closes this connection.
+    /// [`Remotes::switch_manager`] closes this connection.
     Session,
     Data,
 }
@@ -391,18 +391,18 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let remotes = Remotes::load(dir.path().join("managers.json")).expect("loads");
         remotes.set(named(&["a", "b", "c"]));
-        remotes.look_elsewhere();
+        remotes.switch_manager();
         assert_eq!(remotes.list(), ["a", "b", "c"], "there is no connection that could be left");
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let connecting = TcpStream::connect(listener.local_addr().expect("bound"));
         let (stream, _) = tokio::join!(connecting, listener.accept());
         let mut stream = stream.expect("connected");
         remotes.hold(&stream).expect("held");
-        remotes.look_elsewhere();
+        remotes.switch_manager();
         let read = tokio::io::AsyncReadExt::read(&mut stream, &mut [0; 8]).await;
         assert_eq!(read.ok(), Some(0), "the connection has ended");
         assert_eq!(reached(&remotes, &[], &[]).await.as_deref(), Some("b"));
-        remotes.look_elsewhere();
+        remotes.switch_manager();
         assert_eq!(remotes.list()[0], "b", "once is enough");
     }
 
@@ -414,17 +414,17 @@ mod tests {
         remotes.set_own_addresses(named(&["own"]));
         remotes.set_own(Some(Router::new()));
         let _line = remotes.connect_own(Caller::Local, Purpose::Session).expect("a manager");
-        remotes.look_elsewhere();
-        remotes.look_elsewhere();
+        remotes.switch_manager();
+        remotes.switch_manager();
         assert!(remotes.prefers_own() && remotes.detours().is_empty(), "there is no other");
 
         remotes.set(named(&["own", "b", "c"]));
         remotes.set_own(Some(Router::new()));
         let _line = remotes.connect_own(Caller::Local, Purpose::Session).expect("a manager");
         assert_eq!(remotes.detours(), ["b", "c"]);
-        remotes.look_elsewhere();
+        remotes.switch_manager();
         assert!(remotes.prefers_own(), "the leader may have changed");
-        remotes.look_elsewhere();
+        remotes.switch_manager();
         assert!(!remotes.prefers_own());
         assert_eq!(reached(&remotes, &[], &[]).await.as_deref(), Some("b"));
 
@@ -432,7 +432,7 @@ mod tests {
         let stream = TcpStream::connect(listener.local_addr().expect("bound")).await;
         remotes.hold(&stream.expect("connected")).expect("held");
         assert_eq!(remotes.detours(), ["c", "own", "b"]);
-        remotes.look_elsewhere();
+        remotes.switch_manager();
         assert!(remotes.prefers_own());
     }
 

@@ -63,7 +63,7 @@ impl Swarm {
         let config = machine.manager_config(place.node_id, &dialer, None);
         let manager = Manager::restore(config, backup, genesis).await?;
         let identity = match self.certify(&manager) {
-            Ok(identity) => refuse_living(&identity, others).await.map(|()| identity),
+            Ok(identity) => refuse_live_swarm(&identity, others).await.map(|()| identity),
             Err(error) => Err(error),
         };
         let identity = match identity {
@@ -82,7 +82,7 @@ impl Swarm {
 }
 
 /// Refuses to duplicate a live swarm, whose nodes would split between the two.
-async fn refuse_living(identity: &Identity, managers: Vec<String>) -> Result<()> {
+async fn refuse_live_swarm(identity: &Identity, managers: Vec<String>) -> Result<()> {
     let ask = async |manager: String| {
         let answer = tokio::time::timeout(ANSWER_LIMIT, identity.connect(&manager)).await;
         // A manager certificate of this swarm is proof enough.

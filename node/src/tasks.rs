@@ -33,7 +33,8 @@ pub(crate) async fn put_file(
 ) -> std::result::Result<u64, Status> {
     let refused = |error: Error| to_status(&error);
     let first = stream.message().await?.unwrap_or_default();
-    let mut file = open(swarm, &first.task, &first.path, How::Create).await.map_err(refused)?;
+    let mut file =
+        open(swarm, &first.task, &first.path, OpenMode::Create).await.map_err(refused)?;
     let (mut data, mut bytes) = (first.data, 0);
     loop {
         bytes += data.len() as u64;
@@ -50,7 +51,7 @@ pub(crate) type Chunks = ReceiverStream<std::result::Result<pb::Chunk, Status>>;
 
 /// Reads a file for as long as the client listens.
 pub(crate) async fn get_file(swarm: &Swarm, request: pb::GetFileRequest) -> Result<Chunks> {
-    let mut file = open(swarm, &request.task, &request.path, How::Open).await?;
+    let mut file = open(swarm, &request.task, &request.path, OpenMode::Open).await?;
     let (sender, receiver) = mpsc::channel(PIECES_WAITING_MAX);
     tokio::spawn(async move {
         loop {
@@ -76,18 +77,18 @@ pub(crate) fn task_id(text: &str) -> Result<Id<Task>> {
 }
 
 #[derive(Clone, Copy)]
-enum How {
+enum OpenMode {
     Open,
     Create,
 }
 
 /// Opens a file under the membership lock. The file stays usable afterwards, even beyond its task.
-async fn open(swarm: &Swarm, task: &str, path: &str, how: How) -> Result<TaskFile> {
+async fn open(swarm: &Swarm, task: &str, path: &str, how: OpenMode) -> Result<TaskFile> {
     let id = task_id(task)?;
     let state = swarm.state().await;
     let State::Member(member) = &*state else { return Err(no_swarm()) };
     match how {
-        How::Open => member.worker().open_file(id, path).await,
-        How::Create => member.worker().create_file(id, path).await,
+        OpenMode::Open => member.worker().open_file(id, path).await,
+        OpenMode::Create => member.worker().create_file(id, path).await,
     }
 }

@@ -12,9 +12,9 @@ use crate::swarm::Machine;
 
 pub(crate) enum OwnManager {}
 
-pub(super) enum Seat {}
+pub(super) enum RunningManager {}
 
-impl Seat {
+impl RunningManager {
     pub(super) fn open(manager: OwnManager, _: &Machine, _: &Arc<Identity>, _: &Remotes) -> Self {
         match manager {}
     }
@@ -38,7 +38,7 @@ impl Member {
 
 impl Common {
     /// Fails. Only a released manager promotes this node, which then continues as a worker.
-    pub(super) async fn sit(&self) -> Result<Seat> {
+    pub(super) async fn sit(&self) -> Result<RunningManager> {
         Err(crate::worker_only::no_manager()
             .hint("demote this node with `skep node demote`, or install the `skep` package"))
     }

@@ -21,7 +21,7 @@ impl Member {
         self.common.remotes.set_own_addresses(super::own_addresses(&place));
         if old.ip() != place.ip() {
             // A connection from the old address would stay silent until the next heartbeat.
-            self.common.remotes.look_elsewhere();
+            self.common.remotes.switch_manager();
             self.common.addr.send_replace(place.ip().to_string());
         }
         #[cfg(manager)]

@@ -27,7 +27,7 @@ const CONTACT_EVERY: Duration = Duration::from_secs(5);
 pub(crate) type OwnManager = (Manager, Bound);
 
 /// The manager in this process, and its port.
-pub(super) struct Seat {
+pub(super) struct RunningManager {
     manager: Arc<Manager>,
     port: Port,
     /// Encrypts the node's key for autolock.
@@ -35,7 +35,7 @@ pub(super) struct Seat {
     pinging: AbortOnDropHandle<()>,
 }
 
-impl Seat {
+impl RunningManager {
     pub(super) fn open(
         (manager, bound): OwnManager,
         machine: &Machine,
@@ -97,7 +97,7 @@ impl Member {
 
 impl Common {
     /// Becomes a manager.
-    pub(super) async fn sit(&self) -> Result<Seat> {
+    pub(super) async fn sit(&self) -> Result<RunningManager> {
         let bound = Bound::new(self.place().listen_addr)?;
         self.manager_to_join()?;
         let asked = remotes::separate_channel(self.remotes.clone(), self.identity.clone());
@@ -121,7 +121,7 @@ impl Common {
         let port = port.ok_or_else(|| Error::internal("the manager did not start"))?;
         manager.report_disk_faults(self.machine.conditions.clone());
         manager.set_dns_hook(self.machine.options.acme_dns_hook.clone());
-        Ok(Seat::take(manager, port, &self.identity, &self.remotes))
+        Ok(RunningManager::take(manager, port, &self.identity, &self.remotes))
     }
 
     /// The first known manager except this node, which is listed if it has lost its Raft log.
