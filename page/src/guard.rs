@@ -60,7 +60,7 @@ pub(crate) async fn harden(request: Request, next: Next) -> Response {
     response
 }
 
-pub(crate) async fn keep_out(
+pub(crate) async fn check_origin(
     State(place): State<Arc<Place>>,
     request: Request,
     next: Next,
@@ -71,7 +71,7 @@ pub(crate) async fn keep_out(
     }
 }
 
-/// Like [`keep_out`], for requests whose host the receiving node has checked. Tenants' sites may
+/// Like [`check_origin`], for requests whose host the receiving node checked. Tenants' sites may
 /// share its domain, so only the exact origin counts.
 pub(crate) async fn hosted(mut request: Request, next: Next) -> Result<Response, Failure> {
     let headers = request.headers();

@@ -47,7 +47,7 @@ pub use guard::{Place, Transport};
 /// The web UI's routes, with the sessions of `door`.
 pub fn router(door: Arc<Door>, place: Place) -> Router {
     unguarded(door, place.transport)
-        .layer(from_fn_with_state(Arc::new(place), guard::keep_out))
+        .layer(from_fn_with_state(Arc::new(place), guard::check_origin))
         .layer(from_fn(guard::harden))
 }
 

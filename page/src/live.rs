@@ -150,7 +150,7 @@ impl Feed {
             let turn =
                 if before.is_empty() { None } else { Some(self.refresh_lock.turn.lock().await) };
             let start = Instant::now();
-            let mut rows = snapshot::paint(&self.api, &recent, &before).await?;
+            let mut rows = snapshot::build_rows(&self.api, &recent, &before).await?;
             rows.extend(hour.rows());
             publisher.send_replace(Arc::new(rows));
             if turn.is_some() {

@@ -16,7 +16,7 @@ const EXPLAINED_MAX: usize = 20;
 
 /// All current rows. Rows unchanged since `before` share its allocation, which avoids comparing
 /// them again.
-pub(crate) async fn paint(
+pub(crate) async fn build_rows(
     api: &Api,
     told: &VecDeque<pb::Event>,
     before: &Rows,
