@@ -22,7 +22,7 @@ use crate::network::{Message, Session};
 /// Sessions of one leader.
 #[derive(Default)]
 pub(crate) struct Dispatcher {
-    seats: BTreeMap<Id<Node>, Seat>,
+    seats: BTreeMap<Id<Node>, NodeSession>,
     /// Node objects to be written: tried until it succeeds.
     writes: BTreeMap<Id<Node>, NodeWrite>,
     /// A node write in flight.
@@ -34,7 +34,7 @@ pub(crate) struct Dispatcher {
 }
 
 #[derive(Default)]
-struct Seat {
+struct NodeSession {
     session: Option<Open>,
     deadline: Option<Time>,
 }
@@ -60,7 +60,7 @@ impl Dispatcher {
         let mut new = Self::default();
         for node in view.nodes().filter(|node| node.status.state != NodeState::Down) {
             let deadline = Some(now.after(BEAT * RETURN_PERIODS));
-            new.seats.insert(node.id, Seat { session: None, deadline });
+            new.seats.insert(node.id, NodeSession { session: None, deadline });
             new.writes.insert(node.id, NodeWrite::Unknown);
         }
         new
