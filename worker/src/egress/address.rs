@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// The effective destination of `addr`: IPv6 can embed IPv4 addresses in several ways. `None` for
 /// encodings that are obsolete or depend on another machine: 6to4, Teredo, ISATAP, IPv4-compatible
 /// and -translated addresses, and local NAT64 prefixes.
-pub(super) fn meant(addr: IpAddr) -> Option<IpAddr> {
+pub(super) fn effective_addr(addr: IpAddr) -> Option<IpAddr> {
     let IpAddr::V6(v6) = addr else { return Some(addr) };
     let low = || {
         let [.., a, b, c, d] = v6.octets();
@@ -88,7 +88,7 @@ mod tests {
             ("fe80::5efe:127.0.0.1", None),
             ("2001:db8::200:5efe:7f00:1", None),
         ] {
-            assert_eq!(meant(addr(written)), means.map(addr), "{written}");
+            assert_eq!(effective_addr(addr(written)), means.map(addr), "{written}");
         }
     }
 

@@ -43,7 +43,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 pub use self::node::is_dual_stack;
 
-use self::address::{is_reserved, meant};
+use self::address::{effective_addr, is_reserved};
 use self::datagrams::Socket;
 use self::denials::Denials;
 use self::node::ThisNode;
@@ -65,16 +65,16 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_PROBES: u32 = 6;
 
 /// A node's egress.
-pub(crate) struct Outside {
+pub(crate) struct NodeEgress {
     node: ThisNode,
     sockets: Arc<Semaphore>,
     lookups: Arc<Semaphore>,
-    exits: Mutex<BTreeMap<Id<Task>, Weak<Exit>>>,
+    exits: Mutex<BTreeMap<Id<Task>, Weak<TaskEgress>>>,
 }
 
 /// One task's egress.
-pub(crate) struct Exit {
-    outside: Arc<Outside>,
+pub(crate) struct TaskEgress {
+    outside: Arc<NodeEgress>,
     task: Id<Task>,
     allowed: RwLock<Allowed>,
     /// Has open connections compare their destinations with a new egress list.
@@ -100,7 +100,7 @@ struct Permits {
     _node: OwnedSemaphorePermit,
 }
 
-impl Outside {
+impl NodeEgress {
     pub(crate) fn new() -> Arc<Self> {
         let sockets = DescriptorShares::of(getrlimit(Resource::Nofile).current).egress;
         Arc::new(Self {
@@ -132,9 +132,9 @@ impl Outside {
     }
 
     /// The egress of a task that is about to run.
-    pub(crate) fn exit(self: &Arc<Self>, task: Id<Task>, grant: &Grant) -> Arc<Exit> {
+    pub(crate) fn exit(self: &Arc<Self>, task: Id<Task>, grant: &Grant) -> Arc<TaskEgress> {
         let sockets = usize::try_from(grant.limits.sockets).unwrap_or(Semaphore::MAX_PERMITS);
-        let exit = Arc::new(Exit {
+        let exit = Arc::new(TaskEgress {
             outside: self.clone(),
             task,
             allowed: RwLock::new(allowed(grant)),
@@ -178,7 +178,7 @@ impl Outside {
     }
 }
 
-impl Exit {
+impl TaskEgress {
     /// Sets the task's fixed host names and its log, before it starts.
     pub(crate) fn attach(&self, hosts: Vec<(String, IpAddr)>, log: &Arc<dyn Output>) {
         self.hosts.get_or_init(|| hosts);
@@ -216,14 +216,17 @@ impl Exit {
         }
         let mut addrs = lookup::resolve(name, &self.lookups, &self.outside.lookups).await?;
         // These are blocked anyway, and would reveal details of this machine.
-        addrs.retain(|addr| meant(*addr).is_some_and(|addr| !is_reserved(addr)));
+        addrs.retain(|addr| effective_addr(*addr).is_some_and(|addr| !is_reserved(addr)));
         if addrs.is_empty() {
             self.log_denial(name.to_owned(), Refusal::Reserved);
             return Err(NetworkError::NameUnknown);
         }
         // Also if the grant allows everything, because a narrower one may list this name.
         let name: Arc<str> = name.into();
-        addrs.iter().filter_map(|addr| meant(*addr)).for_each(|addr| self.led(&name, addr));
+        addrs
+            .iter()
+            .filter_map(|addr| effective_addr(*addr))
+            .for_each(|addr| self.led(&name, addr));
         Ok(addrs)
     }
 
@@ -308,7 +311,7 @@ impl Exit {
 
     /// The names that resolved to an address.
     fn names_of(&self, to: SocketAddr) -> Option<BTreeSet<Arc<str>>> {
-        self.names.lock().recent(&meant(to.ip())?, NAMED_IDLE).cloned()
+        self.names.lock().recent(&effective_addr(to.ip())?, NAMED_IDLE).cloned()
     }
 
     /// Records that `name` resolved to `addr`.

@@ -9,7 +9,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use skep_api::{PeerNode, PeerPlace, Protocol};
 use tokio::sync::watch;
 
-use super::rule::Surroundings;
+use super::rule::NodeFacts;
 use crate::agent::membership::Standing;
 
 /// This machine and its swarm.
@@ -69,7 +69,7 @@ impl ThisNode {
     }
 }
 
-impl Surroundings for ThisNode {
+impl NodeFacts for ThisNode {
     fn holds(&self, addr: IpAddr) -> bool {
         self.known().advertised == Some(addr) || is_local(addr)
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use skep_api::{Destination, HOST_GATEWAY, HOST_GATEWAY_NAME, Protocol, Subnet};
 
-use super::address::{is_reserved, meant};
+use super::address::{effective_addr, is_reserved};
 
 /// What a task may do, from its grant.
 #[derive(Debug, Clone, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Allowed {
 }
 
 /// Facts about a node and its swarm.
-pub(super) trait Surroundings {
+pub(super) trait NodeFacts {
     /// Whether the address is the node's own.
     fn holds(&self, addr: IpAddr) -> bool;
     /// Whether the node listens there because a service publishes the port.
@@ -62,13 +62,13 @@ pub(super) fn judge(
     to: SocketAddr,
     names: Option<&BTreeSet<Arc<str>>>,
     task: &Allowed,
-    node: &impl Surroundings,
+    node: &impl NodeFacts,
 ) -> Result<SocketAddr, Refusal> {
     if task.egress.is_empty() {
         return Err(Refusal::NoEgress);
     }
     let is_gateway = to.ip().to_canonical() == HOST_GATEWAY;
-    let addr = meant(to.ip()).filter(|addr| is_gateway || !is_reserved(*addr));
+    let addr = effective_addr(to.ip()).filter(|addr| is_gateway || !is_reserved(*addr));
     let addr = addr.ok_or(Refusal::Reserved)?;
     let (to, at) = (
         // An IPv4-mapped address counts as IPv4.
@@ -95,7 +95,7 @@ pub(super) fn is_listed(
     names: Option<&BTreeSet<Arc<str>>>,
     egress: &[Destination],
 ) -> bool {
-    let Some(addr) = meant(to.ip()) else { return false };
+    let Some(addr) = effective_addr(to.ip()) else { return false };
     let gateway = (to.ip() == HOST_GATEWAY).then_some(HOST_GATEWAY_NAME);
     egress.iter().any(|destination| {
         destination.allows(gateway, addr, to.port())
@@ -113,7 +113,7 @@ mod tests {
     /// a manager at 192.0.2.9:2377.
     struct Fake;
 
-    impl Surroundings for Fake {
+    impl NodeFacts for Fake {
         fn holds(&self, addr: IpAddr) -> bool {
             ["192.0.2.1", "2001:db8::1", "127.0.0.1"].contains(&addr.to_string().as_str())
         }

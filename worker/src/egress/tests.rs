@@ -135,7 +135,7 @@ async fn a_task_has_no_more_sockets_outside_than_its_grant_says() {
     let addr = own_addr();
     let listener = TcpListener::bind((addr, 0)).await.expect("listens");
     let at = listener.local_addr().expect("an address");
-    let outside = Outside::new();
+    let outside = NodeEgress::new();
     outside.set_published([((Protocol::Tcp, at.port()), addr)].into());
     let mut grant = grant("*:*");
     grant.limits.sockets = 2;

@@ -48,14 +48,14 @@ enum Sender {
     /// An external client with this address, at a published port.
     Client { entrance: Weak<UdpSocket>, addr: SocketAddr },
     /// A task or client of another node, with its reply path.
-    Afar { node: Id<Node>, back: To },
+    Remote { node: Id<Node>, back: To },
 }
 
 /// The reply path to a sender.
-pub(super) enum Answer {
+pub(super) enum ReplyPath {
     Task { member: Arc<Member>, asked: SocketAddr },
     Client { entrance: Arc<UdpSocket>, addr: SocketAddr },
-    Afar { node: Id<Node>, back: To },
+    Remote { node: Id<Node>, back: To },
 }
 
 impl Port {
@@ -83,7 +83,7 @@ impl Port {
     }
 
     /// Delivers another node's datagram; true if accepted.
-    pub(super) fn take_from_afar(
+    pub(super) fn take_from_remote(
         &mut self,
         peer: SocketAddr,
         (node, back): (Id<Node>, To),
@@ -92,7 +92,7 @@ impl Port {
         // As for a client of this node's published ports.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         peer.is_ipv4() == self.inbox.addr().is_ipv4()
-            && self.hand(peer, Sender::Afar { node, back }, data)
+            && self.hand(peer, Sender::Remote { node, back }, data)
     }
 
     fn hand(&mut self, peer: SocketAddr, sender: Sender, data: Bytes) -> bool {
@@ -126,15 +126,15 @@ impl Port {
     }
 
     /// The reply path to a recent sender.
-    pub(super) fn answer(&mut self, to: SocketAddr) -> Option<Answer> {
+    pub(super) fn answer(&mut self, to: SocketAddr) -> Option<ReplyPath> {
         match self.senders.recent(&to, CLIENT_IDLE)? {
             Sender::Task { member, asked } => {
-                Some(Answer::Task { member: member.upgrade()?, asked: *asked })
+                Some(ReplyPath::Task { member: member.upgrade()?, asked: *asked })
             }
             Sender::Client { entrance, addr } => {
-                Some(Answer::Client { entrance: entrance.upgrade()?, addr: *addr })
+                Some(ReplyPath::Client { entrance: entrance.upgrade()?, addr: *addr })
             }
-            Sender::Afar { node, back } => Some(Answer::Afar { node: *node, back: *back }),
+            Sender::Remote { node, back } => Some(ReplyPath::Remote { node: *node, back: *back }),
         }
     }
 }

@@ -16,7 +16,7 @@ use skep_runtime::{
 use tokio::net::UdpSocket;
 use tokio::sync::Notify;
 
-use super::datagrams::{Answer, Flow, Port};
+use super::datagrams::{Flow, Port, ReplyPath};
 use super::listening::{self, Diagnostics};
 use crate::ingress::balance::Load;
 use crate::mesh::To;
@@ -188,7 +188,7 @@ impl Member {
 
     /// Delivers a datagram from `node`, with sender address `peer` and reply path `back`; true if a
     /// socket accepted it.
-    pub(super) fn take_from_afar(
+    pub(super) fn take_from_remote(
         &self,
         to: SocketAddr,
         peer: SocketAddr,
@@ -196,11 +196,11 @@ impl Member {
         data: Bytes,
     ) -> bool {
         let mut state = self.state.lock();
-        state.inbox(to).is_some_and(|port| port.take_from_afar(peer, (node, back), data))
+        state.inbox(to).is_some_and(|port| port.take_from_remote(peer, (node, back), data))
     }
 
     /// The reply path to `to`, a recent sender to the socket at `from`.
-    pub(super) fn answer(&self, from: SocketAddr, to: SocketAddr) -> Option<Answer> {
+    pub(super) fn answer(&self, from: SocketAddr, to: SocketAddr) -> Option<ReplyPath> {
         self.state.lock().own_inbox(from)?.answer(to)
     }
 

@@ -30,17 +30,17 @@ use skep_api::{Assignment, Id, NameTable, Network, NetworkGrant, Node, Service, 
 use skep_runtime::{Answerer, Connection, HttpBody, Inbox, Listener, NetworkError, Pipe, Server};
 use tokio::sync::watch;
 
-use datagrams::{Answer, Flow};
 pub(crate) use datagrams::{CLIENT_IDLE, Table};
+use datagrams::{Flow, ReplyPath};
 pub(crate) use member::Member;
 use names::Names;
 use remote::Entrances;
 pub(crate) use remote::{Refusal, Taken};
 
-use crate::egress::{Exit, Outside};
+use crate::egress::{NodeEgress, TaskEgress};
 use crate::ingress::attempts::Attempts;
-use crate::ingress::balance::{Loads, Place, Target, Targets, Turn};
-use crate::ingress::request::{Silence, ask_over};
+use crate::ingress::balance::{LoadGuard, Loads, Place, Target, Targets};
+use crate::ingress::request::{NoResponse, ask_over};
 use crate::ingress::response::{Held, TOO_MANY, plain};
 use crate::ingress::scale_to_zero::Patience;
 use crate::mesh::{Call, Mesh, Origin, Packet, To, join};
@@ -50,7 +50,7 @@ use crate::telemetry::traffic::Meters;
 /// The network between the tasks of this node.
 pub(crate) struct Fabric {
     mesh: Arc<dyn Mesh>,
-    outside: Arc<Outside>,
+    outside: Arc<NodeEgress>,
     state: RwLock<State>,
     loads: Loads,
     /// Traffic from local tasks, by service.
@@ -82,7 +82,7 @@ struct State {
 pub(crate) struct TaskNetwork {
     fabric: Arc<Fabric>,
     member: Arc<Member>,
-    exit: Arc<Exit>,
+    exit: Arc<TaskEgress>,
     service: Id<Service>,
     /// The stack that it resolves first.
     stack: String,
@@ -91,7 +91,7 @@ pub(crate) struct TaskNetwork {
 impl Fabric {
     /// The fabric of `node`, which reaches others by `mesh`.
     pub(crate) fn new(node: Id<Node>, mesh: Arc<dyn Mesh>) -> Arc<Self> {
-        let (outside, state) = (Outside::new(), RwLock::default());
+        let (outside, state) = (NodeEgress::new(), RwLock::default());
         let loads = Loads::new(node).avoiding(mesh.doubts());
         let (tables, entrances) = (watch::Sender::default(), Entrances::default());
         let calls = Meters::default();
@@ -114,7 +114,7 @@ impl Fabric {
     }
 
     /// The node's egress.
-    pub(crate) fn outside(&self) -> &Arc<Outside> {
+    pub(crate) fn outside(&self) -> &Arc<NodeEgress> {
         &self.outside
     }
 
@@ -174,7 +174,7 @@ impl Fabric {
         target: &Target,
         port: u16,
         origin: Origin,
-    ) -> Result<(Way, Turn), NetworkError> {
+    ) -> Result<(Way, LoadGuard), NetworkError> {
         let turn = self.loads.begin(target.load());
         let way = match target.place {
             Place::Here => self.enter(target, port, origin).ok_or(NetworkError::ConnectionRefused),
@@ -196,16 +196,16 @@ impl Fabric {
         port: u16,
         origin: Origin,
         request: Request<HttpBody>,
-    ) -> Result<(Response<HttpBody>, Turn), Silence> {
+    ) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
         let turn = self.loads.begin(target.load());
         let answered = match target.place {
             Place::Here => match self.enter(target, port, origin) {
                 Some(Way::Http(visit)) => {
                     let answered = visit.answer(request, origin.addr()).await;
-                    answered.map_err(|back| Silence::Busy(Box::new(back)))
+                    answered.map_err(|back| NoResponse::Busy(Box::new(back)))
                 }
                 Some(Way::Pipe(pipe)) => ask_over(pipe, request).await,
-                Some(Way::Stream(_)) | None => Err(Silence::Refused(Box::new(request))),
+                Some(Way::Stream(_)) | None => Err(NoResponse::Refused(Box::new(request))),
             },
             Place::Elsewhere => {
                 let call = Call { task: target.task, port, origin };
@@ -231,7 +231,7 @@ impl Fabric {
 
 impl TaskNetwork {
     /// The task's egress.
-    pub(crate) fn exit(&self) -> &Exit {
+    pub(crate) fn exit(&self) -> &TaskEgress {
         &self.exit
     }
 
@@ -285,7 +285,7 @@ impl TaskNetwork {
         targets: &Targets,
         network: &NetworkGrant,
         to: SocketAddr,
-    ) -> Result<(Way, Turn, SocketAddr), NetworkError> {
+    ) -> Result<(Way, LoadGuard, SocketAddr), NetworkError> {
         let mut tables = self.fabric.tables.subscribe();
         let began = Instant::now();
         targets.meter.connection_from(self.service);
@@ -315,7 +315,7 @@ impl TaskNetwork {
         targets: &Targets,
         network: &NetworkGrant,
         to: SocketAddr,
-    ) -> Result<(Way, Turn, SocketAddr), NetworkError> {
+    ) -> Result<(Way, LoadGuard, SocketAddr), NetworkError> {
         let local = self.member.ephemeral(network.addr);
         let origin = Origin::Task { task: self.member.task, network: network.id, addr: local };
         let mut refused = match targets.all.is_empty() {
@@ -334,7 +334,7 @@ impl TaskNetwork {
 }
 
 /// The guest's end of a connection, which holds the load guard.
-fn pipe(way: Way, turn: Turn, local: SocketAddr) -> Pipe {
+fn pipe(way: Way, turn: LoadGuard, local: SocketAddr) -> Pipe {
     match way {
         Way::Pipe(pipe) => {
             pipe.keep(turn);
@@ -362,7 +362,7 @@ fn pipe(way: Way, turn: Turn, local: SocketAddr) -> Pipe {
 /// A caller that a local HTTP task admitted for one request.
 struct Guest {
     visit: Box<dyn Visit>,
-    turn: Turn,
+    turn: LoadGuard,
     addr: SocketAddr,
 }
 
@@ -398,8 +398,8 @@ impl TaskNetwork {
         }
         let peer = SocketAddr::new(network.addr, from.port());
         let flow = self.member.flow(from, to);
-        let is_afar = |target: &&Target| target.place == Place::Elsewhere;
-        let mut afar = targets.all.iter().filter(is_afar);
+        let is_remote = |target: &&Target| target.place == Place::Elsewhere;
+        let mut afar = targets.all.iter().filter(is_remote);
         let kept = afar.find(|target| flow.is_some_and(|flow| flow.task == target.task));
         if let Some(kept) = kept.filter(|kept| !self.fabric.loads.is_doubted(kept)) {
             return self.send_afar(kept, (peer, network), to, data);
@@ -423,7 +423,7 @@ impl TaskNetwork {
             return Ok(());
         }
         // Remote delivery is not acknowledged, so the flow stays with that task while it runs.
-        let target = self.fabric.loads.order(targets).find(is_afar);
+        let target = self.fabric.loads.order(targets).find(is_remote);
         let Some(target) = target else {
             // Datagrams are not queued; a sender that expects a reply retries.
             targets.sleeper.iter().for_each(|sleeper| drop(sleeper.wake()));
@@ -457,17 +457,17 @@ impl TaskNetwork {
         if taken { Ok(()) } else { Err(NetworkError::ConnectionRefused) }
     }
 
-    fn send_back(&self, answer: Answer, to: SocketAddr, data: Bytes) {
+    fn send_back(&self, answer: ReplyPath, to: SocketAddr, data: Bytes) {
         match answer {
-            Answer::Task { member, asked } => {
+            ReplyPath::Task { member, asked } => {
                 member.take(to, (&self.member, asked), data);
             }
-            Answer::Client { entrance, addr } => {
+            ReplyPath::Client { entrance, addr } => {
                 // Dropped if the kernel's buffer is full.
                 let _ = entrance.try_send_to(&data, addr);
             }
             // Lost, if that node is gone meanwhile.
-            Answer::Afar { node, back } => {
+            ReplyPath::Remote { node, back } => {
                 let _ = self.fabric.mesh.send(node, Packet { to: back, data });
             }
         }

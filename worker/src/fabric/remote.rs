@@ -17,7 +17,7 @@ use tokio::net::UdpSocket;
 
 use super::datagrams::{CLIENT_IDLE, Table};
 use super::{Fabric, Member};
-use crate::ingress::balance::Turn;
+use crate::ingress::balance::LoadGuard;
 use crate::mesh::{Call, Origin, Packet, To};
 use crate::tasks::engine::Visit;
 
@@ -30,16 +30,16 @@ const CLIENTS_MAX: usize = 4096;
 /// A connection that a local task accepted, with its load guard.
 pub(crate) enum Taken {
     /// An http task serves it.
-    Http { visit: Box<dyn Visit>, peer: SocketAddr, turn: Turn },
+    Http { visit: Box<dyn Visit>, peer: SocketAddr, turn: LoadGuard },
     /// One of its listeners has the other end.
-    Listener { pipe: Pipe, turn: Turn },
+    Listener { pipe: Pipe, turn: LoadGuard },
 }
 
 /// Why no task accepted a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// No listener.
-    NobodyThere,
+    NoListener,
     /// The caller may not reach that task.
     NotAllowed,
 }
@@ -79,7 +79,7 @@ impl Fabric {
                     if let Some(visit) = member.http(at.port()) {
                         return Ok(Taken::Http { visit, peer, turn });
                     }
-                    let pipe = member.accept_other(at, peer).ok_or(Refusal::NobodyThere)?;
+                    let pipe = member.accept_other(at, peer).ok_or(Refusal::NoListener)?;
                     return Ok(Taken::Listener { pipe, turn });
                 }
                 Verdict::Refused(refusal) => return Err(refusal),
@@ -116,7 +116,7 @@ impl Fabric {
                         To::Client { task: call.task, published, addr }
                     }
                 };
-                member.take_from_afar(at, peer, (from, back), data);
+                member.take_from_remote(at, peer, (from, back), data);
             }
             To::Client { task, published, addr } => {
                 self.entrances.answer(published, addr, RoutedTask { task, node: from }, &data);
@@ -144,7 +144,7 @@ impl Fabric {
     fn judge(&self, from: Id<Node>, call: &Call) -> Verdict {
         let state = self.state.read();
         let Some(member) = state.members.get(&call.task) else {
-            return Verdict::Refused(Refusal::NobodyThere);
+            return Verdict::Refused(Refusal::NoListener);
         };
         let denied = Verdict::Refused(Refusal::NotAllowed);
         let (ip, peer) = match call.origin {

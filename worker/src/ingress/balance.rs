@@ -27,7 +27,7 @@ use crate::mesh::Doubts;
 use crate::telemetry::traffic::Meter;
 
 /// The weight of a remote task's load.
-const ELSEWHERE_COST: usize = 2;
+const REMOTE_COST: usize = 2;
 /// How long a task that refused is tried last: it is stopping, or does not listen yet, or its node
 /// is unreachable.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ impl Candidate {
         let open = match (balance, self.place) {
             (Balance::RoundRobin, _) => 0,
             (Balance::LeastLoaded, Place::Here) => self.open,
-            (Balance::LeastLoaded, Place::Elsewhere) => self.open.saturating_mul(ELSEWHERE_COST),
+            (Balance::LeastLoaded, Place::Elsewhere) => self.open.saturating_mul(REMOTE_COST),
         };
         (self.refused, open, self.used)
     }
@@ -116,12 +116,12 @@ pub(crate) struct Targets {
 
 /// Counts as load on a task until dropped.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct LoadGuard {
     load: Arc<Load>,
     _using: Option<Using>,
 }
 
-impl Drop for Turn {
+impl Drop for LoadGuard {
     fn drop(&mut self) {
         self.load.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -195,10 +195,10 @@ impl Loads {
     }
 
     /// Adds load to a chosen task until the result is dropped.
-    pub(crate) fn begin(&self, load: &Arc<Load>) -> Turn {
+    pub(crate) fn begin(&self, load: &Arc<Load>) -> LoadGuard {
         load.open.fetch_add(1, Ordering::Relaxed);
         load.used.store(self.choices.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
-        Turn { load: load.clone(), _using: load.sleeper.get().map(Sleeper::enter) }
+        LoadGuard { load: load.clone(), _using: load.sleeper.get().map(Sleeper::enter) }
     }
 
     /// Briefly deprioritizes a task that refused.
@@ -301,7 +301,7 @@ mod tests {
         Targets { balance, all, ..Targets::default() }
     }
 
-    fn choose(loads: &Loads, targets: &Targets) -> (u128, Turn) {
+    fn choose(loads: &Loads, targets: &Targets) -> (u128, LoadGuard) {
         let target = loads.order(targets).next().expect("a task");
         (target.task.as_u128(), loads.begin(target.load()))
     }

@@ -24,7 +24,7 @@ pub(super) struct Client {
 }
 
 /// A request whose response is unfinished.
-pub(super) struct Asking {
+pub(super) struct ActiveRequest {
     state: Arc<State>,
     among: Arc<Clients>,
 }
@@ -46,7 +46,7 @@ impl Clients {
     }
 
     /// Evicts the longest idle client.
-    pub(super) fn dismiss_one(&self) {
+    pub(super) fn evict_one(&self) {
         let all = self.all.lock();
         let silent =
             all.values().filter(|client| !client.asks() && !client.dismissed.is_cancelled());
@@ -62,9 +62,9 @@ impl Clients {
 
 impl Client {
     /// Starts a request.
-    pub(super) fn ask(&self) -> Asking {
+    pub(super) fn ask(&self) -> ActiveRequest {
         self.state.asking.fetch_add(1, Ordering::Relaxed);
-        Asking { state: self.state.clone(), among: self.among.clone() }
+        ActiveRequest { state: self.state.clone(), among: self.among.clone() }
     }
 
     /// Whether it awaits a response.
@@ -90,7 +90,7 @@ impl Drop for Client {
     }
 }
 
-impl Drop for Asking {
+impl Drop for ActiveRequest {
     fn drop(&mut self) {
         self.state.silent.store(self.among.next(), Ordering::Relaxed);
         self.state.asking.fetch_sub(1, Ordering::Relaxed);

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use super::clients::{Client, Clients};
 use super::forwarded::Source;
 use super::head::{self, HEAD_BYTES_MAX};
-use super::http::{AnswerBody, Requests, own_response};
+use super::http::{Requests, ResponseBody, own_response};
 use super::response::Held;
 use super::routes::Router;
 use super::socket::ClientSocket;
@@ -176,7 +176,7 @@ impl Connection {
         http.await
     }
 
-    async fn respond(&self, mut request: Request<Incoming>) -> Response<AnswerBody> {
+    async fn respond(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
         let upgrade = websocket::is_handshake(&request).then(|| hyper::upgrade::on(&mut request));
         let (mut head, body) = request.into_parts();
         if let Err((status, text)) = head::normalize(&mut head, self.local) {

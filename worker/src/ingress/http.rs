@@ -24,8 +24,8 @@ use super::route::{Route, Waiting};
 use super::websocket::{self, Handshake};
 use super::{Entrance, http2};
 use crate::fabric::Fabric;
-use crate::ingress::balance::Turn;
-use crate::ingress::request::{Repeated, Silence};
+use crate::ingress::balance::LoadGuard;
+use crate::ingress::request::{NoResponse, Repeated};
 use crate::ingress::response::{Held, TOO_MANY, plain};
 use crate::mesh::Origin;
 use crate::telemetry::otlp::Tracer;
@@ -37,7 +37,7 @@ const WAITING_MAX: usize = 4096;
 const FAILURES_LOGGED_MAX: u64 = 10;
 
 /// A response body that holds the responding task's load guard, if any.
-pub(super) type AnswerBody = Held<HttpBody, Option<Turn>>;
+pub(super) type ResponseBody = Held<HttpBody, Option<LoadGuard>>;
 
 /// The requests for one published port, or for the routes of one service.
 pub(super) struct Requests {
@@ -99,7 +99,7 @@ impl Requests {
         &self,
         request: Request<HttpBody>,
         source: Source,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let log = self.access_log.as_ref();
         let line = log.map(|log| log.begin(&request, source, None, Some(&self.route().port)));
         let response = self.answer(request, source.addr, Delivery::default()).await;
@@ -115,7 +115,7 @@ impl Requests {
         request: Request<HttpBody>,
         peer: SocketAddr,
         mut delivery: Delivery,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let route = self.route();
         let (meter, began) = (&route.targets.meter, Instant::now());
         meter.request();
@@ -174,7 +174,7 @@ impl Requests {
         mut request: Request<HttpBody>,
         peer: SocketAddr,
         delivery: Delivery,
-    ) -> Result<Response<AnswerBody>, Unanswered> {
+    ) -> Result<Response<ResponseBody>, Unanswered> {
         let Ok(_waiting) = self.waiting.try_acquire() else { return Err(Unanswered::Busy) };
         let mut waiting = Waiting::new(self.route.clone());
         while let Some(route) = waiting.next().await {
@@ -193,7 +193,7 @@ impl Requests {
         mut request: Request<HttpBody>,
         addr: SocketAddr,
         delivery: Delivery,
-    ) -> Result<Response<AnswerBody>, Unanswered> {
+    ) -> Result<Response<ResponseBody>, Unanswered> {
         let PortRoute { published, target, .. } = *route.port;
         let port = delivery.port.unwrap_or(target);
         let origin = Origin::Client { addr, protocol: Protocol::Tcp, published };
@@ -218,16 +218,16 @@ impl Requests {
                     }
                     return Ok(answer.map(|body| Held::new(body, Some(turn))));
                 }
-                Err(Silence::Refused(back)) => *back,
+                Err(NoResponse::Refused(back)) => *back,
                 // Another task would not have the session.
-                Err(Silence::Busy(_)) if delivery.preferred == Some(target.task) => {
+                Err(NoResponse::Busy(_)) if delivery.preferred == Some(target.task) => {
                     return Err(Unanswered::Busy);
                 }
-                Err(Silence::Busy(back)) => {
+                Err(NoResponse::Busy(back)) => {
                     is_busy = true;
                     *back
                 }
-                Err(Silence::Lost(back)) => {
+                Err(NoResponse::Lost(back)) => {
                     let mut back = *back.ok_or(Unanswered::Lost)?;
                     if back.extensions_mut().insert(Repeated).is_some() {
                         return Err(Unanswered::Lost);
@@ -244,7 +244,7 @@ impl Requests {
 }
 
 /// A response from the node itself.
-pub(super) fn own_response(status: StatusCode, text: impl Into<Bytes>) -> Response<AnswerBody> {
+pub(super) fn own_response(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
     plain(status, text).map(|body| Held::new(body, None))
 }
 

@@ -10,9 +10,9 @@ use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use skep_runtime::{HttpBody, HttpError, UploadWatch};
 
-use super::balance::{Target, Turn};
+use super::balance::{LoadGuard, Target};
 use super::head::HEAD_BYTES_MAX;
-use super::request::{Silence, copy, is_repeatable};
+use super::request::{NoResponse, copy, is_repeatable};
 use super::response::plain;
 use crate::fabric::{Fabric, Way};
 use crate::mesh::Origin;
@@ -28,12 +28,12 @@ pub(super) async fn send(
     port: u16,
     origin: Origin,
     request: Request<HttpBody>,
-) -> Result<(Response<HttpBody>, Turn), Silence> {
+) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
     let (stream, turn): (Box<dyn Stream>, _) = match fabric.reach(target, port, origin).await {
         Ok((Way::Pipe(pipe), turn)) => (Box::new(pipe), turn),
         Ok((Way::Stream(stream), turn)) => (stream, turn),
         Ok((Way::Http(_), _)) => return fabric.ask(target, port, origin, request).await,
-        Err(_) => return Err(Silence::Refused(Box::new(request))),
+        Err(_) => return Err(NoResponse::Refused(Box::new(request))),
     };
     let response = exchange(stream, request).await;
     Ok((response.inspect_err(|_| fabric.loads().refused(target))?, turn))
@@ -42,7 +42,7 @@ pub(super) async fn send(
 async fn exchange(
     stream: Box<dyn Stream>,
     request: Request<HttpBody>,
-) -> Result<Response<HttpBody>, Silence> {
+) -> Result<Response<HttpBody>, NoResponse> {
     let Some(uri) = absolute_uri(&request) else {
         return Ok(plain(StatusCode::URI_TOO_LONG, "the request target is too long\n"));
     };
@@ -53,7 +53,7 @@ async fn exchange(
         .max_send_buf_size(WINDOW_BYTES_MAX as usize)
         .max_header_list_size(HEAD_BYTES_MAX as u32);
     let Ok((mut sender, connection)) = builder.handshake(TokioIo::new(stream)).await else {
-        return Err(Silence::Refused(Box::new(request)));
+        return Err(NoResponse::Refused(Box::new(request)));
     };
     // It ends with the stream, or when either end goes away.
     tokio::spawn(connection);
@@ -86,7 +86,7 @@ async fn exchange(
         }
         Err(error) => {
             tracing::debug!(%error, "a task did not respond over HTTP/2");
-            Err(Silence::Lost(repeat))
+            Err(NoResponse::Lost(repeat))
         }
     }
 }

@@ -401,7 +401,7 @@ impl Port {
             }
             // One permit more than are free arrives as soon as one of this port's connections ends.
             let one_ended = connections.acquire_many((self.connections_max - held + 1) as u32);
-            self.server.clients.dismiss_one();
+            self.server.clients.evict_one();
             drop(timeout(ROOM_PAUSE, one_ended).await);
         }
     }

@@ -14,7 +14,7 @@ use super::websocket::{Handshake, set_upgrade_headers};
 use crate::tasks::engine::Stream;
 
 /// Why a task did not respond. The request is returned if another task may get it.
-pub(crate) enum Silence {
+pub(crate) enum NoResponse {
     /// It refused; the request is unchanged.
     Refused(Box<Request<HttpBody>>),
     /// It is at its limit; the request is unchanged.
@@ -36,9 +36,9 @@ pub(crate) fn is_repeatable(request: &Request<HttpBody>) -> bool {
 pub(crate) async fn ask_over(
     pipe: impl Stream + 'static,
     mut request: Request<HttpBody>,
-) -> Result<Response<HttpBody>, Silence> {
+) -> Result<Response<HttpBody>, NoResponse> {
     let Ok((mut sender, connection)) = http1::handshake(TokioIo::new(pipe)).await else {
-        return Err(Silence::Refused(Box::new(request)));
+        return Err(NoResponse::Refused(Box::new(request)));
     };
     // It ends with the response, or when either side closes.
     tokio::spawn(connection.with_upgrades());
@@ -64,8 +64,8 @@ pub(crate) async fn ask_over(
         Err(mut error) => {
             tracing::debug!(error = %error.error(), "a task did not respond");
             Err(match error.take_message() {
-                Some(back) => Silence::Refused(Box::new(back)),
-                None => Silence::Lost(copy),
+                Some(back) => NoResponse::Refused(Box::new(back)),
+                None => NoResponse::Lost(copy),
             })
         }
     }

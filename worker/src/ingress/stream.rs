@@ -14,7 +14,7 @@ use super::attempts::Attempts;
 use super::proxy;
 use super::route::{Route, Waiting};
 use crate::fabric::{Fabric, Way};
-use crate::ingress::balance::Turn;
+use crate::ingress::balance::LoadGuard;
 use crate::mesh::{Origin, copy_both};
 use crate::telemetry::traffic::Metered;
 
@@ -47,7 +47,7 @@ pub(super) async fn lead(
         line.accepted();
     }
     now.targets.meter.success(began.elapsed());
-    let _turn: Turn = turn;
+    let _turn: LoadGuard = turn;
     let header = now.port.proxy_protocol.then(|| proxy::header(peer, at));
     match way {
         Way::Http(visit) => visit.serve(Box::new(socket), peer).await,
@@ -56,7 +56,7 @@ pub(super) async fn lead(
     }
 }
 
-async fn reach(fabric: &Fabric, route: &Route, addr: SocketAddr) -> Option<(Way, Turn)> {
+async fn reach(fabric: &Fabric, route: &Route, addr: SocketAddr) -> Option<(Way, LoadGuard)> {
     let origin = Origin::Client { addr, protocol: Protocol::Tcp, published: route.port.published };
     let mut attempts = Attempts::new(fabric, &route.targets);
     while let Some(target) = attempts.next().await {

@@ -63,8 +63,8 @@ impl Entrance {
             self.fabric.send_for_client((&route.port, task), (socket, client), data.clone())
         };
         let before = clients.recent(&client, CLIENT_IDLE).copied();
-        let is_afar = |target: &&Target| target.place == Place::Elsewhere;
-        let mut afar = route.targets.all.iter().filter(is_afar);
+        let is_remote = |target: &&Target| target.place == Place::Elsewhere;
+        let mut afar = route.targets.all.iter().filter(is_remote);
         let kept = afar.find(|target| before == Some(target.task));
         if let Some(kept) = kept.filter(|kept| !self.fabric.loads().is_doubted(kept)) {
             lead(kept);
@@ -84,7 +84,7 @@ impl Entrance {
             }
         }
         let loads = self.fabric.loads();
-        if let Some(target) = loads.order(&route.targets).find(is_afar).filter(|t| lead(t)) {
+        if let Some(target) = loads.order(&route.targets).find(is_remote).filter(|t| lead(t)) {
             drop(loads.begin(target.load()));
             clients.set(client, target.task);
         } else if let Some(sleeper) = &route.targets.sleeper {

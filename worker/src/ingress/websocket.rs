@@ -8,9 +8,9 @@ use hyper_util::rt::TokioIo;
 use skep_runtime::HttpBody;
 use tokio::io::{AsyncWriteExt, copy, split};
 
-use super::balance::{Target, Turn};
+use super::balance::{LoadGuard, Target};
 use super::head::tokens;
-use super::request::{Silence, ask_over, empty};
+use super::request::{NoResponse, ask_over, empty};
 use crate::fabric::{Fabric, Way};
 use crate::mesh::Origin;
 
@@ -48,12 +48,12 @@ pub(super) async fn send(
     port: u16,
     origin: Origin,
     request: Request<HttpBody>,
-) -> Result<(Response<HttpBody>, Turn), Silence> {
+) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
     match fabric.reach(target, port, origin).await {
         Ok((Way::Pipe(pipe), turn)) => Ok((ask_over(pipe, request).await?, turn)),
         Ok((Way::Stream(stream), turn)) => Ok((ask_over(stream, request).await?, turn)),
         Ok((Way::Http(_), _)) => fabric.ask(target, port, origin, request).await,
-        Err(_) => Err(Silence::Refused(Box::new(request))),
+        Err(_) => Err(NoResponse::Refused(Box::new(request))),
     }
 }
 
@@ -61,7 +61,7 @@ impl Tunnel {
     /// Splits a task's 101 response into the tunnel and the response for the client.
     pub(super) fn new(
         client: OnUpgrade,
-        response: Response<super::http::AnswerBody>,
+        response: Response<super::http::ResponseBody>,
     ) -> Option<(Self, Response<HttpBody>)> {
         let (mut head, body) = response.into_parts();
         let task = head.extensions.remove()?;

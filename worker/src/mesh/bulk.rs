@@ -19,7 +19,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::link::{Link, Path};
-use super::tcp_fallback::{self, Detour, Lifeline};
+use super::tcp_fallback::{self, Lifeline, TcpConnection};
 use super::{Passport, message};
 
 /// A stream moves when it has sent this much within this time, which repays the handshake.
@@ -44,7 +44,7 @@ pub(super) struct Bulk {
 
 /// The connection that carries the rest of a stream. It breaks with the link.
 pub(super) struct Moved {
-    pub(super) tcp: Detour,
+    pub(super) tcp: TcpConnection,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -55,7 +55,7 @@ impl Bulk {
     }
 
     /// Hands a connection from `node` to the stream that it continues, or closes it.
-    pub(super) async fn accept(&self, node: Id<Node>, key: Key, tcp: Detour) {
+    pub(super) async fn accept(&self, node: Id<Node>, key: Key, tcp: TcpConnection) {
         let Ok(permit) = self.permits.clone().try_acquire_owned() else { return };
         let Some((line, reader)) = self.waiting.lock().remove(&(node, key)) else { return };
         let Ok(mut tcp) = tcp.watched_by(&line) else { return };

@@ -13,15 +13,15 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 /// tokio runs a just-woken task next, so a link would send each request immediately in its own
 /// packet, while others are about to be written.
 #[derive(Debug)]
-pub(super) struct Unhurried;
+pub(super) struct CoalescingRuntime;
 
-impl Runtime for Unhurried {
+impl Runtime for CoalescingRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         TokioRuntime.new_timer(at)
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        TokioRuntime.spawn(Box::pin(LetOthersFirst { future, did: false }));
+        TokioRuntime.spawn(Box::pin(YieldOnWake { future, did: false }));
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -33,13 +33,13 @@ impl Runtime for Unhurried {
     }
 }
 
-struct LetOthersFirst {
+struct YieldOnWake {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Since its last wake-up.
     did: bool,
 }
 
-impl Future for LetOthersFirst {
+impl Future for YieldOnWake {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -69,7 +69,7 @@ mod tests {
         // On the worker's own thread, so that none starts before all are ready.
         let all = async move {
             let (count, woken) = (written.clone(), word.clone());
-            Unhurried.spawn(Box::pin(async move {
+            CoalescingRuntime.spawn(Box::pin(async move {
                 woken.notified().await;
                 sent.send(count.load(Ordering::Relaxed)).expect("the test waits");
             }));

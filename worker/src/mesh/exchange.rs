@@ -19,12 +19,12 @@ use skep_runtime::HttpBody;
 use tokio::io::{AsyncWriteExt, split};
 use tokio_util::task::AbortOnDropHandle;
 
-use self::body::{Heard, send};
+use self::body::{MessageReader, send};
 use super::link::PathWatch;
 use super::message::{BUSY, Purpose, TAKEN};
-use super::tcp_fallback::Detour;
+use super::tcp_fallback::TcpConnection;
 use crate::fabric::Taken;
-use crate::ingress::request::{Silence, ask_over, empty, is_repeatable};
+use crate::ingress::request::{NoResponse, ask_over, empty, is_repeatable};
 use crate::ingress::response::{TOO_MANY, plain};
 use crate::tasks::engine::Stream;
 
@@ -32,7 +32,7 @@ use crate::tasks::engine::Stream;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection that another node opened.
-pub(super) trait Called: Stream + Sized + 'static {
+pub(super) trait IncomingStream: Stream + Sized + 'static {
     /// Waits until the caller cancels.
     fn given_up(&self) -> impl Future<Output = ()> + Send + use<Self>;
 
@@ -42,7 +42,7 @@ pub(super) trait Called: Stream + Sized + 'static {
     }
 
     /// The TCP connection, if it is one.
-    fn into_tcp(self) -> Option<Detour> {
+    fn into_tcp(self) -> Option<TcpConnection> {
         None
     }
 }
@@ -58,9 +58,9 @@ pub(super) async fn ask(
     stream: Box<dyn Stream>,
     request: Request<HttpBody>,
     give_up: impl Future<Output = ()>,
-) -> Result<Response<HttpBody>, Silence> {
+) -> Result<Response<HttpBody>, NoResponse> {
     let ((from, mut to), mut out) = (split(stream), BytesMut::new());
-    let mut heard = Heard::new(from);
+    let mut heard = MessageReader::new(from);
     head::put_request(&request, &mut out);
     if purpose(&request) == Purpose::Request {
         // The body is sent concurrently, for as long as the response is wanted.
@@ -83,20 +83,20 @@ pub(super) async fn ask(
     };
     match answered {
         Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(BUSY)) => Err(Silence::Busy(Box::new(request))),
-        Ok(Err(_)) => Err(Silence::Refused(Box::new(request))),
+        Ok(Err(BUSY)) => Err(NoResponse::Busy(Box::new(request))),
+        Ok(Err(_)) => Err(NoResponse::Refused(Box::new(request))),
         Err(error) => Err(lost(&error, Some(Box::new(request)))),
     }
 }
 
-async fn hear(mut heard: Heard) -> io::Result<Response<HttpBody>> {
+async fn hear(mut heard: MessageReader) -> io::Result<Response<HttpBody>> {
     let head = heard.head().await?;
     head::response(head, heard.into_body())
 }
 
-fn lost(error: &io::Error, request: Option<Box<Request<HttpBody>>>) -> Silence {
+fn lost(error: &io::Error, request: Option<Box<Request<HttpBody>>>) -> NoResponse {
     tracing::debug!(%error, "a task on another node did not respond");
-    Silence::Lost(request)
+    NoResponse::Lost(request)
 }
 
 /// Passes the request on an accepted connection to its task. If the task is lost, the caller sees
@@ -104,7 +104,7 @@ fn lost(error: &io::Error, request: Option<Box<Request<HttpBody>>>) -> Silence {
 pub(super) async fn answer(
     taken: Taken,
     purpose: Purpose,
-    mut stream: impl Called,
+    mut stream: impl IncomingStream,
 ) -> io::Result<()> {
     let mut out = BytesMut::new();
     match purpose {
@@ -117,7 +117,7 @@ pub(super) async fn answer(
     }
     let given_up = stream.given_up();
     let (from, mut to) = split(stream);
-    let mut heard = Heard::new(from);
+    let mut heard = MessageReader::new(from);
     let head = tokio::time::timeout(HEAD_TIMEOUT, heard.head()).await??;
     let request = head::request(head, heard.into_body())?;
     let is_head = request.method() == Method::HEAD;
@@ -125,7 +125,7 @@ pub(super) async fn answer(
         match taken {
             Taken::Http { visit, peer, turn } => {
                 let answered = visit.answer(request, peer).await;
-                (answered.map_err(|back| Silence::Busy(Box::new(back))), turn)
+                (answered.map_err(|back| NoResponse::Busy(Box::new(back))), turn)
             }
             Taken::Listener { pipe, turn } => (ask_over(pipe, request).await, turn),
         }
@@ -137,12 +137,12 @@ pub(super) async fn answer(
     };
     let answer = match answered {
         Ok(answer) => answer,
-        Err(Silence::Busy(_)) if purpose == Purpose::RequestAtOnce => {
+        Err(NoResponse::Busy(_)) if purpose == Purpose::RequestAtOnce => {
             to.write_u8(BUSY).await?;
             return to.shutdown().await;
         }
-        Err(Silence::Busy(_)) => plain(StatusCode::SERVICE_UNAVAILABLE, TOO_MANY),
-        Err(Silence::Refused(_) | Silence::Lost(_)) => {
+        Err(NoResponse::Busy(_)) => plain(StatusCode::SERVICE_UNAVAILABLE, TOO_MANY),
+        Err(NoResponse::Refused(_) | NoResponse::Lost(_)) => {
             return Err(io::Error::other("the task sent no response"));
         }
     };

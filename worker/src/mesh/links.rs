@@ -43,19 +43,19 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use self::fallback::TcpPath;
-use self::load::Counted;
+use self::load::PeerCounters;
 pub use self::load::PeerLoad;
 use self::search::{Search, Way};
 use super::bulk::Bulk;
 use super::copy::join;
-use super::exchange::{self, Called};
+use super::exchange::{self, IncomingStream};
 use super::link::{CallError, Closed, Link, Path};
-use super::message::{self, Asked, Purpose, REFUSED, TAKEN};
+use super::message::{self, Opening, Purpose, REFUSED, TAKEN};
 use super::path_check::Health;
 use super::tcp_fallback::{self, Lifeline};
 use super::{Call, Doubts, Mesh, MeshConfig, Packet, Passport, Reach, transport};
 use crate::fabric::{Fabric, Refusal, Taken};
-use crate::ingress::request::{Repeated, Silence};
+use crate::ingress::request::{NoResponse, Repeated};
 use crate::stores::{Home, Replicas};
 use crate::tasks::engine::Stream;
 
@@ -126,7 +126,7 @@ struct Other {
     carrier: Option<mpsc::Sender<Bytes>>,
     /// How many of its calls were denied.
     denied: u64,
-    counted: Counted,
+    counted: PeerCounters,
 }
 
 impl Links {
@@ -313,31 +313,31 @@ impl Links {
     fn send_over(&self, node: Id<Node>, way: Way, packet: Bytes) {
         match way {
             Way::Link(link) => link.send(packet),
-            Way::Tcp(addr) => self.send_around((node, addr), packet),
+            Way::Tcp(addr) => self.send_over_tcp((node, addr), packet),
         }
     }
 
     /// Serves one stream from another node.
-    async fn answer(self, node: Id<Node>, mut stream: impl Called) {
-        let read = message::read_asked(&mut stream);
+    async fn answer(self, node: Id<Node>, mut stream: impl IncomingStream) {
+        let read = message::read_opening(&mut stream);
         let Ok(Ok(asked)) = tokio::time::timeout(CALL_TIMEOUT, read).await else { return };
         let (call, purpose) = match asked {
-            Asked::Task(call, purpose) => (call, purpose),
-            Asked::Store(store) => return Box::pin(self.serve_store(node, store, stream)).await,
-            Asked::Replicas => {
+            Opening::Task(call, purpose) => (call, purpose),
+            Opening::Store(store) => return Box::pin(self.serve_store(node, store, stream)).await,
+            Opening::Replicas => {
                 let Some(replicas) = self.0.replicas.get().and_then(Weak::upgrade) else { return };
                 return Box::pin(replicas.serve(node, stream.path(), stream)).await;
             }
-            Asked::Continues(key) => {
+            Opening::Continues(key) => {
                 self.close_if_broken(node, key);
                 let Some(tcp) = stream.into_tcp() else { return };
                 return Box::pin(self.0.bulk.accept(node, key, tcp)).await;
             }
-            Asked::Packets => {
+            Opening::Packets => {
                 let ended = tcp_fallback::receive(stream, |packet| self.0.take(node, packet)).await;
                 return tracing::debug!(%node, ?ended, "a datagram connection closed");
             }
-            Asked::Manager(manager) => {
+            Opening::Manager(manager) => {
                 tracing::debug!(%node, %manager, "another node reported a manager's address");
                 (self.0.hear_of)(manager);
                 // The caller may be gone.
@@ -395,7 +395,7 @@ impl Mesh for Links {
         node: Id<Node>,
         call: Call,
         request: Request<HttpBody>,
-    ) -> Result<Response<HttpBody>, Silence> {
+    ) -> Result<Response<HttpBody>, NoResponse> {
         let began = Instant::now();
         let answered = match self.call(node, &call, exchange::purpose(&request)).await {
             Ok((stream, link)) => {
@@ -409,7 +409,7 @@ impl Mesh for Links {
                 };
                 exchange::ask(stream, request, give_up).await
             }
-            Err(_) => Err(Silence::Refused(Box::new(request))),
+            Err(_) => Err(NoResponse::Refused(Box::new(request))),
         };
         self.0.count_call(node, answered.is_ok().then(|| began.elapsed()));
         answered

@@ -35,7 +35,7 @@ const REPLICAS: &[u8] = b"group";
 
 /// The request that opens a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum Opening {
     /// To connect to a task.
     Task(Call, Purpose),
     /// To send datagrams.
@@ -111,10 +111,10 @@ fn bytes_of(call: &pb::MeshCall) -> Vec<u8> {
 }
 
 /// Reads the opening request.
-pub(super) async fn read_asked(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Asked> {
+pub(super) async fn read_opening(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opening> {
     let len = usize::from(from.read_u16().await?);
     if len == usize::from(PACKETS) {
-        return Ok(Asked::Packets);
+        return Ok(Opening::Packets);
     }
     if len > CALL_BYTES_MAX {
         return Err(odd(format!("a call must be at most {CALL_BYTES_MAX} bytes, got {len}")));
@@ -123,23 +123,23 @@ pub(super) async fn read_asked(from: &mut (impl AsyncRead + Unpin)) -> io::Resul
     from.read_exact(&mut bytes).await?;
     let call = pb::MeshCall::decode(&bytes[..]).map_err(odd)?;
     if call.store == REPLICAS {
-        return Ok(Asked::Replicas);
+        return Ok(Opening::Replicas);
     }
     if !call.store.is_empty() {
-        return read_id(&call.store).map(Asked::Store);
+        return read_id(&call.store).map(Opening::Store);
     }
     if !call.continues.is_empty() {
-        return call.continues[..].try_into().map(Asked::Continues).map_err(odd);
+        return call.continues[..].try_into().map(Opening::Continues).map_err(odd);
     }
     if !call.manager.is_empty() {
-        return address(&call.manager).map(Asked::Manager);
+        return address(&call.manager).map(Opening::Manager);
     }
     let purpose = match pb::MeshPurpose::try_from(call.purpose).map_err(odd)? {
         pb::MeshPurpose::Connection => Purpose::Connection,
         pb::MeshPurpose::Request => Purpose::Request,
         pb::MeshPurpose::RequestAtOnce => Purpose::RequestAtOnce,
     };
-    Ok(Asked::Task(call.try_into()?, purpose))
+    Ok(Opening::Task(call.try_into()?, purpose))
 }
 
 /// Encodes a datagram.
@@ -255,19 +255,19 @@ mod tests {
             let bytes = call_bytes(&call, purpose);
             assert!(bytes.len() - 2 <= CALL_BYTES_MAX / 2, "{}", bytes.len());
             assert_eq!(
-                read_asked(&mut &bytes[..]).await.expect("read"),
-                Asked::Task(call, purpose)
+                read_opening(&mut &bytes[..]).await.expect("read"),
+                Opening::Task(call, purpose)
             );
             for len in 0..bytes.len() {
-                assert!(read_asked(&mut &bytes[..len]).await.is_err(), "{len} bytes of it");
+                assert!(read_opening(&mut &bytes[..len]).await.is_err(), "{len} bytes of it");
             }
         }
-        assert!(read_asked(&mut &[0xff; 70_000][..]).await.is_err(), "too long");
-        assert!(read_asked(&mut &[0, 1, 0][..]).await.is_err(), "nonsense");
-        assert_eq!(read_asked(&mut &[0, 0][..]).await.expect("read"), Asked::Packets);
+        assert!(read_opening(&mut &[0xff; 70_000][..]).await.is_err(), "too long");
+        assert!(read_opening(&mut &[0, 1, 0][..]).await.is_err(), "nonsense");
+        assert_eq!(read_opening(&mut &[0, 0][..]).await.expect("read"), Opening::Packets);
         let manager = SocketAddr::from(([192, 0, 2, 1], 2377));
-        let told = read_asked(&mut &manager_bytes(manager)[..]).await.expect("read");
-        assert_eq!(told, Asked::Manager(manager));
+        let told = read_opening(&mut &manager_bytes(manager)[..]).await.expect("read");
+        assert_eq!(told, Opening::Manager(manager));
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(crate) use self::link::PathWatch;
 pub(crate) use self::links::Links;
 pub use self::links::PeerLoad;
 pub(crate) use self::reach::{Doubts, Reach};
-use crate::ingress::request::Silence;
+use crate::ingress::request::NoResponse;
 use crate::tasks::engine::Stream;
 
 /// The ALPN protocol name of links.
@@ -171,7 +171,7 @@ pub(crate) trait Mesh: Send + Sync {
         node: Id<Node>,
         call: Call,
         request: Request<HttpBody>,
-    ) -> Result<Response<HttpBody>, Silence>;
+    ) -> Result<Response<HttpBody>, NoResponse>;
 
     /// Sends a datagram. Never blocks; losses are silent.
     fn send(&self, node: Id<Node>, packet: Packet) -> Result<(), NetworkError>;
@@ -207,8 +207,8 @@ impl Mesh for Alone {
         _: Id<Node>,
         _: Call,
         request: Request<HttpBody>,
-    ) -> Result<Response<HttpBody>, Silence> {
-        Err(Silence::Refused(Box::new(request)))
+    ) -> Result<Response<HttpBody>, NoResponse> {
+        Err(NoResponse::Refused(Box::new(request)))
     }
 
     fn send(&self, _: Id<Node>, _: Packet) -> Result<(), NetworkError> {

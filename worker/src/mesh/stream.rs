@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::bulk::{self, EXPECT_BYTES, Expected, Moved, Rate};
-use super::exchange::Called;
+use super::exchange::IncomingStream;
 use super::link::{Link, PathWatch};
 
 /// A stream of a link. As with TCP, each direction ends independently. It is reset if dropped
@@ -64,7 +64,7 @@ impl LinkStream {
     }
 }
 
-impl Called for LinkStream {
+impl IncomingStream for LinkStream {
     fn given_up(&self) -> impl Future<Output = ()> + Send + use<> {
         let stopped = self.send.stopped();
         async move {

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::exchange::Called;
+use super::exchange::IncomingStream;
 use super::message::{PACKET_BYTES_MAX, PACKETS, Purpose};
 use super::socket::Socket;
 use super::{Call, Passport, message};
@@ -57,7 +57,7 @@ impl Lifeline {
 }
 
 /// A connection that goes over TCP.
-pub(super) struct Detour {
+pub(super) struct TcpConnection {
     io: TlsStream<Socket>,
     gone: Pin<Box<WaitForCancellationFutureOwned>>,
     _held: Arc<()>,
@@ -80,12 +80,12 @@ pub(super) async fn connect(
     (node, addr): (Id<Node>, SocketAddr),
     passport: &dyn Passport,
     line: &Lifeline,
-) -> io::Result<Detour> {
+) -> io::Result<TcpConnection> {
     let name = ServerName::try_from(node.to_string()).map_err(io::Error::other)?;
     let socket = TcpStream::connect(addr).await?;
     prepare(&socket)?;
     let io = TlsConnector::from(passport.client()).connect(name, Socket::new(socket)).await?;
-    Ok(Detour::new(io.into(), line))
+    Ok(TcpConnection::new(io.into(), line))
 }
 
 /// Completes the handshake and identifies the peer by its certificate.
@@ -111,7 +111,7 @@ fn prepare(socket: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-impl Detour {
+impl TcpConnection {
     pub(super) fn new(io: TlsStream<Socket>, line: &Lifeline) -> Self {
         let gone = Box::pin(line.gone.clone().cancelled_owned());
         Self { io, gone, _held: line.held.clone() }
@@ -200,18 +200,18 @@ pub(super) async fn receive(
     }
 }
 
-impl Called for Detour {
+impl IncomingStream for TcpConnection {
     /// Over TLS, cancellation looks like the request's end; later writes fail.
     fn given_up(&self) -> impl Future<Output = ()> + Send + use<> {
         std::future::pending()
     }
 
-    fn into_tcp(self) -> Option<Detour> {
+    fn into_tcp(self) -> Option<TcpConnection> {
         Some(self)
     }
 }
 
-impl AsyncRead for Detour {
+impl AsyncRead for TcpConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -223,7 +223,7 @@ impl AsyncRead for Detour {
     }
 }
 
-impl AsyncWrite for Detour {
+impl AsyncWrite for TcpConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -11,7 +11,7 @@ use quinn::{
 };
 use skep_runtime::PIPE_BUFFER_MAX;
 
-use super::coalesce::Unhurried;
+use super::coalesce::CoalescingRuntime;
 use super::{MeshConfig, Passport, keep_alive};
 
 /// The in-flight or unread bytes per connection, as for a pipe. A task that never reads stalls only
@@ -49,7 +49,7 @@ pub(super) fn open(config: &MeshConfig) -> io::Result<Endpoint> {
         bind(0)
     })?;
     let server = server(&*config.passport)?;
-    Endpoint::new(EndpointConfig::default(), Some(server), socket, Arc::new(Unhurried))
+    Endpoint::new(EndpointConfig::default(), Some(server), socket, Arc::new(CoalescingRuntime))
 }
 
 /// The current server config.

@@ -24,7 +24,7 @@ use crate::telemetry::otlp::UNRECORDED;
 /// finish its response normally.
 const BODY_MAX: usize = 64 << 10;
 /// The most check output kept, as in Docker.
-const SAID_MAX: usize = 4096;
+const OUTPUT_MAX: usize = 4096;
 /// The most characters shown of a failed response's first line, in a `service ps` column.
 const LINE_CHARS_MAX: usize = 200;
 
@@ -168,7 +168,7 @@ fn reason(headers: &HeaderMap, body: &[u8]) -> Option<String> {
 }
 
 fn shorten(mut text: String) -> String {
-    text.truncate(text.floor_char_boundary(SAID_MAX));
+    text.truncate(text.floor_char_boundary(OUTPUT_MAX));
     text
 }
 

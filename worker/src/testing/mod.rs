@@ -19,7 +19,7 @@ use skep_worker_core::Usage;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 
-use crate::ingress::request::{Silence, is_repeatable};
+use crate::ingress::request::{NoResponse, is_repeatable};
 use crate::mesh::{Call, Mesh, Packet};
 use crate::tasks::engine::{Engine, Ready, Running, Stream, Visit};
 
@@ -179,14 +179,14 @@ impl Mesh for FakeMesh {
         _: Id<Node>,
         call: Call,
         request: Request<HttpBody>,
-    ) -> Result<Response<HttpBody>, Silence> {
+    ) -> Result<Response<HttpBody>, NoResponse> {
         self.calls.lock().push(call);
         let far = self.tasks.lock().get(&call.task).copied();
         match far {
-            None => Err(Silence::Refused(Box::new(request))),
+            None => Err(NoResponse::Refused(Box::new(request))),
             Some(Far::Says(name)) => Ok(answer(name, request).await),
             Some(Far::Breaks) => {
-                Err(Silence::Lost(is_repeatable(&request).then(|| Box::new(request))))
+                Err(NoResponse::Lost(is_repeatable(&request).then(|| Box::new(request))))
             }
         }
     }

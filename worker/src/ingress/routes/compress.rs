@@ -24,7 +24,7 @@ use skep_runtime::HttpBody;
 use super::budget::Budget;
 use super::encoder::{Coding, Compressed};
 use crate::ingress::head::tokens;
-use crate::ingress::http::AnswerBody;
+use crate::ingress::http::ResponseBody;
 use crate::ingress::request::empty;
 use crate::ingress::response::Held;
 
@@ -71,9 +71,9 @@ impl Negotiated {
 
     pub(super) fn apply(
         self,
-        mut response: Response<AnswerBody>,
+        mut response: Response<ResponseBody>,
         budget: &Arc<Budget>,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let status = response.status();
         if status == StatusCode::NOT_MODIFIED {
             vary(response.headers_mut());

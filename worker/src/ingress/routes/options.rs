@@ -28,7 +28,7 @@ use super::router::{forward, intercept};
 use super::table::Entry;
 use super::{pages, sticky};
 use crate::ingress::forwarded::Source;
-use crate::ingress::http::{AnswerBody, Delivery, ServedBy, own_response};
+use crate::ingress::http::{Delivery, ResponseBody, ServedBy, own_response};
 
 /// The state of a route's options.
 pub(super) struct Options {
@@ -54,7 +54,7 @@ impl Options {
         entry: &Entry,
         mut request: Request<HttpBody>,
         source: Source,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let spec = &entry.spec;
         let mut own = refusal(spec, source).or_else(|| intercept(entry, &request, source));
         if own.is_none()
@@ -86,9 +86,9 @@ impl Options {
     /// Adds the route's headers to a response of the node, whose own headers stay.
     pub(super) fn decorate(
         &self,
-        mut response: Response<AnswerBody>,
+        mut response: Response<ResponseBody>,
         source: Source,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let own = std::mem::take(response.headers_mut());
         self.set_headers(&mut response, source);
         response.headers_mut().extend(own);
@@ -104,7 +104,7 @@ impl Options {
         auth: &BasicAuth,
         headers: &HeaderMap,
         source: Source,
-    ) -> Option<Response<AnswerBody>> {
+    ) -> Option<Response<ResponseBody>> {
         let Some(passwords) = &self.passwords else {
             let text = "this node does not have the route's passwords\n";
             return Some(own_response(StatusCode::SERVICE_UNAVAILABLE, text));
@@ -127,7 +127,7 @@ impl Options {
         Some(response)
     }
 
-    fn set_headers(&self, response: &mut Response<AnswerBody>, source: Source) {
+    fn set_headers(&self, response: &mut Response<ResponseBody>, source: Source) {
         let is_failure = response.status().as_u16() >= 400;
         for (name, value) in &self.headers {
             let allows_caching = *name == EXPIRES
@@ -147,7 +147,7 @@ impl Options {
 }
 
 /// The response for a client that may not reach the service, whatever it sends.
-fn refusal(spec: &RouteSpec, source: Source) -> Option<Response<AnswerBody>> {
+fn refusal(spec: &RouteSpec, source: Source) -> Option<Response<ResponseBody>> {
     let client = source.addr.ip();
     if spec.allow_from.as_ref().is_some_and(|allowed| !allowed.contains(client)) {
         let text = format!("the address {} may not use this route\n", client.to_canonical());

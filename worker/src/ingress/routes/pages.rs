@@ -4,15 +4,15 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use skep_api::Maintenance;
 
-use crate::ingress::http::{AnswerBody, own_response};
+use crate::ingress::http::{ResponseBody, own_response};
 
 /// The same for every host, so that it does not show which tenants exist.
-pub(super) fn unused_host() -> Response<AnswerBody> {
+pub(super) fn unused_host() -> Response<ResponseBody> {
     let text = "No app is running at this address. If this was a demo, it may have expired.";
     page(StatusCode::NOT_FOUND, "Nothing here", text)
 }
 
-pub(super) fn maintenance(settings: &Maintenance) -> Response<AnswerBody> {
+pub(super) fn maintenance(settings: &Maintenance) -> Response<ResponseBody> {
     let message = Some(settings.message.as_str()).filter(|message| !message.is_empty());
     let text = message.unwrap_or("Please try again later.");
     let mut response = page(StatusCode::SERVICE_UNAVAILABLE, "Down for maintenance", text);
@@ -22,7 +22,7 @@ pub(super) fn maintenance(settings: &Maintenance) -> Response<AnswerBody> {
     response
 }
 
-fn page(status: StatusCode, title: &str, text: &str) -> Response<AnswerBody> {
+fn page(status: StatusCode, title: &str, text: &str) -> Response<ResponseBody> {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     let html = format!(
         "<!doctype html>\n<html lang=\"en\">\n\

@@ -34,7 +34,7 @@ use super::{AccessLog, RouteTraffic, pages};
 use crate::certificates::Certificates;
 use crate::ingress::forwarded::Source;
 use crate::ingress::head::without_port;
-use crate::ingress::http::{AnswerBody, Delivery, own_response};
+use crate::ingress::http::{Delivery, ResponseBody, own_response};
 use crate::ingress::websocket::Handshake;
 
 const PREFIX_HEADER: &str = "x-forwarded-prefix";
@@ -65,7 +65,7 @@ impl Router {
         &self,
         mut request: Request<HttpBody>,
         source: Source,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let began = Instant::now();
         let host = request.headers().get(HOST).and_then(|host| without_port(host.to_str().ok()?));
         let host = canonical(host.unwrap_or_default());
@@ -133,7 +133,7 @@ impl Router {
         host: &str,
         request: Request<HttpBody>,
         source: Source,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let log = self.access_log.as_ref();
         let line = log.map(|log| log.begin(&request, source, Some(host.to_owned()), None));
         let response = if source.is_https || (self.ports.https == 0 && !source.is_proxied) {
@@ -147,7 +147,7 @@ impl Router {
         response
     }
 
-    fn not_found(&self, host: &str) -> Response<AnswerBody> {
+    fn not_found(&self, host: &str) -> Response<ResponseBody> {
         let domain = self.tenant_domain.read();
         if !domain.is_empty()
             && host.strip_suffix(domain.as_str()).is_some_and(|it| it.ends_with('.'))
@@ -163,7 +163,7 @@ impl Router {
         entry: &Entry,
         request: &Request<HttpBody>,
         source: Source,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let host = entry.spec.redirect_to.as_deref().unwrap_or_default();
         let response = if self.must_redirect(&entry.spec, host, source) {
             self.redirect(host, request.uri(), source)
@@ -186,7 +186,7 @@ impl Router {
             && self.certificates.redirects(host)
     }
 
-    fn redirect(&self, host: &str, uri: &Uri, source: Source) -> Response<AnswerBody> {
+    fn redirect(&self, host: &str, uri: &Uri, source: Source) -> Response<ResponseBody> {
         let target = target(uri);
         moved(match self.ports.https {
             port if port == 443 || source.is_proxied => format!("https://{host}{target}"),
@@ -206,7 +206,7 @@ pub(super) fn intercept(
     entry: &Entry,
     request: &Request<HttpBody>,
     source: Source,
-) -> Option<Response<AnswerBody>> {
+) -> Option<Response<ResponseBody>> {
     let Entry { spec, limiter, .. } = entry;
     if spec.weight == Some(0) {
         return Some(own_response(
@@ -241,7 +241,7 @@ pub(super) async fn forward(
     mut request: Request<HttpBody>,
     source: Source,
     delivery: Delivery,
-) -> Response<AnswerBody> {
+) -> Response<ResponseBody> {
     let Entry { spec, backend, .. } = entry;
     if !source.is_proxied {
         request.headers_mut().remove(PREFIX_HEADER);
@@ -304,7 +304,7 @@ fn target(uri: &Uri) -> &str {
 }
 
 /// Status 308, with which clients keep their method and body.
-fn moved(location: String) -> Response<AnswerBody> {
+fn moved(location: String) -> Response<ResponseBody> {
     let mut response = own_response(StatusCode::PERMANENT_REDIRECT, "");
     response.headers_mut().extend(HeaderValue::try_from(location).map(|url| (LOCATION, url)));
     response
@@ -314,11 +314,11 @@ fn canonical(host: &str) -> String {
     host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
 }
 
-fn too_large(limit: u64) -> Response<AnswerBody> {
+fn too_large(limit: u64) -> Response<ResponseBody> {
     let text = format!("the request body exceeds the route's limit of {}\n", Bytes(limit));
     own_response(StatusCode::PAYLOAD_TOO_LARGE, text)
 }
 
-fn too_long() -> Response<AnswerBody> {
+fn too_long() -> Response<ResponseBody> {
     own_response(StatusCode::URI_TOO_LONG, "the request target is too long\n")
 }

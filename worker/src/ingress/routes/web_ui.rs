@@ -22,7 +22,7 @@ use tonic::client::GrpcService;
 use tonic::transport::Channel;
 
 use crate::ingress::forwarded::Source;
-use crate::ingress::http::{AnswerBody, own_response};
+use crate::ingress::http::{ResponseBody, own_response};
 use crate::ingress::response::Held;
 
 /// Open requests. A browser holds two, and each is a stream between managers too.
@@ -71,7 +71,7 @@ impl WebUi {
         &self,
         request: Request<HttpBody>,
         source: Source,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         if !source.is_https {
             return own_response(StatusCode::FORBIDDEN, "the web UI is served only over HTTPS\n");
         }
@@ -85,7 +85,7 @@ impl WebUi {
         })
     }
 
-    async fn send(&self, request: Request<tonic::body::Body>) -> Option<Response<AnswerBody>> {
+    async fn send(&self, request: Request<tonic::body::Body>) -> Option<Response<ResponseBody>> {
         let (mut managers, requests) = self.managers.get()?.clone();
         let permit = requests.try_acquire_owned().ok()?;
         let unset = self.host.read().1.clone();

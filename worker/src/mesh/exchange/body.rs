@@ -76,7 +76,7 @@ pub(super) async fn send(
 }
 
 /// Reads from another node.
-pub(super) struct Heard {
+pub(super) struct MessageReader {
     from: Box<dyn AsyncRead + Unpin + Send>,
     buffer: BytesMut,
     /// The remaining body length, if known.
@@ -94,7 +94,7 @@ enum At {
     End,
 }
 
-impl Heard {
+impl MessageReader {
     pub(super) fn new(from: impl AsyncRead + Unpin + Send + 'static) -> Self {
         let (from, buffer) = (Box::new(from), BytesMut::with_capacity(SHORT_BYTES));
         Self { from, buffer, length: None, at: At::Piece(0), _kept: None }
@@ -185,7 +185,7 @@ impl Heard {
     }
 }
 
-impl Body for Heard {
+impl Body for MessageReader {
     type Data = Bytes;
     type Error = HttpError;
 
@@ -254,7 +254,7 @@ mod tests {
             let trailers = HeaderMap::from_iter([("sum".parse().expect("a name"), sum.clone())]);
             let said = vec![data("one"), data(""), data("two"), Ok(Frame::trailers(trailers))];
             let sending = tokio::spawn(send(near, BytesMut::new(), body(said)));
-            let heard = Heard::new(far).into_body().collect().await.expect("whole");
+            let heard = MessageReader::new(far).into_body().collect().await.expect("whole");
             sending.await.expect("ends").expect("sent");
             assert_eq!(heard.trailers().and_then(|trailers| trailers.get("sum")), Some(&sum));
             assert_eq!(heard.to_bytes(), "onetwo");
@@ -269,7 +269,8 @@ mod tests {
                 send(near, BytesMut::new(), body(vec![data("ab"), last])).await.is_ok(),
                 is_ok
             );
-            let mut received = Heard { length: Some(2), ..Heard::new(far) }.into_body();
+            let mut received =
+                MessageReader { length: Some(2), ..MessageReader::new(far) }.into_body();
             assert!(received.frame().await.unwrap().unwrap().is_data());
             assert!(!received.is_end_stream());
             assert_eq!(received.frame().await.unwrap().is_ok(), is_ok);
@@ -282,16 +283,16 @@ mod tests {
         let said = vec![data("one"), Err(HttpError::ConnectionTerminated)];
         // The stream stays open, as it does while a handler holds the request's body.
         assert!(send(&mut near, BytesMut::new(), body(said)).await.is_err());
-        let mut received = Heard::new(far).into_body();
+        let mut received = MessageReader::new(far).into_body();
         let first = received.frame().await.expect("a frame").expect("data");
         assert_eq!(first.into_data().expect("data"), "one");
         assert!(matches!(received.collect().await, Err(HttpError::ConnectionTerminated)));
-        let short = Heard { length: Some(8), ..Heard::new(&b"\0\0\0\x04half"[..]) };
+        let short = MessageReader { length: Some(8), ..MessageReader::new(&b"\0\0\0\x04half"[..]) };
         assert!(matches!(short.into_body().collect().await, Err(HttpError::ConnectionTerminated)));
         let (mut near, far) = tokio::io::duplex(64);
         near.write_all(b"\0\0\0\x04half\0\0\0\x04ha").await.expect("written");
         drop(near);
-        let heard = Heard::new(far).into_body().collect().await;
+        let heard = MessageReader::new(far).into_body().collect().await;
         assert!(matches!(heard, Err(HttpError::ConnectionTerminated)));
     }
 }

@@ -10,10 +10,10 @@ use skep_api::Id;
 use skep_runtime::HttpBody;
 use skep_wire::pb::MeshHeader;
 
-use super::body::{Heard, send};
+use super::body::{MessageReader, send};
 use super::head;
 use crate::mesh::message::{
-    Purpose, call_bytes, manager_bytes, packet_bytes, read_asked, read_packet,
+    Purpose, call_bytes, manager_bytes, packet_bytes, read_opening, read_packet,
 };
 use crate::mesh::{Call, Origin, Packet, To};
 
@@ -27,7 +27,7 @@ fn fuzz_calls_and_packets() {
     let origin = Origin::Task { task: Id::from_u128(1), network: Id::from_u128(2), addr };
     let call = Call { task: Id::from_u128(3), port: 80, origin };
     skep_fuzz::bytes(&[call_bytes(&call, Purpose::Request), manager_bytes(addr)], |mut bytes| {
-        runtime.block_on(read_asked(&mut bytes)).is_ok()
+        runtime.block_on(read_opening(&mut bytes)).is_ok()
     });
     let packet = Packet { to: To::Task(call), data: Bytes::from_static(b"data") };
     skep_fuzz::bytes(&[packet_bytes(&packet)], |bytes| {
@@ -47,7 +47,7 @@ fn fuzz_requests() {
     runtime.block_on(send(&mut sample, start, request.into_body())).expect("written");
     skep_fuzz::bytes(&[sample], |bytes| {
         let read = async {
-            let mut stream = Heard::new(Cursor::new(bytes.to_vec()));
+            let mut stream = MessageReader::new(Cursor::new(bytes.to_vec()));
             let request = head::request(stream.head().await.ok()?, stream.into_body()).ok()?;
             request.into_body().collect().await.ok()
         };

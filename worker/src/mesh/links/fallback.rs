@@ -18,7 +18,7 @@ use super::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, Inner, Links};
 use crate::mesh::Call;
 use crate::mesh::link::CallError;
 use crate::mesh::message::Purpose;
-use crate::mesh::tcp_fallback::{self, Detour, Lifeline};
+use crate::mesh::tcp_fallback::{self, Lifeline, TcpConnection};
 use crate::tasks::engine::Stream;
 
 /// How often UDP is tried again.
@@ -68,7 +68,7 @@ impl Links {
         &self,
         node: Id<Node>,
         addr: SocketAddr,
-    ) -> Option<Detour> {
+    ) -> Option<TcpConnection> {
         let line = self.0.line(node)?;
         let limit = self.0.nodes.lock().get(&node)?.tcp.as_ref().map(|tcp| tcp.connect_timeout);
         let connecting = tcp_fallback::connect((node, addr), &*self.0.passport, &line);
@@ -104,7 +104,7 @@ impl Links {
     }
 
     /// Sends a datagram over TCP. Lost if too many wait.
-    pub(super) fn send_around(&self, (node, addr): (Id<Node>, SocketAddr), packet: Bytes) {
+    pub(super) fn send_over_tcp(&self, (node, addr): (Id<Node>, SocketAddr), packet: Bytes) {
         let mut nodes = self.0.nodes.lock();
         let Some(other) = nodes.get_mut(&node) else { return };
         let open = other.carrier.take().filter(|carrier| !carrier.is_closed());
@@ -143,7 +143,7 @@ impl Links {
                     return;
                 };
                 let span = tracing::debug_span!("link", %node, %peer, path = %"Tcp");
-                links.answer(node, Detour::new(io, &line)).instrument(span).await;
+                links.answer(node, TcpConnection::new(io, &line)).instrument(span).await;
             });
         }
     }

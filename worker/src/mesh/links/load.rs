@@ -28,7 +28,7 @@ pub struct PeerLoad {
 
 /// Counters of calls and closed links.
 #[derive(Debug, Default)]
-pub(super) struct Counted {
+pub(super) struct PeerCounters {
     calls: Durations,
     failures: u64,
     sent: u64,
@@ -66,7 +66,7 @@ impl Inner {
     }
 }
 
-impl Counted {
+impl PeerCounters {
     /// Adds a closed link.
     pub(super) fn add(&mut self, link: &Link) {
         let stats = link.connection.stats();
@@ -78,7 +78,7 @@ impl Counted {
 
 impl Other {
     fn load(&self) -> PeerLoad {
-        let Counted { ref calls, failures, sent, received, lost } = self.counted;
+        let PeerCounters { ref calls, failures, sent, received, lost } = self.counted;
         let calls = calls.read();
         let mut load = PeerLoad { calls, failures, sent, received, lost, round_trip: None };
         for link in &self.links {

@@ -28,7 +28,7 @@ impl Links {
     }
 
     /// Probes the path to each of these nodes.
-    pub(crate) async fn try_ways(&self, others: Vec<PeerNode>) -> Vec<pb::Way> {
+    pub(crate) async fn probe_paths(&self, others: Vec<PeerNode>) -> Vec<pb::Way> {
         let tries = self.places(others).map(|(node, addr)| async move {
             let kind = self.try_way(node, addr).await;
             let indirect = kind == pb::WayKind::WayNone && self.request_call_back(node).await;

@@ -22,7 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, Links};
-use crate::mesh::coalesce::Unhurried;
+use crate::mesh::coalesce::CoalescingRuntime;
 use crate::mesh::link::{Closed, Link, Path};
 use crate::mesh::tunnel::{self, Tunnel};
 use crate::mesh::{RelayDialer, transport};
@@ -113,7 +113,7 @@ impl Links {
         let handshake = async {
             let tunnel = Tunnel::open((relay.dialer.0)(), first).await?;
             let server = if invites { None } else { Some(transport::server(passport)?) };
-            let (config, runtime) = (EndpointConfig::default(), Arc::new(Unhurried));
+            let (config, runtime) = (EndpointConfig::default(), Arc::new(CoalescingRuntime));
             let endpoint =
                 Endpoint::new_with_abstract_socket(config, server, tunnel.clone(), runtime)?;
             let connection = if invites {

@@ -7,7 +7,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::search::Way;
 use super::{ANSWER_TIMEOUT, Links};
-use crate::mesh::exchange::Called;
+use crate::mesh::exchange::IncomingStream;
 use crate::mesh::message;
 use crate::stores::{Home, Replicas};
 use crate::tasks::engine::Stream;
@@ -28,7 +28,7 @@ impl Links {
         &self,
         node: Id<Node>,
         id: Id<StoreRecord>,
-        stream: impl Called,
+        stream: impl IncomingStream,
     ) {
         let replicas = self.0.replicas.get().and_then(Weak::upgrade);
         if let Some(replicas) = replicas.filter(|replicas| replicas.lists(id)) {

@@ -9,7 +9,7 @@ use skep_worker_core::Usage;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::ingress::request::Silence;
+use crate::ingress::request::NoResponse;
 use crate::tasks::engine::{Running, Visit};
 
 const PORT: u16 = 8080;
@@ -27,7 +27,7 @@ async fn ask(
     world: &World,
     published: u16,
     (method, body): (&str, &'static [u8]),
-) -> Result<Response<HttpBody>, Silence> {
+) -> Result<Response<HttpBody>, NoResponse> {
     let body = Full::from(body).map_err(|never| match never {}).boxed_unsync();
     send(world, published, method, body).await
 }
@@ -37,7 +37,7 @@ async fn send(
     published: u16,
     method: &str,
     body: HttpBody,
-) -> Result<Response<HttpBody>, Silence> {
+) -> Result<Response<HttpBody>, NoResponse> {
     let addr = SocketAddr::from(([203, 0, 113, 7], 999));
     let origin = Origin::Client { addr, protocol: Protocol::Tcp, published };
     let call = Call { task: Id::from_u128(21), port: PORT, origin };
@@ -63,13 +63,13 @@ async fn a_request_is_answered_whole_or_comes_back() {
         let expected = format!("api {method} /a {}", String::from_utf8_lossy(body));
         assert!(text(answer).await == (StatusCode::OK, expected), "{method}");
         let refused = ask(&world, 81, (method, body)).await;
-        let Err(Silence::Refused(back)) = refused else { panic!("{method} to where nobody is") };
+        let Err(NoResponse::Refused(back)) = refused else { panic!("{method} to where nobody is") };
         let back = back.into_body().collect().await.expect("whole").to_bytes();
         assert!(back == body, "{method} is untouched");
     }
     run.busy.store(true, std::sync::atomic::Ordering::SeqCst);
     let busy = ask(&world, 80, ("GET", b"")).await;
-    assert!(matches!(busy, Err(Silence::Busy(_))), "it can go elsewhere");
+    assert!(matches!(busy, Err(NoResponse::Busy(_))), "it can go elsewhere");
     let Ok(answer) = ask(&world, 80, ("POST", b"body")).await else { panic!("it was taken") };
     assert_eq!(answer.status(), StatusCode::SERVICE_UNAVAILABLE);
     let load = world.sides[&ONE].links.peers()[&Id::from_u128(TWO)];
@@ -143,7 +143,7 @@ async fn a_task_is_told_when_its_caller_gives_up_and_a_caller_when_its_task_is_l
         world.introduce(TWO, &[removed]);
     };
     let (lost, ()) = tokio::join!(ask(&world, 80, ("GET", b"")), gone);
-    assert!(matches!(lost, Err(Silence::Lost(Some(_)))), "it may be asked again");
+    assert!(matches!(lost, Err(NoResponse::Lost(Some(_)))), "it may be asked again");
 }
 
 /// A task that responds with the request's body.

@@ -160,7 +160,7 @@ async fn publish_ways(
 ) -> Result<(), Status> {
     let others = others.into_iter().filter_map(|other| PeerNode::try_from(other).ok());
     let ways = match links {
-        Some(links) => links.try_ways(others.collect()).await,
+        Some(links) => links.probe_paths(others.collect()).await,
         None => Vec::new(),
     };
     let message = pb::PublishRequest { subscription: id, ways, ..Default::default() };
