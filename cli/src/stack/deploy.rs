@@ -54,7 +54,7 @@ pub(super) async fn run(client: &Client, args: &StackDeploy) -> CliResult<()> {
         out::note(warning);
     }
     if args.dry_run {
-        return rehearsed(&done.actions);
+        return print_dry_run(&done.actions);
     }
     print_actions(&done.actions)?;
     match progress::wait_for_actions(client, &done.actions, After::Change, args.waiting).await {
@@ -123,7 +123,7 @@ fn request(args: &StackDeploy, found: &Found, stack: &str) -> CliResult<pb::Depl
 }
 
 /// What would change, object by object.
-fn rehearsed(actions: &[pb::Action]) -> CliResult<()> {
+fn print_dry_run(actions: &[pb::Action]) -> CliResult<()> {
     let mut changes = 0;
     for pb::Action { verb, kind, name, changes: parts, .. } in actions {
         let line = match (verb.as_str(), parts.is_empty()) {
