@@ -31,15 +31,15 @@ fn check(schema: &Schema, root: &Value, minor: u8) -> Result<(), ComposeError> {
     let mut found = Findings::default();
     let mut walk = Walk { minor, path: Vec::new() };
     walk.node(schema, root, &mut found);
-    match found.breaches.is_empty() {
+    match found.violations.is_empty() {
         true => Ok(()),
-        false => Err(most_specific(&found.breaches)),
+        false => Err(most_specific(&found.violations)),
     }
 }
 
 #[derive(Debug, Default)]
 struct Findings {
-    breaches: Vec<Violation>,
+    violations: Vec<Violation>,
     /// How well it fits; only compared between alternatives.
     score: i32,
 }
@@ -67,44 +67,44 @@ impl Findings {
         self.score += points;
     }
 
-    fn add(&mut self, breach: Violation) {
+    fn add(&mut self, violation: Violation) {
         self.score -= 2;
         if !self.is_full() {
-            self.breaches.push(breach);
+            self.violations.push(violation);
         }
     }
 
     fn is_full(&self) -> bool {
-        self.breaches.len() >= BREACHES_MAX
+        self.violations.len() >= BREACHES_MAX
     }
 
     fn merge(&mut self, other: Self) {
         self.score += other.score;
-        self.breaches.extend(other.breaches);
+        self.violations.extend(other.violations);
     }
 }
 
-fn most_specific(breaches: &[Violation]) -> ComposeError {
+fn most_specific(violations: &[Violation]) -> ComposeError {
     // Docker counts the dots of what it shows, so that dots in names count too.
-    let depth = |breach: &Violation| path::display(&breach.path).split('.').count();
+    let depth = |violation: &Violation| path::display(&violation.path).split('.').count();
     let mut best = 0;
-    for (index, breach) in breaches.iter().enumerate() {
-        let (depth, best_depth) = (depth(breach), depth(&breaches[best]));
+    for (index, violation) in violations.iter().enumerate() {
+        let (depth, best_depth) = (depth(violation), depth(&violations[best]));
         let better_kind =
-            breach.kind == ViolationKind::Type && breaches[best].kind != ViolationKind::Type;
+            violation.kind == ViolationKind::Type && violations[best].kind != ViolationKind::Type;
         if depth > best_depth || (depth == best_depth && better_kind) {
             best = index;
         }
     }
-    let breach = &breaches[best];
-    let cause = match breach.kind {
-        ViolationKind::Alternatives => breaches.get(best + 1).unwrap_or(breach),
-        _ => breach,
+    let violation = &violations[best];
+    let cause = match violation.kind {
+        ViolationKind::Alternatives => violations.get(best + 1).unwrap_or(violation),
+        _ => violation,
     };
     let mut place = cause.path.clone();
     place.extend(cause.key.clone());
     let error =
-        ComposeError::new(format!("{} {}", path::display(&breach.path), cause.text)).at(&place);
+        ComposeError::new(format!("{} {}", path::display(&violation.path), cause.text)).at(&place);
     match &cause.hint {
         Some(hint) => error.hint(hint),
         None => error,
@@ -117,7 +117,7 @@ struct Walk {
 }
 
 impl Walk {
-    fn breach(&self, kind: ViolationKind, text: impl Into<String>) -> Violation {
+    fn violation(&self, kind: ViolationKind, text: impl Into<String>) -> Violation {
         Violation { path: self.path.clone(), kind, text: text.into(), key: None, hint: None }
     }
 
@@ -135,11 +135,11 @@ impl Walk {
     fn type_fits(&self, types: &[Type], value: &Value, found: &mut Findings) -> bool {
         let fits = types.iter().any(|kind| is_type(*kind, value));
         if !fits {
-            let mut breach =
-                self.breach(ViolationKind::Type, format!("must be a {}", type_names(types)));
-            breach.hint = suggest::for_shape(&self.path, types, value)
+            let mut violation =
+                self.violation(ViolationKind::Type, format!("must be a {}", type_names(types)));
+            violation.hint = suggest::for_shape(&self.path, types, value)
                 .or_else(|| suggest::for_type(types, value));
-            found.add(breach);
+            found.add(violation);
         }
         fits
     }
@@ -149,10 +149,10 @@ impl Walk {
             && value.is_number()
             && !types.iter().any(|kind| is_type(*kind, value))
         {
-            let mut breach =
-                self.breach(ViolationKind::Type, format!("must be a {}", type_names(types)));
-            breach.hint = Some(format!("add a unit, as in {value}s"));
-            return found.add(breach);
+            let mut violation =
+                self.violation(ViolationKind::Type, format!("must be a {}", type_names(types)));
+            violation.hint = Some(format!("add a unit, as in {value}s"));
+            return found.add(violation);
         }
         if !self.type_fits(types, value, found) {
             return;
@@ -161,17 +161,19 @@ impl Walk {
         match breaks_rule(rule, value) {
             Some(Broken::Format(format)) => {
                 let text = format!("Does not match format '{format}'");
-                let mut breach = self.breach(ViolationKind::Other, text);
-                breach.hint = suggest::for_format(format, value);
-                found.add(breach);
+                let mut violation = self.violation(ViolationKind::Other, text);
+                violation.hint = suggest::for_format(format, value);
+                found.add(violation);
             }
             // Docker's text names the place twice.
             Some(Broken::Among(text)) => {
                 let text = format!("{} {text}", path::display(&self.path));
-                found.add(self.breach(ViolationKind::Other, text));
+                found.add(self.violation(ViolationKind::Other, text));
             }
             Some(Broken::Negative) => {
-                found.add(self.breach(ViolationKind::Other, "Must be greater than or equal to 0"));
+                found.add(
+                    self.violation(ViolationKind::Other, "Must be greater than or equal to 0"),
+                );
             }
             None => {}
         }
@@ -195,7 +197,7 @@ impl Walk {
         for (index, value) in list.iter().enumerate() {
             if let Some(first) = seen.insert(value.to_string(), index) {
                 let text = format!("array items[{first},{index}] must be unique");
-                found.add(self.breach(ViolationKind::Other, text));
+                found.add(self.violation(ViolationKind::Other, text));
             }
         }
     }
@@ -210,7 +212,7 @@ impl Walk {
             match map.contains_key(*name) {
                 true => found.fits(1),
                 false => {
-                    found.add(self.breach(ViolationKind::Other, format!("{name} is required")));
+                    found.add(self.violation(ViolationKind::Other, format!("{name} is required")));
                 }
             }
         }
@@ -247,10 +249,10 @@ impl Walk {
                 _ if found.is_full() => return,
                 (false, _) => {
                     let text = format!("Additional property {key} is not allowed");
-                    let mut breach = self.breach(ViolationKind::Other, text);
-                    breach.key = Some(key.clone());
-                    breach.hint = suggest::for_unknown(key, object, self.minor);
-                    found.add(breach);
+                    let mut violation = self.violation(ViolationKind::Other, text);
+                    violation.key = Some(key.clone());
+                    violation.hint = suggest::for_unknown(key, object, self.minor);
+                    found.add(violation);
                 }
                 (true, Some(schema)) => self.child(key, schema, value, found),
                 (true, None) => {}
@@ -269,7 +271,7 @@ impl Walk {
         for schema in alternatives {
             let mut attempt = Findings::default();
             self.node(schema, value, &mut attempt);
-            if attempt.breaches.is_empty() {
+            if attempt.violations.is_empty() {
                 found.fits(4);
                 return;
             }
@@ -278,7 +280,7 @@ impl Walk {
             }
         }
         let text = "Must validate one and only one schema (oneOf)";
-        found.add(self.breach(ViolationKind::Alternatives, text));
+        found.add(self.violation(ViolationKind::Alternatives, text));
         if let Some(best) = best {
             found.merge(best);
         }
