@@ -43,7 +43,7 @@ impl Tidy {
     /// The images to remove, least recently used first.
     fn outdated(self, mut images: Vec<StoredImage>) -> Vec<Digest> {
         let mut total: u64 = images.iter().map(|image| image.bytes).sum();
-        images.sort_by_key(|lying| (std::cmp::Reverse(lying.unused), lying.image));
+        images.sort_by_key(|stored| (std::cmp::Reverse(stored.unused), stored.image));
         let mut outdated = Vec::new();
         for StoredImage { image, bytes, unused } in images {
             let Some(unused) = unused.filter(|unused| *unused >= RECENT) else { continue };
@@ -96,7 +96,7 @@ impl ImageStore {
             });
             let rollbacks = inner.rollbacks.lock().clone();
             let is_needed = |image| is_used(image) || rollbacks.iter().any(|(_, to)| *to == image);
-            let lying = index.images.iter().map(|(key, image)| {
+            let stored = index.images.iter().map(|(key, image)| {
                 let stays = is_needed(key.0) || is_loaded(&index, *key);
                 let unused =
                     if stays { inner.touch(key.0, now) } else { Some(inner.unused(key.0)) };
@@ -104,11 +104,11 @@ impl ImageStore {
                 let bytes = image.size + image.unpacked_size.unwrap_or(0) + code;
                 StoredImage { image: key.0, bytes, unused }
             });
-            let lying: Vec<_> = lying.collect();
-            let total: u64 = lying.iter().map(|image| image.bytes).sum();
+            let stored: Vec<_> = stored.collect();
+            let total: u64 = stored.iter().map(|image| image.bytes).sum();
             let bytes_max = Bytes(rule.bytes_max.0.min(total.saturating_sub(inner.shortfall())));
             let unused_max = inner.age_limit(rule.unused_max);
-            inner.delete(&Tidy { unused_max, bytes_max }.outdated(lying))
+            inner.delete(&Tidy { unused_max, bytes_max }.outdated(stored))
         })
         .await
     }
@@ -211,7 +211,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn lying(image: u8, bytes: u64, unused_hours: Option<u32>) -> StoredImage {
+    fn stored(image: u8, bytes: u64, unused_hours: Option<u32>) -> StoredImage {
         StoredImage {
             image: Digest([image; 32]),
             bytes,
@@ -223,11 +223,11 @@ mod tests {
     fn what_is_used_stays_and_the_longest_unused_goes_first() {
         let images = || {
             vec![
-                lying(1, 50, None),
-                lying(2, 10, Some(1)),
-                lying(3, 10, Some(30)),
-                lying(4, 10, Some(5)),
-                lying(5, 10, Some(0)),
+                stored(1, 50, None),
+                stored(2, 10, Some(1)),
+                stored(3, 10, Some(30)),
+                stored(4, 10, Some(5)),
+                stored(5, 10, Some(0)),
             ]
         };
         for (unused_max, bytes_max, gone) in [
