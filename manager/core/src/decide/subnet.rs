@@ -31,7 +31,7 @@ pub(crate) fn allocate(view: &View) -> Vec<Change> {
     for network in needy() {
         let Some(subnet) = Subnet::parse(&network.spec.ipam.subnet) else { continue };
         let is_taken = taken.iter().any(|other| other.overlaps(subnet));
-        if !is_taken && !is_lived_in(view, subnet) {
+        if !is_taken && !has_live_address(view, subnet) {
             give(network, subnet);
         }
         // A waiting network still reserves it.
@@ -79,12 +79,13 @@ fn first_free(view: &View, spec: &ClusterSpec, taken: &[Subnet]) -> Option<Subne
     candidates(spec)?.find(|subnet| {
         // Both ascend, so a subnet that was passed is never revisited.
         while taken.next_if(|other| other.last() < subnet.first()).is_some() {}
-        !taken.peek().is_some_and(|other| other.overlaps(*subnet)) && !is_lived_in(view, *subnet)
+        !taken.peek().is_some_and(|other| other.overlaps(*subnet))
+            && !has_live_address(view, *subnet)
     })
 }
 
 /// Whether a live task of a removed network still has an address in it.
-fn is_lived_in(view: &View, subnet: Subnet) -> bool {
+fn has_live_address(view: &View, subnet: Subnet) -> bool {
     let mut from = view.addresses().from(&(IpAddr::V4(subnet.first()), Id::from_u128(0)));
     from.next().is_some_and(|(addr, _)| *addr <= IpAddr::V4(subnet.last()))
 }
