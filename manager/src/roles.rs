@@ -22,7 +22,7 @@ pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
             // A leader transfers leadership instead, and the next leader removes it.
             let taken = async {
                 group.remove_member(seat.raft_id).await?;
-                unseat(&group, node).await
+                clear_membership(&group, node).await
             };
             if let Err(error) = taken.await {
                 tracing::warn!(%node, %error, "cannot remove a manager from the Raft group");
@@ -38,7 +38,7 @@ pub(crate) async fn keep(group: Arc<Group>, stop: CancellationToken) {
 }
 
 /// Clears a node's Raft membership. A concurrent writer may force a retry or two.
-async fn unseat(group: &Group, node: Id<Node>) -> skep_api::Result<()> {
+async fn clear_membership(group: &Group, node: Id<Node>) -> skep_api::Result<()> {
     loop {
         let view = group.reader().view();
         let Some(stored) = view.node(node).filter(|node| node.seat.is_some()) else {
