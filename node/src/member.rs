@@ -322,7 +322,7 @@ impl Common {
                 if let Some(trouble) = self.trouble.borrow().clone() {
                     return Err(trouble);
                 }
-                *seat = Some(self.sit().await?);
+                *seat = Some(self.start_own_manager().await?);
                 tracing::info!("this node is a manager now");
                 self.show_part(seat.as_ref());
             }

@@ -17,7 +17,7 @@ use crate::swarm::addressing::Place;
 
 /// How long to wait for the backup's managers to show that they are alive. Live ones are nearby;
 /// most are gone and never respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The arguments of `swarm init --restore`.
 pub(crate) struct Restore<F> {
@@ -84,7 +84,7 @@ impl Swarm {
 /// Refuses to duplicate a live swarm, whose nodes would split between the two.
 async fn refuse_live_swarm(identity: &Identity, managers: Vec<String>) -> Result<()> {
     let ask = async |manager: String| {
-        let answer = tokio::time::timeout(ANSWER_LIMIT, identity.connect(&manager)).await;
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, identity.connect(&manager)).await;
         // A manager certificate of this swarm is proof enough.
         matches!(answer, Ok(Ok(_))).then_some(manager)
     };

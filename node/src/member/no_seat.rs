@@ -38,7 +38,7 @@ impl Member {
 
 impl Common {
     /// Fails. Only a released manager promotes this node, which then continues as a worker.
-    pub(super) async fn sit(&self) -> Result<RunningManager> {
+    pub(super) async fn start_own_manager(&self) -> Result<RunningManager> {
         Err(crate::worker_only::no_manager()
             .hint("demote this node with `skep node demote`, or install the `skep` package"))
     }

@@ -97,7 +97,7 @@ impl Member {
 
 impl Common {
     /// Becomes a manager.
-    pub(super) async fn sit(&self) -> Result<RunningManager> {
+    pub(super) async fn start_own_manager(&self) -> Result<RunningManager> {
         let bound = Bound::new(self.place().listen_addr)?;
         self.manager_to_join()?;
         let asked = remotes::separate_channel(self.remotes.clone(), self.identity.clone());
