@@ -15,7 +15,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 
 /// The files' virtual directory.
-const FOLDER: &str = "/";
+const DIRECTORY: &str = "/";
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Deploy {
@@ -55,7 +55,7 @@ struct Files(BTreeMap<String, String>);
 
 impl ReadFile for Files {
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        let found = self.0.get(path.trim_start_matches(FOLDER));
+        let found = self.0.get(path.trim_start_matches(DIRECTORY));
         found.map(|text| text.clone().into_bytes()).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
@@ -102,7 +102,7 @@ fn request(
     let Deploy { stack, compose, files, then } = deploy;
     let files = Files(files);
     let source = SourceFile { name: "compose.yml", text: &compose };
-    let options = Options { env, working_dir: FOLDER.to_owned(), ..Options::default() };
+    let options = Options { env, working_dir: DIRECTORY.to_owned(), ..Options::default() };
     let mut loaded = skep_compose::load(&[source], &options, &files)?;
     skep_compose::advise(&mut loaded, &[source], &options, &files);
     let stack = match stack.trim() {
