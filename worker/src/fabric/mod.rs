@@ -40,7 +40,7 @@ pub(crate) use remote::{Refusal, Taken};
 use crate::egress::{NodeEgress, TaskEgress};
 use crate::ingress::attempts::Attempts;
 use crate::ingress::balance::{LoadGuard, Loads, Place, Target, Targets};
-use crate::ingress::request::{NoResponse, ask_over};
+use crate::ingress::request::{NoResponse, request_over};
 use crate::ingress::response::{Held, TOO_MANY, plain};
 use crate::ingress::scale_to_zero::Patience;
 use crate::mesh::{Call, Mesh, Origin, Packet, To, join};
@@ -204,7 +204,7 @@ impl Fabric {
                     let answered = visit.answer(request, origin.addr()).await;
                     answered.map_err(|back| NoResponse::Busy(Box::new(back)))
                 }
-                Some(Way::Pipe(pipe)) => ask_over(pipe, request).await,
+                Some(Way::Pipe(pipe)) => request_over(pipe, request).await,
                 Some(Way::Stream(_)) | None => Err(NoResponse::Refused(Box::new(request))),
             },
             Place::Elsewhere => {
@@ -402,7 +402,7 @@ impl TaskNetwork {
         let mut afar = targets.all.iter().filter(is_remote);
         let kept = afar.find(|target| flow.is_some_and(|flow| flow.task == target.task));
         if let Some(kept) = kept.filter(|kept| !self.fabric.loads.is_doubted(kept)) {
-            return self.send_afar(kept, (peer, network), to, data);
+            return self.send_remote(kept, (peer, network), to, data);
         }
         if let Some(flow) = flow.filter(|flow| here.contains_key(&flow.task))
             && let [member] = &self.fabric.members([flow.task].into_iter())[..]
@@ -434,10 +434,10 @@ impl TaskNetwork {
         if real != to {
             self.member.set_flow(from, to, Flow { task: target.task, real });
         }
-        self.send_afar(target, (peer, network), to, data)
+        self.send_remote(target, (peer, network), to, data)
     }
 
-    fn send_afar(
+    fn send_remote(
         &self,
         target: &Target,
         (addr, network): (SocketAddr, &NetworkGrant),

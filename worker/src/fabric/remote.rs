@@ -136,7 +136,7 @@ impl Fabric {
         let to = To::Task(Call { task: task.task, port: target, origin });
         let is_sent = self.mesh.send(task.node, Packet { to, data }).is_ok();
         if is_sent {
-            self.entrances.await_answer(published, entrance, client, task);
+            self.entrances.expect_reply(published, entrance, client, task);
         }
         is_sent
     }
@@ -181,7 +181,7 @@ impl Fabric {
 }
 
 impl Entrances {
-    fn await_answer(
+    fn expect_reply(
         &self,
         published: u16,
         socket: &Arc<UdpSocket>,

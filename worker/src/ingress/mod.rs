@@ -67,7 +67,7 @@ use crate::telemetry::traffic::{Metered, Meters};
 /// ([`clients`]). Each costs some 20 KB with its buffers, and a file descriptor.
 const CONNECTIONS_MAX: usize = if cfg!(test) { 64 } else { 4096 };
 /// How many failed ports a task's status names: a whole range can fail for one reason.
-const TROUBLES_SHOWN_MAX: usize = 4;
+const ERRORS_SHOWN_MAX: usize = 4;
 /// The interval between eviction attempts.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after running out of file descriptors.
@@ -231,7 +231,7 @@ impl Publisher {
         let has_news = self.http_routes.listeners.reconcile(self.addr, taken).await;
         let before = std::mem::take(&mut self.troubles);
         self.open_published();
-        self.tell_tasks();
+        self.update_egress();
         if before == self.troubles && !has_news { Troubles::Same } else { Troubles::Changed }
     }
 
@@ -251,7 +251,7 @@ impl Publisher {
 
     /// Why clients cannot reach a task through this node; empty if they can.
     pub(crate) fn notice_for(&self, task: &Assignment) -> String {
-        let mut notices = vec![self.trouble_of(&task.ports)];
+        let mut notices = vec![self.port_errors(&task.ports)];
         notices
             .extend(self.http_routes.has(task.service).then(|| self.http_routes.listeners.error()));
         notices.retain(|notice| !notice.is_empty());
@@ -259,9 +259,9 @@ impl Publisher {
     }
 
     /// What is wrong with a task's ports; empty if nothing.
-    pub(crate) fn trouble_of(&self, ports: &[PortConfig]) -> String {
+    pub(crate) fn port_errors(&self, ports: &[PortConfig]) -> String {
         let troubles = ports.iter().filter_map(|p| self.troubles.get(&(p.protocol, p.published)));
-        troubles.take(TROUBLES_SHOWN_MAX).map(String::as_str).collect::<Vec<_>>().join("; ")
+        troubles.take(ERRORS_SHOWN_MAX).map(String::as_str).collect::<Vec<_>>().join("; ")
     }
 
     /// Whether a failed port should be retried.
@@ -276,7 +276,7 @@ impl Publisher {
         });
         let gone: Vec<_> = gone.collect();
         // Before they are closed: another process may bind them next.
-        self.tell_tasks();
+        self.update_egress();
         for (_, (_, port)) in gone {
             port.accepting.abort();
             // Wait until the port is closed, so that the next bind finds it free.
@@ -285,7 +285,7 @@ impl Publisher {
     }
 
     /// Tasks reach the node itself at its published ports and nowhere else.
-    fn tell_tasks(&self) {
+    fn update_egress(&self) {
         let open = self.open.iter().map(|(port, (addr, _))| (*port, *addr));
         let routed =
             self.http_routes.listeners.ports().map(|port| ((Protocol::Tcp, port), self.addr));

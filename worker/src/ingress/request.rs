@@ -33,7 +33,7 @@ pub(crate) fn is_repeatable(request: &Request<HttpBody>) -> bool {
 }
 
 /// Sends a request over a connection of its own.
-pub(crate) async fn ask_over(
+pub(crate) async fn request_over(
     pipe: impl Stream + 'static,
     mut request: Request<HttpBody>,
 ) -> Result<Response<HttpBody>, NoResponse> {

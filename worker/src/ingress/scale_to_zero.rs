@@ -25,7 +25,7 @@ pub(crate) use self::report_filter::ReportFilter;
 /// How often use is sampled per idle period.
 const TELLS: u32 = 8;
 /// The longest pause between two samples: a lost report must be sent again while a client waits.
-const TELL_PAUSE_MAX: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The first delay before retrying tasks that all refused, since one may be about to listen. It
 /// doubles up to the maximum, and a table change ends it early.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -98,7 +98,7 @@ impl Sleepers {
             let pause = self.all().map(|(_, sleeper)| sleeper.sleeps.lock().idle / TELLS).min();
             let tick = async {
                 match pause {
-                    Some(pause) => tokio::time::sleep(pause.min(TELL_PAUSE_MAX)).await,
+                    Some(pause) => tokio::time::sleep(pause.min(REPORT_INTERVAL_MAX)).await,
                     None => std::future::pending().await,
                 }
             };

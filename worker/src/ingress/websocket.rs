@@ -10,7 +10,7 @@ use tokio::io::{AsyncWriteExt, copy, split};
 
 use super::balance::{LoadGuard, Target};
 use super::head::tokens;
-use super::request::{NoResponse, ask_over, empty};
+use super::request::{NoResponse, empty, request_over};
 use crate::fabric::{Fabric, Way};
 use crate::mesh::Origin;
 
@@ -50,8 +50,8 @@ pub(super) async fn send(
     request: Request<HttpBody>,
 ) -> Result<(Response<HttpBody>, LoadGuard), NoResponse> {
     match fabric.reach(target, port, origin).await {
-        Ok((Way::Pipe(pipe), turn)) => Ok((ask_over(pipe, request).await?, turn)),
-        Ok((Way::Stream(stream), turn)) => Ok((ask_over(stream, request).await?, turn)),
+        Ok((Way::Pipe(pipe), turn)) => Ok((request_over(pipe, request).await?, turn)),
+        Ok((Way::Stream(stream), turn)) => Ok((request_over(stream, request).await?, turn)),
         Ok((Way::Http(_), _)) => fabric.ask(target, port, origin, request).await,
         Err(_) => Err(NoResponse::Refused(Box::new(request))),
     }

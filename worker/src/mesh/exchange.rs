@@ -24,7 +24,7 @@ use super::link::PathWatch;
 use super::message::{BUSY, Purpose, TAKEN};
 use super::tcp_fallback::TcpConnection;
 use crate::fabric::Taken;
-use crate::ingress::request::{NoResponse, ask_over, empty, is_repeatable};
+use crate::ingress::request::{NoResponse, empty, is_repeatable, request_over};
 use crate::ingress::response::{TOO_MANY, plain};
 use crate::tasks::engine::Stream;
 
@@ -127,7 +127,7 @@ pub(super) async fn answer(
                 let answered = visit.answer(request, peer).await;
                 (answered.map_err(|back| NoResponse::Busy(Box::new(back))), turn)
             }
-            Taken::Listener { pipe, turn } => (ask_over(pipe, request).await, turn),
+            Taken::Listener { pipe, turn } => (request_over(pipe, request).await, turn),
         }
     };
     // It counts as load until the response is sent.

@@ -163,7 +163,7 @@ impl Links {
             tokio::spawn(skep_api::abort_on_panic(self.clone().accept()));
             let listener = self.0.listener.lock().take();
             if let Some(listener) = listener {
-                tokio::spawn(skep_api::abort_on_panic(self.clone().accept_around(listener)));
+                tokio::spawn(skep_api::abort_on_panic(self.clone().accept_over_tcp(listener)));
             }
         }
     }
@@ -270,7 +270,7 @@ impl Links {
         }
         self.0.publish(node, other);
         drop(nodes);
-        tokio::spawn(self.clone().attend(link.clone()).instrument(link.span.clone()));
+        tokio::spawn(self.clone().serve_link(link.clone()).instrument(link.span.clone()));
         Ok(link)
     }
 

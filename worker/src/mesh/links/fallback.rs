@@ -116,7 +116,7 @@ impl Links {
     }
 
     /// Accepts the TCP connections of other nodes.
-    pub(super) async fn accept_around(self, listener: TcpListener) {
+    pub(super) async fn accept_over_tcp(self, listener: TcpListener) {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {

@@ -30,7 +30,7 @@ impl Links {
     /// Probes the path to each of these nodes.
     pub(crate) async fn probe_paths(&self, others: Vec<PeerNode>) -> Vec<pb::Way> {
         let tries = self.places(others).map(|(node, addr)| async move {
-            let kind = self.try_way(node, addr).await;
+            let kind = self.probe_peer(node, addr).await;
             let indirect = kind == pb::WayKind::WayNone && self.request_call_back(node).await;
             let (to, addr) = (node.to_string(), addr.to_string());
             pb::Way { from: String::new(), to, addr, kind: kind.into(), indirect }
@@ -69,7 +69,7 @@ impl Links {
         })
     }
 
-    async fn try_way(&self, node: Id<Node>, addr: SocketAddr) -> pb::WayKind {
+    async fn probe_peer(&self, node: Id<Node>, addr: SocketAddr) -> pb::WayKind {
         // A link that the other node opened says nothing of this direction.
         let is_open = self.0.nodes.lock().get(&node).is_some_and(|other| {
             let mut links = other.links.iter().filter(|link| link.path == Path::Direct);

@@ -33,7 +33,7 @@ impl Links {
     }
 
     /// Serves a link until it ends.
-    pub(super) async fn attend(self, link: Arc<Link>) {
+    pub(super) async fn serve_link(self, link: Arc<Link>) {
         let connection = &link.connection;
         let (mut idle_checks, mut ticks) = (interval(IDLE), interval(TICK));
         // A pause of this process is not the peer's silence.

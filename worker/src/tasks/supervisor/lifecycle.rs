@@ -113,7 +113,7 @@ impl<E: Engine> Supervisor<E> {
                 self.parts.present.started(id, &running);
                 entry.running = Some(running);
                 entry.serial_ports = serial_ports;
-                self.look_soon();
+                self.sample_soon();
                 self.watch_triggers(id);
             }
             Err(error) => {

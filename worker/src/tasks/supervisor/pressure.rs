@@ -14,7 +14,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1
 
 impl<E: Engine> Supervisor<E> {
     /// Schedules a check after a task starts, unless one is scheduled.
-    pub(super) fn look_soon(&mut self) {
+    pub(super) fn sample_soon(&mut self) {
         self.look_at.get_or_insert_with(|| clock::steady().after(LOOK_EVERY));
     }
 

@@ -34,7 +34,7 @@ const RECORD_COST: usize = 128;
 /// The batching interval.
 const GATHER: Duration = Duration::from_secs(1);
 /// The collector's response timeout.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping node waits for the final flush.
 const FINISH_MAX: Duration = Duration::from_secs(2);
 
@@ -258,7 +258,7 @@ impl Collector {
         // An error means that it is already installed; there is only one provider.
         let _ = skep_tls::provider().install_default();
         // A redirect could take the address's password and the tasks' logs to another origin.
-        let builder = Client::builder().timeout(ANSWER_MAX).redirect(Policy::none());
+        let builder = Client::builder().timeout(EXPORT_TIMEOUT).redirect(Policy::none());
         let builder = match url.scheme() {
             // Skip the root certificates, which take several MB.
             "http" => builder.no_proxy().tls_certs_only([]),
