@@ -250,6 +250,11 @@ impl Database for Connection {
         self.finish().await.map_err(other)?;
         Ok(None)
     }
+
+    #[cfg(feature = "wasi-0-3")]
+    async fn skip_rows(&mut self) -> Result<(), Error> {
+        self.finish().await.map_err(|error| Error::Other(error.to_string()))
+    }
 }
 
 impl Pooled for Connection {

@@ -230,6 +230,18 @@ impl Connection {
         Ok(self.request(&request).await?)
     }
 
+    /// Fails the `COMMIT` of a failed transaction, which the server reports only by its tag. The
+    /// guest may never have read the error of a streamed statement.
+    async fn check_completion(&mut self, text: &str, tag: &str) -> Result<(), Failure> {
+        let rolls_back =
+            |word: &str| ["ROLLBACK", "ABORT"].iter().any(|it| it.eq_ignore_ascii_case(word));
+        if tag != "ROLLBACK" || text.split(|it: char| !it.is_alphabetic()).any(rolls_back) {
+            return Ok(());
+        }
+        self.skip_pending().await?;
+        Err(Failure::query("the transaction was rolled back, because one of its statements failed"))
+    }
+
     fn start_result(
         &mut self,
         body: &RowDescriptionBody,
@@ -290,6 +302,7 @@ impl Database for Connection {
         let mut changed = 0;
         while let Some(message) = self.receive().await? {
             if let Message::CommandComplete(body) = message {
+                self.check_completion(&text, body.tag()?).await?;
                 let count = body.tag()?.rsplit(' ').next().unwrap_or_default();
                 changed = count.parse().unwrap_or(0);
             }
@@ -309,8 +322,10 @@ impl Database for Connection {
         self.run(&text, &description.parameters, values).await?;
         // A statement without rows is read to its end, so that its error is the call's.
         while let Some(message) = self.receive().await? {
-            if let Message::RowDescription(body) = message {
-                return self.start_result(&body, result);
+            match message {
+                Message::RowDescription(body) => return self.start_result(&body, result),
+                Message::CommandComplete(body) => self.check_completion(&text, body.tag()?).await?,
+                _ => {}
             }
         }
         Ok(Vec::new())
@@ -323,6 +338,13 @@ impl Database for Connection {
             }
         }
         Ok(None)
+    }
+
+    /// `CommandComplete` is not enough: the commit and its deferred constraints follow it.
+    #[cfg(feature = "wasi-0-3")]
+    async fn skip_rows(&mut self) -> Result<(), Failure> {
+        while self.receive().await?.is_some() {}
+        Ok(())
     }
 }
 

@@ -62,11 +62,15 @@ pub(super) trait Database: Pooled + Sized {
         result: &mut Allowance,
     ) -> impl Future<Output = Result<Vec<Self::Column>, Self::Error>> + Send;
 
-    /// The next row of the query, charged to `result`. Can be cancelled at any time.
+    /// The next row of the query, charged to `result`. Cancelling it can lose the query's error.
     fn next_row(
         &mut self,
         result: &mut Allowance,
     ) -> impl Future<Output = Result<Option<Vec<Self::Value>>, Self::Error>> + Send;
+
+    /// Drops the remaining rows of the query, and returns the outcome that the server reports.
+    #[cfg(feature = "wasi-0-3")]
+    fn skip_rows(&mut self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
 /// The types of one version of an interface.

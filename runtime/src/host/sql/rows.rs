@@ -3,12 +3,16 @@
 //! A task reads a little ahead of the guest, so a result of any size needs little memory. If
 //! another call waits for the connection, the task buffers the remaining rows instead, within the
 //! memory limit. A guest that runs a statement for each row therefore cannot deadlock.
+//!
+//! A server commits a statement only after its last row, and can still fail it then. The task
+//! therefore reads the response to its end, even if the guest drops the rows.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use wasmtime::component::{
     Destination, FutureReader, StreamProducer, StreamReader, StreamResult, VecBuffer,
 };
@@ -27,6 +31,9 @@ use crate::os::panic::PANICKED;
 
 /// How far the host reads ahead of the guest: enough to keep the connection busy.
 const READ_AHEAD_BYTES_MAX: usize = 256 << 10;
+/// How long a statement may go on once the guest has dropped its rows and its outcome: enough for a
+/// write to send its rows, while an endless query frees its connection before `open` gives up.
+const ABANDONED_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The columns, the rows, and the future that tells how the rows ended.
 type Response<V> = (
@@ -93,16 +100,25 @@ fn stream<V: Version>(
     mut connection: OwnedMutexGuard<Lease<V::Database>>,
 ) -> Result<Streamed<Vec<V::Value>, V::Error>> {
     let (queue, rows) = mpsc::unbounded_channel();
-    let reader = tokio::spawn(async move {
-        tokio::select! {
+    let (mut report, outcome) = oneshot::channel();
+    tokio::spawn(async move {
+        let abandoned = async {
+            queue.closed().await;
+            report.closed().await;
+            tokio::time::sleep(ABANDONED_TIME_MAX).await;
+        };
+        let result = tokio::select! {
             biased;
+            // The connection's next call skips the rest, or dropping it ends the statement.
+            () = abandoned => return,
             result = read_rows::<V>(&shared, &mut connection, &queue) => result,
-            // The connection's next call skips the rest.
-            () = queue.closed() => Ok(()),
-        }
+        };
+        // First, so that the connection returns to the pool as soon as the guest drops it.
+        drop((shared, connection));
+        drop(report.send(result));
     });
     let end = async move {
-        let result: Result<(), ErrorOf<V>> = match reader.await {
+        let result: Result<(), ErrorOf<V>> = match outcome.await {
             Ok(result) => result,
             Err(_) => Err(types::Error::Other(PANICKED.to_owned()).into()),
         };
@@ -126,10 +142,11 @@ async fn read_rows<V: Version>(
             biased;
             permit = read_ahead.clone().acquire_many_owned(bytes) => permit.ok(),
             () = shared.wanted() => None,
+            () = queue.closed() => None,
         };
         let queued = Queued { row: convert_all(row), _allowance: allowance, _read_ahead: permit };
         if queue.send(queued).is_err() {
-            return Ok(());
+            return connection.skip_rows().await;
         }
     }
 }

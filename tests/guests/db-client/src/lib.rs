@@ -9,6 +9,7 @@
 //! | `count SQL` | Streams the rows, and counts them |
 //! | `nested SQL` | The same, with another statement after the first row |
 //! | `first SQL` | Drops the stream after the first row |
+//! | `abandon SQL` | The same, and drops the outcome unread |
 //! | `command WORDS` | Runs a Redis command |
 //! | `typed` | Calls each of the other Redis functions |
 

@@ -63,6 +63,9 @@ macro_rules! count_rows {
         if $verb == "nested" {
             $connection.execute("SELECT 1").await?;
         }
+        if $verb == "abandon" {
+            return Ok(count.to_string());
+        }
         while $verb != "first" {
             match rows.read(Vec::with_capacity(100)).await.1.len() {
                 0 => break,

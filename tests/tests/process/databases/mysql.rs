@@ -44,6 +44,14 @@ fn every_version_works_with_a_mariadb_server_that_restarts() -> Result<()> {
         query SELECT ? => expected 1 parameters but got 0
         query SELECT a FROM t WHERE false => [Int8] []"#
     ))?;
+    // The outcome is the server's, however many rows stay unread.
+    client.check(&format!(
+        "open my3 {url} => ok
+        execute CREATE TABLE w (n int PRIMARY KEY) => ()
+        first INSERT INTO w SELECT seq % 99 FROM seq_1_to_100 RETURNING repeat('x', 50000) => 1062
+        first INSERT INTO w SELECT seq FROM seq_1_to_100 RETURNING repeat('x', 50000) => 1"
+    ))?;
+    assert_eq!(bench.server.query("SELECT count(*) FROM w")?, "100");
     bench.client_without_egress()?.check(&format!("open my2 {url} => access denied"))?;
     check_restart(&mut bench, client, "my3", "query SELECT count(*) FROM t => Int64(2)")
 }

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use skep_tests::servers::{Kind, PASSWORD};
+use skep_tests::wait_for;
 
 use super::{Bench, Client, HOST, Tls, check_restart};
 
@@ -69,6 +70,35 @@ fn check_types(client: Client, url: &str) -> Result<()> {
     Ok(())
 }
 
+/// Each result is larger than the host reads ahead, and than the sockets buffer.
+fn check_unread_rows(bench: &Bench, client: Client) -> Result<()> {
+    let open = format!("open pg4-async {} => ok", bench.url);
+    let insert = |from: u32| {
+        format!(
+            "INSERT INTO w SELECT generate_series({from}, {from} + 199) RETURNING repeat('x', 50000)"
+        )
+    };
+    let (first, second) = (insert(0), insert(200));
+    let count = || bench.server.query("SELECT count(*) FROM w");
+    client.check(&format!(
+        "{open}
+        execute CREATE TABLE w (n int UNIQUE DEFERRABLE INITIALLY DEFERRED) => 0
+        first {first} => 1"
+    ))?;
+    assert_eq!(count()?, "200");
+    client.check(&format!(
+        "{open}
+        first {first} => 23505
+        execute BEGIN => 0
+        abandon INSERT INTO t VALUES (1) RETURNING n => 0
+        execute COMMIT => was rolled back
+        execute BEGIN => 0
+        execute /* undo */ rollback => 0
+        abandon {second} => 1"
+    ))?;
+    wait_for("the abandoned write", count, |count| count == "400").map(drop)
+}
+
 #[test]
 fn every_version_works_with_a_postgres_server_that_restarts() -> Result<()> {
     let mut bench = Bench::start(Kind::Postgres, Tls::Trusted)?;
@@ -89,6 +119,7 @@ fn every_version_works_with_a_postgres_server_that_restarts() -> Result<()> {
         query SELEKT => QueryFailed("ERROR 42601: syntax error
         query SELECT now() => [Other] [[Unsupported]]"#
     ))?;
+    check_unread_rows(&bench, client)?;
     bench.client_without_egress()?.check(&format!("open pg2 {url} => access denied"))?;
     check_restart(&mut bench, client, "pg4", "query SELECT count(*) FROM t => Int64(2)")
 }
