@@ -118,6 +118,31 @@ fn a_store_moves_while_it_is_written_and_no_call_fails() -> Result<()> {
 }
 
 #[test]
+fn an_open_connection_keeps_its_state_through_a_move_or_fails() -> Result<()> {
+    let swarm = Swarm::form(1, 1)?;
+    swarm["m1"].load("store-client", "app:1")?;
+    skep(&swarm, "service create --name app --constraint node.hostname==m1 -p 8080:80 app:1")?;
+    let call = |path: &str| get(&swarm, "m1", path);
+    wait_for("the store", || call("sql/CREATE+TABLE+IF+NOT+EXISTS+t(a)"), String::is_empty)?;
+    let scripts = [
+        "sql/PRAGMA+foreign_keys=0/INSERT+INTO+t(rowid)+VALUES(42)/pause/\
+         PRAGMA+foreign_keys/SELECT+last_insert_rowid()",
+        "sql/CREATE+TEMP+TABLE+t(a)/pause/DELETE+FROM+t/ROLLBACK/DELETE+FROM+t",
+    ];
+    let [restored, lost] = thread::scope(|scope| {
+        let requests = scripts.map(|script| scope.spawn(move || call(script)));
+        wait_for("both connections", || call("get/paused"), |count| count == "2")?;
+        skep(&swarm, "store move service:app/default w1")?;
+        call("set/resume/1")?;
+        anyhow::Ok(requests.map(|request| request.join().expect("no panic")))
+    })?;
+    assert_eq!(restored?, "Value::Integer(0)\nValue::Integer(42)");
+    assert_eq!(lost?.matches("open a new connection").count(), 3);
+    assert_eq!(call("sql/SELECT+rowid+FROM+t")?, "Value::Integer(42)");
+    Ok(())
+}
+
+#[test]
 fn a_store_moves_off_a_block_device_without_a_free_byte() -> Result<()> {
     let disk = SmallDisk::ext4(64)?;
     let mut swarm = Swarm::form(1, 0)?;

@@ -40,7 +40,7 @@ const OPEN_PRAGMAS: &[&str] = &[
 ];
 /// Pragmas that a guest may use freely, and whose value belongs to its connection.
 #[rustfmt::skip]
-const CONNECTION_PRAGMAS: &[&str] = &[
+pub(super) const CONNECTION_PRAGMAS: &[&str] = &[
     "case_sensitive_like", "data_version", "defer_foreign_keys", "foreign_keys",
     "ignore_check_constraints", "legacy_alter_table", "query_only", "read_uncommitted",
     "recursive_triggers",
@@ -53,6 +53,8 @@ const HOST_PRAGMAS: &[&str] = &[
     "locking_mode", "mmap_size", "page_size", "schema_version", "synchronous", "temp_store",
     "wal_autocheckpoint",
 ];
+/// The values that turn a pragma on.
+pub(super) const TRUE: &[&str] = &["1", "on", "true", "yes"];
 
 /// Sets a cancellation flag when it is dropped, unless it was emptied.
 pub(super) struct CancelOnDrop(pub(super) Option<Arc<AtomicBool>>);
@@ -81,7 +83,9 @@ pub(super) struct Hooks {
     pub(super) is_plain: bool,
     is_host: bool,
     /// Whether the connection may differ from a new one, outside a transaction.
-    has_state: bool,
+    pub(super) has_state: bool,
+    /// Whether the guest has read `data_version`, which is comparable only within one connection.
+    pub(super) has_read_version: bool,
     /// Whether it has gathered statistics, which other open connections do not load.
     pub(super) has_analyzed: bool,
     pub(super) nested: Nested,
@@ -188,8 +192,8 @@ impl Hooks {
             return allow_if(is_in(name, OPEN_PRAGMAS));
         }
         // Many libraries set this default on every connection.
-        let is_default = is_in(name, &["foreign_keys"])
-            && value.is_some_and(|value| is_in(value, &["1", "on", "true", "yes"]));
+        let is_default =
+            is_in(name, &["foreign_keys"]) && value.is_some_and(|value| is_in(value, TRUE));
         if is_default && !self.has_state {
             return Authorization::Ignore;
         }
@@ -203,6 +207,9 @@ impl Hooks {
         let is_nested = context.accessor.is_some();
         match context.action {
             AuthAction::Attach { .. } => self.has_state = true,
+            AuthAction::Pragma { pragma_name: "data_version", .. } => {
+                self.has_read_version |= context.database_name.is_none();
+            }
             AuthAction::Analyze { .. } => self.has_analyzed = true,
             AuthAction::Insert { .. } | AuthAction::Update { .. } | AuthAction::Delete { .. } => {
                 self.nested.writes |= is_nested;

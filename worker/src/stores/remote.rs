@@ -17,7 +17,7 @@ use skep_wire::pb::store_response::Error as WireError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
-use super::sql::Session;
+use super::sql::{STATE_LOST, Session, SessionState};
 use super::transfer::MOVING;
 use super::{
     CALL_TIME_MAX, Home, MESSAGE_BYTES_MAX, Request, Response, check_limits, failed, time_limit,
@@ -36,12 +36,65 @@ const EXTENSION: u32 = u32::MAX;
 /// The time limit after an extension. The caller's ends earlier, and gives the clearer error.
 const EXTENDED_TIME_MAX: Duration = CALL_TIME_MAX.saturating_add(Duration::from_secs(1));
 
-/// Further fields of a request, which older home nodes skip.
+/// The error for a request that a node does not understand, in every release.
+const UNKNOWN_REQUEST: &str = "the home node needs an upgrade";
+
+/// Further fields of a request or a response, which older nodes skip.
 #[derive(Clone, Message)]
-struct RequestOptions {
+pub(super) struct Options {
     /// Whether the caller understands [`EXTENSION`].
     #[prost(bool, tag = "1000")]
-    accepts_extensions: bool,
+    pub(super) accepts_extensions: bool,
+    /// That of the guest's connection before the request, or after the response.
+    #[prost(message, optional, tag = "1001")]
+    state: Option<SessionState>,
+    /// Replaces a request that must not run without `state`, so that an older node refuses it.
+    #[prost(message, optional, tag = "1002")]
+    dependent: Option<pb::SqlStatement>,
+}
+
+/// The caller's end of a session on another node.
+pub(super) struct RemoteSession {
+    stream: Box<dyn Stream>,
+    /// The state from earlier sessions that the node has not taken over. Set by the first call.
+    missing: Option<SessionState>,
+}
+
+impl Options {
+    pub(super) fn with_state(state: SessionState) -> Self {
+        Self { accepts_extensions: true, state: Some(state), dependent: None }
+    }
+}
+
+impl RemoteSession {
+    pub(super) fn new(stream: Box<dyn Stream>) -> Self {
+        Self { stream, missing: None }
+    }
+
+    /// Makes a call, and updates `state`. The caller discards that if the call was refused.
+    pub(super) async fn call(
+        &mut self,
+        request: Request,
+        state: &mut SessionState,
+    ) -> io::Result<Response> {
+        let missing = self.missing.get_or_insert(*state);
+        let text = if let Request::Sql(sql) = &request { sql.text.clone() } else { String::new() };
+        let (request, dependent) = match request {
+            Request::Sql(sql) if missing.is_needed_by(&text) => (None, Some(sql)),
+            request => (Some(request), None),
+        };
+        let is_dependent = dependent.is_some();
+        let options = Options { dependent, ..Options::with_state(*state) };
+        let (mut response, reported) = exchange(&mut self.stream, request, options).await?;
+        match (reported, &mut response.error) {
+            (Some(reported), _) => (*state, *missing) = (reported, SessionState::default()),
+            (None, Some(WireError::Other(why))) if is_dependent && why == UNKNOWN_REQUEST => {
+                STATE_LOST.clone_into(why);
+            }
+            (None, _) => state.infer(missing, &text, &response),
+        }
+        Ok(response)
+    }
 }
 
 impl Home {
@@ -84,24 +137,47 @@ impl Home {
         session: &mut Session,
         stream: &mut impl Stream,
     ) -> io::Result<()> {
-        let (request, accepts_extensions) = read_request(stream).await?;
+        let (request, options) = read_request(stream, session).await?;
         let call = async { self.call_unless_moving(id, session, request?).await };
-        let outcome = Box::pin(run_for_caller(call, stream, accepts_extensions)).await?;
+        let outcome = Box::pin(run_for_caller(call, stream, options.accepts_extensions)).await?;
         let in_transaction = session.in_transaction();
-        write(stream, Response { in_transaction, ..to_wire(outcome) }).await
+        let response = Response { in_transaction, ..to_wire(outcome) };
+        write_response(stream, response, &options, session.state).await
     }
 }
 
-/// The next request, if it is within the limits, and whether its caller accepts extensions.
+/// The next request, if it is within the limits. Gives `session` the state that comes with it.
 pub(super) async fn read_request(
     stream: &mut impl Stream,
-) -> io::Result<(StoreResult<Request>, bool)> {
+    session: &mut Session,
+) -> io::Result<(StoreResult<Request>, Options)> {
     let len = stream.read_u32().await?;
     let frame = read_frame(stream, len).await?;
     let pb::StoreRequest { request } = Message::decode(&frame[..])?;
-    let RequestOptions { accepts_extensions } = Message::decode(&frame[..])?;
-    let request = request.ok_or_else(|| failed("the home node needs an upgrade"));
-    Ok((request.and_then(|request| check_limits(&request).map(|()| request)), accepts_extensions))
+    let mut options = Options::decode(&frame[..])?;
+    session.state = options.state.unwrap_or(session.state);
+    let request = request.or(options.dependent.take().map(Request::Sql));
+    let request = request.ok_or_else(|| failed(UNKNOWN_REQUEST)).and_then(|request| {
+        check_limits(&request)?;
+        if let (Request::Sql(sql), None) = (&request, options.state) {
+            session.check_released_call(&sql.text)?;
+        }
+        Ok(request)
+    });
+    Ok((request, options))
+}
+
+/// Responds to a request that had `options` and has left `state`.
+pub(super) async fn write_response(
+    stream: &mut impl Stream,
+    mut response: Response,
+    options: &Options,
+    state: SessionState,
+) -> io::Result<()> {
+    // Only an open transaction keeps an older node from going on in a new session.
+    response.in_transaction |= options.state.is_none() && state.affects_statements();
+    let fields = Options { state: Some(state), ..Options::default() }.encode_to_vec();
+    write_with(stream, response, &fields).await
 }
 
 /// Runs a call within its time limit, and tells the caller about extensions of that.
@@ -124,17 +200,21 @@ pub(super) async fn run_for_caller<T>(
     }
 }
 
-/// Sends a request and reads its response.
-pub(super) async fn exchange(stream: &mut impl Stream, request: Request) -> io::Result<Response> {
-    let options = RequestOptions { accepts_extensions: true }.encode_to_vec();
+/// Sends a request, and reads its response and the state that it has left.
+pub(super) async fn exchange(
+    stream: &mut impl Stream,
+    request: Option<Request>,
+    options: Options,
+) -> io::Result<(Response, Option<SessionState>)> {
     // A home node that refuses does not read the request, but still responds.
-    let _ = write_with(stream, pb::StoreRequest { request: Some(request) }, &options).await;
-    loop {
+    let _ = write_with(stream, pb::StoreRequest { request }, &options.encode_to_vec()).await;
+    let frame = loop {
         match stream.read_u32().await? {
             EXTENSION => time_limit::extend(),
-            len => return Ok(Response::decode(&read_frame(stream, len).await?[..])?),
+            len => break read_frame(stream, len).await?,
         }
-    }
+    };
+    Ok((Response::decode(&frame[..])?, Options::decode(&frame[..])?.state))
 }
 
 pub(super) fn from_wire(mut response: Response) -> StoreResult<Response> {

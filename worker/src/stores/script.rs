@@ -87,6 +87,29 @@ impl Statement<'_> {
         self.head.first().is_some_and(|first| is_any(first, words))
     }
 
+    /// Whether it has consecutive tokens of which each, without its quotes, is in its list.
+    pub(super) fn contains(&self, sequence: &[&[&str]]) -> bool {
+        let mut tokens = Statements::new(self.text);
+        let mut matched = 0;
+        while matched < sequence.len() {
+            let Some((token, ..)) = tokens.token() else { return false };
+            let word = token.trim_matches(['\'', '"', '`', '[', ']']);
+            matched = match is_any(word, sequence[matched]) {
+                true => matched + 1,
+                false => usize::from(is_any(word, sequence[0])),
+            };
+        }
+        true
+    }
+
+    pub(super) fn calls(&self, function: &str) -> bool {
+        self.contains(&[&[function], &["("]])
+    }
+
+    pub(super) fn reads_data_version(&self) -> bool {
+        self.begins_with(&["PRAGMA"]) && self.contains(&[&["data_version"]])
+    }
+
     /// Whether it inserts, updates or deletes, or may do so after `WITH`.
     pub(super) fn may_change_rows(&self) -> bool {
         self.begins_with(&["INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"])

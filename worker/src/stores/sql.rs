@@ -6,6 +6,7 @@
 //! | `call` | one call: the kind of its text, and its cancellation |
 //! | `connection`, `pool` | SQLite's connections, which sessions borrow |
 //! | `counters` | `last_insert_rowid()` and `changes()`, which belong to the session |
+//! | `state`, `released` | what a connection carries to its next session; the same with older nodes |
 //! | `inline` | short reads on the caller's thread |
 //! | `batch` | concurrent writes in one commit |
 //!
@@ -18,7 +19,9 @@ mod connection;
 mod counters;
 mod inline;
 mod pool;
+mod released;
 mod session;
+mod state;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -32,6 +35,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub(super) use self::session::Session;
+pub(super) use self::state::{STATE_LOST, SessionState};
 use super::checkpoints::{LOG_BYTES_KEPT, checkpoint};
 use super::connections::StoreConnection;
 use super::database::{Database, THREADS_MAX, sqlite};

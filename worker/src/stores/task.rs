@@ -21,14 +21,13 @@ use skep_wire::{from_status, pb};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::remote::{exchange, from_wire};
+use super::remote::{RemoteSession, from_wire};
 use super::replicated::GroupSession;
-use super::sql::{INTERRUPTED, MEMORY_BYTES_MAX, Session, is_rollback};
+use super::sql::{INTERRUPTED, MEMORY_BYTES_MAX, Session, SessionState, is_rollback};
 use super::transfer::MOVING;
 use super::{
     KEY_BYTES_MAX, NodeStores, Request, Response, check_limits, check_size, failed, in_time,
 };
-use crate::tasks::engine::Stream;
 
 /// A task's key-value calls in flight; more wait. Each can hold a result of the largest size.
 const CALLS_MAX: usize = 32;
@@ -66,7 +65,7 @@ struct Handle {
 /// A connection to a store's home.
 enum Route {
     Local(Session),
-    Remote(Box<dyn Stream>),
+    Remote(RemoteSession),
     Group(GroupSession),
 }
 
@@ -82,6 +81,8 @@ struct SqlState {
     /// Taken during a call, so that a cancelled call closes the connection.
     route: Option<(StoreRecord, Route, Option<OwnedSemaphorePermit>)>,
     in_transaction: bool,
+    /// Outlives the route, so that the next session restores it or fails.
+    session: SessionState,
 }
 
 impl NodeStores {
@@ -222,7 +223,8 @@ impl Handle {
             Some(links) => Box::pin(links.open_store(record)).await,
             None => None,
         };
-        stream.map(Route::Remote).ok_or_else(|| self.unavailable("is unreachable"))
+        let session = stream.map(RemoteSession::new);
+        session.map(Route::Remote).ok_or_else(|| self.unavailable("is unreachable"))
     }
 
     /// Returns the store's outcome and whether a transaction is open, or an error if `route` broke.
@@ -231,22 +233,25 @@ impl Handle {
         record: StoreRecord,
         route: &mut Route,
         request: Request,
+        state: &mut SessionState,
     ) -> StoreResult<(StoreResult<Response>, bool)> {
         match route {
             Route::Local(session) => {
+                session.state = *state;
                 let outcome =
                     self.client.node.home.call_unless_moving(record.id, session, request).await;
+                *state = session.state;
                 Ok((outcome, session.in_transaction()))
             }
-            Route::Remote(stream) => {
-                let response = exchange(stream, request).await.map_err(|_| {
+            Route::Remote(session) => {
+                let response = Box::pin(session.call(request, state)).await.map_err(|_| {
                     self.unavailable("stopped responding; the call may have taken effect")
                 })?;
                 let in_transaction = response.in_transaction;
                 Ok((from_wire(response), in_transaction))
             }
             Route::Group(session) => {
-                Box::pin(self.client.node.replicas.send(record.id, session, request))
+                Box::pin(self.client.node.replicas.send(record.id, session, request, state))
                     .await
                     .or_else(|failure| failure.into_outcome(&self.label))
             }
@@ -268,7 +273,8 @@ impl Handle {
             loop {
                 let record = self.locate().await?;
                 let mut route = self.connect(record).await?;
-                let error = match self.send(record, &mut route, request.clone()).await?.0 {
+                let state = &mut SessionState::default();
+                let error = match self.send(record, &mut route, request.clone(), state).await?.0 {
                     Err(error) => error,
                     response => return response,
                 };
@@ -370,8 +376,9 @@ impl SqlHandle {
                 Some(route) => route,
                 None => self.store.connect(record).await?,
             };
+            let mut session = state.session;
             let (outcome, in_transaction) =
-                self.store.send(record, &mut route, request.clone()).await?;
+                self.store.send(record, &mut route, request.clone(), &mut session).await?;
             if let Err(error) = &outcome
                 && self.store.follows_move(record, error, since).await
             {
@@ -386,7 +393,10 @@ impl SqlHandle {
                 // An async handler can have hundreds of requests that each wait with a connection.
                 let is_idle = matches!(&route, Route::Local(session) if session.holds_nothing());
                 let permit = (!is_idle).then_some(permit);
-                *state = SqlState { route: Some((record, route, permit)), in_transaction };
+                *state = SqlState { route: Some((record, route, permit)), in_transaction, session };
+                if outcome.is_ok() {
+                    *self.last.lock() = (session.counters.row_id, session.counters.changes);
+                }
             }
             return outcome;
         }
@@ -401,7 +411,6 @@ impl SqlConnection for SqlHandle {
         let parameters = parameters.into_iter().map(encode).collect();
         let statement = pb::SqlStatement { text, parameters, task: task.to_string(), memory_bytes };
         let response = in_time(self.call(statement)).await?;
-        *self.last.lock() = (response.number, response.changes);
         let (columns, mut values) = (response.names, response.values.into_iter().map(decode));
         let count = values.len().checked_div(columns.len()).unwrap_or(0);
         let rows = (0..count).map(|_| values.by_ref().take(columns.len()).collect()).collect();

@@ -22,7 +22,7 @@ use super::checkpoints::{Copied, Setting};
 use super::confine::CancelOnDrop;
 use super::connections::CLOSED;
 use super::database::blocking;
-use super::remote::{exchange, from_wire, read, to_wire, write};
+use super::remote::{Options, exchange, from_wire, read, to_wire, write};
 use super::sql::Session;
 use super::store::{Durability, Entry, Store, StoreContext};
 use super::{Home, Request, Response, archive, failed};
@@ -97,7 +97,9 @@ pub(super) async fn call(
     };
     // The settings are read after connecting, so that `hold_checkpoints` cannot miss the process.
     announce(&mut pipe, &Purpose::Call(Settings::of(store), limits)).await?;
-    let response = exchange(&mut pipe, request).await.map_err(ended)?;
+    let options = Options::with_state(session.state);
+    let (response, state) = exchange(&mut pipe, Some(request), options).await.map_err(ended)?;
+    session.state = state.unwrap_or(session.state);
     session.pipe = Some(pipe);
     session.in_transaction = response.in_transaction;
     from_wire(response)

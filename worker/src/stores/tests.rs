@@ -5,6 +5,7 @@ mod capture;
 mod commands;
 mod large;
 mod reuse;
+mod sessions;
 
 use std::fs;
 
@@ -21,7 +22,7 @@ const STORE: Id<StoreRecord> = Id::from_u128(1);
 const NODE: Id<Node> = Id::from_u128(2);
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
 
-struct Client(DuplexStream);
+struct Client(DuplexStream, sql::SessionState);
 
 /// A home whose store of 1 MiB has no files yet.
 fn bare_home() -> (Arc<Home>, TempDir) {
@@ -58,11 +59,15 @@ impl Client {
     fn new(home: &Arc<Home>, node: Id<Node>) -> Self {
         let (home, (near, far)) = (home.clone(), tokio::io::duplex(1 << 16));
         tokio::spawn(async move { home.serve(node, STORE, far).await });
-        Self(near)
+        Self(near, sql::SessionState::default())
     }
 
     async fn call(&mut self, request: Request) -> StoreResult<Response> {
-        remote::from_wire(remote::exchange(&mut self.0, request).await.map_err(failed)?)
+        let options = remote::Options::with_state(self.1);
+        let (response, state) =
+            remote::exchange(&mut self.0, Some(request), options).await.map_err(failed)?;
+        self.1 = state.unwrap_or(self.1);
+        remote::from_wire(response)
     }
 
     async fn put(&mut self, keys: std::ops::Range<u32>, value: Option<&[u8]>) -> StoreResult<()> {

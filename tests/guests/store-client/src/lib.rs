@@ -1,5 +1,6 @@
 //! Serves `/STORE/CALL/ARGUMENT...` with the result of that call, or with status 500 and its error.
 //! `/` opens no store. `/STORE/sql/A/B` runs the statements on one connection, with `+` for a space.
+//! The statement `pause` increments the key `paused`, and waits until the key `resume` exists.
 //! `/connections` opens SQL connections until one fails, prints the error, and never responds.
 
 use std::error::Error;
@@ -145,6 +146,13 @@ fn idle_connections(label: &str, count: &str) -> Result<String, Box<dyn Error>> 
 fn sql(label: &str, statements: &[&str]) -> Result<String, Box<dyn Error>> {
     let (connection, mut lines) = (Connection::open(label)?, Vec::new());
     for statement in statements {
+        if *statement == "pause" {
+            key_value(label, &["increment", "paused"])?;
+            while !store::open(label)?.exists("resume")? {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            continue;
+        }
         match connection.execute(&statement.replace('+', " "), &[]) {
             Ok(result) => {
                 let values = result.rows.into_iter().flat_map(|row| row.values);

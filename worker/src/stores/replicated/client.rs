@@ -22,11 +22,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::server::{Outcome, ServedSession, is_read};
 use super::wire::Hello;
 use super::{Replicas, StoreId};
-use crate::stores::remote::exchange;
-use crate::stores::sql::{INTERRUPTED, is_rollback};
+use crate::stores::remote::RemoteSession;
+use crate::stores::sql::{INTERRUPTED, SessionState, is_rollback};
 use crate::stores::transfer::MOVING;
 use crate::stores::{CALL_TIME_MAX, Request, Response, failed};
-use crate::tasks::engine::Stream;
 
 /// How long a call waits for a leader. The rest of its time limit is left for running it.
 const SEARCH_TIME_MAX: Duration = CALL_TIME_MAX.saturating_sub(Duration::from_secs(2));
@@ -66,7 +65,7 @@ pub(in crate::stores) struct GroupSession {
 
 enum Connection {
     Local(Box<ServedSession>),
-    Remote(Box<dyn Stream>),
+    Remote(RemoteSession),
 }
 
 /// Why a call got no response from the store.
@@ -109,6 +108,7 @@ impl Replicas {
         id: StoreId,
         session: &mut GroupSession,
         request: Request,
+        state: &mut SessionState,
     ) -> Result<(StoreResult<Response>, bool), Failure> {
         let deadline = Instant::now() + SEARCH_TIME_MAX;
         let is_read = is_read(&request);
@@ -118,14 +118,16 @@ impl Replicas {
                 connected.map_err(|_| Failure::NoLeader)??;
             }
             let (leader, mut connection) = session.connection.take().ok_or(Failure::Interrupted)?;
+            let mut next = *state;
             let outcome = tokio::select! {
                 biased;
-                outcome = self.attempt(id, &mut connection, request.clone()) => outcome,
+                outcome = self.attempt(id, &mut connection, request.clone(), &mut next) => outcome,
                 () = self.superseded(leader) => Outcome::Lost,
             };
             match outcome {
                 Outcome::Served(outcome, in_transaction) => {
                     self.leaders.confirm(leader);
+                    *state = next;
                     *session =
                         GroupSession { connection: Some((leader, connection)), in_transaction };
                     return Ok((outcome, in_transaction));
@@ -163,7 +165,7 @@ impl Replicas {
                 true => Some(Connection::Local(Box::default())),
                 false => tokio::select! {
                     stream = self.dial(leader.node, leader.group, Hello::Store(id)) => {
-                        stream.map(Connection::Remote)
+                        stream.map(RemoteSession::new).map(Connection::Remote)
                     }
                     () = self.superseded(leader) => None,
                 },
@@ -177,11 +179,22 @@ impl Replicas {
         }
     }
 
-    async fn attempt(&self, id: StoreId, connection: &mut Connection, request: Request) -> Outcome {
+    async fn attempt(
+        &self,
+        id: StoreId,
+        connection: &mut Connection,
+        request: Request,
+        state: &mut SessionState,
+    ) -> Outcome {
         match connection {
-            Connection::Local(session) => Box::pin(self.call(id, session, request)).await,
-            Connection::Remote(stream) => {
-                exchange(stream, request).await.map_or(Outcome::Lost, Outcome::from_wire)
+            Connection::Local(served) => {
+                served.session.state = *state;
+                let outcome = Box::pin(self.call(id, served, request)).await;
+                *state = served.session.state;
+                outcome
+            }
+            Connection::Remote(session) => {
+                session.call(request, state).await.map_or(Outcome::Lost, Outcome::from_wire)
             }
         }
     }

@@ -18,7 +18,7 @@ use super::wire::Hello;
 use super::{Replicas, StoreId};
 use crate::mesh::PathWatch;
 use crate::stores::conditions::explain_error;
-use crate::stores::remote::{from_wire, read_request, run_for_caller, to_wire, write};
+use crate::stores::remote::{from_wire, read_request, run_for_caller, to_wire, write_response};
 use crate::stores::sql::Session;
 use crate::stores::{Request, Response, failed};
 use crate::tasks::engine::Stream;
@@ -38,7 +38,7 @@ const LOST: i64 = 2;
 #[derive(Default)]
 pub(in crate::stores) struct ServedSession {
     /// Dropped first, so that its connection does not outlive the lease.
-    session: Session,
+    pub(super) session: Session,
     lease: Option<Lease>,
 }
 
@@ -78,12 +78,15 @@ impl Member {
         served: &mut ServedSession,
         request: Request,
     ) -> Outcome {
+        let state = served.session.state;
         if served.lease.as_ref().is_none_or(|lease| lease.0.end.is_cancelled()) {
             if served.session.in_transaction() {
                 return Outcome::Refused;
             }
             match Box::pin(self.lease(id)).await {
-                Ok(lease) => *served = ServedSession { session: Session::default(), lease },
+                Ok(lease) => {
+                    *served = ServedSession { session: served.session.successor(state), lease }
+                }
                 Err(error) => return Outcome::Served(Err(error), false),
             }
         }
@@ -106,7 +109,7 @@ impl Member {
             Ok(outcome) => Outcome::Served(outcome, served.session.in_transaction()),
             // Within a transaction, the caller must learn that it has ended.
             Err(Unconfirmed::Discarded(error)) if !is_read && !was_in_transaction => {
-                *served = ServedSession::default();
+                *served = ServedSession { session: served.session.successor(state), lease: None };
                 Outcome::Served(Err(error), false)
             }
             Err(_) => Outcome::Lost,
@@ -193,11 +196,11 @@ impl Replicas {
                 let was_in_transaction = session.in_transaction();
                 let next = tokio::select! {
                     biased;
-                    next = read_request(&mut stream) => next,
+                    next = read_request(&mut stream, &mut session.session) => next,
                     // The transaction of a node that was cut off holds up all other writers.
                     () = path.until_lost(), if was_in_transaction => return,
                 };
-                let Ok((request, accepts_extensions)) = next else { return };
+                let Ok((request, options)) = next else { return };
                 let is_granted = is_granted(&self.table.borrow());
                 let call = async {
                     match request {
@@ -206,10 +209,13 @@ impl Replicas {
                         Err(error) => Outcome::Served(Err(error), was_in_transaction),
                     }
                 };
-                let outcome = Box::pin(run_for_caller(call, &mut stream, accepts_extensions)).await;
+                let outcome =
+                    Box::pin(run_for_caller(call, &mut stream, options.accepts_extensions)).await;
                 let Ok(outcome) = outcome else { return };
                 let is_served = matches!(outcome, Outcome::Served(..));
-                let written = write(&mut stream, outcome.into_wire(was_in_transaction)).await;
+                let response = outcome.into_wire(was_in_transaction);
+                let state = session.session.state;
+                let written = write_response(&mut stream, response, &options, state).await;
                 if written.is_err() || !is_served {
                     // An older node would go on, and commit the rest of its transaction piecemeal.
                     let _ = stream.shutdown().await;

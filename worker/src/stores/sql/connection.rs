@@ -10,6 +10,7 @@ use skep_runtime::{SqlMemory, StoreError, StoreResult};
 use skep_wire::pb;
 use skep_wire::pb::sql_value::Value;
 
+use super::SessionState;
 use super::call::{CANCELLED, Call, Kind};
 use super::counters::{Counters, Counting};
 use crate::stores::confine::{Confinement, Nested};
@@ -126,6 +127,15 @@ impl Open<'_> {
         Ok(response.map(|it| Response { number: counters.row_id, changes: counters.changes, ..it }))
     }
 
+    /// Updates `state` after a call, whatever its outcome.
+    pub(super) fn record(&self, call: &Call, state: &mut SessionState) {
+        let confinement = &self.connection.confinement;
+        let may_differ = confinement.hooks.lock().has_state
+            && (!matches!(call.kind, Kind::Query | Kind::Change) || state.defers_foreign_keys());
+        let is_unknown = may_differ && confinement.as_host(|| state.read(self.sqlite)).is_err();
+        state.is_pinned |= is_unknown || confinement.hooks.lock().has_read_version;
+    }
+
     fn run_plain(
         &self,
         call: &Call,
@@ -158,7 +168,12 @@ impl Open<'_> {
         while response.is_some() {
             self.connection.confinement.hooks.lock().nested = Nested::default();
             let Some(mut statement) = script.next()? else { break };
-            let is_change = texts.next().is_some_and(|text| text.may_change_rows());
+            let text = texts.next();
+            // The authorizer cannot tell `PRAGMA main.data_version` from that of FTS5.
+            if text.as_ref().is_some_and(|text| text.reads_data_version()) {
+                self.connection.confinement.hooks.lock().has_read_version = true;
+            }
+            let is_change = text.is_some_and(|text| text.may_change_rows());
             response = self.run_statement(&mut statement, is_change, call, counters, may_write)?;
         }
         Ok(response)
@@ -205,17 +220,24 @@ fn query(statement: &mut Statement<'_>, parameters: &[pb::SqlValue]) -> Result<R
         Some(Value::Text(text)) => ValueRef::Text(text.as_bytes()),
         Some(Value::Blob(bytes)) => ValueRef::Blob(bytes),
     });
+    let writes = !statement.readonly();
+    // SQLite makes all changes before the first row of `RETURNING`, and keeps them.
+    let with_effect = |error: StoreError| match writes {
+        true => failed(format!("{error}; the statement may have taken effect")),
+        false => error,
+    };
     let mut rows = statement.query(params_from_iter(parameters))?;
     let mut response = Response::default();
     let mut bytes = 0;
     while let Some(row) = rows.next()? {
-        SqlMemory::copy_values(|| copy_row(row, &mut response.values, &mut bytes))?;
+        SqlMemory::copy_values(|| copy_row(row, &mut response.values, &mut bytes))
+            .map_err(with_effect)?;
     }
     drop(rows);
     // Only now: the first step recompiles the statement if another connection changed the schema.
     for name in statement.column_names() {
         bytes += name.len();
-        check_size("result", bytes, MESSAGE_BYTES_MAX)?;
+        check_size("result", bytes, MESSAGE_BYTES_MAX).map_err(with_effect)?;
         response.names.push(name.to_owned());
     }
     Ok(response)

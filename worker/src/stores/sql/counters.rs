@@ -12,11 +12,14 @@ use skep_runtime::SqlState;
 
 use crate::stores::confine::Confinement;
 
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Counters {
-    pub(super) row_id: i64,
-    pub(super) changes: u64,
-    total_changes: u64,
+#[derive(Clone, Copy, prost::Message)]
+pub(in crate::stores) struct Counters {
+    #[prost(sint64, tag = "1")]
+    pub(in crate::stores) row_id: i64,
+    #[prost(uint64, tag = "2")]
+    pub(in crate::stores) changes: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) total_changes: u64,
 }
 
 /// Keeps the counters of whichever session uses one connection.
@@ -46,7 +49,8 @@ impl Counting {
             flags,
             move |call: &mut Context<'_>| {
                 let start = *start.lock();
-                Ok(start.session.total_changes + (SqlState::changes(call)?.1 - start.total_changes))
+                let added = SqlState::changes(call)?.1 - start.total_changes;
+                Ok(start.session.total_changes.saturating_add(added))
             },
         )?;
         let start = self.0.clone();
@@ -76,7 +80,7 @@ impl Counting {
         let outcome = statement();
         let added = sqlite.total_changes() - total_changes;
         counters.row_id = sqlite.last_insert_rowid();
-        counters.total_changes += added;
+        counters.total_changes = counters.total_changes.saturating_add(added);
         if added > 0 {
             counters.changes = sqlite.changes();
         } else if changes_rows {

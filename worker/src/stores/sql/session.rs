@@ -17,8 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::batch::Written;
 use super::call::{Call, Caller, Kind};
 use super::connection::{GuestConnection, Open};
-use super::counters::Counters;
-use super::{INTERRUPTED, Sql, is_rollback, may_vacuum};
+use super::{INTERRUPTED, STATE_LOST, SessionState, Sql, is_rollback, may_vacuum};
 use crate::stores::checkpoints::LOG_BYTES_KEPT;
 use crate::stores::connections::WriteLock;
 use crate::stores::database::blocking;
@@ -38,12 +37,16 @@ pub(in crate::stores) struct Session {
     /// Between the calls of a transaction that was not interrupted.
     entry: Option<Box<Entry>>,
     reads_inline: bool,
+    /// As of the last completed call. It outlives `guest` and `pipe`.
+    pub(in crate::stores) state: SessionState,
+    /// Whether an older node has tried an insert in this session.
+    pub(super) has_inserted: bool,
 }
 
 struct Guest {
     sql: Arc<Sql>,
     memory: Arc<SqlMemory>,
-    counters: Counters,
+    state: SessionState,
     kept: Option<GuestConnection>,
     has_write_lock: bool,
     /// Held during a call on a store thread, and as long as it keeps a connection.
@@ -54,6 +57,11 @@ impl Session {
     /// A session for a thread whose time is charged to the guest or its tenant.
     pub(in crate::stores) fn with_inline_reads() -> Self {
         Self { reads_inline: true, ..Self::default() }
+    }
+
+    /// A session that takes over from one with this state.
+    pub(in crate::stores) fn successor(&self, state: SessionState) -> Self {
+        Self { state, has_inserted: self.has_inserted, ..Self::default() }
     }
 
     pub(in crate::stores) fn in_transaction(&self) -> bool {
@@ -105,12 +113,18 @@ impl Session {
         if statement.text.contains('\0') {
             return Err(failed("the statement contains a NUL character"));
         }
-        let guest = self.guest.take().unwrap_or_else(|| Guest::new(sql, &statement));
+        let guest = match self.guest.take() {
+            Some(guest) => guest,
+            None if self.state.affects_statements() => {
+                Box::pin(Guest::new(sql, &statement, self.state).restore(sql)).await?
+            }
+            None => Guest::new(sql, &statement, self.state),
+        };
         let call = Call::new(statement, guest.memory.clone());
         if self.reads_inline
             && call.kind == Kind::Query
             && guest.kept.is_none()
-            && let Some(response) = sql.read_inline(&call, guest.counters).await
+            && let Some(response) = sql.read_inline(&call, guest.state.counters).await
         {
             self.guest = Some(guest);
             return Ok(response);
@@ -126,6 +140,7 @@ impl Session {
             outcome.is_err() && kept.is_some_and(|it| it.confinement.is_cancelled());
         self.in_transaction =
             kept.is_some_and(|it| it.in_transaction) || (self.in_transaction && was_interrupted);
+        self.state = guest.state;
         self.guest = Some(guest);
         outcome
     }
@@ -137,15 +152,29 @@ impl Session {
 }
 
 impl Guest {
-    fn new(sql: &Arc<Sql>, statement: &pb::SqlStatement) -> Box<Self> {
+    fn new(sql: &Arc<Sql>, statement: &pb::SqlStatement, state: SessionState) -> Box<Self> {
         Box::new(Self {
             sql: sql.clone(),
             memory: sql.budget(&statement.task, statement.memory_bytes),
-            counters: Counters::default(),
+            state,
             kept: None,
             has_write_lock: false,
             permit: None,
         })
+    }
+
+    /// Sets the pragmas of the previous session, one by one: a script would need the write lock.
+    async fn restore(mut self: Box<Self>, sql: &Arc<Sql>) -> StoreResult<Box<Self>> {
+        if self.state.is_pinned {
+            return Err(failed(STATE_LOST));
+        }
+        for text in self.state.pragma_statements() {
+            let statement = pb::SqlStatement { text, ..Default::default() };
+            let call = Call::new(statement, self.memory.clone());
+            let (back, outcome) = self.execute(sql, call).await?;
+            self = outcome.map(|_| back)?;
+        }
+        Ok(self)
     }
 
     /// Runs a call on a store thread.
@@ -168,9 +197,9 @@ impl Guest {
         loop {
             let mut write_lock = None;
             if writes && kind.is_plain() && self.kept.is_none() {
-                match sql.write(&caller.0, self.counters).await {
+                match sql.write(&caller.0, self.state.counters).await {
                     Written::Done((outcome, counters)) => {
-                        self.counters = counters;
+                        self.state.counters = counters;
                         return Ok((self, outcome));
                     }
                     Written::Alone(acquired) => write_lock = acquired,
@@ -243,7 +272,9 @@ impl Guest {
             true => self.sql.limit_log().map(|()| true),
             false => Ok(false),
         };
-        open.run(call, &mut self.counters, &may_write).map_err(|failure| failure.error)
+        let outcome = open.run(call, &mut self.state.counters, &may_write);
+        open.record(call, &mut self.state);
+        outcome.map_err(|failure| failure.error)
     }
 
     /// Blocks.
