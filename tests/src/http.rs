@@ -140,7 +140,8 @@ pub fn get_kept(stream: &mut TcpStream, host: &str, path: &str) -> Result<Answer
     }
 }
 
-fn exchange(
+/// One request over an open connection. The caller sets the `host` header and any timeout.
+pub fn exchange(
     mut stream: impl Read + Write,
     method: &str,
     path: &str,

@@ -55,6 +55,8 @@ cargo xtask TASK
   soak apps        apps built with the SDKs of Spin, wasmCloud and others, each on a swarm
   soak edge [PART] the conditions of edge devices: packages, ARM, NAT and slow links
   soak node        30 minutes of deploys, crashes and removals on a 64 MB disk
+  soak lifecycle   random deploys, rollbacks, rotations and faults on four nodes; [MINUTES [SEED]],
+                   by default 30 minutes from a new seed; 0 minutes runs one seed
   soak upgrade     a rolling upgrade of three nodes from each release, under load
   soak api         the Rust API against the latest release, with cargo-semver-checks
   soak worker      the multi-node tests of the binaries without a compiler
@@ -109,6 +111,7 @@ fn main() -> ExitCode {
         ["soak", "edge", parts @ ..] => soak::edge::run(parts),
         ["soak", "fuzz"] => soak::fuzz(),
         ["bench", "limits"] => bench::limits(),
+        ["soak", "lifecycle", args @ ..] => soak::lifecycle::run(args),
         ["soak", "node"] => soak::node::run(),
         ["soak", "upgrade"] => soak::upgrade::run(),
         ["soak", "api"] => soak::api::run(),

@@ -18,6 +18,7 @@ mod ingress;
 mod invitations;
 mod joining;
 mod keys;
+mod lifecycle;
 mod log_spans;
 mod membership;
 mod mesh;

@@ -1,0 +1,17 @@
+//! `cargo xtask soak lifecycle [MINUTES [SEED]]`: a random operator against real daemons.
+
+use anyhow::{Result, ensure};
+
+use crate::{command, install, release};
+
+pub(crate) fn run(args: &[&str]) -> Result<()> {
+    ensure!(
+        args.len() <= 2 && args.iter().all(|arg| arg.parse::<u64>().is_ok()),
+        "`{}` is not a number of minutes and an optional seed; use `30` or `0 7`, for example",
+        args.join(" ")
+    );
+    ensure!(install::is_root()?, "this soak needs root to create network namespaces");
+    install::test_programs()?;
+    let mut tests = release::ignored_tests("swarm", "lifecycle::")?;
+    command::run(tests.envs(["SKEP_SOAK_MINUTES", "SKEP_SOAK_SEED"].into_iter().zip(args)))
+}
