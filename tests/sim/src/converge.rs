@@ -14,6 +14,7 @@ use skep_manager_core::{View, is_up_to_date, rollout_status};
 
 use crate::agent::Agent;
 use crate::clients::NANO_CPUS_PER_REQUEST;
+use crate::operator::is_password_file;
 use crate::sandbox::Image;
 
 /// What is not as it should be.
@@ -69,7 +70,7 @@ fn nodes_run_what_is_wanted(view: &View, agents: &BTreeMap<Id<Node>, Agent>) -> 
             let name = &agent.description.hostname;
             return Unmet::new(format!("{name} runs {runs:?}, managers believe {believed:?}"));
         }
-        for secret in view.secrets() {
+        for secret in view.secrets().filter(|secret| !is_password_file(secret)) {
             let named = view.tasks_on(*id).filter(|task| task.is_active()).any(|task| {
                 let spec = view.spec_of(task);
                 let mut all = spec.iter().flat_map(|spec| &spec.task.component.secrets);
@@ -184,7 +185,9 @@ fn replicated(view: &View, service: &Service, replicas: u64) -> Option<Unmet> {
     }
     let update = service.update_status.as_ref().map(|status| status.state);
     let under_way = matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));
-    if under_way && slots.iter().all(|slot| !is_explained(view, service, *slot)) {
+    // Without replicas, it has no task that could prove its version.
+    let is_idle = replicas == 0 && rollout_status(view, service, view.time()).state == "blocked";
+    if under_way && !is_idle && slots.iter().all(|slot| !is_explained(view, service, *slot)) {
         return Unmet::new(format!("{name} is being updated still"));
     }
     None

@@ -6,6 +6,9 @@
 //! invariants are checked, one file each. Then the faults stop, and the cluster has to come to what
 //! every service wants, or to say why not.
 //!
+//! [`run_operator`] has the same faults and invariants. Its only user keeps changing one application,
+//! and checks the promises that Skep makes about such changes.
+//!
 //! The store is one object that all managers share, with one leader an epoch: raft itself stays
 //! outside. Sandboxes are numbers that end when they do. Everything else is the code that runs in
 //! production: `manager/core` decides, admits and assigns, `worker/core` takes the steps.
@@ -24,6 +27,7 @@ mod invariants;
 mod issuer;
 mod manager;
 mod network;
+mod operator;
 mod sandbox;
 mod tenants;
 mod trace;
@@ -36,4 +40,4 @@ pub use invariants::Violation;
 #[cfg(feature = "planted-bugs")]
 pub use skep_manager_core::planted;
 pub use trace::Trace;
-pub use world::{Report, Setting, run, run_fleet};
+pub use world::{Report, Setting, run, run_fleet, run_operator};

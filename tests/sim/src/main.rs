@@ -10,14 +10,15 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use sim::{Setting, run};
+use sim::{Report, Setting, run, run_operator};
 
 const USAGE: &str = "\
-sim [--seed N] [--seeds COUNT] [--ticks T] [--without INVARIANT] [--all] [--log]
+sim [--seed N] [--seeds COUNT] [--ticks T] [--only WORLD] [--without INVARIANT] [--all] [--log]
 
   --seed N             the seed, or the first of them; 1 unless stated
   --seeds COUNT        how many seeds, one after the other; 1 unless stated
   --ticks T            how many ticks faults go on; 700 unless stated
+  --only WORLD         `users` or `operator`; each seed runs both unless stated
   --without INVARIANT  leave that one out, to look past what is known; may be repeated
   --all                go on after a failure, and list the seeds that failed
   --log                print the log of every run
@@ -25,6 +26,11 @@ sim [--seed N] [--seeds COUNT] [--ticks T] [--without INVARIANT] [--all] [--log]
 
 /// How many seeds run at once: one for each core of a small CI machine.
 const THREADS: u64 = 2;
+
+type Run = fn(u64, &Setting) -> Report;
+
+/// The worlds of each seed.
+const WORLDS: [(&str, Run); 2] = [("users", run), ("operator", run_operator)];
 
 thread_local! {
     /// The seed that this thread runs, for a panic to tell.
@@ -36,6 +42,7 @@ struct Args {
     seed: u64,
     seeds: u64,
     setting: Setting,
+    only: Option<&'static str>,
     failures: Failures,
     log: Log,
 }
@@ -76,7 +83,9 @@ fn main() -> ExitCode {
         failed.iter().for_each(|(seed, violation)| println!("seed {seed}: {violation}"));
         println!("simulator: {} of {} seeds failed", failed.len(), args.seeds);
     } else {
-        eprint!("{}", run(*seed, &args.setting).trace);
+        if let Some(report) = run_seed(*seed, &Args { log: Log::OfFailures, ..args }) {
+            eprint!("{}", report.trace);
+        }
         eprintln!("\nseed {seed} failed: {violation}\nagain: {}", again(*seed));
     }
     ExitCode::FAILURE
@@ -96,11 +105,9 @@ fn run_all(args: &Args) -> BTreeMap<u64, String> {
                 return;
             }
             SEED.set(seed);
-            let report = run(seed, &args.setting);
-            if args.log == Log::Always {
-                print!("{}", report.trace);
-            }
-            let Some(violation) = report.violation else { continue };
+            let Some(violation) = run_seed(seed, args).and_then(|it| it.violation) else {
+                continue;
+            };
             let mut failed = failed.lock();
             failed.insert(seed, violation.to_string());
             if args.failures == Failures::First {
@@ -116,6 +123,17 @@ fn run_all(args: &Args) -> BTreeMap<u64, String> {
     failed.into_inner()
 }
 
+/// Runs the worlds of a seed, and returns the report of the first that fails.
+fn run_seed(seed: u64, args: &Args) -> Option<Report> {
+    let worlds = WORLDS.iter().filter(|(name, _)| args.only.is_none_or(|only| only == *name));
+    worlds.map(|(_, run)| run(seed, &args.setting)).find(|report| {
+        if args.log == Log::Always {
+            print!("{}", report.trace);
+        }
+        report.violation.is_some()
+    })
+}
+
 fn parse(mut args: impl Iterator<Item = String>) -> Option<Args> {
     let mut parsed = Args { seed: 1, seeds: 1, ..Args::default() };
     while let Some(arg) = args.next() {
@@ -124,6 +142,10 @@ fn parse(mut args: impl Iterator<Item = String>) -> Option<Args> {
             "--seed" => parsed.seed = number()?,
             "--seeds" => parsed.seeds = number()?,
             "--ticks" => parsed.setting.ticks = number()?,
+            "--only" => {
+                let only = args.next()?;
+                parsed.only = Some(WORLDS.iter().find(|(name, _)| *name == only)?.0);
+            }
             "--without" => parsed.setting.without.push(args.next()?),
             "--all" => parsed.failures = Failures::All,
             "--log" => parsed.log = Log::Always,

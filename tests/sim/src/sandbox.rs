@@ -28,6 +28,8 @@ pub(crate) enum Image {
     Slow,
     /// Does not stop before it is made to.
     Hang,
+    /// Fails before it passes its health check.
+    Unready,
 }
 
 /// Whether things go wrong still.
@@ -62,6 +64,7 @@ impl Image {
             Self::Flaky => "flaky",
             Self::Slow => "slow",
             Self::Hang => "hang",
+            Self::Unready => "unready",
         }
     }
 
@@ -69,6 +72,7 @@ impl Image {
     pub(crate) fn digest(self, version: u64) -> Digest {
         let mut raw = [self as u8; 32];
         raw[0] = version as u8;
+        raw[1] ^= (version >> 8) as u8;
         Digest(raw)
     }
 
@@ -80,7 +84,9 @@ impl Image {
     /// The image and the digest that a reference names.
     pub(crate) fn parse(reference: &str) -> (Self, Option<Digest>) {
         let name = reference.split([':', '@']).next().unwrap_or_default();
-        let image = Self::TROUBLED.into_iter().find(|image| image.name() == name);
+        let name = name.rsplit('/').next().unwrap_or_default();
+        let image =
+            Self::TROUBLED.into_iter().chain([Self::Unready]).find(|image| image.name() == name);
         let digest = reference.split_once('@').and_then(|(_, digest)| digest.parse().ok());
         (image.unwrap_or(Self::Good), digest)
     }

@@ -13,6 +13,7 @@ const LINES_MAX: usize = 400;
 #[derive(Debug, Clone)]
 pub struct Trace {
     lines: VecDeque<String>,
+    lines_max: usize,
     count: u64,
     digest: u64,
     start: Time,
@@ -21,7 +22,18 @@ pub struct Trace {
 impl Trace {
     pub(crate) fn new(start: Time) -> Self {
         // FNV-1a: two runs are compared, nobody tries to fool it.
-        Self { lines: VecDeque::new(), count: 0, digest: 0xcbf2_9ce4_8422_2325, start }
+        Self {
+            lines: VecDeque::new(),
+            lines_max: LINES_MAX,
+            count: 0,
+            digest: 0xcbf2_9ce4_8422_2325,
+            start,
+        }
+    }
+
+    /// Drops no more lines.
+    pub(crate) fn keep_all(&mut self) {
+        self.lines_max = usize::MAX;
     }
 
     /// Notes what happened.
@@ -31,7 +43,7 @@ impl Trace {
         for byte in line.bytes().chain([b'\n']) {
             self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
-        if self.lines.len() == LINES_MAX {
+        if self.lines.len() == self.lines_max {
             self.lines.pop_front();
         }
         self.lines.push_back(line);

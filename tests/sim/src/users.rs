@@ -200,7 +200,7 @@ fn remove_service(view: &View, chance: &mut Chance) -> Option<Command> {
     Some(Command { words, changes: admit_remove_service(view, service.id) })
 }
 
-fn availability(view: &View, chance: &mut Chance) -> Option<Command> {
+pub(crate) fn availability(view: &View, chance: &mut Chance) -> Option<Command> {
     let nodes: Vec<_> = view.nodes().collect();
     let node = chance.any(&nodes)?;
     let all =
@@ -233,7 +233,7 @@ fn update_node(
 }
 
 /// A node that is down is taken out of the swarm.
-fn remove_node(view: &View, chance: &mut Chance) -> Option<Command> {
+pub(crate) fn remove_node(view: &View, chance: &mut Chance) -> Option<Command> {
     let down: Vec<_> = view.nodes().filter(|n| n.status.state == NodeState::Down).collect();
     let node = chance.any(&down)?;
     let words = format!("node rm {}", node.description.hostname);

@@ -28,6 +28,16 @@ pub(crate) struct Worker {
     heard_at: Time,
     /// How far its clock is ahead of the cluster's.
     skew_ms: u64,
+    /// What sandboxes have done since it was last taken.
+    progress: BTreeMap<Id<Task>, Progress>,
+}
+
+/// How far a sandbox has got, whatever was reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Progress {
+    Started,
+    /// It exited with 0.
+    Succeeded,
 }
 
 struct Entry {
@@ -184,7 +194,12 @@ impl Worker {
                 Some(Happens::Prepared(Err((why, cause)), _)) => {
                     entry.seen.run = Run::Refused { why, cause, at };
                 }
-                Some(Happens::Ended(how)) => entry.seen.run = Run::Ended { how, at },
+                Some(Happens::Ended(how)) => {
+                    if matches!(how, Ending::Exited(0)) {
+                        self.progress.insert(id, Progress::Succeeded);
+                    }
+                    entry.seen.run = Run::Ended { how, at };
+                }
                 Some(Happens::Stopped(exit)) => entry.seen.run = Run::Stopped(Some(exit)),
                 None => {}
             }
@@ -249,6 +264,12 @@ impl Worker {
             return;
         };
         let (image, _) = Image::parse(&task.grant.image);
+        if (image, turn.luck) == (Image::Unready, Luck::Bad) {
+            let at = turn.now.after(std::time::Duration::from_millis(self.skew_ms));
+            entry.seen.run = Run::Ended { how: Ending::Exited(1), at };
+            return;
+        }
+        self.progress.insert(id, Progress::Started);
         let is_job = task.desired == TaskState::Complete;
         let ends = image.run(turn.chance, turn.luck, is_job);
         entry.next = ends.map(|(after, how)| (turn.now.after(after), Happens::Ended(how)));
@@ -279,6 +300,10 @@ impl Worker {
     pub(crate) fn running(&self) -> impl Iterator<Item = Id<Task>> {
         let runs = |entry: &Entry| matches!(entry.seen.run, Run::Running | Run::Stopping);
         self.tasks.iter().filter(move |(_, entry)| runs(entry)).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn take_progress(&mut self) -> BTreeMap<Id<Task>, Progress> {
+        std::mem::take(&mut self.progress)
     }
 
     /// When something happens here next.

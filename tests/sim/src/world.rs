@@ -4,6 +4,7 @@ mod bugs;
 mod clocks;
 mod faults;
 mod fleet;
+mod operate;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -15,6 +16,7 @@ use skep_api::{ClusterSpec, Id, IdGen, NanoCpus, Node, Time};
 use skep_manager_core::{Change, FEATURE_LEVEL, Object, admit_init, cpu_demand, demand};
 
 pub use self::fleet::run_fleet;
+pub use self::operate::run_operator;
 use crate::agent::Agent;
 use crate::chance::Chance;
 use crate::clients::NANO_CPUS_PER_REQUEST;
@@ -25,10 +27,11 @@ use crate::group::{Applied, Group, Outcome, Ticket};
 use crate::invariants::{Invariants, Rest, TOLD_MAX, Violation};
 use crate::manager::Manager;
 use crate::network::{Message, Network, Peer, Session};
+use crate::operator::{Operator, promises};
 use crate::sandbox::Luck;
 use crate::tenants;
 use crate::trace::Trace;
-use crate::users;
+use crate::users::{self, Command};
 use crate::worker::{Turn, Worker};
 
 /// Virtual time begins then, which is also the true date.
@@ -68,17 +71,10 @@ impl Default for Setting {
 
 /// Runs the world of a seed: so many ticks with faults, then until the cluster is as it should be.
 pub fn run(seed: u64, setting: &Setting) -> Report {
-    let mut world = match World::new(seed, setting, |_| {}) {
-        Ok(world) => world,
-        Err(violation) => {
-            return Report { violation: Some(violation), trace: Trace::new(START) };
-        }
-    };
-    let violation = world.live(setting.ticks).err();
-    if let Some(violation) = &violation {
-        world.trace.note(world.now, format!("VIOLATION {violation}"));
+    match World::new(seed, setting, |_| {}) {
+        Ok(world) => world.report(setting),
+        Err(violation) => Report { violation: Some(violation), trace: Trace::new(START) },
     }
-    Report { violation, trace: world.trace }
 }
 
 struct World {
@@ -107,6 +103,8 @@ struct World {
     down: BTreeMap<Id<Node>, Time>,
     trace: Trace,
     invariants: Invariants,
+    /// Takes the place of the users.
+    operator: Option<Operator>,
 }
 
 impl World {
@@ -157,6 +155,7 @@ impl World {
             down: BTreeMap::new(),
             trace,
             invariants: Invariants::new(&setting.without),
+            operator: None,
             chance: chance.fork(),
             features,
         };
@@ -173,6 +172,14 @@ impl World {
         self.agents.insert(node.id, Agent::new(node.id, node.description, skew));
     }
 
+    fn report(mut self, setting: &Setting) -> Report {
+        let violation = self.live(setting.ticks).err();
+        if let Some(violation) = &violation {
+            self.note(format!("VIOLATION {violation}"));
+        }
+        Report { violation, trace: self.trace }
+    }
+
     fn live(&mut self, ticks: u64) -> Result<(), Violation> {
         for _ in 0..ticks {
             self.now = self.now.after(match self.chance.below(10) {
@@ -183,7 +190,10 @@ impl World {
                 _ => self.chance.millis(500, 1_500),
             });
             self.faults()?;
-            self.users();
+            match self.operator {
+                Some(_) => self.operate()?,
+                None => self.users(),
+            }
             self.clients();
             self.tick()?;
         }
@@ -201,6 +211,7 @@ impl World {
         self.write()?;
         self.answer();
         self.nodes();
+        self.operator.iter_mut().for_each(|operator| operator.observe(&mut self.agents));
         let view = self.group.view();
         // A machine whose node was removed is none of the cluster's.
         self.agents.retain(|id, _| view.node(*id).is_some());
@@ -326,6 +337,8 @@ impl World {
             }
         }
         self.skipped += applied.skipped();
+        self.operator.iter_mut().for_each(|operator| operator.applied(applied));
+        self.check_promises(|model| promises::applied(model, applied))?;
         self.invariants.applied(applied, self.now, self.skipped)?;
         let then = Time::from_nanos(self.now.as_nanos() - TOLD_MAX.as_nanos() as u64);
         let heard = self.agents.values();
@@ -375,6 +388,8 @@ impl World {
             for (node, mut message) in news {
                 bugs::in_message(self.features.bug, &view, &mut message);
                 self.invariants.sent(&view, node, &message)?;
+                self.operator.iter_mut().for_each(|operator| operator.model.sent(node, &message));
+                self.check_promises(|model| promises::sent(model, &view, node))?;
                 self.send(node, Peer::Node(node), message);
             }
         }
@@ -466,10 +481,15 @@ impl World {
             false => users::command(&self.features, &view, chance, ids),
         };
         let Some(command) = command else { return };
+        self.submit(command, time);
+    }
+
+    /// Proposes the changes of a command. `time` is the leader's.
+    fn submit(&mut self, command: Command, time: Time) {
         let words = command.words;
         match command.changes {
             Err(error) => self.note(format!("user: {words}: refused: {}", error.message)),
-            Ok(changes) if changes.is_empty() => {}
+            Ok(changes) if changes.is_empty() => self.note(format!("user: {words}: no write")),
             Ok(changes) => {
                 self.note(format!("user: {words}"));
                 let due = self.now.after(self.chance.millis(0, WRITE_MAX_MS));
@@ -528,7 +548,10 @@ impl World {
             self.now = self.next_moment();
             self.tick()?;
             if self.rest() != Rest::No {
-                match converge::unmet(&self.group.view(), self.now, &self.agents) {
+                let view = self.group.view();
+                let broken = self.check_promises(|model| promises::settled(model, &view)).err();
+                let broken = broken.map(|Violation { invariant, what }| Unmet { invariant, what });
+                match broken.or_else(|| converge::unmet(&view, self.now, &self.agents)) {
                     None => return Ok(()),
                     some => unmet = some,
                 }

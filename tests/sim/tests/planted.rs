@@ -1,9 +1,9 @@
-//! The simulator finds bugs: three that are planted in the core, each within 200 seeds.
+//! The simulator finds bugs: each that is planted in the core, within 200 seeds.
 //!
 //! `cargo test --release -p sim --features planted-bugs`
 
 use sim::planted::{Bug, plant};
-use sim::{Setting, run};
+use sim::{Setting, run, run_operator};
 
 /// How many seeds a bug may stay hidden in.
 const SEEDS: u64 = 200;
@@ -33,4 +33,28 @@ fn planted_bugs_are_found_within_200_seeds() {
         let (seed, by) = find(bug).unwrap_or_else(|| panic!("{bug:?} stayed hidden"));
         assert_eq!(by, invariant, "{bug:?} was found by another invariant, at seed {seed}");
     }
+}
+
+#[test]
+fn the_operator_finds_each_undone_fix_within_200_seeds() {
+    let violation = |seed| run_operator(seed, &Setting::default()).violation;
+    let hidden = [
+        (Bug::NewestRoutesOnly, "protected"),
+        (Bug::LoginFollowsImage, "protected"),
+        (Bug::LostTaskPasses, "truthful"),
+        (Bug::RollbackUndoesRotation, "truthful"),
+        (Bug::MissingImageStopsTask, "serving"),
+        (Bug::NewestImageOnly, "whole"),
+    ]
+    .into_iter()
+    .filter(|(bug, promise)| {
+        !(1..=SEEDS).any(|seed| {
+            plant(Some(*bug));
+            let found = violation(seed);
+            plant(None);
+            // The same seed must pass with the fix.
+            found.is_some_and(|it| it.invariant == *promise) && violation(seed).is_none()
+        })
+    });
+    assert_eq!(Vec::from_iter(hidden), []);
 }

@@ -1,6 +1,6 @@
 //! A few runs with every test, and that they repeat. Many more: `cargo run --release -p sim`.
 
-use sim::{Setting, run, run_fleet};
+use sim::{Setting, run, run_fleet, run_operator};
 
 /// Few enough for a build without optimisation.
 const SEEDS: u64 = 20;
@@ -26,6 +26,13 @@ fn two_runs_of_one_seed_are_byte_equal() {
         assert_eq!(first.trace.to_string(), again.trace.to_string(), "seed {seed}");
         assert_ne!(first.trace.digest(), run(seed + 100, &Setting::default()).trace.digest());
     }
+}
+
+#[test]
+fn two_runs_of_one_operator_are_byte_equal() {
+    let [first, again] = [1, 1].map(|seed| run_operator(seed, &Setting::default()).trace);
+    assert!(first.to_string().contains("user: deploy"));
+    assert_eq!(first.to_string(), again.to_string());
 }
 
 #[test]

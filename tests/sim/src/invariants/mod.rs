@@ -78,7 +78,7 @@ impl fmt::Display for Violation {
 const REST_LOOK: Duration = Duration::from_secs(5);
 
 /// What a check comes to: nothing, or what is wrong in words.
-type Checked = Result<(), String>;
+pub(crate) type Checked = Result<(), String>;
 
 /// Whether the leader has nothing to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -223,7 +223,7 @@ impl Invariants {
         self.runs.sleep(by);
     }
 
-    fn named(&self, invariant: &'static str, checked: Checked) -> Result<(), Violation> {
+    pub(crate) fn named(&self, invariant: &'static str, checked: Checked) -> Result<(), Violation> {
         match checked {
             Err(what) if !self.without.iter().any(|left_out| left_out == invariant) => {
                 Err(Violation::new(invariant, what))
@@ -267,7 +267,7 @@ fn overlaps(view: &View, service: &Service) -> bool {
 }
 
 /// The other tasks in a task's slot.
-fn others<'a>(view: &'a View, task: &Task) -> impl Iterator<Item = &'a Task> {
+pub(crate) fn others<'a>(view: &'a View, task: &Task) -> impl Iterator<Item = &'a Task> {
     let id = task.id;
     view.tasks_in(task.service, task.slot).filter(move |other| other.id != id)
 }
@@ -289,7 +289,7 @@ fn is_lost(view: &View, node: Id<Node>) -> bool {
 }
 
 /// A task's name in words.
-fn name(view: &View, task: &Task) -> String {
+pub(crate) fn name(view: &View, task: &Task) -> String {
     place(view, task.service, task.slot) + &format!(" {}", task.id)
 }
 

@@ -5,6 +5,7 @@ use skep_manager_core::View;
 
 use super::Checked;
 use crate::network::Message;
+use crate::operator::is_password_file;
 
 pub(super) fn sent(view: &View, node: Id<Node>, message: &Message) -> Checked {
     let Message::Assign(_, _, assignments) = message else { return Ok(()) };
@@ -12,6 +13,9 @@ pub(super) fn sent(view: &View, node: Id<Node>, message: &Message) -> Checked {
         let AssignmentItem::Secret(secret, _) = item else { continue };
         // Every node gets the routes' certificates.
         if (0..RouteCertificate::SHARDS).any(|shard| RouteCertificate::shard_id(shard) == *secret) {
+            continue;
+        }
+        if view.secret(*secret).is_some_and(is_password_file) {
             continue;
         }
         let named = view.tasks_on(node).filter(|task| task.is_active()).any(|task| {

@@ -49,8 +49,7 @@ impl World {
             leads.for_each(|lead| lead.dispatcher.sleep(LONG_PAUSE));
             self.invariants.sleep(LONG_PAUSE);
         }
-        self.renew_nodes();
-        Ok(())
+        self.renew_nodes()
     }
 
     /// Managers crash, come back, and pass the lead on.
@@ -144,12 +143,12 @@ impl World {
     }
 
     /// New machines join.
-    fn renew_nodes(&mut self) {
+    fn renew_nodes(&mut self) -> Result<(), Violation> {
         let joins = self.features.habits.node_changes == Use::Often
             && self.chance.permille(5)
             && self.agents.len() < 6;
         if !joins || self.leader.is_none() {
-            return;
+            return Ok(());
         }
         self.nodes += 1;
         let node = users::new_node(self.ids.next(), self.nodes, &mut self.chance);
@@ -158,9 +157,10 @@ impl World {
         let create = vec![Change::Create(Object::Node(node.clone()))];
         // Its agent appears with its object.
         let ticket = self.group.propose(epoch, create, (now, now));
-        let written = self.write().is_ok() && self.group.outcome(ticket) == Some(Outcome::Written);
-        if written {
+        self.write()?;
+        if self.group.outcome(ticket) == Some(Outcome::Written) {
             self.add_agent(node);
         }
+        Ok(())
     }
 }

@@ -48,7 +48,9 @@ pub(super) fn of(view: &View, change: &Change) -> String {
             let update = service.update_status.as_ref();
             let version = service.spec_version.0;
             let update = update.map_or("-", |update| update.state.name());
-            format!("service {} {} v{version} update {update}", service.id, service.spec.name)
+            let (id, name) = (service.id, &service.spec.name);
+            let image = service.spec.task.component.image.split('@').next().unwrap_or_default();
+            format!("service {id} {name} v{version} {image} update {update}")
         }
         Change::Create(object) | Change::Update(object) => format!("write {}", object.key()),
         Change::Remove(key) => format!("- {key}"),

@@ -1,0 +1,202 @@
+//! The operator's application: a service with routes and a secret, and its migration.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skep_api::{
+    Dependency, FileTarget, Id, Mode, RestartCondition, RolloutStage, RouteSpec, Secret,
+    SecretBytes, SecretRef, ServiceSpec, UpdateConfig, UpdateFailureAction, UpdateOrder, Workload,
+    WorkloadKind,
+};
+
+use crate::chance::Chance;
+use crate::sandbox::Image;
+
+pub(super) const STACK: &str = "shop";
+pub(super) const WEB: &str = "shop_web";
+const MIGRATION: &str = "shop_migrate";
+/// The routes' password file.
+const PASSWORDS: &str = "staff";
+pub(super) const SECRETS: [&str; 3] = [PASSWORDS, "database", "token"];
+const REGISTRIES: [&str; 2] = ["one.test", "two.test"];
+/// The variable that holds a release's number.
+const RELEASE_PREFIX: &str = "RELEASE=";
+
+/// The settings that all releases of a run share.
+#[derive(Debug)]
+pub(crate) struct Policy {
+    pub(super) mode: Mode,
+    pub(super) kind: WorkloadKind,
+    /// Also used for rollbacks.
+    pub(super) update: UpdateConfig,
+    pub(super) stages: Option<&'static str>,
+    stays_on_disconnect: bool,
+    has_migrations: bool,
+    /// The images that releases are drawn from.
+    images: Vec<Image>,
+}
+
+impl Policy {
+    pub(super) fn draw(chance: &mut Chance) -> Self {
+        use UpdateFailureAction::{Continue, Pause, Rollback};
+        use UpdateOrder::{StartFirst, StopFirst};
+        let update = UpdateConfig {
+            parallelism: chance.pick(&[1, 1, 2, 0]),
+            delay: Duration::from_secs(chance.pick(&[0, 0, 2])),
+            failure_action: chance.pick(&[Pause, Pause, Rollback, Rollback, Rollback, Continue]),
+            monitor: Duration::from_secs(chance.pick(&[2, 5])),
+            max_failure_ratio: 0.0,
+            order: chance.pick(&[None, None, Some(StartFirst), Some(StopFirst)]),
+        };
+        let stages = ["1", "1,50%", r#"[{"count": 1, "manual": true}]"#];
+        let has_stages = update.failure_action != Continue && chance.permille(400);
+        let bad = [Image::Missing, Image::Unready, Image::Broken, Image::Crash];
+        let replicated = Mode::Replicated { replicas: chance.between(1, 3) };
+        Self {
+            mode: chance.pick(&[replicated, replicated, Mode::Global]),
+            kind: chance.pick(&[WorkloadKind::Http, WorkloadKind::Http, WorkloadKind::Command]),
+            update,
+            stages: has_stages.then(|| chance.pick(&stages)),
+            stays_on_disconnect: chance.permille(300),
+            has_migrations: chance.permille(250),
+            images: bad.into_iter().filter(|_| chance.toss()).chain([Image::Good; 2]).collect(),
+        }
+    }
+}
+
+/// One version of the application.
+#[derive(Debug, Clone)]
+pub(super) struct Release {
+    pub(super) number: usize,
+    pub(super) image: Image,
+    /// `None` for an image that is loaded into the swarm, which has its only copy.
+    pub(super) registry: Option<&'static str>,
+    /// Whether the deploy sends the registry's login.
+    pub(super) has_login: bool,
+    pub(super) secret: Option<&'static str>,
+    pub(super) migration: Option<Image>,
+}
+
+impl Release {
+    /// The first release works.
+    pub(super) fn draw(number: usize, policy: &Policy, chance: &mut Chance) -> Self {
+        let registry = chance.toss().then(|| chance.pick(&REGISTRIES));
+        let migrations = [Image::Good, Image::Good, Image::Unready];
+        Self {
+            number,
+            image: if number == 0 { Image::Good } else { chance.pick(&policy.images) },
+            registry,
+            has_login: registry.is_some() && chance.toss(),
+            secret: chance.pick(&[None, Some(SECRETS[1]), Some(SECRETS[1]), Some(SECRETS[2])]),
+            migration: (policy.has_migrations && number > 0).then(|| chance.pick(&migrations)),
+        }
+    }
+
+    /// The number of the release that a spec belongs to.
+    pub(super) fn number_of(spec: &ServiceSpec) -> Option<usize> {
+        let mut env = spec.task.component.env.iter();
+        env.find_map(|variable| variable.strip_prefix(RELEASE_PREFIX)?.parse().ok())
+    }
+
+    /// The image as a manager resolves it. A missing tag has no digest.
+    pub(super) fn reference(&self) -> String {
+        let mut name = self.image.reference(self.number as u64);
+        if self.image == Image::Missing {
+            name.truncate(name.find('@').unwrap_or(name.len()));
+        }
+        self.registry.map(|host| format!("{host}/{name}")).unwrap_or(name)
+    }
+
+    /// What a manager learns from the image of `spec`.
+    pub(super) fn workload(spec: &ServiceSpec, policy: &Policy) -> Option<Workload> {
+        let kind = if spec.name == WEB { policy.kind } else { WorkloadKind::Command };
+        let is_resolved = spec.task.component.image.contains('@');
+        is_resolved.then(|| Workload { kind, platform: "wasip2".to_owned(), needs: Vec::new() })
+    }
+
+    /// The login of the image's registry.
+    pub(super) fn login(&self) -> Option<SecretBytes> {
+        self.registry.map(|host| SecretBytes::new(format!("login for {host}").into_bytes()))
+    }
+
+    /// The services of the release's compose file.
+    pub(super) fn specs(&self, policy: &Policy, mode: Mode, routes: String) -> Vec<ServiceSpec> {
+        let mut web = self.spec(WEB, mode, self.reference());
+        web.task.component.registry_auth = self.login().filter(|_| self.has_login);
+        web.task.component.secrets = self.secret.into_iter().map(secret_ref).collect();
+        web.update = Some(policy.update.clone());
+        let failure_action = UpdateFailureAction::Pause;
+        web.rollback = Some(UpdateConfig { failure_action, ..policy.update.clone() });
+        let labels = [
+            (RouteSpec::LABEL, Some(routes)),
+            (RolloutStage::LABEL, policy.stages.map(str::to_owned)),
+            ("skep.stay_on_disconnect", policy.stays_on_disconnect.then(|| "true".to_owned())),
+            (
+                Dependency::LABEL,
+                self.migration.map(|_| format!("{MIGRATION}:completed_successfully")),
+            ),
+        ];
+        web.labels.extend(labels.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it?))));
+        let migration = self.migration.map(|image| {
+            let once = Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+            let mut spec = self.spec(MIGRATION, once, image.reference(self.number as u64));
+            spec.task.restart.condition = RestartCondition::None;
+            spec
+        });
+        migration.into_iter().chain([web]).collect()
+    }
+
+    fn spec(&self, name: &str, mode: Mode, image: String) -> ServiceSpec {
+        let mut spec = ServiceSpec { name: name.to_owned(), mode, ..ServiceSpec::default() };
+        spec.task.component.image = image;
+        spec.task.component.env = vec![format!("{RELEASE_PREFIX}{}", self.number)];
+        spec.task.component.stop_grace_period = Some(Duration::from_secs(2));
+        spec
+    }
+}
+
+fn secret_ref(name: &str) -> SecretRef {
+    let root = || "0".to_owned();
+    let target = FileTarget { name: name.to_owned(), uid: root(), gid: root(), mode: 0o444 };
+    SecretRef { id: Id::from_u128(0), name: name.to_owned(), target }
+}
+
+/// Whether a secret is a version of the routes' password file, which every node gets.
+pub(crate) fn is_password_file(secret: &Secret) -> bool {
+    secret.spec.name.starts_with(PASSWORDS)
+}
+
+/// A secret's content, which is a valid password file. Later content has a higher serial number.
+pub(super) fn secret_content(serial: u64) -> SecretBytes {
+    SecretBytes::new(format!("{serial}:{{SHA}}{}=", "A".repeat(27)).into_bytes())
+}
+
+/// The serial number in a secret's content.
+pub(super) fn serial_of(content: &SecretBytes) -> Option<u64> {
+    std::str::from_utf8(content.expose()).ok()?.split(':').next()?.parse().ok()
+}
+
+/// A label with random routes.
+pub(super) fn draw_routes(chance: &mut Chance) -> String {
+    let host = if chance.permille(850) { "shop.sim.test" } else { "store.sim.test" };
+    let password = format!(r#", "basic_auth": "{PASSWORDS}""#);
+    let options = ["", "", password.as_str(), r#", "allow_from": ["192.0.2.0/24"]"#];
+    let paths: &[&str] = if chance.toss() { &[""] } else { &["", "/admin"] };
+    let route = |path| format!(r#"{{"host": "{host}{path}"{}}}"#, chance.pick(&options));
+    format!("[{}]", Vec::from_iter(paths.iter().map(route)).join(", "))
+}
+
+/// Pairs of a page and a protection that a request can reach it without.
+pub(super) type Exposure = BTreeSet<(&'static str, &'static str)>;
+
+/// Tries each page on each host of `routes`.
+pub(super) fn exposure(routes: &[RouteSpec]) -> Exposure {
+    let mut open = Exposure::new();
+    for (host, page) in routes.iter().flat_map(|it| [(&it.host, "/"), (&it.host, "/admin")]) {
+        let matching = routes.iter().filter(|it| it.host == *host && page.starts_with(&it.path));
+        let Some(route) = matching.max_by_key(|it| it.path.len()) else { continue };
+        open.extend(route.basic_auth.is_none().then_some((page, "password")));
+        open.extend(route.allow_from.is_none().then_some((page, "address list")));
+    }
+    open
+}
