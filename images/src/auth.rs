@@ -132,6 +132,21 @@ pub fn default_docker_config() -> Option<PathBuf> {
     Some(dir.join("config.json"))
 }
 
+/// The registry that an `X-Registry-Auth` header was made for, if that is not `host`.
+pub(crate) fn other_registry(header: &[u8], host: &str) -> Option<String> {
+    let canonical = |address: &str| {
+        let address = address.split_once("://").map_or(address, |(_, rest)| rest).to_lowercase();
+        match address.split('/').next().unwrap_or_default().trim_end_matches(":443") {
+            "index.docker.io" | "registry-1.docker.io" => "docker.io".to_owned(),
+            host => host.to_owned(),
+        }
+    };
+    let json = decode(str::from_utf8(header).ok()?.trim())?;
+    let fields: serde_json::Value = serde_json::from_slice(&json).ok()?;
+    let named = canonical(fields.get("serveraddress")?.as_str()?);
+    (!named.is_empty() && named != canonical(host)).then_some(named)
+}
+
 /// Reads a Docker config file. A missing or empty file has no entries.
 fn read_config(file: &Path) -> Result<DockerConfig, ImageError> {
     let mut text = Vec::new();
@@ -245,6 +260,21 @@ mod tests {
 
     fn ann() -> Auth {
         password_of("ann".to_owned(), "s3:cret".to_owned())
+    }
+
+    #[test]
+    fn a_header_belongs_to_the_registry_that_it_names() {
+        for (named, host, other) in [
+            ("a.test", "a.test", None),
+            ("https://A.test:443/v2/", "a.test", None),
+            (DOCKER_HUB_KEY, "docker.io", None),
+            ("", "a.test", None),
+            (DOCKER_HUB_KEY, "a.test", Some("docker.io")),
+            ("a.test", "a.test:5000", Some("a.test")),
+        ] {
+            let header = ann().to_header(named).unwrap();
+            assert_eq!(other_registry(header.expose(), host).as_deref(), other, "{named}");
+        }
     }
 
     #[test]

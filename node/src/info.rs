@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use axum::Extension;
-use skep_api::membership::is_clock_set;
+use skep_api::membership::{RELOAD_FAILED, is_clock_set};
 use skep_api::{Caller, Error, ErrorKind, Id, ImageInfo, Result, Service};
 use skep_images::ImageStore;
 use skep_wire::pb::control_client::ControlClient;
@@ -25,6 +25,8 @@ const NO_COMPILER: &str = "WARNING: this manager has no compiler, so tasks start
 impl Swarm {
     /// What the node is and does.
     pub(crate) async fn info(&self, caller: Caller) -> pb::InfoResponse {
+        // Clients take a response with a new `start` as the success of a restart.
+        self.restart().started.cancelled().await;
         let machine = self.machine();
         let mut info = pb::InfoResponse {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -45,6 +47,7 @@ impl Swarm {
         };
         info.warnings.extend((!is_clock_set(crate::clock::wall())).then(|| CLOCK_UNSET.into()));
         info.warnings.extend(crate::serial_ports::warnings(&machine.options.serial_ports));
+        info.warnings.extend(crate::reload::failure().map(|why| format!("{RELOAD_FAILED}{why}")));
         let state = self.state().await;
         info.state = match &*state {
             State::Outside => "inactive",
@@ -158,21 +161,17 @@ impl Swarm {
             return Ok(());
         }
         let digest = image.digest.to_string();
-        let conflict = |user: String, hint: String| {
-            let message = format!("conflict: image {name} is used by {user}");
-            Err(Error::new(ErrorKind::AlreadyExists, message).hint(hint))
-        };
         let tasks = self.tasks_here().await;
         #[cfg(manager)]
         if let State::Member(member) = &*self.state().await
             && let Some(manager) = member.manager().await
         {
             let view = manager.view();
-            let runs = |of: &&Service| of.spec.task.component.image.ends_with(&digest);
-            if let Some(service) = view.services().find(runs) {
-                let name = &service.spec.name;
-                let hint = format!("remove the service first: skep service rm {name}");
-                return conflict(format!("service {name}"), hint);
+            let is_it = |used: &str| used.ends_with(&digest);
+            if let Some(error) =
+                view.services().find_map(|it| view.image_conflict(it, name, &is_it))
+            {
+                return Err(error);
             }
         }
         let runs = |here: &&TaskHere| {
@@ -181,8 +180,9 @@ impl Swarm {
         match tasks.iter().find(runs) {
             None => Ok(()),
             Some(here) => {
-                let hint = "move or remove its service first".to_owned();
-                conflict(format!("task {}", here.task.name), hint)
+                let message = format!("conflict: image {name} is used by task {}", here.task.name);
+                Err(Error::new(ErrorKind::AlreadyExists, message)
+                    .hint("move or remove its service first"))
             }
         }
     }
@@ -201,8 +201,8 @@ impl Swarm {
         Ok(member.worker().volumes().clone())
     }
 
-    /// The images that services run, as their specs name them: those of the tasks here, and of all
-    /// services as far as this node knows of them. Each service once for each image.
+    /// The images that services run, as their specs name them: those of the tasks here, and on a
+    /// manager those of all live versions. Each service once for each image.
     pub(crate) async fn images_in_use(&self) -> Vec<String> {
         let here = self.tasks_here().await.into_iter();
         let here = here.filter(|here| !here.state.is_terminal());
@@ -213,8 +213,10 @@ impl Swarm {
             && let Some(manager) = member.manager().await
         {
             let view = manager.view();
-            let services = view.services();
-            used.extend(services.map(|of| (of.id, of.spec.task.component.image.clone())));
+            for service in view.services() {
+                let live = view.live_images_of(service).into_iter();
+                used.extend(live.map(|image| (service.id, image.to_owned())));
+            }
         }
         used.into_iter().map(|(_, image)| image).collect()
     }
@@ -224,8 +226,12 @@ impl Swarm {
         self.machine().folder.cache()
     }
 
-    /// Removes a volume that no task uses.
+    /// Removes a volume that no task uses and, as far as this node knows, no update may return to.
     pub(crate) async fn remove_volume(&self, name: &str) -> Result<()> {
+        #[cfg(manager)]
+        if let Some(view) = self.manager_view().await {
+            view.check_volume_removal(name)?;
+        }
         let state = self.state().await;
         let State::Member(member) = &*state else { return Err(no_swarm()) };
         Ok(member.worker().volumes().remove(name).await?)

@@ -48,7 +48,7 @@ pub(crate) async fn update(
             return Err(Failure::invalid(format!("unrecognized rollback option {shown}")));
         }
     };
-    // Whose credentials stay if none come along. A service has one set, for all of its specs.
+    // Without new credentials, managers take those that either spec has for the image's registry.
     match params.get("registryAuthFrom").map_or("", String::as_str) {
         "" | "spec" | "previous-spec" => {}
         other => {

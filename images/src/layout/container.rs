@@ -1,13 +1,16 @@
-//! The config of a container image: `ENTRYPOINT`, `CMD`, `ENV` and `WORKDIR`.
+//! The config of a container image: `ENTRYPOINT`, `CMD`, `ENV`, `WORKDIR`, `HEALTHCHECK` and `VOLUME`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Deserialize;
-use skep_api::Grant;
+use serde_json::Value;
+use skep_api::{Grant, Healthcheck, WorkloadKind};
 
 use super::platform::Platform;
 use super::{Program, invalid};
 use crate::NotRunnable;
+use crate::name::excerpt;
 
 /// The defaults that an image sets for its tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -16,6 +19,9 @@ pub struct ProcessDefaults {
     arguments: Vec<String>,
     environment: BTreeMap<String, String>,
     directory: String,
+    /// Parsed on use, so that an image with an invalid one still runs.
+    healthcheck: Value,
+    volumes: Vec<String>,
 }
 
 impl ProcessDefaults {
@@ -36,6 +42,37 @@ impl ProcessDefaults {
         if matches!(grant.cwd.as_str(), "" | "/") && self.directory.starts_with('/') {
             grant.cwd.clone_from(&self.directory);
         }
+    }
+
+    /// The image's `HEALTHCHECK` as a service would state it, or why it cannot be read. Without one,
+    /// this is the default value.
+    pub fn healthcheck(&self, kind: WorkloadKind) -> Result<Healthcheck, String> {
+        let check = Option::<HealthConfig>::deserialize(&self.healthcheck);
+        let check = check.map_err(|error| excerpt(&error.to_string()))?.unwrap_or_default();
+        let mut test = check.test.unwrap_or_default();
+        // In a service, `CMD` gives arguments to the command itself. In an image, it names a program.
+        if kind == WorkloadKind::Command && test.len() > 1 && test[0] == "CMD" {
+            if test[1].rsplit('/').next() == self.program().rsplit('/').next() {
+                test.remove(1);
+            } else {
+                let quoted =
+                    test[1..].iter().map(|word| format!("'{}'", word.replace('\'', r#"'"'"'"#)));
+                test = vec!["CMD-SHELL".to_owned(), Vec::from_iter(quoted).join(" ")];
+            }
+        }
+        Ok(Healthcheck {
+            test,
+            interval: Duration::from_nanos(check.interval),
+            timeout: Duration::from_nanos(check.timeout),
+            retries: check.retries,
+            start_period: Duration::from_nanos(check.start_period),
+            start_interval: Duration::from_nanos(check.start_interval),
+        })
+    }
+
+    /// The absolute path of each `VOLUME`.
+    pub fn volumes(&self) -> &[String] {
+        &self.volumes
     }
 
     /// The first word of the entrypoint.
@@ -73,6 +110,20 @@ struct Process {
     cmd: Option<Vec<String>>,
     env: Option<Vec<String>>,
     working_dir: Option<String>,
+    healthcheck: Option<Value>,
+    volumes: Option<Value>,
+}
+
+/// Durations are in nanoseconds.
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "PascalCase")]
+struct HealthConfig {
+    test: Option<Vec<String>>,
+    interval: u64,
+    timeout: u64,
+    retries: u32,
+    start_period: u64,
+    start_interval: u64,
 }
 
 pub(super) fn read_config(bytes: &[u8], program: Program) -> Result<ProcessDefaults, NotRunnable> {
@@ -80,11 +131,14 @@ pub(super) fn read_config(bytes: &[u8], program: Program) -> Result<ProcessDefau
         serde_json::from_slice(bytes).map_err(|error| invalid("config", &error))?;
     let process = config.unwrap_or_default();
     let pairs = process.env.iter().flatten().filter_map(|line| line.split_once('='));
+    let volumes = process.volumes.iter().filter_map(Value::as_object).flat_map(|set| set.keys());
     let mut defaults = ProcessDefaults {
         entrypoint: process.entrypoint.unwrap_or_default(),
         arguments: process.cmd.unwrap_or_default(),
         environment: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         directory: process.working_dir.unwrap_or_default(),
+        healthcheck: process.healthcheck.unwrap_or_default(),
+        volumes: volumes.map(|path| format!("/{}", path.trim_start_matches('/'))).collect(),
     };
     if defaults.entrypoint.is_empty() && !defaults.arguments.is_empty() {
         defaults.entrypoint.push(defaults.arguments.remove(0));
@@ -104,6 +158,26 @@ pub(super) fn read_config(bytes: &[u8], program: Program) -> Result<ProcessDefau
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_health_check_names_the_command_itself_or_another_program() {
+        for (test, expected) in [
+            (r#"["CMD", "/a.wasm", "check"]"#, Some("CMD check")),
+            (r#"["CMD", "curl", "localhost"]"#, Some("CMD-SHELL 'curl' 'localhost'")),
+            ("null", Some("")),
+            ("7", None),
+        ] {
+            let config = format!(
+                r#"{{"config": {{"Cmd": ["a.wasm"], "Volumes": {{"data": {{}}}},
+                "Healthcheck": {{"Test": {test}, "Interval": 2000000000}}}}}}"#
+            );
+            let defaults = read_config(config.as_bytes(), Program::Entrypoint).unwrap();
+            let check = defaults.healthcheck(WorkloadKind::Command).ok();
+            let found = check.map(|check| (check.test.join(" "), check.interval.as_secs()));
+            assert_eq!(found, expected.map(|test| (test.to_owned(), 2)));
+            assert_eq!(defaults.volumes(), ["/data"]);
+        }
+    }
 
     #[test]
     fn the_service_overrides_the_image() {

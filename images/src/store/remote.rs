@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use skep_api::{Bytes, Digest, ImageInfo, Workload};
+use skep_api::{Bytes, Digest, ImageInfo, SecretBytes, Workload};
 
 use super::ingest::{Offer, Source};
 use super::{ImageStore, Inner, Job, Pins, Resolved, no_such_image, on_files};
+use crate::auth::other_registry;
 use crate::blobs::Partial;
 use crate::index::{Key, Origin};
 use crate::layout::Blob;
@@ -115,6 +116,23 @@ impl ImageStore {
         let download =
             Download { name: &remote, purpose: Purpose::ProveAccess, deployed, progress: &Silent };
         Ok(self.inner.download(download, auth).await?.pinned)
+    }
+
+    /// `name` with the default registry filled in, if it needs that and this node has one.
+    pub fn qualified(&self, name: &str) -> String {
+        let remote = ImageName::parse(name).ok().and_then(|name| self.inner.remote_name(&name));
+        remote.map_or_else(|| name.to_owned(), |remote| remote.to_string())
+    }
+
+    /// The login in an `X-Registry-Auth` header, unless it names another registry than the one that
+    /// this node would pull `name` from.
+    pub fn bound_login<'a>(
+        &self,
+        name: &str,
+        header: Option<&'a SecretBytes>,
+    ) -> Option<&'a SecretBytes> {
+        let host = ImageName::parse(name).ok().and_then(|name| self.inner.remote_name(&name)?.host);
+        header.filter(|it| host.is_none_or(|host| other_registry(it.expose(), &host).is_none()))
     }
 
     /// Whether this node should try an image's registry before the managers: it has a mirror for

@@ -13,6 +13,7 @@ use cap_std::fs::{Dir, DirEntry};
 use parking_lot::Mutex;
 use skep_api::{App, Digest};
 
+use super::ingest::Offer;
 use super::local::Stored;
 use super::{ImageStore, Inner, Job, Pins, no_such_image};
 use crate::index::{Index, Key};
@@ -47,6 +48,14 @@ pub struct RunnablePart {
 }
 
 impl RunnablePart {
+    /// Whether a mount at the absolute `path` would hide any of its files. Blocks.
+    pub fn has_files_at(&self, path: &str) -> bool {
+        let root =
+            self.files.as_ref().map(|it| Dir::open_ambient_dir(it, cap_std::ambient_authority()));
+        let (Some(Ok(root)), path) = (root, format!(".{path}")) else { return false };
+        root.is_file(&path) || root.read_dir(&path).is_ok_and(|mut all| all.next().is_some())
+    }
+
     /// The innermost directory of its files that contains the absolute `path` next to other
     /// content. In `/`, only files besides WebAssembly count, since every image has a root. Blocks.
     pub fn directory_enclosing(&self, path: &str) -> Option<String> {
@@ -161,14 +170,22 @@ impl ImageStore {
 
     /// The app of an image that is here, if it is one. Unpacks nothing.
     pub async fn app(&self, name: &str) -> Option<App> {
+        self.offer(name).await?.spin.as_ref().map(|spin| spin.app.clone())
+    }
+
+    /// The defaults of an image that is here, unless its layout has none. Unpacks nothing.
+    pub async fn defaults(&self, name: &str) -> Option<ProcessDefaults> {
+        Some(self.offer(name).await?.defaults.clone())
+    }
+
+    async fn offer(&self, name: &str) -> Option<Arc<Offer>> {
         let inner = &self.inner;
         let index = inner.index();
         let digest = inner.find(&index, name).ok()?;
         if index.images.get(&Key(digest))?.layers.is_empty() {
             return None;
         }
-        let offer = inner.describe(&Stored { blobs: &inner.blobs, name }, digest).await.ok()?;
-        offer.spin.as_ref().map(|spin| spin.app.clone())
+        inner.describe(&Stored { blobs: &inner.blobs, name }, digest).await.ok()
     }
 
     /// The components of an image that is here.

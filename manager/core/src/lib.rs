@@ -37,6 +37,7 @@ mod events;
 mod expand;
 mod explain;
 pub mod hosting;
+mod live;
 mod path;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
@@ -70,7 +71,7 @@ pub use admit::{
     admit_workload, closed_ports, missing_imports_warning, note_action, note_deed,
     note_scoped_deed, refuse_predefined, rotation_warnings, unapplied_network_changes,
 };
-pub use admit::{admit_abort_rollout, check_exposure, may_expose_files};
+pub use admit::{ImageDefaults, admit_abort_rollout, check_exposure, may_expose_files};
 pub use assign::{
     Advance, AssignedItem, Assigner, AssignmentSet, ItemChange, assignments, diff, grant,
     mesh_places,
@@ -86,13 +87,15 @@ pub use decide::{
 };
 pub use events::{Told, tell};
 pub use explain::{Explanation, explain_service, explain_task, name_some};
+pub use live::live_images;
 pub use revise::REVISIONS_MAX;
 pub use rollback_workload::note_rollback_workloads;
+pub use rollout::failed_requests::RequestTally;
 pub use rollout::{
     Promotion, RolloutFailure, RolloutStatus, RolloutVersion, admit_promote_rollout, note_rollouts,
     rollout_status,
 };
-pub use routes::{RouteStatus, admit_routes, route_statuses, route_warnings};
+pub use routes::{RouteStatus, admit_routes, removal_warnings, route_statuses, route_warnings};
 pub use standby::record_standbys;
 pub use status::{ServiceStatus, service_status, service_status_of};
 pub use store::{
@@ -109,4 +112,4 @@ pub use tenancy::{
 };
 pub use tenant_data::{admit_tenant_image, pinned_digest};
 pub use triggers::note_triggers;
-pub use volumes::{HeldVolume, admit_volume_report, volume_warnings};
+pub use volumes::{HeldVolume, admit_volume_report, admit_volumes, volume_warnings};

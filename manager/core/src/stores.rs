@@ -170,23 +170,34 @@ impl StoreName {
             .hint("use `redis-cli` for them; `skep store sql` reaches the store's SQL database"))
     }
 
-    /// The services that may open the store.
+    /// The services with a live version that may open the store.
     pub fn services<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a Service> {
-        view.services().filter(|service| {
-            let settings = view.service_settings(service);
-            let is_owner = match stack(service, &settings) {
-                Some(stack) => stack == self.owner,
-                None => self.owner.strip_prefix(LONE) == Some(&service.spec.name),
-            };
-            let is_per_node = per_node::is_per_node(&settings, &self.label);
-            is_owner && opens(&settings, &self.label) && is_per_node == self.node.is_some()
-        })
+        view.services().filter(|service| self.settings_in(view, service).is_some())
+    }
+
+    /// The settings of the newest live version of `service` that may open the store.
+    fn settings_in<'a>(&self, view: &'a View, service: &'a Service) -> Option<&'a ServiceSettings> {
+        let current = view.spec_settings(service.id, service.spec_version)?;
+        let is_owner = match stack(service, current) {
+            Some(stack) => stack == self.owner,
+            None => self.owner.strip_prefix(LONE) == Some(&service.spec.name),
+        };
+        let may_open = |settings: &&ServiceSettings| {
+            let is_per_node = per_node::is_per_node(settings, &self.label);
+            opens(settings, &self.label) && is_per_node == self.node.is_some()
+        };
+        let earlier = || {
+            let live = crate::live::live_versions(view, service).into_iter();
+            live.filter_map(|version| view.spec_settings(service.id, version.number?))
+                .find(may_open)
+        };
+        is_owner.then(|| Some(current).filter(may_open).or_else(earlier))?
     }
 
     /// The largest size that a service declares, or the default.
     pub fn size_bytes(&self, view: &View) -> u64 {
-        let size = |of: &Service| view.service_settings(of).stores.get(&self.label)?.size_bytes;
-        self.services(view).filter_map(size).max().unwrap_or(StoreSpec::SIZE_DEFAULT.0)
+        let size = |of: &Service| self.settings_in(view, of)?.stores.get(&self.label)?.size_bytes;
+        view.services().filter_map(size).max().unwrap_or(StoreSpec::SIZE_DEFAULT.0)
     }
 
     /// Points the name at `record`, provided that it still points at `replaced`.

@@ -41,7 +41,7 @@ impl View {
         let listed = self.images().filter(|image| counts(&image.meta.stack));
         let services = self.services().filter(|service| counts(&service.meta.stack));
         let run = services.flat_map(|service| {
-            image_history(service).into_iter().take(2).chain(previous_image(self, service))
+            image_history(service).into_iter().take(2).chain(live_digests(self, service))
         });
         listed.map(|image| image.info.digest).chain(run).collect()
     }
@@ -125,9 +125,9 @@ pub(crate) fn image_history(service: &Service) -> Vec<Digest> {
     images.filter(|image| seen.insert(*image)).collect()
 }
 
-/// The image that a service's update falls back to, which its history may no longer list.
-pub(crate) fn previous_image(view: &View, service: &Service) -> Option<Digest> {
-    pinned_digest(&crate::rollout::previous_spec(view, service)?.task.component.image)
+/// The images of a service's live versions, which its history may no longer list.
+pub(crate) fn live_digests(view: &View, service: &Service) -> Vec<Digest> {
+    view.live_images_of(service).into_iter().filter_map(pinned_digest).collect()
 }
 
 /// The `STACK` of an image named `STACK/...`.

@@ -1,6 +1,6 @@
 //! Opens a service's image to compare its files with the service's mounts, secrets and configs.
 
-use skep_api::{Error, Result, Service, ServiceSpec};
+use skep_api::{Error, Result, ServiceSpec};
 use skep_images::Silent;
 use skep_manager_core::{check_exposure, may_expose_files};
 
@@ -10,15 +10,11 @@ use crate::images::credentials;
 impl Inner {
     /// Returns the warnings for a spec whose image is pinned, and refuses an invalid `expose_files`.
     /// An image that cannot be opened is not checked; workers check the option again.
-    pub(super) async fn check_exposure(
-        &self,
-        spec: &ServiceSpec,
-        before: Option<&Service>,
-    ) -> Result<Vec<String>> {
+    pub(super) async fn check_exposure(&self, spec: &ServiceSpec) -> Result<Vec<String>> {
         if !may_expose_files(spec) {
             return Ok(Vec::new());
         }
-        self.pull_if_it_has_files(spec, before).await?;
+        self.pull_if_it_has_files(spec).await?;
         let name = &spec.task.component.image;
         let image = match self.store.runnable(name).await {
             Ok(image) => image,
@@ -38,11 +34,7 @@ impl Inner {
 
     /// Resolving an image can leave its layers at the registry. Workers are about to request them
     /// from a manager in any case.
-    async fn pull_if_it_has_files(
-        &self,
-        spec: &ServiceSpec,
-        before: Option<&Service>,
-    ) -> Result<()> {
+    async fn pull_if_it_has_files(&self, spec: &ServiceSpec) -> Result<()> {
         let component = &spec.task.component;
         let name = &component.image;
         // A tenant's image was pulled whole when it was pinned, under the tenant's own rules.
@@ -52,8 +44,7 @@ impl Inner {
         if is_tenant || !may_have_files || self.store.workload(name).is_some() {
             return Ok(());
         }
-        let inherited = before.and_then(|before| before.spec.task.component.registry_auth.as_ref());
-        let auth = credentials(component.registry_auth.as_ref().or(inherited))?;
+        let auth = credentials(component.registry_auth.as_ref())?;
         if let Err(error) = self.store.pull(name, &auth, &Silent).await {
             tracing::info!(image = %name, %error, "cannot pull the image to inspect its files");
         }

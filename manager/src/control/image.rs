@@ -118,6 +118,8 @@ pub(crate) struct Found {
     lookups: Vec<(Query, Outcome)>,
     /// The Spin apps among the images.
     pub(crate) apps: BTreeMap<String, skep_api::App>,
+    /// Whether the request deploys a stack, and does not just edit a service.
+    pub(crate) is_deploy: bool,
     /// Warnings for the user.
     pub(crate) warnings: Vec<String>,
 }
@@ -144,7 +146,7 @@ impl Found {
         result
     }
 
-    fn warn(&mut self, warning: String) {
+    pub(super) fn warn(&mut self, warning: String) {
         if !self.warnings.contains(&warning) {
             self.warnings.push(warning);
         }
@@ -153,6 +155,11 @@ impl Found {
     /// Records the workload of a pinned image that this manager holds.
     pub(crate) fn describe(&mut self, images: &dyn ResolveImage, pinned: &str) {
         self.workloads.extend(images.known(pinned).map(|workload| (pinned.to_owned(), workload)));
+    }
+
+    /// Forgets the workload of an image whose content cannot be had. No task is stopped for it then.
+    pub(super) fn forget(&mut self, pinned: &str) {
+        self.workloads.remove(pinned);
     }
 
     /// Warns if a service's new image needs more access than its previous one.
@@ -310,8 +317,7 @@ pub(crate) async fn pin(
     if lookup == Lookup::Never || image.is_empty() {
         return Ok(());
     }
-    let inherited = || had?.task.component.registry_auth.clone();
-    let auth = spec.task.component.registry_auth.clone().or_else(inherited);
+    let auth = spec.task.component.registry_auth.clone();
     let query = Query { image: image.clone(), auth, deployed: deployed(before).map(str::to_owned) };
     let (resolved, failure) = match found.look_up(images, query).await {
         Ok((resolved, stale)) => (Some(resolved), stale),
@@ -322,8 +328,9 @@ pub(crate) async fn pin(
     };
     // This manager's last pull can be older than what the service runs.
     let is_outage = failure.as_ref().is_some_and(|error| error.kind == ErrorKind::Unavailable);
+    let recent = had.into_iter().chain(before.and_then(|service| service.previous.as_deref()));
     let running =
-        had.filter(|_| is_outage).and_then(|had| pinned_under(&image, had, resolved.as_ref()));
+        recent.filter(|_| is_outage).find_map(|had| pinned_under(&image, had, resolved.as_ref()));
     let Some(ResolvedImage { pinned, workload }) = running.or(resolved) else {
         let is_missing = failure.as_ref().is_some_and(|error| error.kind == ErrorKind::NotFound);
         found.warn(unresolved(&image, is_missing));

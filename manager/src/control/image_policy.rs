@@ -9,13 +9,14 @@ use skep_api::{
     Error, ErrorKind, ImageInfo, Result, STACK_LABEL, SecretBytes, Service, ServiceSpec,
     SigningKey, Tenant,
 };
+use skep_images::Silent;
 use skep_manager_core::{Change, Object, admit_tenant_image, pinned_digest};
 use skep_wire::pb::transfers_client::TransfersClient;
 use skep_wire::{from_status, pb};
 
 use super::Inner;
 use super::image::{Found, Lookup, deployed, kept, pin};
-use crate::images::{credentials, fetch_listed, hold_by_most, loaded, tenant_store};
+use crate::images::{credentials, fetch_listed, fetch_unnamed, hold_by_most, loaded, tenant_store};
 
 impl Inner {
     /// Pins the image of a spec that is to follow `before`, and refuses one that policy denies.
@@ -30,8 +31,8 @@ impl Inner {
         let stack = self.stack.as_ref().or(before.map(|service| &service.meta.stack));
         let stack = stack.or(spec.labels.get(STACK_LABEL)).cloned().unwrap_or_default();
         let (had, requested) = (before.map(|of| &*of.spec), spec.task.component.image.clone());
-        let inherited = || had?.task.component.registry_auth.clone();
-        let login = spec.task.component.registry_auth.clone().or_else(inherited);
+        self.choose_login(spec, before, found);
+        let login = spec.task.component.registry_auth.clone();
         fetch_listed(&self.group, &self.store, &requested).await;
         let is_kept = had.and_then(|had| kept(lookup, spec, had)).is_some();
         // An administrator may give a tenant's service any loaded image.
@@ -47,14 +48,63 @@ impl Inner {
             None => pin(&*self.images, lookup, spec, before, found).await?,
         }
         let pinned = &spec.task.component.image;
-        if had.is_some_and(|had| had.task.component.image == *pinned) {
-            return Ok(());
+        if had.is_none_or(|had| had.task.component.image != *pinned) {
+            self.check_signatures(&stack, (&requested, pinned), login.as_ref()).await?;
         }
-        self.check_signatures(&stack, (&requested, pinned), login.as_ref()).await
+        if had.is_some_and(|had| may_lack_room(had) || may_lack_room(spec))
+            && deployed(before) != Some(pinned.as_str())
+            && pinned_digest(pinned).is_some_and(|digest| !self.store.holds(&digest))
+            && lookup != Lookup::Never
+        {
+            Box::pin(self.prove_available(&stack, spec, found)).await;
+        }
+        Ok(())
     }
 
-    /// Refuses a rollback to an image that lacks a signature which is required now.
-    pub(super) async fn check_restored_images(&self, changes: Vec<Change>) -> Result<()> {
+    /// Downloads a pinned image, because a manifest does not prove that its layers exist.
+    async fn prove_available(&self, stack: &str, spec: &ServiceSpec, found: &mut Found) {
+        let (view, image) = (self.group.reader().view(), &spec.task.component.image);
+        let pull = async {
+            let store = match view.tenant_of_stack(stack) {
+                Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
+                None => self.store.clone(),
+            };
+            let login = store.bound_login(image, spec.task.component.registry_auth.as_ref());
+            Result::Ok(store.pull(image, &credentials(login)?, &Silent).await?)
+        };
+        let pulled: Result<ImageInfo> = pull.await;
+        if let Err(error) = pulled {
+            found.forget(image);
+            found.warn(format!("image {image} cannot be downloaded: {}", error.message));
+        }
+    }
+
+    /// Gives `spec` the login for its image's registry: its own, or one that the service has stored.
+    fn choose_login(&self, spec: &mut ServiceSpec, before: Option<&Service>, found: &mut Found) {
+        let (view, component) = (self.group.reader().view(), &mut spec.task.component);
+        let (image, stated) = (&component.image, component.registry_auth.take());
+        let stored = before.and_then(|service| {
+            let qualified = view.stored_login(service, &self.store.qualified(image));
+            qualified.or_else(|| view.stored_login(service, image))
+        });
+        let bound =
+            |login: &Option<SecretBytes>| self.store.bound_login(image, login.as_ref()).cloned();
+        let login = bound(&stated).or_else(|| bound(&stored));
+        let had = before.and_then(|service| service.spec.task.component.registry_auth.as_ref());
+        if login.is_none() && (stated.is_some() || had.is_some()) {
+            found.warn(format!(
+                "the login of service {} is for another registry, and is not sent for {image}; if \
+                 that image needs one, log in and pass --with-registry-auth",
+                spec.name
+            ));
+        }
+        component.registry_auth = login;
+    }
+
+    /// Describes the images of a rollback, and refuses one that lacks a signature which is required
+    /// now.
+    pub(super) async fn check_restored_images(&self, changes: Vec<Change>) -> Result<Found> {
+        let mut found = Found::default();
         let view = self.group.reader().view();
         for change in changes {
             let (Change::Create(Object::Service(service))
@@ -63,15 +113,25 @@ impl Inner {
                 continue;
             };
             let component = &service.spec.task.component;
-            let (image, login) = (&component.image, component.registry_auth.as_ref());
+            let image = &component.image;
+            let login = self.store.bound_login(image, component.registry_auth.as_ref());
             if view.service(service.id).is_none_or(|now| now.spec.task.component.image != *image) {
                 let owner = Some(&service.meta.stack).filter(|stack| !stack.is_empty());
                 let stack =
                     owner.or(service.spec.labels.get(STACK_LABEL)).map_or("", String::as_str);
                 self.check_signatures(stack, (image, image), login).await?;
+                // The core remembers what the image of a live version is.
+                let is_live = |now| view.live_images_of(now).contains(image.as_str());
+                if let Some(digest) = pinned_digest(image)
+                    && !view.service(service.id).is_some_and(is_live)
+                    && !self.store.holds(&digest)
+                    && !Box::pin(fetch_unnamed(&self.group, &self.store, digest)).await
+                {
+                    Box::pin(self.prove_available(stack, &service.spec, &mut found)).await;
+                }
             }
         }
-        Ok(())
+        Ok(found)
     }
 
     /// Lists the image that a tenant loaded as `name` on the manager at `from`. That manager says
@@ -163,4 +223,9 @@ impl Inner {
         }
         Ok(())
     }
+}
+
+/// Whether a task may have to stop before its successor's node can fetch an image.
+fn may_lack_room(spec: &ServiceSpec) -> bool {
+    spec.task.reservations != skep_api::Resources::default()
 }

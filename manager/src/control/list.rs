@@ -193,11 +193,12 @@ pub(crate) fn secret(secret: &Secret) -> pb::Secret {
     message
 }
 
-/// A spec as it is shown: without credentials.
+/// A spec as it is shown: without credentials and its image's defaults.
 fn shown(spec: &ServiceSpec) -> pb::ServiceSpec {
     let mut message = pb::ServiceSpec::from(spec);
     if let Some(component) = message.task.as_mut().and_then(|task| task.component.as_mut()) {
         component.registry_auth = None;
+        component.labels.remove(skep_manager_core::ImageDefaults::LABEL);
     }
     message
 }

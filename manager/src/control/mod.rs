@@ -14,6 +14,7 @@ mod events;
 mod exposure;
 mod hosting;
 mod image;
+mod image_defaults;
 mod image_policy;
 mod list;
 mod membership;

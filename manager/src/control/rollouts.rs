@@ -1,8 +1,10 @@
 //! Shows, promotes and aborts the roll-outs of services.
 
 use skep_api::{Id, Mode, Result, Service};
-use skep_manager_core::{Promotion, admit_abort_rollout, admit_promote_rollout, rollout_status};
-use skep_wire::pb;
+use skep_manager_core::{
+    Promotion, admit_abort_rollout, admit_promote_rollout, removal_warnings, rollout_status,
+};
+use skep_wire::{pb, to_status, with_warnings};
 use tonic::Request;
 
 use super::image::Found;
@@ -29,7 +31,11 @@ impl pb::rollouts_server::Rollouts for Control {
         request: Request<pb::AbortRolloutRequest>,
     ) -> Answer<pb::Rollout> {
         let control = self.current_for_caller(request.extensions(), "AbortRollout").await?;
-        answer(control.0.abort_rollout(&request.get_ref().service).await)
+        let aborted = control.0.abort_rollout(&request.get_ref().service).await;
+        let (rollout, warnings) = aborted.map_err(|error| to_status(&error))?;
+        // A response carries only three, so they are joined.
+        let joined = warnings.chunks(warnings.len().div_ceil(3).max(1)).map(|part| part.join("\n"));
+        Ok(with_warnings(rollout, &Vec::from_iter(joined)))
     }
 }
 
@@ -41,17 +47,19 @@ impl Inner {
         self.rollout(&id.to_string())
     }
 
-    async fn abort_rollout(&self, name: &str) -> Result<pb::Rollout> {
+    async fn abort_rollout(&self, name: &str) -> Result<(pb::Rollout, Vec<String>)> {
         let id = self.service_id(name)?;
         let restored = admit_abort_rollout(&self.view(), id)?;
-        self.check_restored_images(restored).await?;
+        let mut warnings = removal_warnings(&self.view(), &restored);
+        warnings.extend(self.check_restored_images(restored).await?.warnings);
         self.write(|view, ids| {
             let mut changes = admit_abort_rollout(view, id)?;
             Found::default().complete(view, &*self.images, ids, &mut changes)?;
             Ok((changes, ()))
         })
         .await?;
-        self.rollout(&id.to_string())
+        warnings.extend(skep_manager_core::rotation_warnings(&self.view(), id));
+        Ok((self.rollout(&id.to_string())?, warnings))
     }
 
     fn service_id(&self, name: &str) -> Result<Id<Service>> {

@@ -12,12 +12,13 @@ use skep_manager_core::{
     StackRequest, Verb, View, admit_create_service, admit_owner, admit_ports, admit_put_image,
     admit_remove_stack, admit_rollback_stack, admit_routes, admit_stack, admit_tenant_limits,
     admit_update_service, backup, closed_ports, conceal_names, excluded_imports_warning,
-    missing_imports_warning, note_scoped_deed, rotation_warnings, route_warnings, tenant_warnings,
-    unapplied_network_changes, volume_warnings,
+    missing_imports_warning, note_scoped_deed, removal_warnings, rotation_warnings, route_warnings,
+    tenant_warnings, unapplied_network_changes, volume_warnings,
 };
 use skep_wire::pb;
 
 use super::image::{Found, Lookup, check_imports};
+use super::image_defaults::Write;
 use super::{Inner, names, pruned};
 use crate::images::hold_by_most;
 use crate::raft::ProposeError;
@@ -107,6 +108,7 @@ impl Inner {
         changes: &mut Vec<Change>,
     ) -> Result<()> {
         admit_owner(view, stack, changes)?;
+        skep_manager_core::admit_volumes(view, stack, changes)?;
         skep_manager_core::note_rollouts(view, changes);
         admit_tenant_limits(view, changes)?;
         skep_manager_core::admit_store_scopes(view, changes)?;
@@ -174,14 +176,25 @@ impl Inner {
             .warnings
             .extend(skep_manager_core::device_warnings(&self.group.reader().view(), spec));
         let had = before.map(|service| service.spec.as_ref());
+        let sends_back = !found.is_deploy
+            && had.is_some_and(|had| had.task.component.image == spec.task.component.image);
+        let write = if sends_back { Write::Edit } else { Write::Deploy };
         Box::pin(self.pin_allowed(lookup, spec, before, found)).await?;
+        found.warnings.extend(Box::pin(self.renew_image_defaults(spec, write, before)).await);
         let image = &spec.task.component.image;
         if had.is_none_or(|had| had.task.component.image != *image) {
+            let is_remote_tag = skep_api::Reference::parse(image)
+                .is_some_and(|it| it.host.is_some() && it.digest.is_none());
+            if (lookup == Lookup::Never || is_remote_tag) && self.images.known(image).is_none() {
+                found.warn(format!(
+                    "image {image} was not resolved, so a HEALTHCHECK or VOLUME in it does not apply"
+                ));
+            }
             found
                 .warnings
                 .extend(missing_imports_warning(spec, &self.images.missing_imports(image)));
         }
-        found.warnings.extend(Box::pin(self.check_exposure(spec, before)).await?);
+        found.warnings.extend(Box::pin(self.check_exposure(spec)).await?);
         if let Some(app) = Box::pin(self.store.app(image)).await {
             found.apps.insert(image.clone(), app);
         }
@@ -260,21 +273,24 @@ impl Inner {
             }
         };
         if request.rollback {
-            self.check_restored_images(admit_update_service(
-                &view,
-                id,
-                request.version,
-                write.clone(),
-            )?)
-            .await?;
+            found = self
+                .check_restored_images(admit_update_service(
+                    &view,
+                    id,
+                    request.version,
+                    write.clone(),
+                )?)
+                .await?;
         }
         found.hold(&self.group, &self.store).await?;
-        self.write(|view, ids| {
+        let removals = self.write(|view, ids| {
             let mut changes = admit_update_service(view, id, request.version, write.clone())?;
             found.complete(view, &*self.images, ids, &mut changes)?;
-            Ok((changes, ()))
-        })
-        .await?;
+            let removals = removal_warnings(view, &changes);
+            Ok((changes, removals))
+        });
+        let removals = removals.await?;
+        found.warnings.extend(removals);
         found.warnings.extend(rotation_warnings(&self.view(), id));
         Ok(pb::UpdateServiceResponse { warnings: found.warnings })
     }
@@ -293,6 +309,7 @@ impl Inner {
         let view = self.view();
         admit_stack(&view, stack.clone(), &mut self.ids.lock())?;
         let mut found = Found::default();
+        found.is_deploy = true;
         for spec in &mut stack.services {
             self.pin(lookup, spec, view.service_named(&spec.name), &mut found).await?;
         }
@@ -305,16 +322,17 @@ impl Inner {
             if let Some(expires) = expires {
                 changes.extend(admit_stack_expiry(view, &stack.stack, expires, now)?);
             }
-            Ok((changes, actions))
+            let removals = removal_warnings(view, &changes);
+            Ok((changes, (actions, removals)))
         };
-        let (changes, mut actions) = self.admitted(&admit)?;
+        let (changes, (mut actions, mut removals)) = self.admitted(&admit)?;
         if is_dry_run {
             mark_new_runs(&self.view(), &changes, &mut actions);
         }
         self.group.check_proposal(changes)?;
         if !is_dry_run {
             found.hold(&self.group, &self.store).await?;
-            actions = self.write(admit).await?;
+            (actions, removals) = self.write(admit).await?;
             let view = self.view();
             let deployed = stack.services.iter().filter_map(|spec| view.service_named(&spec.name));
             let warnings: BTreeSet<_> =
@@ -324,6 +342,7 @@ impl Inner {
         } else {
             found.warnings.extend(expires.map(|when| format!("the expiry would be set to {when}")));
         }
+        found.warnings.extend(removals);
         let actions = actions.iter().map(action).collect();
         Ok(pb::DeployStackResponse { actions, warnings: found.warnings })
     }
@@ -347,7 +366,8 @@ impl Inner {
             });
         }
         let (restored, _) = admit_rollback_stack(&view, stack, &steps, &mut self.ids.lock())?;
-        self.check_restored_images(restored).await?;
+        let mut warnings = removal_warnings(&view, &restored);
+        warnings.extend(self.check_restored_images(restored).await?.warnings);
         let actions = self.write(|view, ids| {
             let (mut changes, actions) = admit_rollback_stack(view, stack, &steps, ids)?;
             Found::default().complete(view, &*self.images, ids, &mut changes)?;
@@ -355,7 +375,7 @@ impl Inner {
             Ok((changes, actions))
         });
         let actions = actions.await?.iter().map(action).collect();
-        Ok(pb::DeployStackResponse { actions, ..Default::default() })
+        Ok(pb::DeployStackResponse { actions, warnings })
     }
 
     /// Replaces the content of a secret or a config.

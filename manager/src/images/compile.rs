@@ -44,7 +44,7 @@ impl Blobs {
         // Nobody learns which images there are by asking for them.
         let component =
             component.ok_or_else(|| Error::not_found(format!("No such image: {image}")))?;
-        let auth = component.registry_auth.as_ref();
+        let auth = self.store.bound_login(&component.image, component.registry_auth.as_ref());
         for blob in self.store.all_blobs_of(&image) {
             // If this fails, the image may still be at its registry.
             self.repair(image, blob).await;

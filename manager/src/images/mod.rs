@@ -29,7 +29,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 pub(crate) use self::replicate::hold_by_most;
-pub(crate) use self::sync::{Needed, fetch_listed, follow, listed, needed};
+pub(crate) use self::sync::{Needed, fetch_listed, fetch_unnamed, follow, listed, needed};
 pub(crate) use self::transfers::Transfers;
 use crate::control::ResolveImage;
 use crate::raft::Group;
@@ -103,10 +103,11 @@ impl Blobs {
             Some(tenant) => tenant_store(&view, &self.store, tenant).await?,
             None => self.store.clone(),
         };
-        let login = credentials(component.registry_auth.as_ref())?;
+        let login =
+            credentials(store.bound_login(&component.image, component.registry_auth.as_ref()))?;
         let pulled = store.pull(&component.image, &login, &Silent).await;
         // An image whose name was loaded again is only on the managers that had it before.
-        if pulled.is_err() && Box::pin(sync::fetch_unnamed(&self.group, &self.store, image)).await {
+        if pulled.is_err() && Box::pin(fetch_unnamed(&self.group, &self.store, image)).await {
             return Ok(());
         }
         pulled?;

@@ -112,12 +112,12 @@ pub(crate) async fn needed(group: &Group, store: &ImageStore, view: &View) -> Ne
     let listed = view.images().filter(|image| !held.contains_key(&image.info.digest));
     let mut missing = BTreeSet::from_iter(listed.map(|image| image.name.clone()));
     for service in view.services() {
-        for spec in [&service.spec].into_iter().chain(&service.previous) {
-            let image = &spec.task.component.image;
+        let previous = service.previous.as_ref().map(|spec| spec.task.component.image.as_str());
+        for image in view.live_images_of(service).into_iter().chain(previous) {
             if pinned_digest(image).is_some_and(|digest| !held.contains_key(&digest))
                 && Reference::parse(image).is_some_and(|parsed| parsed.host.is_none())
             {
-                missing.insert(image.clone());
+                missing.insert(image.to_owned());
             }
         }
     }
@@ -157,7 +157,7 @@ pub(crate) async fn listed(
 }
 
 /// Fetches an image from another manager by its digest. Returns whether one had it.
-pub(super) async fn fetch_unnamed(group: &Group, store: &ImageStore, image: Digest) -> bool {
+pub(crate) async fn fetch_unnamed(group: &Group, store: &ImageStore, image: Digest) -> bool {
     let (view, reachable) = (group.reader().view(), group.reachable());
     let mut seats = Vec::from_iter(view.nodes().filter_map(|node| node.seat.as_ref()));
     // Only the leader knows which managers respond.

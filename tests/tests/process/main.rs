@@ -31,6 +31,7 @@ mod ingress;
 mod interfaces;
 mod limits;
 mod lists;
+mod live_versions;
 mod metrics;
 mod notes_app;
 mod options;

@@ -37,7 +37,7 @@ impl Fetcher {
         grant: &StorageGrant,
     ) -> Result<(), Error> {
         let (image, store) = (task.grant.image.as_str(), self.store(grant));
-        let auth = match &task.registry_auth {
+        let auth = match store.bound_login(image, task.registry_auth.as_ref()) {
             Some(header) => Auth::from_header(&String::from_utf8_lossy(header.expose()))?,
             None => Auth::FromConfig,
         };

@@ -1,18 +1,20 @@
 //! What a new spec of a service changes, in the words of compose files: what a rehearsed deploy shows.
 
-use skep_api::{NetworkSpec, ServiceSpec};
+use skep_api::{ComponentSpec, NetworkSpec, ServiceSpec};
+
+use super::ImageDefaults;
 
 /// The parts of the spec that are not as they were.
 pub(super) fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {
     let (a, b) = (&old.task.component, &new.task.component);
     let parts = [
-        ("image", a.image != b.image),
+        ("image", a.image != b.image || defaults(a) != defaults(b)),
         ("entrypoint", a.command != b.command),
         ("command", a.args != b.args),
         ("environment", a.env != b.env),
         ("working_dir", a.dir != b.dir),
         ("hostname", a.hostname != b.hostname),
-        ("labels", a.labels != b.labels),
+        ("labels", stated_labels(a).ne(stated_labels(b))),
         ("volumes", a.mounts != b.mounts),
         ("secrets", a.secrets != b.secrets),
         ("configs", a.configs != b.configs),
@@ -45,4 +47,12 @@ pub(super) fn network_differences(old: &NetworkSpec, new: &NetworkSpec) -> Vec<&
         ("driver_opts", old.options != new.options),
     ];
     parts.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
+}
+
+fn defaults(component: &ComponentSpec) -> Option<&String> {
+    component.labels.get(ImageDefaults::LABEL)
+}
+
+fn stated_labels(component: &ComponentSpec) -> impl Iterator<Item = (&String, &String)> {
+    component.labels.iter().filter(|(key, _)| *key != ImageDefaults::LABEL)
 }

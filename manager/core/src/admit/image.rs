@@ -36,7 +36,7 @@ pub fn admit_put_image(
     Ok(vec![Change::Create(Object::Image(object))])
 }
 
-/// Admits that a name of an image goes. One that a service runs stays.
+/// Admits removing a name of an image, unless a live version of a service needs it.
 pub fn admit_remove_image(view: &View, id: Id<Image>) -> Result<Vec<Change>> {
     let image = view.images().find(|image| image.id == id);
     let image = image.ok_or_else(|| not_found("image", &id.to_string()))?;
@@ -46,15 +46,15 @@ pub fn admit_remove_image(view: &View, id: Id<Image>) -> Result<Vec<Change>> {
         |of: &Meta| image.meta.stack.is_empty() || view.is_in_scope(&image.meta.stack, &of.stack);
     let mut names = view.images().filter(|other| counts(&other.meta));
     let others = names.any(|other| other.id != id && other.info.digest == image.info.digest);
-    let user =
-        view.services().find(|s| counts(&s.meta) && s.spec.task.component.image.ends_with(&digest));
-    match user.filter(|_| !others) {
+    // A name without a digest finds the image under no other name.
+    let is_it = |used: &str| match used.contains('@') {
+        true => !others && used.ends_with(&digest),
+        false => image.name.strip_prefix(used).is_some_and(|tag| matches!(tag, "" | ":latest")),
+    };
+    let mut services = view.services().filter(|service| counts(&service.meta));
+    match services.find_map(|service| view.image_conflict(service, &image.name, &is_it)) {
         None => Ok(vec![Change::Remove(Key::Image(id))]),
-        Some(service) => Err(Error::new(
-            ErrorKind::AlreadyExists,
-            format!("conflict: image {} is used by service {}", image.name, service.spec.name),
-        )
-        .hint(format!("remove the service first: skep service rm {}", service.spec.name))),
+        Some(conflict) => Err(conflict),
     }
 }
 

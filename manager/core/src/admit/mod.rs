@@ -15,6 +15,7 @@ mod current_version;
 mod diff;
 mod exposure;
 mod image;
+mod image_defaults;
 mod imports;
 mod limits;
 mod migration;
@@ -40,7 +41,7 @@ mod task;
 mod templating;
 #[cfg(test)]
 mod tests;
-mod version;
+pub(crate) mod version;
 
 pub use self::access::{admit_create_access, admit_remove_access};
 pub use self::action::{Action, Verb};
@@ -52,6 +53,7 @@ pub use self::config::{admit_create_config, admit_remove_config, admit_update_co
 pub use self::current_version::rotation_warnings;
 pub use self::exposure::{check_exposure, may_expose_files};
 pub use self::image::{admit_put_image, admit_remove_image};
+pub use self::image_defaults::ImageDefaults;
 pub(crate) use self::imports::denies_wasi_0_3;
 pub use self::imports::{admit_imports, missing_imports_warning};
 pub use self::network::{
@@ -61,7 +63,7 @@ pub use self::network_update::unapplied_network_changes;
 pub use self::node::{Force, admit_remove_node, admit_update_node};
 pub use self::ownership::admit_owner;
 pub use self::port::closed_ports;
-pub(crate) use self::port::open_port;
+pub(crate) use self::port::{check_conflicts, open_port};
 pub use self::port_limits::{SWARM_PORTS, admit_ports};
 pub use self::rotate::{admit_rotate_config, admit_rotate_secret};
 pub use self::secret::{admit_create_secret, admit_remove_secret, admit_update_secret};

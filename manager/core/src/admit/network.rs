@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use skep_api::{
-    Error, ErrorKind, Id, IdGen, Ipam, Meta, Network, NetworkSpec, PublishMode, Result, Subnet,
-    TaskState,
+    Error, ErrorKind, Id, IdGen, Ipam, Meta, Network, NetworkSpec, PublishMode, Result, Service,
+    ServiceSpec, Subnet, TaskState,
 };
 
 use super::{Admitted, name};
@@ -144,11 +144,7 @@ fn check_overlap(view: &View, subnet: Subnet) -> Result<()> {
 pub fn admit_remove_network(view: &View, id: Id<Network>) -> Result<Vec<Change>> {
     let network = view.network(id).ok_or_else(|| not_found("network", &id.to_string()))?;
     let refuse = |message: String| Err(Error::new(ErrorKind::FailedPrecondition, message));
-    let held = view.services().filter(|service| {
-        let spec = crate::rollout::held_spec(view, service);
-        spec.is_some_and(|spec| crate::store::networks(spec).any(|network| network == id))
-    });
-    if let Some(service) = view.services_on(id).chain(held).next() {
+    if let Some(service) = view.services_on(id).next() {
         return refuse(format!("network {id} is in use by service {}", service.id));
     }
     if network.spec.name == INGRESS_NETWORK {
@@ -165,8 +161,19 @@ pub fn admit_remove_network(view: &View, id: Id<Network>) -> Result<Vec<Change>>
         let is_live = task.is_wanted() && task.status.state <= TaskState::Running;
         is_live && task.addresses.iter().any(|address| address.network == id)
     });
-    match tasks.next() {
-        Some(task) => refuse(format!("network {id} is in use by task {}", task.id)),
-        None => Ok(vec![Change::Remove(Key::Network(id))]),
+    match (tasks.next(), user(view, id)) {
+        (Some(task), _) => refuse(format!("network {id} is in use by task {}", task.id)),
+        (None, Some(service)) => {
+            refuse(format!("network {id} is in use by service {}", service.id))
+                .map_err(|error| error.hint(crate::live::earlier_version_hint(service)))
+        }
+        (None, None) => Ok(vec![Change::Remove(Key::Network(id))]),
     }
+}
+
+/// A service with a live version on the network.
+pub(super) fn user(view: &View, id: Id<Network>) -> Option<&Service> {
+    let uses = |spec: &ServiceSpec| crate::store::networks(spec).any(|network| network == id);
+    let earlier = view.services().filter(|service| crate::live::needs(view, service, &uses));
+    view.services_on(id).chain(earlier).next()
 }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_api::{ComponentSpec, Error, Id, Result, Service, ServiceSpec};
+use skep_api::{ComponentSpec, Error, Id, Result, ServiceSpec};
 
 use super::{INGRESS_NETWORK, refuse_predefined};
 use crate::store::View;
-use crate::{path, rollout};
+use crate::{live, path};
 
 /// Fills in the ids of what the spec names, and checks that all of it is there.
 pub(super) fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
@@ -47,7 +47,7 @@ fn refuse_missing(kind: &str, missing: Vec<String>) -> Result<()> {
 }
 
 /// Every file and folder of a task has a place of its own.
-fn check_targets(component: &ComponentSpec) -> Result<()> {
+pub(super) fn check_targets(component: &ComponentSpec) -> Result<()> {
     let secrets = component.secrets.iter().map(|r| ("secret", &r.name, &r.target.name));
     let configs = component.configs.iter().map(|r| ("config", &r.name, &r.target.name));
     let mut taken: BTreeMap<String, (&str, &str)> = BTreeMap::new();
@@ -108,17 +108,19 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to remove what a service uses. Former specs do not count, unless a paused update or one
-/// with stages still creates tasks from them.
+/// Refuses to remove an object that a live version of a service uses.
 pub(super) fn refuse_if_used(
     kind: &str,
     name: &str,
     view: &View,
     uses: impl Fn(&ServiceSpec) -> bool,
 ) -> Result<()> {
-    let held = |service: &Service| rollout::held_spec(view, service).is_some_and(|it| uses(it));
-    let users = view.services().filter(|service| uses(&service.spec) || held(service));
-    let mut users: Vec<_> = users.map(|service| service.spec.name.as_str()).collect();
+    let users = Vec::from_iter(view.services().filter(|it| live::needs(view, it, &uses)));
+    let hint = match users.iter().find(|service| !uses(&service.spec)) {
+        Some(service) => live::earlier_version_hint(service),
+        None => format!("first remove the service, or detach the {kind} from it"),
+    };
+    let mut users: Vec<_> = users.iter().map(|service| service.spec.name.as_str()).collect();
     users.sort_unstable();
     let plural = if users.len() > 1 { "services" } else { "service" };
     match users.is_empty() {
@@ -127,9 +129,6 @@ pub(super) fn refuse_if_used(
             "{kind} '{name}' is in use by the following {plural}: {}",
             users.join(", ")
         ))
-        .hint(match view.services().any(held) {
-            true => "an update keeps the previous version: complete or abort it first".to_owned(),
-            false => format!("first remove the service, or detach the {kind} from it"),
-        })),
+        .hint(hint)),
     }
 }

@@ -8,20 +8,20 @@
 //! |---|---|
 //! | the newest version has the same content | services that use an older one get it |
 //! | its content differs | the next version is created, and services that use any other get it |
+//! | a service is in the middle of a release | its earlier versions get it too: see [`rotation`] |
 //! | old versions exceed the limit | the oldest unused are removed, except the first: users and files name it |
 
 use std::sync::Arc;
 
-use skep_api::{
-    ComponentSpec, ConfigSpec, Error, Id, IdGen, Result, SecretBytes, SecretSpec, Service,
-    ServiceSpec,
-};
+use skep_api::{ConfigSpec, Error, Id, IdGen, Result, SecretBytes, SecretSpec, ServiceSpec};
 
 use super::action::{Action, Actions, Verb};
 use super::current_version::newest_name;
 use super::version::{self, Version};
 use super::{Admitted, admit_create_config, admit_create_secret, service};
 use crate::change::{Change, Key};
+use crate::live;
+use crate::live::rotation::{self, Replacement};
 use crate::store::View;
 
 /// The version that services must use, and the changes that create it if it does not exist.
@@ -116,51 +116,32 @@ fn take_over(
     }
     let is_version = |key: Key| versions.iter().any(|version| version.key == key);
     acts.add(Vec::from_iter(crate::backup::follow_rotation(view, is_version, key)));
-    let uses =
-        |service: &&Service| version::references(&service.spec.task.component).any(is_version);
-    let mut users: Vec<&Service> = view.services().filter(uses).collect();
+    let replacements: Vec<_> =
+        versions.iter().filter_map(|old| Replacement::new(old.key, key, &name)).collect();
+    let uses = |spec: &ServiceSpec| version::references(&spec.task.component).any(is_version);
+    let mut users = Vec::from_iter(view.services().filter(|it| live::needs(view, it, &uses)));
     users.sort_by_key(|service| &service.spec.name);
     for service in &users {
-        let mut spec = ServiceSpec::clone(&service.spec);
-        refer(&mut spec.task.component, is_version, key, &name);
-        if spec == *service.spec {
-            continue;
+        let (called, spec) = (&service.spec.name, rotation::rotated(&service.spec, &replacements));
+        let mut changes = Vec::new();
+        if spec != *service.spec {
+            changes = service::draft_update(&acts.view(), service, spec).map_err(|error| {
+                Error { message: format!("service {called}: {}", error.message), ..error }
+            })?;
         }
-        let called = &service.spec.name;
-        let changes = service::draft_update(&acts.view(), service, spec).map_err(|error| {
-            Error { message: format!("service {called}: {}", error.message), ..error }
-        })?;
-        acts.write(Verb::Update, Key::Service(service.id), called, changes);
+        rotation::during_release(&acts.view(), service, &replacements, &mut changes);
+        if !changes.is_empty() {
+            acts.write(Verb::Update, Key::Service(service.id), called, changes);
+        }
     }
     let kept = version::kept(users.iter().map(|service| &*service.spec));
     let former = versions.iter().filter(|version| version.name != base).cloned();
     let former: Vec<Version> = former.collect();
     let after = acts.view();
-    let surplus = version::surplus(&after, users.into_iter(), &former, &name, kept);
+    let surplus = version::surplus(&after, &former, &name, kept);
     drop(after);
     for Version { key, name, .. } in surplus {
         acts.write(Verb::Remove, key, &name, vec![Change::Remove(key)]);
     }
     Ok(acts.finish())
-}
-
-/// Points a component's references to any version at `to`.
-fn refer(component: &mut ComponentSpec, is_version: impl Fn(Key) -> bool, to: Key, name: &str) {
-    match to {
-        Key::Secret(id) => {
-            let all = component.secrets.iter_mut();
-            for reference in all.filter(|reference| is_version(Key::Secret(reference.id))) {
-                reference.id = id;
-                name.clone_into(&mut reference.name);
-            }
-        }
-        Key::Config(id) => {
-            let all = component.configs.iter_mut();
-            for reference in all.filter(|reference| is_version(Key::Config(reference.id))) {
-                reference.id = id;
-                name.clone_into(&mut reference.name);
-            }
-        }
-        _ => {}
-    }
 }

@@ -16,6 +16,7 @@ use crate::decide::outdated_slots;
 use crate::revise::revise;
 use crate::rollout::{self, Rollout};
 use crate::routes::maintenance;
+use crate::routes::rollback::with_edits;
 use crate::store::{View, not_found};
 
 /// Refuses a service that asks of its component what that is not, as soon as it is known what it is.
@@ -162,9 +163,9 @@ pub(super) fn draft_update(
             .hint("remove the service and create it again"));
     }
     // A request that brings no credentials must not take away those that nodes pull with.
-    let auth = &mut spec.task.component.registry_auth;
-    if auth.is_none() {
-        auth.clone_from(&service.spec.task.component.registry_auth);
+    let component = &mut spec.task.component;
+    if component.registry_auth.is_none() {
+        component.registry_auth = view.stored_login(service, &component.image);
     }
     spec::check(&spec)?;
     reference::resolve(view, &mut spec)?;
@@ -204,7 +205,8 @@ pub(super) fn draft_rollback(
     service: &Service,
     spec: &ServiceSpec,
 ) -> Result<Vec<Change>> {
-    let mut changes = draft_update(view, service, spec.clone())?;
+    let spec = crate::live::with_current_login(service, spec);
+    let mut changes = draft_update(view, service, with_edits(view, service, &spec))?;
     if let [Change::Update(Object::Service(next))] = changes.as_mut_slice()
         && next.spec.is_scheduled()
     {

@@ -96,7 +96,7 @@ fn check_log(driver: &LogDriver) -> Result<()> {
     }
 }
 
-fn check_component(component: &ComponentSpec) -> Result<()> {
+pub(super) fn check_component(component: &ComponentSpec) -> Result<()> {
     check_image(&component.image)?;
     name::check_labels(&component.labels)?;
     for variable in &component.env {

@@ -18,6 +18,7 @@ use super::{
     service,
 };
 use crate::change::{Change, Key};
+use crate::live;
 use crate::store::View;
 
 /// A stack as a user wants it. All names are full names, `stack_web`.
@@ -172,7 +173,7 @@ pub fn admit_remove_stack(view: &View, stack: &str) -> Result<(Vec<Change>, Vec<
     for network in networks {
         // Its own tasks still live at this moment; another's service still counts.
         let after = deploy.acts.view();
-        if let Some(user) = after.services_on(network.id).next() {
+        if let Some(user) = network::user(&after, network.id) {
             let message = format!("network {} is in use by service {}", network.id, user.id);
             return Err(refused(Error::invalid(message)));
         }
@@ -338,8 +339,9 @@ impl Deploy {
         spec.task.force_update = old.spec.task.force_update;
         let mut changes = service::draft_update(&view, old, spec)
             .map_err(|error| failed("update", "service", &name, error))?;
-        drop(view);
         port::release_dropped(&mut changes);
+        live::rotation::of_deploy(&view, old, &mut changes);
+        drop(view);
         self.acts.write(Verb::Update, Key::Service(id), &name, changes);
         Ok(new_ports.then_some(("update", id)))
     }
@@ -351,13 +353,11 @@ impl Deploy {
         let all = |_: &[u8]| false;
         for (base, in_use) in &self.secrets {
             let versions = version::secrets(&view, &self.stack, base, all);
-            let users = view.stack_services(&self.stack);
-            gone.extend(version::surplus(&view, users, &versions, in_use, kept));
+            gone.extend(version::surplus(&view, &versions, in_use, kept));
         }
         for (base, in_use) in &self.configs {
             let versions = version::configs(&view, &self.stack, base, all);
-            let users = view.stack_services(&self.stack);
-            gone.extend(version::surplus(&view, users, &versions, in_use, kept));
+            gone.extend(version::surplus(&view, &versions, in_use, kept));
         }
         drop(view);
         for Version { key, name, .. } in gone {

@@ -19,12 +19,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
-    ComponentSpec, Meta, STACK_LABEL, Service, ServiceOptions, ServiceSpec, TEMPLATE_DRIVER_LABEL,
-    Time,
+    ComponentSpec, Meta, STACK_LABEL, ServiceOptions, ServiceSpec, TEMPLATE_DRIVER_LABEL, Time,
 };
 
 use crate::change::Key;
-use crate::rollout;
+use crate::live::live_versions;
 use crate::store::View;
 
 /// The label that holds the name of a version's first version.
@@ -156,11 +155,20 @@ pub(super) fn kept<'a>(services: impl Iterator<Item = &'a ServiceSpec>) -> usize
     most.unwrap_or(ServiceOptions::KEEP_VERSIONS_DEFAULT)
 }
 
-/// The versions to remove. Keeps the one in use, the `kept` newest others, and any that a service, the
-/// previous version of an update or a still wanted task of `users` refers to.
-pub(super) fn surplus<'a>(
+/// Whether two secrets, or two configs, are versions of each other.
+pub(crate) fn are_versions(view: &View, one: Key, other: Key) -> bool {
+    let line_of = |key| match key {
+        Key::Secret(id) => view.secret(id).map(|o| line(&o.meta, &o.spec.name, &o.spec.labels)),
+        Key::Config(id) => view.config(id).map(|o| line(&o.meta, &o.spec.name, &o.spec.labels)),
+        _ => None,
+    };
+    line_of(one).is_some_and(|line| line_of(other) == Some(line))
+}
+
+/// The versions to remove. Keeps the one in use, the `kept` newest others, and any that a live
+/// version of a service refers to.
+pub(super) fn surplus(
     view: &View,
-    users: impl Iterator<Item = &'a Service>,
     versions: &[Version],
     in_use: &str,
     kept: usize,
@@ -169,21 +177,19 @@ pub(super) fn surplus<'a>(
     if former.is_empty() {
         return Vec::new();
     }
-    let tasks = users.flat_map(|service| view.tasks_of(service.id));
-    let old = tasks.filter(|task| task.is_wanted()).filter_map(|task| view.spec_of(task));
-    let previous = view.services().filter_map(|service| {
-        // The record of an update that this request begins is not written yet.
-        let begins =
-            service.update_status.is_none() && !view.service_settings(service).stages.is_empty();
-        rollout::previous_spec(view, service).or(service.previous.as_ref().filter(|_| begins))
+    let specs = view.services().flat_map(|service| {
+        // The record of an update that this request begins is not written yet, and the version that
+        // it replaces may have no task.
+        let begins = service.update_status.is_none() && service.meta.version == view.version();
+        let live = live_versions(view, service).into_iter().map(|version| version.spec);
+        live.chain(service.previous.as_ref().filter(|_| begins))
     });
-    let specs = view.services().map(|service| &service.spec).chain(old).chain(previous);
     let used: BTreeSet<Key> = specs.flat_map(|spec| references(&spec.task.component)).collect();
     former.into_iter().filter(|version| !used.contains(&version.key)).cloned().collect()
 }
 
 /// All secrets and configs that a component refers to.
-pub(super) fn references(component: &ComponentSpec) -> impl Iterator<Item = Key> {
+pub(crate) fn references(component: &ComponentSpec) -> impl Iterator<Item = Key> {
     let secrets = component.secrets.iter().map(|reference| Key::Secret(reference.id));
     secrets.chain(component.configs.iter().map(|reference| Key::Config(reference.id)))
 }

@@ -19,7 +19,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     extension.devices = settings.devices.clone();
     extension.exposed_files = settings.exposed_files.clone();
     extension.llm = settings.llm.clone().map(Box::new);
-    if let Some(check) = &spec.task.component.healthcheck {
+    if let Some(check) = &settings.healthcheck {
         *extension.health_request = check.request();
     }
     extension.templates = super::templates::templates(view, task, spec).map(Box::new);
@@ -27,6 +27,7 @@ pub(super) fn item(view: &View, task: &Task) -> Option<Item> {
     *extension.storage = super::storage::grant(view, task, spec);
     extension.idle_stop_grace = super::finish::idle_stop_grace(view, task);
     extension.triggers = crate::triggers::grant(view, task).map(Box::new);
+    extension.reports_requests = crate::rollout::failed_requests::is_reported(view, task);
     let swarm = view.swarm_settings();
     extension.strict_imports = swarm.strict_imports;
     let workload = crate::rollout::workload(view, task);

@@ -45,7 +45,7 @@ pub fn grant(view: &View, task: &Task) -> Option<Grant> {
         },
         open_stdin: options.open_stdin,
         instance_reuse: options.instance_reuse,
-        health: component.healthcheck.as_ref().and_then(|check| check.resolve().ok().flatten()),
+        health: settings.healthcheck.as_ref().and_then(|check| check.resolve().ok().flatten()),
         stop_grace: super::finish::stop_grace(view, task, component),
         offline_secrets: current.as_ref().and_then(|current| current.options.offline_secrets),
         log: expander.log(),
@@ -173,8 +173,8 @@ impl Expander<'_> {
 
     fn dirs(&self, settings: &ServiceSettings) -> Vec<DirGrant> {
         let component = &self.spec.task.component;
-        let mut dirs = Vec::with_capacity(component.mounts.len() + 1);
-        for (mount, &size) in component.mounts.iter().zip(&settings.volume_sizes) {
+        let mut dirs = Vec::with_capacity(settings.mounts.len() + 1);
+        for (mount, size) in &settings.mounts {
             let Ok(path) = path::mount_point(&self.expand(&mount.target)) else { continue };
             let source = match &mount.kind {
                 MountKind::Volume { source: Some(source), .. } if !source.is_empty() => {
@@ -187,7 +187,7 @@ impl Expander<'_> {
             // A read-only task can still write to its in-memory directories.
             let is_memory = matches!(source, DirSource::Memory(_));
             let read_only = mount.read_only || (component.read_only && !is_memory);
-            dirs.push(DirGrant { path, source, read_only, size });
+            dirs.push(DirGrant { path, source, read_only, size: *size });
         }
         let has_own = dirs.iter().any(|dir| dir.path == SCRATCH_DIR);
         if !component.read_only && !has_own {

@@ -5,13 +5,16 @@ use skep_api::{
     Network, PortConfig, PortRoute, PublishMode, RoutedTask, Service, Sleeps, Task, TaskState,
 };
 
-use crate::standby;
 use crate::store::{ServiceSettings, View};
+use crate::{rollout, standby};
 
 /// The names of a network; none if it is gone.
 pub(super) fn names(view: &View, network: Id<Network>) -> Option<Item> {
     view.network(network)?;
-    let services = view.services_on(network).map(|service| named_service(view, service, network));
+    let named = |service| named_service(view, service, network);
+    let earlier = leaving(view, network).filter(|_| view.compat() == Compat::Skep).map(named);
+    let services =
+        view.services_on(network).map(named).chain(earlier.filter(|it| !it.tasks.is_empty()));
     Some(Item::Names(NameTable {
         network,
         balance: balance(view),
@@ -20,14 +23,18 @@ pub(super) fn names(view: &View, network: Id<Network>) -> Option<Item> {
     }))
 }
 
+/// The services that an update may be taking off a network. Their older tasks work there until they
+/// end.
+fn leaving(view: &View, network: Id<Network>) -> impl Iterator<Item = &Service> {
+    let unfinished = view.updating().chain(rollout::paused(view));
+    unfinished.filter(move |service| view.services_on(network).all(|on| on.id != service.id))
+}
+
 /// The tasks on a network that no name resolves to. They include those of lost nodes, because a
 /// partitioned node keeps running its tasks, and standby tasks, which such a node may start.
 fn callers(view: &View, network: Id<Network>) -> Vec<CallingTask> {
     let attached = view.services_on(network);
-    // An update may be taking a service off the network: its older tasks work there until they end.
-    let unfinished = view.updating().chain(crate::rollout::paused(view));
-    let leaving = unfinished.filter(|service| attached.clone().all(|on| on.id != service.id));
-    let unnamed = leaving.flat_map(|service| view.tasks_of(service.id));
+    let unnamed = leaving(view, network).flat_map(|service| view.tasks_of(service.id));
     let tasks = attached.clone().flat_map(|service| view.tasks_of(service.id));
     let is_live =
         |task: &&Task| task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
@@ -50,11 +57,16 @@ pub(super) fn ingress_routes(
     let ports = service.endpoint.ports.iter();
     let ports = ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
     ports.filter(move |port| is_selected(port)).map(move |port| {
-        let tasks = serving(view, service.id)
-            // A task of an older spec may not listen on that port.
-            .filter(|task| task.ports.contains(port))
-            .filter_map(routed)
-            .collect();
+        // A task of an older spec may not listen on that port.
+        let listening =
+            |port| serving(view, service.id).filter(move |task| task.ports.contains(port));
+        let earlier = || {
+            let mut ports = serving(view, service.id).flat_map(|task| &task.ports);
+            ports.find(|old| view.compat() == Compat::Skep && rollout::is_retargeted(old, port))
+        };
+        // The port keeps its earlier target until a task has the new one.
+        let port = listening(port).next().map(|_| port).or_else(earlier).unwrap_or(port);
+        let tasks = listening(port).filter_map(routed).collect();
         Item::Port(port_route(view, service, port, tasks))
     })
 }
@@ -66,7 +78,7 @@ pub(super) fn host_routes(view: &View, task: &Task) -> Vec<Item> {
     let tasks: Vec<_> =
         Some(task).filter(|task| serves(view, task)).and_then(routed).into_iter().collect();
     // An update may have changed what the service is, and not have reached this node.
-    let kind = crate::rollout::workload(view, task).map(|workload| workload.kind);
+    let kind = rollout::workload(view, task).map(|workload| workload.kind);
     let route =
         |port| Item::Port(PortRoute { kind, ..port_route(view, service, port, tasks.clone()) });
     ports.map(route).collect()
@@ -79,13 +91,18 @@ pub(super) fn port_route(
     tasks: Vec<RoutedTask>,
 ) -> PortRoute {
     let settings = view.service_settings(service);
+    // The new image may be unknown, or of another kind, while only the previous version serves.
+    let serving = tasks.iter().filter_map(|routed| view.task(routed.task));
+    let newest = rollout::previous_spec(view, service)
+        .and_then(|_| serving.max_by_key(|task| task.spec_version));
+    let workload = newest.map_or(service.workload.as_ref(), |task| rollout::workload(view, task));
     PortRoute {
         published: port.published,
         protocol: port.protocol,
         target: port.target,
         service: service.id,
         name: service.spec.name.clone(),
-        kind: service.workload.as_ref().map(|workload| workload.kind),
+        kind: workload.map(|workload| workload.kind),
         balance: balance(view),
         wait: settings.options.wait_for_task,
         proxy_protocol: settings.options.proxy_protocol,
@@ -110,13 +127,12 @@ fn balance(view: &View) -> Balance {
 }
 
 fn named_service(view: &View, service: &Service, network: Id<Network>) -> NamedService {
-    let attachment = service
-        .spec
-        .task
-        .networks
-        .iter()
-        .find(|attachment| attachment.target.parse() == Ok(network));
-    let aliases = attachment.into_iter().flat_map(|attachment| &attachment.aliases);
+    // The previous versions of other services may still use the previous aliases.
+    let previous = rollout::previous_spec(view, service).filter(|_| view.compat() == Compat::Skep);
+    let attachments =
+        [&service.spec].into_iter().chain(previous).flat_map(|spec| &spec.task.networks);
+    let aliases =
+        attachments.filter(|it| it.target.parse() == Ok(network)).flat_map(|it| &it.aliases);
     let mut names: Vec<_> = std::iter::once(&service.spec.name)
         .chain(aliases)
         .map(|name| name.to_lowercase())

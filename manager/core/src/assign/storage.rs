@@ -6,6 +6,7 @@ use skep_api::{Item, ServiceSpec, StorageGrant, Task, Tenant, Tombstones};
 
 use crate::store::View;
 use crate::tenant_data::{image_history, pinned_digest};
+use crate::volumes::claims::ScopedVolumes;
 
 /// The earlier images that a node may use as the base of a delta. It may have missed some updates.
 const PREVIOUS_IMAGES_MAX: usize = 3;
@@ -16,8 +17,12 @@ pub(super) fn grant(view: &View, task: &Task, spec: &ServiceSpec) -> StorageGran
     let stack = &service.meta.stack;
     let tenant = view.tenant_of_stack(stack);
     let owner = || tenant.map_or_else(|| stack.clone(), |tenant| tenant.volume_stack(stack));
-    grant.stack = (!stack.is_empty() && !component.mounts.is_empty()).then(owner);
+    let has_mounts = view.task_settings(task).is_some_and(|it| !it.mounts.is_empty());
+    grant.stack = (!stack.is_empty() && has_mounts).then(owner);
     grant.tenant = tenant.map(Tenant::storage);
+    grant.has_scoped_volumes = grant.stack.is_some()
+        && tenant.is_none()
+        && view.get::<ScopedVolumes>(&service.id.to_string()).is_some();
     let own = pinned_digest(&component.image);
     grant.is_image_shared =
         tenant.is_some() && view.shared_images().any(|image| Some(image.info.digest) == own);

@@ -9,10 +9,11 @@ use skep_api::{
 
 use super::{BackupSettings, LostNode};
 use crate::decide::constraint::Constraint;
+use crate::live::live_versions;
 use crate::rollout::Rollout;
 use crate::store::View;
 use crate::tenancy::tasks::policy_allows;
-use crate::tenant_data::{image_history, pinned_digest, previous_image};
+use crate::tenant_data::{image_history, live_digests};
 use crate::volumes::home::VolumeHome;
 use crate::volumes::inventory::NodeVolumes;
 
@@ -38,19 +39,33 @@ pub fn chosen_volumes(view: &View, node: &Node) -> Vec<ChosenVolume> {
     let running = BTreeSet::from_iter(view.tasks_on(node.id).map(|task| task.service));
     let mut chosen = BTreeMap::new();
     for service in view.services() {
-        let settings = view.service_settings(service);
-        for name in &settings.backup_volumes {
-            let Some(volume) = held.get(name) else { continue };
+        for name in live_choice(view, service) {
+            let Some(volume) = held.get(&name) else { continue };
             let exists = |id: &String| view.tenants().any(|tenant| tenant.id == *id);
             if volume.tenant.as_ref().is_none_or(exists)
                 && (running.contains(&service.id) || may_run_on(view, service, node))
             {
                 let (tenant, since) = (volume.tenant.clone(), service.meta.updated_at);
-                chosen.insert(name.clone(), ChosenVolume { name: name.clone(), tenant, since });
+                chosen.insert(name.clone(), ChosenVolume { name, tenant, since });
             }
         }
     }
     chosen.into_values().collect()
+}
+
+/// The volumes that any live version of a service chooses.
+fn live_choice(view: &View, service: &Service) -> BTreeSet<String> {
+    let current = view.service_settings(service);
+    let is_current = |name: String| current.backup_volumes.contains(&name);
+    // Finding the live versions reads every task, and this runs for every node.
+    let known = view.specs_of(service.id).chain(&service.previous);
+    if known.flat_map(|spec| volumes_of(spec)).all(is_current) {
+        return current.backup_volumes.iter().cloned().collect();
+    }
+    // An edit of the option alone replaces no task, and applies at once.
+    let live = live_versions(view, service).into_iter().map(|version| version.spec);
+    let earlier = live.filter(|spec| crate::rollout::replaces_tasks(spec, &service.spec));
+    earlier.chain([&service.spec]).flat_map(|spec| volumes_of(spec)).collect()
 }
 
 /// The images that are loaded, that tasks run, or that a service could roll back to. Each has the
@@ -58,11 +73,7 @@ pub fn chosen_volumes(view: &View, node: &Node) -> Vec<ChosenVolume> {
 pub fn images(view: &View) -> BTreeMap<Digest, Option<String>> {
     let listed = view.images().map(|image| (image.info.digest, &image.meta.stack));
     let of_services = view.services().flat_map(|service| {
-        let run = view.tasks_of(service.id).filter(|task| task.is_active());
-        let run = run.filter_map(|task| pinned_digest(&view.spec_of(task)?.task.component.image));
-        let all = BTreeSet::from_iter(
-            run.chain(image_history(service)).chain(previous_image(view, service)),
-        );
+        let all = [image_history(service), live_digests(view, service)].concat();
         all.into_iter().map(move |digest| (digest, &service.meta.stack))
     });
     let mut images = BTreeMap::new();
@@ -113,16 +124,22 @@ pub(super) fn mounted_volume<'a>(spec: &'a ServiceSpec, name: &str) -> Option<&'
     prefixed.as_deref().and_then(find).or_else(|| find(name))
 }
 
-pub(super) fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+/// The volumes that any live version of a service mounts.
+pub(super) fn live_volumes<'a>(view: &'a View, service: &'a Service) -> BTreeSet<&'a str> {
+    live_versions(view, service).into_iter().flat_map(|it| named_volumes(it.spec)).collect()
+}
+
+fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     spec.task.component.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => source.as_deref(),
         _ => None,
     })
 }
 
-/// Whether the service's constraints and its tenant's policy allow `node`.
+/// Whether the constraints of a live version and the tenant's policy allow `node`.
 pub(super) fn may_run_on(view: &View, service: &Service, node: &Node) -> bool {
     let holds = |text: &String| Constraint::parse(text).is_ok_and(|one| one.holds(node));
-    service.spec.task.placement.constraints.iter().all(holds)
+    let allows = |spec: &ServiceSpec| spec.task.placement.constraints.iter().all(holds);
+    (allows(&service.spec) || live_versions(view, service).iter().any(|it| allows(it.spec)))
         && view.tenant_of_service(service.id).is_none_or(|tenant| policy_allows(tenant, node))
 }

@@ -61,7 +61,7 @@ pub struct BackupSettings {
     pub original_retired: bool,
     /// When backups were enabled, in the swarm's time.
     pub enabled_at: Time,
-    /// The date of the last request for a backup of everything.
+    /// Identifies the last request for a backup of everything; see [`Self::request`].
     pub requested: Time,
 }
 
@@ -132,6 +132,12 @@ impl BackupSettings {
         now.since(last) >= self.interval() || (last < self.requested && self.requested <= now)
     }
 
+    /// Requests a backup of everything. The request is identified by its date, which is moved past
+    /// that of the previous one if the clock was set back.
+    pub fn request(&mut self, date: Time) {
+        self.requested = date.max(self.requested.after(Duration::from_nanos(1)));
+    }
+
     /// Admits these settings.
     pub fn admit_put(&self, view: &View) -> Result<Change> {
         if view.level() < LEVEL {
@@ -147,8 +153,8 @@ impl BackupSettings {
             let secret = view.find_secret(&id.to_string())?;
             // A failed update rolls back without an admission.
             let user = view.services().find(|service| {
-                let specs = [&service.spec].into_iter().chain(&service.previous);
-                specs.chain(crate::rollout::previous_spec(view, service)).any(|spec| uses(spec, id))
+                let live = crate::live::live_versions(view, service).into_iter();
+                live.map(|version| version.spec).chain(&service.previous).any(|spec| uses(spec, id))
             });
             let rival = match (user, secret.meta.stack.as_str()) {
                 (Some(service), _) => Some(format!("is used by service {}", service.spec.name)),

@@ -7,6 +7,7 @@
 
 pub(crate) mod affinity;
 pub(crate) mod autoscale;
+pub(crate) mod backlog;
 mod backoff;
 mod candidate;
 pub(crate) mod constraint;
@@ -28,9 +29,11 @@ mod order_fallback;
 mod outdated;
 mod place;
 pub(crate) mod prefetch;
+pub(crate) mod proof;
 mod rank;
 mod reap;
 mod rebalance;
+pub(crate) mod refresh;
 mod replicated;
 pub(crate) mod restart;
 mod role;
@@ -71,6 +74,7 @@ pub use self::update::{UpdateReason, UpdateWait, waits_for};
 use crate::calendar::expiry;
 use crate::change::Change;
 use crate::draft::Draft;
+use crate::routes::retention::{self, Author};
 use crate::store::View;
 use crate::{rollback_workload, rollout, tenancy, volumes};
 
@@ -143,9 +147,14 @@ pub fn decide_with(
     pass.jobs(&services, &nodes);
     // Again, because tasks that the restarts stopped are no longer in flight.
     pass.updates();
+    pass.step(refresh::reconcile);
     pass.step(|view, _, _| place::end(view));
     // After all steps that start or stop tasks, so that a node learns of both together.
     pass.step(|view, now, _| triggers::reconcile(view, now));
+    // Twice, because only the routes that result from a pruned record show whether it adds any.
+    if pass.step(|view, _, _| retention::reconcile(view, &services)) > 0 {
+        pass.step(|view, _, _| retention::reconcile(view, &services));
+    }
     let placed = pass.place();
     pass.reap();
     pass.draft.close(placed);
@@ -163,6 +172,7 @@ pub fn wake_at(view: &View) -> Option<(Time, &'static str)> {
         update::wake_at(view),
         nodes::wake_at(view),
         drain::wake_at(view),
+        refresh::wake_at(view),
         scale_to_zero::wake_at(view),
         autoscale::wake_at(view),
         schedule::wake_at(view),
@@ -233,7 +243,10 @@ impl Pass<'_> {
         };
         let was_held = is_held(&self.draft.view());
         let made = self.step(|view, now, ids| {
-            view.service(id).map_or_else(Vec::new, |s| update::reconcile(view, s, now, ids))
+            let Some(service) = view.service(id) else { return Vec::new() };
+            let mut changes = update::reconcile(view, service, now, ids);
+            retention::note(view, &mut changes, Author::Leader);
+            changes
         });
         if made >= update::STEP_SLOTS_MAX {
             self.left.updates.insert(id);
@@ -266,10 +279,11 @@ impl Pass<'_> {
         }
     }
 
-    /// Leaves the drains to the next pass, which sees whether the successors got nodes.
+    /// Leaves drains and rotations to the next pass, which sees whether the successors got nodes.
     fn leave_drains(&mut self) {
         if self.draft.len() > 0 {
             self.left.slots.extend(drain::slots(&self.draft.view()));
+            self.left.updates.extend(refresh::recorded(&self.draft.view()));
         }
     }
 
@@ -421,6 +435,7 @@ impl Pass<'_> {
         let view = self.draft.view();
         let allocation = endpoint::allocate_tasks(&view);
         let scheduled = place::schedule(&view, allocation, self.draft.now());
+        backlog::mark_relieved(&view, &scheduled.changes, &mut self.left);
         if !scheduled.changes.is_empty() {
             // The next pass sees which of their tasks got no node.
             self.left.updates.extend(view.updating().map(|service| service.id));

@@ -2,12 +2,13 @@
 //!
 //! | situation | result |
 //! |---|---|
-//! | a running task is replaced by one with another image digest | the new task is held beside it |
+//! | a running task is replaced by one with another image | the new task is held beside it |
 //! | the new task is prepared | the old task is told to stop; the new one starts after that |
 //! | the new task is rejected | the old task keeps running |
 //! | the old task stays on a node that is down | the new one is held until the node returns |
 //! | nothing can compile for the old task's node | the old task runs until that changes, or another node prepares the new one |
 //! | no node has room for the new task beside the old one | the old task is told to stop |
+//! | ... and the managers could not get the new image | the old task keeps running |
 //! | `--compat=swarm` | the old task is told to stop at once, unless nothing can compile for its node |
 
 use skep_api::{
@@ -18,6 +19,7 @@ use skep_api::{
 use super::filter::Filter;
 use super::place::verdicts;
 use super::{disconnect, is_up_to_date, restart};
+use crate::rollout;
 use crate::store::View;
 use crate::volumes::warning::waits_for_volume;
 
@@ -54,7 +56,7 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
     if task.node.is_some() || task.status.err.is_empty() {
         return task.status.state >= TaskState::Ready;
     }
-    if awaits_compiler(view, task, old) {
+    if lacks_code(view, task, old) {
         return false;
     }
     if task.status.state == TaskState::New {
@@ -73,9 +75,14 @@ pub(super) fn is_finished(view: &View, task: &Task, old: &Task) -> bool {
         && (is_bound || nodes.iter().all(|(_, filter)| filter.is_some()))
 }
 
-/// Whether stopping `old` would leave its slot empty, because its node cannot get the code of `task`
-/// and no other node can take it.
-pub(super) fn awaits_compiler(view: &View, task: &Task, old: &Task) -> bool {
+/// Whether stopping `old` would leave its slot empty: the managers found its image but not that of
+/// `task`, or its node cannot get the new code and no other node can take `task`.
+pub(super) fn lacks_code(view: &View, task: &Task, old: &Task) -> bool {
+    let is_resolved = |task: &Task| view.spec_of(task).is_some_and(|spec| digest(spec).is_some());
+    let is_described = |task: &Task| rollout::workload(view, task).is_some();
+    if is_resolved(old) && !is_described(task) && (is_described(old) || !is_resolved(task)) {
+        return true;
+    }
     if !view.spec_of(task).is_some_and(|spec| needs_missing_compiler(view, old, spec)) {
         return false;
     }
@@ -116,9 +123,14 @@ pub(super) fn preferred_node(view: &View, task: &Task) -> Option<Id<Node>> {
 
 /// Whether `spec` has another image than `old`, which is to be prepared before `old` stops.
 pub(super) fn changes_image(view: &View, old: &Task, spec: &ServiceSpec) -> bool {
-    let is_pinned_to_another =
-        digest(spec).is_some() && view.spec_of(old).is_some_and(|old| digest(old) != digest(spec));
-    (view.compat() == Compat::Skep && is_pinned_to_another)
+    #[cfg(feature = "planted-bugs")]
+    if crate::planted::is_planted(crate::planted::Bug::MissingImageStopsTask)
+        && digest(spec).is_none()
+    {
+        return false;
+    }
+    (view.compat() == Compat::Skep
+        && view.spec_of(old).is_some_and(|old| !is_same_image(old, spec)))
         || needs_missing_compiler(view, old, spec)
 }
 

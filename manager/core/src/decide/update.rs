@@ -4,6 +4,7 @@
 //! | situation | change |
 //! |---|---|
 //! | a spec was written and slots are out of date | UPDATING, with how many they are |
+//! | ... or none is, but its version has yet to run | the same |
 //! | the service waits for others ([`super::gate`]) | nothing until then |
 //! | ... and its migration failed ([`super::migration`]) | back to the spec before |
 //! | the service has stages | see [`super::stages`] |
@@ -15,14 +16,14 @@
 //! | more of the new tasks failed than may | paused, or back to the spec before |
 //! | ... and a tenant's quota or policy refuses the spec before | paused |
 //! | a rollback's tasks fail | paused, whatever its config says |
-//! | no slot is out of date, and the last new task was watched for long enough | COMPLETED |
+//! | no slot is out of date, and the last new task was watched for long enough | COMPLETED, once the version has run: see [`super::proof`] |
 //! | ... but a replica stays on a node that is down | it waits for the node: see [`super::disconnect`] |
 //! | paused, completed, or no update | nothing, until the spec is written |
 //!
 //! Nothing is remembered between two calls. What an update has still to do are the slots whose newest
 //! task is of another spec; what it has done are the tasks that it made; both are indexes of the
 //! store, so that a step costs what is in flight, and not what the service is. The slots that these
-//! miss are looked for once nothing is in flight: a start-first update may have left its failed task
+//! miss are looked for once no other is left: a start-first update may have left its failed task
 //! on top of an old one that still runs.
 //!
 //! While a slot has its new task it is left to [`super::restart`], whatever becomes of that task.
@@ -41,7 +42,8 @@ use skep_api::{
 use super::outdated::{Difference, Outdated};
 use super::update_progress::{Flights, Pace};
 use super::{
-    disconnect, gate, global, migration, order_fallback, prefetch, replicated, restart, stages,
+    disconnect, gate, global, migration, order_fallback, prefetch, proof, replicated, restart,
+    stages,
 };
 use crate::change::{Change, Key, Object};
 use crate::draft::{Making, new_task};
@@ -70,7 +72,7 @@ pub(crate) fn begin(view: &View, service: &Service, now: Time) -> Vec<Change> {
     }
     let slots = outdated_slots(view, service);
     let staged = Rollout::staged(view, service).map(|it| stages::message(view, service, it));
-    let is_due = slots > 0 || migrates || staged.is_some();
+    let is_due = slots > 0 || migrates || staged.is_some() || proof::is_owed(view, service);
     let status = UpdateStatus {
         state: UpdateState::Updating,
         started_at: now,
@@ -234,6 +236,10 @@ pub(super) enum Next {
 /// What the update of a service does next. If it waits until some moment, it does something else
 /// from that moment on, though nothing else may happen: who waits for it never waits in vain.
 fn next(view: &View, service: &Service, now: Time) -> Next {
+    super::refresh::hold_success(view, service, next_by_own_tasks(view, service, now))
+}
+
+fn next_by_own_tasks(view: &View, service: &Service, now: Time) -> Next {
     let Some(pace) = Pace::of(view, service) else { return Next::Nothing };
     if gate::is_closed(view, service) {
         return behind_gate(view, service);
@@ -265,28 +271,26 @@ fn next(view: &View, service: &Service, now: Time) -> Next {
     let work = work(view, service, &outdated, flights.farthest(), now, room.max(1) + due.len());
     due.extend(work.iter().copied().filter(|slot| !taken.contains(slot)).take(room));
     let until = if !due.is_empty() {
-        return Next::Replace(due, pace.order);
+        let retrial = proof::retrial(view, service, &pace, &flights, now);
+        return retrial.unwrap_or(Next::Replace(due, pace.order));
     } else if !work.is_empty() {
         let takes_over = flights.overtaken(now).any(|slot| is_due(&slot));
         let takeover = takes_over.then(|| flights.takeover_at(&pace, now)).flatten();
         takeover.into_iter().chain(flights.room_at(&pace, now)).min()
     } else if let Some(reason) = disconnected(view, service, &outdated) {
         return Next::Wait(UpdateWait { reason, until: flights.fails_at(&pace) });
-    } else if flights.is_over(&pace, now) {
+    } else {
         let missed = slots(view, service).filter(is_due);
         let missed: Vec<_> = missed.take(pace.parallelism.min(STEP_SLOTS_MAX)).collect();
-        return if missed.is_empty() { Next::Complete } else { Next::Replace(missed, pace.order) };
-    } else {
+        if missed.is_empty() {
+            return proof::conclude(view, service, &pace, &flights, now);
+        } else if flights.is_over(&pace, now) {
+            return Next::Replace(missed, pace.order);
+        }
         flights.over_at(&pace)
     };
-    let waited_for = flights.waited_for();
-    let reason = match (waited_for.clone().next(), busy) {
-        (Some(first), _) => UpdateReason::Tasks { first, more: waited_for.count() - 1 },
-        (None, 0) => UpdateReason::Monitor,
-        (None, _) => UpdateReason::Delay,
-    };
     let until = until.into_iter().chain(flights.fails_at(&pace)).min();
-    Next::Wait(UpdateWait { reason, until })
+    Next::Wait(UpdateWait { reason: flights.reason(now), until })
 }
 
 /// What an update does while the service waits for others.
@@ -318,9 +322,14 @@ fn work(
     limit: usize,
 ) -> Vec<Slot> {
     let mut found = Vec::new();
-    let mut version = SpecVersion(0);
-    while let Some((old, _)) = view.heads(service.id, (version, Slot::FIRST)).next() {
-        version = SpecVersion(old.0.saturating_add(1));
+    let next = |from: u64| Some(view.heads(service.id, (SpecVersion(from), Slot::FIRST)).next()?.0);
+    let mut versions =
+        Vec::from_iter(std::iter::successors(next(0), |it| next(it.0.checked_add(1)?)));
+    if let Some(record) = Rollout::of(view, service).filter(|_| proof::is_owed(view, service)) {
+        // An overtaken update may have broken its slots, so they go before those that still serve.
+        versions.sort_by_key(|version| *version <= record.previous());
+    }
+    for old in versions {
         let first = match outdated.difference(old) {
             Difference::Nothing => continue,
             Difference::Task => Slot::FIRST,
@@ -330,7 +339,7 @@ fn work(
         let slots = slots.map(|(_, slot)| slot);
         let due = slots.filter(|slot| is_work(view, service, outdated, *slot, now));
         found.extend(due.take(limit - found.len()));
-        if found.len() == limit || old == SpecVersion(u64::MAX) {
+        if found.len() == limit {
             break;
         }
     }
@@ -346,7 +355,8 @@ fn slots(view: &View, service: &Service) -> impl Iterator<Item = Slot> {
 }
 
 /// Whether a slot is to get a new task from an update: all its wanted tasks are out of date, or it
-/// has none and its newest one gave up and is. A slot gets one from each update.
+/// has none and its newest one gave up and is. A slot gets one from each update, and another if its
+/// node went down before that one could take over.
 fn is_work(view: &View, service: &Service, outdated: &Outdated<'_>, slot: Slot, now: Time) -> bool {
     let mut tasks = view.tasks_in(service.id, slot);
     let mut wanted = tasks.clone().filter(|task| task.is_wanted()).peekable();
@@ -359,7 +369,15 @@ fn is_work(view: &View, service: &Service, outdated: &Outdated<'_>, slot: Slot, 
                 && !restart::is_restarted(view, newest, now)
         })
     };
-    needs && !tasks.any(|task| is_made_by(service, task)) && global::is_open(view, service, slot)
+    let was_interrupted = || {
+        slot.node().is_some()
+            && view.newest_in(service.id, slot).is_some_and(|newest| {
+                !newest.is_wanted() && restart::fate(newest) == restart::Fate::Moved
+            })
+    };
+    needs
+        && (!tasks.any(|task| is_made_by(service, task)) || was_interrupted())
+        && global::is_open(view, service, slot)
 }
 
 /// The nodes of the out-of-date tasks among these that an update which is over left as they are, and
@@ -494,7 +512,7 @@ fn stop(
 ) -> Vec<Change> {
     let is_update = status.state == UpdateState::Updating;
     if let (true, UpdateFailureAction::Rollback, Some(previous)) =
-        (is_update, action, &service.previous)
+        (is_update, action, &rollout::rollback_target(view, service))
     {
         let mut back = revise(view, service, Arc::clone(previous));
         // There is nothing to go back to from here: doing it again would be an update.
@@ -523,8 +541,16 @@ fn stop(
     vec![with_status(service, UpdateStatus { state, message, ..status.clone() })]
 }
 
-/// A tenant's previous spec may no longer fit its quotas and policy.
+/// Another service may have taken a port of the previous spec, and a tenant's may no longer fit its
+/// quotas and policy.
 fn admit_rollback(view: &View, service: &Service, changes: &[Change]) -> skep_api::Result<()> {
+    for change in changes {
+        if let Change::Update(Object::Service(back)) = change
+            && back.spec.endpoint != service.spec.endpoint
+        {
+            crate::admit::check_conflicts(view, back.id, &back.spec)?;
+        }
+    }
     if view.tenant_of_stack(&service.meta.stack).is_none() {
         return Ok(());
     }

@@ -175,7 +175,7 @@ fn a_held_task_says_that_the_one_before_it_is_to_stop() {
         "node n1
          svc web image=web:1
          run
-         update web image=web:2
+         update web force=1
          decide
          wait 10",
         expect![[r#"

@@ -14,14 +14,17 @@
 use std::sync::Arc;
 
 use skep_api::{
-    Error, ErrorKind, Id, Origin, Result, RolloutStage, Service, ServiceOption, ServiceSpec,
-    SpecVersion, Time, UpdateFailureAction, UpdateState, UpdateStatus,
+    Compat, Error, ErrorKind, Id, Origin, Result, RolloutStage, Service, ServiceOption,
+    ServiceSpec, SpecVersion, Time, UpdateFailureAction, UpdateState, UpdateStatus,
 };
 
 use super::{KeptWorkload, Rollout, previous_spec, restored_workload, state};
 use crate::change::{Change, Object};
 use crate::decide::constraint::Constraint;
-use crate::decide::{stages, tasks_differ};
+use crate::decide::{Outdated, gate, is_failure, stages, tasks_differ};
+use crate::live::rotation;
+use crate::routes::retention::{self, Author};
+use crate::routes::rollback::with_edits;
 use crate::store::{View, not_found};
 
 /// Which stages a promotion may leave.
@@ -43,6 +46,7 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
         if next.workload.is_none() {
             next.workload = restored_workload(view, stored, &next.spec);
         }
+        let rotation = rotation::overtaken(view, stored, next);
         let key = next.id.to_string();
         let is_stored = |record: &Rollout| {
             view.get::<Rollout>(&key) == Some(record)
@@ -50,14 +54,16 @@ pub fn note_rollouts(view: &View, changes: &mut Vec<Change>) {
         };
         // A large request spans several entries, and no cut may leave an update without its record.
         let (at, change) = match record(view, stored, next) {
-            Some(record) if is_stored(&record) => continue,
+            Some(record) if is_stored(&record) => (index, None),
             Some(record) => (index, Some(record.put(view, next))),
             None => (index + 1, view.remove_record::<Rollout>(&key)),
         };
+        changes.splice(index + 1..index + 1, rotation);
         if let Some(change) = change.filter(|change| view.can_store(change)) {
             changes.insert(at, change);
         }
     }
+    retention::note(view, changes, Author::User);
 }
 
 /// Admits opening the next stage. In the last stage, a forced promotion accepts the failures.
@@ -131,15 +137,38 @@ pub(crate) fn spec_to_restore(view: &View, service: &Service) -> Option<Arc<Serv
     last.or_else(|| Some(Arc::new(ServiceSpec { mode: service.spec.mode, ..(**kept).clone() })))
 }
 
-/// What a rollback returns to after `next` is written, if that is during a roll-out with stages. A
-/// rollback has no stages, so it must not lead to a version that has not passed them.
+/// The spec to which a failed update returns. Swarm takes the spec before the last write, which
+/// after scaling or a second attempt is a failing one.
+pub(crate) fn rollback_target(view: &View, service: &Service) -> Option<Arc<ServiceSpec>> {
+    let skips_attempts = view.compat() == Compat::Skep && !gate::holds_update(view, service);
+    let restored = spec_to_restore(view, service).filter(|_| skips_attempts);
+    let target = restored.or_else(|| service.previous.clone())?;
+    Some(Arc::new(with_edits(view, service, &crate::live::with_current_login(service, &target))))
+}
+
+/// Whether an update that is not over has paused, or a task of its version has failed.
+pub(crate) fn has_failed(view: &View, service: &Service) -> bool {
+    let outdated = Outdated::new(view, service);
+    Rollout::of(view, service).is_some_and(|record| {
+        let mut new = view.tasks_of(service.id).filter(|task| record.is_new(&outdated, task));
+        state(service) == Some(UpdateState::Paused) || new.any(|task| is_failure(view, task))
+    })
+}
+
+/// What a rollback returns to after `next` is written during a roll-out, unless that is the replaced
+/// spec. It must not lead to a version that has failed, or that has not passed its stages.
 pub(crate) fn previous_after_write(
     view: &View,
     service: &Service,
     next: &ServiceSpec,
 ) -> Option<Arc<ServiceSpec>> {
-    let is_staged = (has_stages(&service.spec) || has_stages(next)) && !is_rolling_back(service);
-    let mut spec = spec_to_restore(view, service).filter(|_| is_staged)?;
+    let mut spec = spec_to_restore(view, service).filter(|_| !is_rolling_back(service))?;
+    let replaces_failure = || {
+        view.compat() == Compat::Skep && replaces_tasks(&spec, next) && has_failed(view, service)
+    };
+    if !has_stages(&service.spec) && !has_stages(next) && !replaces_failure() {
+        return None;
+    }
     if next.mode != service.spec.mode && next.task == service.spec.task {
         Arc::make_mut(&mut spec).mode = next.mode;
     }
@@ -158,7 +187,7 @@ pub(crate) fn needs_stages(view: &View, service: &Service, spec: &ServiceSpec) -
 }
 
 /// The record of such a service names the version that the user has rejected.
-fn is_rolling_back(service: &Service) -> bool {
+pub(crate) fn is_rolling_back(service: &Service) -> bool {
     state(service) == Some(UpdateState::RollbackStarted)
 }
 
@@ -192,7 +221,7 @@ fn record(view: &View, stored: &Service, next: &Service) -> Option<Rollout> {
     })
 }
 
-fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub(crate) fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     tasks_differ(old, new) || ServiceOption::replaces_tasks(&old.labels, &new.labels)
 }
 

@@ -9,12 +9,14 @@
 //! | has stages or is paused, and has not reached the slot | the previous version |
 //! | ... and has reached the slot | the new version |
 //! | is paused, and the slot lost its node before the new version ran well | the previous version |
+//! | is paused, the node rejected the new version, and the slot has no other task | the previous version |
 //! | may only use the nodes of its stages, and none of those can take a replica | the previous version |
 //! | has opened its last stage, and the slot is a new replica | the new version |
 //!
 //! [`crate::decide::stages`] decides which slots an update with stages reaches.
 
 mod admit;
+pub(crate) mod failed_requests;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -29,7 +31,11 @@ use skep_api::{
 };
 
 pub use self::admit::{Promotion, admit_promote_rollout, note_rollouts};
-pub(crate) use self::admit::{check_stages, needs_stages, previous_after_write, spec_to_restore};
+pub(crate) use self::admit::{
+    check_stages, has_failed, is_rolling_back, needs_stages, previous_after_write, replaces_tasks,
+    rollback_target, spec_to_restore,
+};
+use self::failed_requests::RequestFindings;
 pub use self::status::{RolloutFailure, RolloutStatus, RolloutVersion, rollout_status};
 use crate::change::{Change, Object};
 use crate::decide::constraint::{Constraint, all_hold};
@@ -60,6 +66,9 @@ pub(crate) struct Rollout {
     pub(crate) halted: Option<String>,
     /// The slots whose failures an earlier stage or a forced promotion tolerated.
     accepted: BTreeSet<String>,
+    /// Empty below feature level 7.
+    #[serde(default, skip_serializing_if = "RequestFindings::is_empty")]
+    pub(crate) requests: RequestFindings,
 }
 
 impl Record for Rollout {
@@ -119,7 +128,7 @@ impl Rollout {
         }
         Self::staged(view, service).or_else(|| {
             let record = Self::of(view, service).filter(|_| view.compat() == Compat::Skep)?;
-            // As in Swarm, these could be removed while the update was in progress.
+            // Earlier releases allowed removing these while the update was in progress.
             let spec = view.spec(service.id, record.previous())?;
             let component = &spec.task.component;
             let is_whole = component.secrets.iter().all(|it| view.secret(it.id).is_some())
@@ -173,6 +182,7 @@ impl Rollout {
             passed: false,
             halted: None,
             accepted,
+            requests: self.requests.for_next_stage(),
             ..self.clone()
         }
     }
@@ -197,6 +207,9 @@ pub(crate) fn fallback(
         None => {
             let is_last_stage = record.stage + 1 == view.service_settings(service).stages.len();
             is_halted || !is_replica || !is_last_stage || last.is_some()
+        }
+        Some(last) if fate(last) == Fate::Rejected => {
+            is_halted && !view.tasks_in(service.id, slot).any(Task::is_active)
         }
         Some(last) if fate(last) != Fate::Moved => false,
         Some(last) => {
@@ -246,9 +259,10 @@ pub(crate) fn has_no_version(view: &View, service: &Service, node: &Node) -> boo
         && fallback(view, service, slot, view.newest_in(service.id, slot)).is_some()
 }
 
-/// Whether only the new constraints or serial ports exclude a node, and the update has stages left.
+/// Whether only the new constraints or serial ports exclude a node, and the update has paused or
+/// has stages left.
 pub(crate) fn keeps_node(view: &View, service: &Service, node: &Node) -> bool {
-    Rollout::staged(view, service).is_some_and(|record| record.suited(view, service, node))
+    Rollout::holding(view, service).is_some_and(|record| record.suited(view, service, node))
 }
 
 /// The record of the update whose previous version `task` has. Its tasks may have an earlier spec
@@ -293,10 +307,17 @@ pub(crate) fn own_ports(view: &View, service: &Service, task: &Task) -> Option<V
         PublishMode::Host => Some(port.clone()),
         PublishMode::Ingress => {
             let mut current = service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
-            current.find(|(stated, _)| *stated == port).map(|(_, given)| given.clone())
+            let (_, given) =
+                current.find(|(stated, _)| *stated == port || is_retargeted(port, stated))?;
+            Some(PortConfig { target: port.target, ..given.clone() })
         }
     };
     is_previous(view, task).then(|| spec.endpoint.ports.iter().filter_map(given).collect())
+}
+
+/// Whether two ports have the same published number, and differ at most in their targets.
+pub(crate) fn is_retargeted(old: &PortConfig, new: &PortConfig) -> bool {
+    old.published != 0 && PortConfig { target: new.target, ..old.clone() } == *new
 }
 
 /// The constraints of which the node of a replica with the new version must meet one. `None` once

@@ -308,6 +308,9 @@ impl Tables {
         // `ApplyError` is exhaustive and released, so it cannot gain a variant for this.
         let key = Key::Config(config.id);
         let decoded = Decoded::new(config).map_err(|_| ApplyError::Missing { key })?;
+        if let Some(Decoded::Rotation(rotation)) = &decoded {
+            self.rotate_specs(config, rotation);
+        }
         self.put_config(Arc::new(Config { meta, ..config.clone() }), decoded);
         Ok(())
     }
@@ -390,7 +393,9 @@ impl Tables {
             self.release_spec(before.id, before.spec_version);
         }
         self.index.add_service(&service, &shared.settings);
+        let id = service.id;
         self.services.put(Arc::new(service));
+        self.index_routes(id);
     }
 
     /// Stores and indexes a node.

@@ -30,7 +30,9 @@ pub use self::shell::{PrunedService, ReadmissionApproval};
 use super::{Tables, View};
 use crate::calendar::Calendar;
 use crate::change::{Change, Key, Object};
+use crate::live::rotation::{Rotation, rotated};
 use crate::rollout::Rollout;
+use crate::routes::retention::RetainedRoutes;
 
 /// The feature level from which a swarm stores records and its nodes read extensions.
 pub const RECORDS_LEVEL: u32 = 4;
@@ -185,6 +187,7 @@ impl Tables {
             }
             self.decoded.insert(key, decoded);
         }
+        self.index_record(&config);
         self.drop_if_unused(pinned);
     }
 
@@ -194,6 +197,7 @@ impl Tables {
             let removed = self.records.remove(id)?;
             let pinned = self.spec_pinned_by(&removed);
             self.remove_decoded(&removed);
+            self.index_record(&removed);
             self.drop_if_unused(pinned);
             Some(removed)
         })
@@ -226,10 +230,34 @@ impl Tables {
         }
     }
 
+    /// Applies a rotation to the earlier specs that it names. Their settings and the indexes do not
+    /// depend on the versions of secrets and configs.
+    pub(super) fn rotate_specs(&mut self, record: &Config, rotation: &Rotation) {
+        let service =
+            key_of::<Rotation>(record).and_then(|key| self.services.get(key.parse().ok()?));
+        let Some((id, current)) = service.map(|it| (it.id, it.spec_version.0)) else { return };
+        for version in rotation.versions.range(..current) {
+            if let Some(shared) = self.specs.get_mut(&(id, SpecVersion(*version))) {
+                shared.spec = Arc::new(rotated(&shared.spec, &rotation.replacements));
+            }
+        }
+    }
+
     /// The spec that the stored version of `record` keeps.
     fn spec_pinned_by(&self, record: &Config) -> Option<(Id<Service>, SpecVersion)> {
         let service = key_of::<Rollout>(record)?.parse().ok()?;
         Some((service, self.pinned_spec(service)?))
+    }
+
+    pub(super) fn retained_routes(&self, service: Id<Service>) -> Option<&RetainedRoutes> {
+        RetainedRoutes::all(&self.decoded).next()?;
+        RetainedRoutes::get(&self.decoded, &service.to_string()).map(Arc::as_ref)
+    }
+
+    fn index_record(&mut self, record: &Config) {
+        if let Some(service) = key_of::<RetainedRoutes>(record).and_then(|key| key.parse().ok()) {
+            self.index_routes(service);
+        }
     }
 
     fn remove_decoded(&mut self, record: &Config) {

@@ -36,8 +36,10 @@ pub(crate) struct ServiceSettings {
     pub(crate) llm: Option<LlmEndpoint>,
     /// The declared stores, by label.
     pub(crate) stores: BTreeMap<String, StoreSpec>,
-    /// The size limit of each mount, in the spec's order.
-    pub(crate) volume_sizes: Vec<Option<Bytes>>,
+    /// The mounts of the spec and of its image, each with its size limit.
+    pub(crate) mounts: Vec<(Mount, Option<Bytes>)>,
+    /// The spec's health check, completed by its image's.
+    pub(crate) healthcheck: Option<skep_api::Healthcheck>,
     /// The full names of the volumes that are backed up.
     pub(crate) backup_volumes: Vec<String>,
     pub(crate) autoscale: Option<Autoscale>,
@@ -67,6 +69,7 @@ pub(crate) struct ServiceSettings {
 impl ServiceSettings {
     pub(crate) fn parse(spec: &ServiceSpec) -> Self {
         let labels = &spec.labels;
+        let component = crate::ImageDefaults::applied(&spec.task.component);
         let task_options =
             ServiceOption::ALL.iter().filter(|option| option.change == OptionChange::ReplacesTasks);
         Self {
@@ -87,7 +90,8 @@ impl ServiceSettings {
                 .unwrap_or_default(),
             llm: labels.get(LlmEndpoint::LABEL).and_then(|text| LlmEndpoint::parse(text).ok()),
             stores: StoreSpec::declared(labels),
-            volume_sizes: spec.task.component.mounts.iter().map(volume_size).collect(),
+            mounts: component.mounts.iter().map(|it| (it.clone(), volume_size(it))).collect(),
+            healthcheck: component.healthcheck.clone(),
             backup_volumes: crate::backup::volumes_of(spec),
             autoscale: spec.autoscale(),
             scale_to_zero: spec.scale_to_zero(),

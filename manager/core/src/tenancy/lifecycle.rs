@@ -122,10 +122,10 @@ pub(crate) fn check_shared_settings(settings: &BTreeMap<String, String>, date: T
 pub fn admit_remove_tenant(view: &View, tenant: &Tenant) -> Result<Vec<Change>> {
     let owned = view.owned_by(|stack| tenant.stacks.contains(stack));
     for service in view.services().filter(|o| !tenant.stacks.contains(&o.meta.stack)) {
-        let component = &service.spec.task.component;
-        let mut used = (networks(&service.spec).map(Key::Network))
-            .chain(component.secrets.iter().map(|of| Key::Secret(of.id)))
-            .chain(component.configs.iter().map(|of| Key::Config(of.id)));
+        let mut used = crate::live::live_versions(view, service).into_iter().flat_map(|version| {
+            let files = crate::admit::version::references(&version.spec.task.component);
+            networks(version.spec).map(Key::Network).chain(files)
+        });
         if let Some(key) = used.find(|key| owned.contains(key)) {
             let (kind, name, user) = (key.parts().0, view.name_of(key), &service.spec.name);
             return Err(refused(format!("{kind} {name} is in use by service {user}"))

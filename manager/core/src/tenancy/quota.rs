@@ -123,7 +123,10 @@ fn service_cost<'a>(
     if let Mode::ReplicatedJob { total_completions, .. } = spec.mode {
         cost.push((Quota::JobCompletions, total_completions));
     }
-    for mount in &spec.task.component.mounts {
+    let component = &spec.task.component;
+    let of_image = component.mounts.len()..crate::ImageDefaults::applied(component).mounts.len();
+    cost.extend(of_image.map(|_| (Quota::Volumes, tasks)));
+    for mount in &component.mounts {
         if let MountKind::Volume { source, .. } = &mount.kind {
             let shared = source.as_deref().filter(|name| !name.is_empty() && !name.contains("{{"));
             cost.push((Quota::Volumes, shared.map_or(tasks, |name| volumes.insert(name).into())));

@@ -41,12 +41,12 @@ fn an_update_takes_over_from_one_that_is_under_way() {
         "node n1
          svc web replicas=3
          run
-         update web image=web:2
+         update web force=1
          decide
          state web.1/a shutdown
          state web.1 running
          decide
-         update web image=web:3
+         update web force=2
          decide
          show
          status web
@@ -83,9 +83,9 @@ fn specs_written_in_quick_succession_take_no_more_slots_down_than_may_be() {
     let script = "node n1
          svc web replicas=3
          run
-         update web image=web:2
+         update web force=1
          decide
-         update web image=web:3
+         update web force=2
          decide
          update web label=x
          decide
@@ -164,6 +164,8 @@ fn a_label_that_changes_amid_an_update_leaves_the_old_task_until_the_new_one_run
          show
          status web
          run
+         wait 5
+         run
          show
          status web",
         expect![[r#"
@@ -185,7 +187,7 @@ fn an_update_begins_with_the_spec_that_was_written_and_never_with_a_restart() {
         "node n1
          svc web update.order=start-first
          run
-         update web image=web:2
+         update web force=1
          decide
          state web.1 rejected
          decide
@@ -198,8 +200,8 @@ fn an_update_begins_with_the_spec_that_was_written_and_never_with_a_restart() {
          status web
          show",
         expect![[r#"
-            web: completed 1 "update completed"
-            web: completed 1 "update completed"
+            web: updating 1 "update in progress", waiting for task web.1/c to run for 660.0
+            web: paused 1 "update paused due to failure or early termination of task web.1/c"
             web.1 running n1
             web.1 rejected n1 desired=shutdown
             web.1 failed n1 desired=shutdown
@@ -248,7 +250,7 @@ fn scaling_down_amid_an_update_ends_no_more_than_it_must() {
         "node n1
          svc web replicas=4
          run
-         update web image=web:2
+         update web force=1
          decide
          update web replicas=2
          decide
@@ -409,7 +411,7 @@ fn a_global_service_is_updated_at_the_same_pace_but_for_paused_nodes() {
          svc all mode=global
          run
          node n3 pause
-         update all image=web:2
+         update all force=1
          decide
          show
          status all
@@ -473,7 +475,7 @@ fn a_task_whose_constraint_was_lifted_is_not_held_to_it_amid_the_next_update() {
          run
          node n1 label.zone=b
          run
-         update web image=web:2
+         update web force=1
          decide
          lead
          decide
@@ -510,7 +512,7 @@ fn an_old_task_stays_where_it_may_not_be_until_its_successor_runs() {
             web.1 running n1
             web.1 pending - "no suitable node (scheduling constraints not satisfied on 1 node)"
             --
-            web: completed 1 "update completed"
+            web: updating 1 "update in progress", waiting for task web.1/b to run
             web.1 shutdown n1 desired=shutdown
             web.1 running n2
             --

@@ -12,7 +12,7 @@ fn behaviour_23_an_update_leaves_a_paused_node_out_and_the_node_follows_once_it_
          svc web mode=global update.monitor=0
          run
          node n1 pause
-         update web image=web:2
+         update web force=1
          run
          status web
          show
@@ -51,7 +51,7 @@ fn an_update_of_a_global_service_takes_one_node_after_the_other() {
          node n3
          svc web mode=global update.delay=10
          run
-         update web image=web:2
+         update web force=1
          decide
          show
          run

@@ -84,7 +84,7 @@ fn behaviour_46_a_task_that_still_runs_is_not_trimmed() {
          node n1
          svc web
          run
-         update web image=web:2
+         update web force=1
          decide
          show",
         expect![[r#"

@@ -11,7 +11,7 @@ fn behaviour_32_an_update_takes_so_many_slots_at_once_and_says_how_it_goes() {
          svc web replicas=5 update.parallelism=2 update.monitor=3
          run
          status web
-         update web image=web:2
+         update web force=1
          decide
          show
          status web
@@ -216,7 +216,7 @@ fn behaviour_36_continue_goes_on_though_every_task_fails() {
         "node n1
          svc web replicas=2 restart=none update.action=continue
          run
-         update web image=bad:1
+         update web force=0
          decide
          state web.1/a shutdown
          state web.1 rejected \"no such image\"
@@ -241,8 +241,8 @@ fn behaviour_36_continue_goes_on_though_every_task_fails() {
             web.2 shutdown n1 desired=shutdown
             web.2 rejected n1 desired=shutdown "no such image"
             --
-            web: updating 2 "update in progress", watching the new tasks for failures for 5.0
-            web: completed 2 "update completed"
+            web: paused 2 "update paused due to failure or early termination of task web.2/b"
+            web: paused 2 "update paused due to failure or early termination of task web.2/b"
         "#]],
     );
 }

@@ -10,7 +10,7 @@ fn behaviour_19_a_failing_update_goes_back_by_itself() {
         "node n1
          svc web replicas=3 delay=0 update.action=rollback rollback.parallelism=0
          run
-         update web image=bad:1
+         update web force=0
          decide
          state web.1/a shutdown
          state web.1 failed \"task: non-zero exit (1)\"
@@ -23,7 +23,7 @@ fn behaviour_19_a_failing_update_goes_back_by_itself() {
          show
          status web
          rollback web
-         update web image=web:2
+         update web force=1
          run
          wait 5
          run
@@ -55,7 +55,7 @@ fn behaviour_19_a_user_goes_back_and_forth() {
         "node n1
          svc web replicas=2 update.parallelism=0 rollback.parallelism=1
          run
-         update web image=web:2
+         update web force=1
          run
          wait 5
          run
@@ -144,7 +144,7 @@ fn a_service_goes_back_to_any_spec_that_it_kept() {
         expect![[r#"
             web: web:2 web:3 web:4 web:5, before: web:4
             web: web:3 web:4 web:5 web:2, before: web:5
-            NotFound: service web has no spec of version 4711: it has 9, 16, 23
+            NotFound: service web has no spec of version 4711: it has 9, 18, 27
             web: rollback_started 1 "manually requested rollback", watching the new tasks for failures for 5.0
         "#]],
     );

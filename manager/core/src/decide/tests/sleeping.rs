@@ -136,6 +136,8 @@ fn who_writes_a_sleeping_service_sees_whether_it_runs() {
          update web image=web:2
          run
          show
+         wait 5
+         run
          status web
          wait 65
          run
@@ -151,7 +153,7 @@ fn who_writes_a_sleeping_service_sees_whether_it_runs() {
             --
             web.1 running n1
             --
-            web: no update
+            web: completed 0 "update completed"
             web.1 running n1
             web.2 running n1
             web.3 running n1
@@ -166,7 +168,7 @@ fn who_writes_a_sleeping_service_sees_whether_it_runs() {
 fn a_service_does_not_sleep_before_its_tasks_run_nor_in_an_update() {
     let mut swarm = swarm("svc web label=skep.scale_to_zero:idle=60s update.delay=100");
     swarm.expect(
-        "update web image=web:2
+        "update web force=1
          run
          wait 90
          run
@@ -175,7 +177,7 @@ fn a_service_does_not_sleep_before_its_tasks_run_nor_in_an_update() {
          run
          status web
          wake
-         update web image=web:3
+         update web force=2
          decide
          wait 300
          decide

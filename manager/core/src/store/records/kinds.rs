@@ -14,13 +14,16 @@ use crate::backup::{BackupSettings, LostNode, Rebuild};
 use crate::calendar::{Calendar, Expired};
 use crate::certificates::{AcmeAccount, DnsChallenge, LocalCa, Renewal, Retired};
 use crate::hosting::{Invitation, SharedImages, StackExpiry, Starter, TenantTemplate};
+use crate::live::rotation::Rotation;
 use crate::replication::AwaitingReplication;
 use crate::rollback_workload::RollbackWorkload;
 use crate::rollout::Rollout;
+use crate::routes::retention::RetainedRoutes;
 use crate::standby::Standby;
 use crate::store::Map;
 use crate::stores::{StoreCopy, StoreDisk, StoreSurvey};
 use crate::triggers::{ServiceTriggers, TriggerStatus};
+use crate::volumes::claims::ScopedVolumes;
 use crate::volumes::home::VolumeHome;
 use crate::volumes::inventory::NodeVolumes;
 use crate::volumes::warning::VolumeWarning;
@@ -47,6 +50,8 @@ pub(crate) enum Recompute {
     Standbys,
     /// The parts with the tasks of the service whose triggers the record describes.
     Triggers,
+    /// The parts with the routes and tasks of the services that have such a record.
+    Routes,
     /// The part that each node has to itself.
     NodeParts,
     Everything,
@@ -153,10 +158,13 @@ record_kinds! {
     pruned_services: PrunedService => Nothing, Nothing, 4;
     rebuilds: Rebuild => Nothing, NodeParts, 6;
     renewals: Renewal => Nothing, Nothing, 4;
+    retained_routes: RetainedRoutes => Nothing, Routes, 7;
     retired_certificates: Retired => Nothing, Nothing, 4;
     rollback_workloads: RollbackWorkload => Nothing, Nothing, 6;
     rollouts: Rollout => Nothing, Nothing, 6;
+    rotations: Rotation => Nothing, Everything, 7;
     schedules: ScheduleStatus => KeyedService, Nothing, 4;
+    scoped_volumes: ScopedVolumes => Nothing, NodeParts, 7;
     settings: SwarmSettings => TenantRoutes, Everything, 4;
     shared_images: SharedImages => Nothing, Everything, 6;
     stack_expiries: StackExpiry => Nothing, Nothing, 6;

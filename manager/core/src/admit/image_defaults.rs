@@ -1,0 +1,199 @@
+//! The `HEALTHCHECK` and `VOLUME` of an image, as part of the version that runs it.
+//!
+//! | the service | result |
+//! |---|---|
+//! | has no health check | the image's applies |
+//! | leaves out the test, an interval or the retries | the image supplies those |
+//! | mounts nothing at a `VOLUME` | each task gets an anonymous volume there |
+//! | cannot use one of them | the deploy warns, and the rest apply |
+//!
+//! They are stored beside the user's settings, in a task label that the API does not show. So they
+//! return with a rollback, and the next image's defaults replace them.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use skep_api::{
+    ComponentSpec, Healthcheck, Mount, MountKind, Probe, Result, ServiceSpec, WorkloadKind, excerpt,
+};
+
+use super::{limits, reference, spec};
+use crate::path;
+use crate::store::View;
+
+/// The feature level at which all managers apply the label.
+const LEVEL: u32 = 7;
+
+/// The settings of an image that managers apply.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ImageDefaults {
+    /// Its `HEALTHCHECK`; the default value if it has none.
+    #[serde(with = "StoredHealthcheck")]
+    pub healthcheck: Healthcheck,
+    /// The path of each `VOLUME`.
+    pub volumes: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Healthcheck")]
+struct StoredHealthcheck {
+    test: Vec<String>,
+    interval: Duration,
+    timeout: Duration,
+    retries: u32,
+    start_period: Duration,
+    start_interval: Duration,
+}
+
+impl ImageDefaults {
+    /// The task label that holds them. Only managers write it.
+    pub const LABEL: &str = "skep.image_defaults";
+
+    /// Stores in `spec` the defaults that can apply to it. Returns why the others cannot.
+    pub fn store(self, view: &View, kind: WorkloadKind, spec: &mut ServiceSpec) -> Vec<String> {
+        let (mut usable, mut reasons) = (Self::default(), Vec::new());
+        let mut add = |what: String, change: &dyn Fn(&mut Self)| {
+            let mut next = usable.clone();
+            change(&mut next);
+            match next.check(kind, spec) {
+                _ if next == usable => {}
+                Ok(()) if view.level() >= LEVEL => usable = next,
+                Ok(()) => reasons.push(format!(
+                    "{what} needs feature level {LEVEL}; upgrade all managers and deploy again"
+                )),
+                Err(error) => reasons.push(format!("{what} does not apply: {}", error.message)),
+            }
+        };
+        add("HEALTHCHECK".to_owned(), &|next| next.healthcheck = self.healthcheck.clone());
+        for volume in &self.volumes {
+            add(format!("VOLUME {}", excerpt(volume)), &|next| next.volumes.push(volume.clone()));
+        }
+        if usable != Self::default() {
+            usable.put(&mut spec.task.component);
+        }
+        reasons
+    }
+
+    /// `component` with the defaults that are stored in it.
+    pub(crate) fn applied(component: &ComponentSpec) -> Cow<'_, ComponentSpec> {
+        let stored = component.labels.get(Self::LABEL);
+        let Some(defaults) = stored.and_then(|json| serde_json::from_str::<Self>(json).ok()) else {
+            return Cow::Borrowed(component);
+        };
+        let mut component = component.clone();
+        if component.healthcheck.is_some() || !defaults.healthcheck.test.is_empty() {
+            inherit(component.healthcheck.get_or_insert_default(), defaults.healthcheck);
+        }
+        for target in defaults.volumes {
+            let place = path::mount_point(&target).ok();
+            if component.mounts.iter().all(|own| path::mount_point(&own.target).ok() != place) {
+                let kind = MountKind::Volume { source: None, labels: Default::default() };
+                component.mounts.push(Mount { kind, target, read_only: false });
+            }
+        }
+        Cow::Owned(component)
+    }
+
+    fn put(&self, component: &mut ComponentSpec) {
+        let json = serde_json::to_string(self).expect("it has no map");
+        component.labels.insert(Self::LABEL.to_owned(), json);
+    }
+
+    /// Makes the checks that the service would have to pass if it stated these settings.
+    fn check(&self, kind: WorkloadKind, spec: &ServiceSpec) -> Result<()> {
+        let mut spec = spec.clone();
+        self.put(&mut spec.task.component);
+        spec.task.component = Self::applied(&spec.task.component).into_owned();
+        limits::check_spec(&spec)?;
+        spec::check_component(&spec.task.component)?;
+        reference::check_targets(&spec.task.component)?;
+        let test = spec.task.component.healthcheck.unwrap_or_default().test;
+        Probe::parse(&test)?.map_or(Ok(()), |probe| probe.for_kind(kind).map(drop))
+    }
+}
+
+fn inherit(own: &mut Healthcheck, image: Healthcheck) {
+    fn fill<T: Default + PartialEq>(own: &mut T, image: T) {
+        if *own == T::default() {
+            *own = image;
+        }
+    }
+    fill(&mut own.test, image.test);
+    fill(&mut own.interval, image.interval);
+    fill(&mut own.timeout, image.timeout);
+    fill(&mut own.retries, image.retries);
+    fill(&mut own.start_period, image.start_period);
+    fill(&mut own.start_interval, image.start_interval);
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::{DirSource, Grant};
+
+    use super::*;
+    use crate::testing::{cluster, service_spec};
+    use crate::{Change, admit_create_service, grant};
+
+    const CURL: &str = "CMD curl -f http://localhost/up";
+
+    fn check(test: &str, retries: u32) -> Healthcheck {
+        let test = test.split_whitespace().map(str::to_owned).collect();
+        Healthcheck { test, retries, ..Healthcheck::default() }
+    }
+
+    /// The grant of a service with the volume `/data` and a secret, and the warnings of its deploy.
+    fn deploy(level: u32, image: ImageDefaults, own: Option<Healthcheck>) -> (Grant, Vec<String>) {
+        let mut swarm = cluster("node n1\nsecret key");
+        swarm.apply(vec![Change::Level(level)]);
+        let mut spec = service_spec("web", &["volume=data", "secret=key"]);
+        spec.task.component.healthcheck = own;
+        let warnings = image.store(&swarm.view(), WorkloadKind::Http, &mut spec);
+        let created = admit_create_service(&swarm.view(), spec, &mut swarm.ids).unwrap();
+        swarm.write(created.changes);
+        swarm.run("run");
+        (grant(&swarm.view(), &swarm.find("web.1")).unwrap(), warnings)
+    }
+
+    #[test]
+    fn the_image_supplies_what_the_health_check_leaves_out() {
+        for (level, image, own, expected, warnings) in [
+            (7, CURL, None, Some(check(CURL, 7)), 0),
+            (7, CURL, Some(check("", 1)), Some(check(CURL, 1)), 0),
+            (7, CURL, Some(check("TCP 80", 0)), Some(check("TCP 80", 7)), 0),
+            (7, CURL, Some(check("NONE", 0)), None, 0),
+            (7, "NONE", Some(check("", 1)), None, 0),
+            (7, "", None, None, 0),
+            (7, "CMD pgrep web", None, None, 1),
+            (7, "CMD pgrep web", Some(check("TCP 80", 0)), Some(check("TCP 80", 7)), 0),
+            (6, CURL, None, None, 1),
+        ] {
+            let defaults = ImageDefaults { healthcheck: check(image, 7), volumes: Vec::new() };
+            let (grant, said) = deploy(level, defaults, own);
+            assert_eq!(grant.health, expected.and_then(|it| it.resolve().unwrap()), "{image}");
+            assert_eq!(said.len(), warnings, "{image}: {said:?}");
+        }
+    }
+
+    #[test]
+    fn a_volume_is_anonymous_unless_the_service_has_its_path() {
+        let volumes = ["/cache", "/data/", "/run/secrets/key"].map(str::to_owned).to_vec();
+        let (grant, said) = deploy(7, ImageDefaults { volumes, ..Default::default() }, None);
+        let paths = Vec::from_iter(grant.dirs.iter().map(|dir| dir.path.as_str()));
+        assert_eq!(paths, ["/data", "/cache", "/tmp"]);
+        assert_eq!(grant.dirs[1].source, DirSource::Anonymous);
+        assert!(matches!(&said[..], [one] if one.starts_with("VOLUME /run/secrets/key does not")));
+    }
+
+    #[test]
+    fn the_stored_format_is_pinned() {
+        let stored = concat!(
+            r#"{"healthcheck":{"test":["NONE"],"interval":{"secs":1,"nanos":0},"#,
+            r#""timeout":{"secs":2,"nanos":0},"retries":3,"start_period":{"secs":4,"nanos":0},"#,
+            r#""start_interval":{"secs":5,"nanos":0}},"volumes":["/data"]}"#
+        );
+        let defaults: ImageDefaults = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&defaults).unwrap(), stored);
+    }
+}

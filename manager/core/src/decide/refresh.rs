@@ -1,0 +1,184 @@
+//! Restarts the tasks that still have content which a [`Rotation`] replaced. Each keeps its version.
+//!
+//! | a running task with the old content | change |
+//! |---|---|
+//! | is about to be replaced by an update, or its node takes no tasks | none |
+//! | as many slots of its version as the update's parallelism are restarting or failing | none |
+//! | otherwise | a successor, in the update order of its version |
+//! | its successor has no room beside it | it is told to stop |
+//! | its successor failed beside it | another one, after [`RETRY_DELAY`] |
+//! | there is none | the record is removed |
+
+use std::time::Duration;
+
+use skep_api::{Id, IdGen, Origin, Service, Task, TaskState, Time, UpdateOrder, UpdateState};
+
+use super::outdated::Outdated;
+use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait};
+use super::{global, is_ready, order_fallback, restart};
+use crate::change::{Change, Object};
+use crate::live::rotation::Rotation;
+use crate::rollout::{self, Rollout};
+use crate::store::View;
+
+/// The default restart delay. A task that follows a failure must also run this long before the
+/// next slot is restarted, so that content which crashes the tasks does not reach them all.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The services that have a record, including removed ones.
+pub(super) fn recorded(view: &View) -> impl Iterator<Item = Id<Service>> {
+    view.all::<Rotation>().filter_map(|(key, _)| key.parse().ok())
+}
+
+pub(super) fn reconcile(view: &View, now: Time, ids: &mut IdGen) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for id in recorded(view) {
+        let Some(refresh) = Refresh::of(view, id) else {
+            changes.extend(view.remove_record::<Rotation>(&id.to_string()));
+            continue;
+        };
+        for (new, _) in refresh.restarting.iter().filter(|(new, _)| new.is_wanted()) {
+            if !order_fallback::blocked(view, [*new].into_iter()).is_empty() {
+                let old = refresh.stale.iter().filter(|old| old.slot == new.slot);
+                changes.extend(old.map(|old| restart::shut(old)));
+            }
+        }
+        changes.extend(refresh.due(now).into_iter().flat_map(|old| refresh.restart(old, now, ids)));
+    }
+    changes
+}
+
+/// When the next slot may restart if nothing happens.
+pub(super) fn wake_at(view: &View) -> Option<(Time, &'static str)> {
+    let moments = recorded(view).filter_map(|id| Refresh::of(view, id)).filter_map(|refresh| {
+        let ends = refresh.restarting.iter().filter_map(|(_, until)| *until);
+        ends.filter(|at| !refresh.due(*at).is_empty()).min()
+    });
+    moments.min().map(|at| (at, "a task needs a rotated secret or config"))
+}
+
+/// Keeps an update from reporting success while a task that could restart has the old content.
+pub(super) fn hold_success(view: &View, service: &Service, next: Next) -> Next {
+    let leads_to_success = matches!(
+        next,
+        Next::Complete
+            | Next::Record(_)
+            | Next::Wait(UpdateWait { reason: UpdateReason::Monitor, .. })
+    );
+    let refresh = leads_to_success.then(|| Refresh::of(view, service.id)).flatten();
+    let Some(refresh) = refresh else { return next };
+    let Some(stale) = refresh.stale.first() else { return next };
+    let starting = refresh.restarting.iter().find(|(_, until)| until.is_none());
+    let first = starting.map_or(stale.id, |(task, _)| task.id);
+    let reason = UpdateReason::Tasks { first, more: refresh.stale.len() - 1 };
+    Next::Wait(UpdateWait { reason, until: None })
+}
+
+/// The state of one service's restarts. It does not depend on the time.
+struct Refresh<'a> {
+    view: &'a View,
+    service: &'a Service,
+    outdated: Outdated<'a>,
+    /// The tasks with the old content that this reconciler has to replace.
+    stale: Vec<&'a Task>,
+    /// The successors that count against the parallelism, and until when.
+    restarting: Vec<(&'a Task, Option<Time>)>,
+}
+
+impl<'a> Refresh<'a> {
+    /// `None` if no task has the old content.
+    fn of(view: &'a View, id: Id<Service>) -> Option<Self> {
+        let (key, service) = (id.to_string(), view.service(id)?);
+        let record = view.get::<Rotation>(&key)?;
+        let rotated_at = view.record_meta::<Rotation>(&key)?.updated_at;
+        let (mut stale, later): (Vec<_>, Vec<_>) =
+            view.tasks_of(id).partition(|task| task.meta.created_at <= rotated_at);
+        stale.retain(|task| task.is_active() && record.versions.contains(&task.spec_version.0));
+        stale.first()?;
+        let (outdated, is_held) =
+            (Outdated::new(view, service), Rollout::holding(view, service).is_some());
+        stale.retain(|task| {
+            task.status.state == TaskState::Running
+                && (is_held || !outdated.is_outdated(task))
+                && task.node.and_then(|node| view.node(node)).is_some_and(is_ready)
+                && global::is_open(view, service, task.slot)
+        });
+        let restarting = later.into_iter().filter_map(|task| Some((task, busy_until(view, task)?)));
+        Some(Self { view, service, outdated, stale, restarting: restarting.collect() })
+    }
+
+    /// The tasks to restart at `now`. A new version that keeps failing delays no earlier one.
+    fn due(&self, now: Time) -> Vec<&'a Task> {
+        let parallelism = match self.service.spec.update.clone().unwrap_or_default().parallelism {
+            0 => STEP_SLOTS_MAX,
+            stated => usize::try_from(stated).unwrap_or(usize::MAX).min(STEP_SLOTS_MAX),
+        };
+        let mut due = Vec::new();
+        for is_earlier in [true, false] {
+            let is_member = |task: &Task| self.outdated.is_outdated(task) == is_earlier;
+            let busy = self.restarting.iter();
+            let busy =
+                busy.filter(|(task, until)| is_member(task) && until.is_none_or(|at| at > now));
+            let free = self.stale.iter().filter(|old| is_member(old) && self.is_free(old));
+            due.extend(free.take(parallelism.saturating_sub(busy.count())));
+        }
+        due
+    }
+
+    /// Whether `old` has its slot to itself, except for the retries of an update that has paused.
+    fn is_free(&self, old: &Task) -> bool {
+        let state = self.service.update_status.as_ref().map(|status| status.state);
+        self.beside(old).all(|other| {
+            state == Some(UpdateState::Paused)
+                && self.outdated.is_outdated(old)
+                && !self.outdated.is_outdated(other)
+        })
+    }
+
+    fn beside(&self, old: &Task) -> impl Iterator<Item = &'a Task> {
+        self.view.tasks_in(old.service, old.slot).filter(|it| it.is_wanted() && it.id != old.id)
+    }
+
+    fn restart(&self, old: &Task, now: Time, ids: &mut IdGen) -> Vec<Change> {
+        let Self { view, service, .. } = *self;
+        let mut version = service.clone();
+        if let Some(spec) = view.spec_of(old).filter(|_| self.outdated.is_outdated(old)) {
+            (version.spec, version.spec_version) = (spec.clone(), old.spec_version);
+            version.workload = rollout::workload(view, old).cloned();
+        }
+        let mut changes: Vec<_> = self.beside(old).map(restart::shut).collect();
+        let start_after = match version.update_order(version.spec.update.as_ref(), view.compat()) {
+            UpdateOrder::StopFirst => {
+                changes.push(restart::shut(old));
+                Some(now)
+            }
+            UpdateOrder::StartFirst => view
+                .newest_in(old.service, old.slot)
+                .filter(|last| last.id != old.id && last.spec_version == version.spec_version)
+                .map(|_| now.after(RETRY_DELAY)),
+        };
+        let desired = if start_after.is_some() { TaskState::Ready } else { TaskState::Running };
+        let new = Task::new(ids.next(), &version, old.slot);
+        let new = Task { origin: Origin::Move, desired, start_after, ..new };
+        changes.push(Change::Create(Object::Task(new)));
+        changes
+    }
+}
+
+/// Whether a task from after the rotation counts against the parallelism, and until when.
+fn busy_until(view: &View, task: &Task) -> Option<Option<Time>> {
+    if !matches!(task.origin, Origin::Move | Origin::Restart) {
+        return None;
+    }
+    if !task.is_wanted() {
+        let is_given_up = task.desired < TaskState::Remove
+            && matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+            && view.newest_in(task.service, task.slot).is_some_and(|newest| newest.id == task.id)
+            && !view.tasks_in(task.service, task.slot).any(Task::is_wanted);
+        return is_given_up.then_some(None);
+    }
+    match task.status.started_at {
+        None => Some(None),
+        Some(at) => (task.origin == Origin::Restart).then(|| Some(at.after(RETRY_DELAY))),
+    }
+}

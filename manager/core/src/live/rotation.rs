@@ -1,0 +1,178 @@
+//! Applies the rotation of a secret or config to the earlier live versions of a service.
+//!
+//! | the service | the earlier versions |
+//! |---|---|
+//! | is in the middle of a release | get the new content, so no abort or failure restores the old |
+//! | is not | keep theirs: the rotation is an update, and is rolled back if its tasks fail |
+//! | gets another update while that rotation is in progress | get the new content then |
+//!
+//! The store rewrites its specs of those versions when the [`Rotation`] record is written, and
+//! [`crate::decide::refresh`] restarts their tasks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use skep_api::{ComponentSpec, Config, Id, Record, Secret, Service, ServiceSpec};
+
+use super::live_versions;
+use crate::admit::version;
+use crate::change::{Change, Key, Object};
+use crate::decide::gate;
+use crate::rollout::{self, Rollout, replaces_tasks};
+use crate::store::View;
+
+/// The latest rotation in a service's earlier versions, stored under its ID until no task has the
+/// old content.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rotation {
+    /// The spec versions whose tasks have old content if they are older than this record.
+    pub(crate) versions: BTreeSet<u64>,
+    pub(crate) replacements: Vec<Replacement>,
+}
+
+impl Record for Rotation {
+    const KIND: &'static str = "rotation";
+}
+
+/// A version of a secret or config, and the ID and name of the one that replaces it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Replacement {
+    Secret { old: Id<Secret>, new: Id<Secret>, name: String },
+    Config { old: Id<Config>, new: Id<Config>, name: String },
+}
+
+impl Replacement {
+    /// `None` unless the keys are two different secrets or configs.
+    pub(crate) fn new(old: Key, new: Key, name: &str) -> Option<Self> {
+        let name = name.to_owned();
+        match (old, new) {
+            _ if old == new => None,
+            (Key::Secret(old), Key::Secret(new)) => Some(Self::Secret { old, new, name }),
+            (Key::Config(old), Key::Config(new)) => Some(Self::Config { old, new, name }),
+            _ => None,
+        }
+    }
+
+    fn successor(&self) -> Key {
+        match self {
+            Self::Secret { new, .. } => Key::Secret(*new),
+            Self::Config { new, .. } => Key::Config(*new),
+        }
+    }
+
+    fn apply(&self, component: &mut ComponentSpec) {
+        match self {
+            Self::Secret { old, new, name } => {
+                for reference in component.secrets.iter_mut().filter(|it| it.id == *old) {
+                    (reference.id, reference.name) = (*new, name.clone());
+                }
+            }
+            Self::Config { old, new, name } => {
+                for reference in component.configs.iter_mut().filter(|it| it.id == *old) {
+                    (reference.id, reference.name) = (*new, name.clone());
+                }
+            }
+        }
+    }
+}
+
+/// `spec` with the new versions. The paths and permissions of its files stay the same.
+pub(crate) fn rotated(spec: &ServiceSpec, replacements: &[Replacement]) -> ServiceSpec {
+    let mut spec = spec.clone();
+    replacements.iter().for_each(|it| it.apply(&mut spec.task.component));
+    spec
+}
+
+/// Extends a rotation to the earlier versions of `stored`, if it is in the middle of a release.
+/// `changes` has the update of its current version, unless the rotation leaves that alone.
+pub(crate) fn during_release(
+    view: &View,
+    stored: &Service,
+    replacements: &[Replacement],
+    changes: &mut Vec<Change>,
+) {
+    let previous = rollout::previous_spec(view, stored);
+    if previous.is_none_or(|previous| between(view, previous, &stored.spec).is_some()) {
+        return;
+    }
+    let mut next = match changes.first() {
+        Some(Change::Update(Object::Service(next))) => next.clone(),
+        _ => stored.clone(),
+    };
+    // A rollback then undoes the release, and not the rotation.
+    if !gate::holds_update(view, stored) && !rollout::is_rolling_back(stored) {
+        next.previous = rollout::spec_to_restore(view, stored);
+    }
+    if let Some(record) = extend(view, stored, &mut next, replacements) {
+        changes.splice(..changes.len().min(1), [Change::Update(Object::Service(next)), record]);
+    }
+}
+
+/// Like [`during_release`], for a deploy whose tasks differ only in the content of secrets. A changed
+/// config is part of its release, because an earlier version may not understand it.
+pub(crate) fn of_deploy(view: &View, stored: &Service, changes: &mut Vec<Change>) {
+    if let Some(Change::Update(Object::Service(next))) = changes.first()
+        && Rollout::of(view, stored).is_some()
+        && let Some(secrets) = between(view, &stored.spec, &next.spec)
+        && secrets.iter().all(|it| matches!(it, Replacement::Secret { .. }))
+    {
+        during_release(view, stored, &secrets, changes);
+    }
+}
+
+/// The record that keeps a rotation in progress from being undone along with the update `next`.
+pub(crate) fn overtaken(view: &View, stored: &Service, next: &mut Service) -> Option<Change> {
+    let mut kept = between(view, rollout::previous_spec(view, stored)?, &stored.spec)?;
+    // A write that names another version undoes the rotation, or replaces it.
+    kept.retain(|it| {
+        let is_rival =
+            |key| key != it.successor() && version::are_versions(view, key, it.successor());
+        !version::references(&next.spec.task.component).any(is_rival)
+    });
+    let is_overtaken =
+        replaces_tasks(&stored.spec, &next.spec) && !rollout::has_failed(view, stored);
+    is_overtaken.then(|| extend(view, stored, next, &kept))?
+}
+
+/// The rotations that lead from `old` to `new`, if their tasks differ in nothing else.
+fn between(view: &View, old: &ServiceSpec, new: &ServiceSpec) -> Option<Vec<Replacement>> {
+    let pairs =
+        version::references(&old.task.component).zip(version::references(&new.task.component));
+    let replacements: Vec<_> = pairs
+        .filter(|(old, new)| version::are_versions(view, *old, *new))
+        .filter_map(|(old, new)| Replacement::new(old, new, view.name_of(new)))
+        .collect();
+    (!replaces_tasks(&rotated(old, &replacements), new)).then_some(replacements)
+}
+
+/// Rotates the earlier specs in `next`, and returns the record that does so in the store.
+fn extend(
+    view: &View,
+    stored: &Service,
+    next: &mut Service,
+    replacements: &[Replacement],
+) -> Option<Change> {
+    #[cfg(feature = "planted-bugs")]
+    if crate::planted::is_planted(crate::planted::Bug::RollbackUndoesRotation) {
+        return None;
+    }
+    let (key, rollout) = (stored.id.to_string(), Rollout::of(view, stored)?);
+    let mut live = live_versions(view, stored);
+    live.retain(|version| rotated(version.spec, replacements) != **version.spec);
+    let mut record = Rotation { versions: BTreeSet::new(), replacements: replacements.to_vec() };
+    // The update replaces the current version's tasks, but begins again at its first stage.
+    let left = live.iter().filter(|it| rollout.stage > 0 || replaces_tasks(it.spec, &stored.spec));
+    record.versions.extend(left.filter_map(|version| Some(version.number?.0)));
+    record.versions.extend(view.get::<Rotation>(&key).into_iter().flat_map(|it| &it.versions));
+    let change = view.put_record(&key, &stored.meta.stack, &record);
+    if live.is_empty() || !view.can_store(&change) {
+        return None;
+    }
+    let recent = next.history.iter_mut().filter(|it| it.version >= rollout.previous());
+    for spec in recent.map(|revision| &mut revision.spec).chain(&mut next.previous) {
+        *spec = Arc::new(rotated(spec, replacements));
+    }
+    Some(change)
+}

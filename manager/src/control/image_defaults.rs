@@ -1,0 +1,87 @@
+//! Reads the `HEALTHCHECK` and `VOLUME` of a service's image into its new version.
+
+use skep_api::{Service, ServiceSpec, excerpt};
+use skep_manager_core::ImageDefaults;
+
+use super::Inner;
+
+/// How many volumes of an image are considered. Real images have a few, and each gets its own check.
+const VOLUMES_MAX: usize = 32;
+
+/// Why a service is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Write {
+    Deploy,
+    /// The client sends the stored image back, for example to scale. That must not replace the tasks
+    /// of a service from a release that ignored these defaults.
+    Edit,
+}
+
+impl Inner {
+    /// Gives a pinned `spec` its image's defaults, and returns the warnings.
+    pub(super) async fn renew_image_defaults(
+        &self,
+        spec: &mut ServiceSpec,
+        write: Write,
+        before: Option<&Service>,
+    ) -> Vec<String> {
+        let (forced, new) = (spec.task.force_update, &mut spec.task.component);
+        new.labels.remove(ImageDefaults::LABEL);
+        if let Some(task) = before.map(|service| &service.spec.task)
+            && task.component.image == new.image
+        {
+            let old = &task.component;
+            let is_edit = write == Write::Edit
+                && task.force_update == forced
+                && (&old.healthcheck, &old.mounts) == (&new.healthcheck, &new.mounts)
+                && (&old.secrets, &old.configs) == (&new.secrets, &new.configs);
+            if is_edit || self.store.workload(&new.image).is_none() {
+                let stored = old.labels.get(ImageDefaults::LABEL).cloned();
+                new.labels.extend(stored.map(|json| (ImageDefaults::LABEL.to_owned(), json)));
+                return Vec::new();
+            }
+        }
+        self.store_image_defaults(spec).await
+    }
+
+    /// Stores in `spec` the defaults of an image that this manager holds, and returns the warnings.
+    /// Resolving downloads every image whose layout can have any.
+    pub(super) async fn store_image_defaults(&self, spec: &mut ServiceSpec) -> Vec<String> {
+        spec.task.component.labels.remove(ImageDefaults::LABEL);
+        let image = spec.task.component.image.clone();
+        let found = self.store.defaults(&image).await.zip(self.store.workload(&image));
+        let Some((config, workload)) = found else { return Vec::new() };
+        let (mut defaults, mut reasons) = (ImageDefaults::default(), Vec::new());
+        match config.healthcheck(workload.kind) {
+            Ok(check) => defaults.healthcheck = check,
+            Err(reason) => reasons.push(format!("HEALTHCHECK is invalid: {reason}")),
+        }
+        if config.volumes().len() > VOLUMES_MAX {
+            reasons.push(format!("VOLUME paths after the first {VOLUMES_MAX} do not apply"));
+        }
+        for path in config.volumes().iter().take(VOLUMES_MAX) {
+            let mut targets = spec.task.component.mounts.iter().map(|mount| &mount.target);
+            if targets.any(|target| target.trim_end_matches('/') == path.trim_end_matches('/')) {
+                continue;
+            }
+            match self.has_files_at(&image, path.clone()).await {
+                Ok(false) => defaults.volumes.push(path.clone()),
+                found => {
+                    let hidden = "it would hide the image's files, which are never copied into a \
+                                  volume; mount one there to start empty";
+                    let reason = found.err().unwrap_or_else(|| hidden.to_owned());
+                    reasons.push(format!("VOLUME {} does not apply: {reason}", excerpt(path)));
+                }
+            }
+        }
+        reasons.extend(defaults.store(&self.group.reader().view(), workload.kind, spec));
+        let warning = |reason| format!("service {}: the image's {reason}", spec.name);
+        reasons.into_iter().map(warning).collect()
+    }
+
+    async fn has_files_at(&self, image: &str, path: String) -> Result<bool, String> {
+        let image = self.store.runnable(image).await.map_err(|error| error.to_string())?;
+        let look = move || image.parts.iter().any(|part| part.has_files_at(&path));
+        tokio::task::spawn_blocking(look).await.map_err(|error| error.to_string())
+    }
+}
