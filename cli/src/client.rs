@@ -10,6 +10,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use skep_wire::ANSWER_BYTES_MAX;
 use skep_wire::pb::archives_client::ArchivesClient;
+use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
 use skep_wire::pb::backups_client::BackupsClient;
 use skep_wire::pb::calendar_client::CalendarClient;
 use skep_wire::pb::certificates_client::CertificatesClient;
@@ -21,6 +22,7 @@ use skep_wire::pb::node_control_client::NodeControlClient;
 use skep_wire::pb::readmission_client::ReadmissionClient;
 use skep_wire::pb::rebuild_client::RebuildClient;
 use skep_wire::pb::rollouts_client::RolloutsClient;
+use skep_wire::pb::route_retention_client::RouteRetentionClient;
 use skep_wire::pb::routes_client::RoutesClient;
 use skep_wire::pb::shared_images_client::SharedImagesClient;
 use skep_wire::pb::stack_expiries_client::StackExpiriesClient;
@@ -197,6 +199,10 @@ impl Client {
         BackupsClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
+    pub(crate) fn backup_coverage(&self) -> BackupCoverageClient<Way> {
+        BackupCoverageClient::new(self.way()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
     pub(crate) fn rebuild(&self) -> RebuildClient<Way> {
         RebuildClient::new(self.way())
     }
@@ -211,6 +217,10 @@ impl Client {
 
     pub(crate) fn rollouts(&self) -> RolloutsClient<Way> {
         RolloutsClient::new(self.way())
+    }
+
+    pub(crate) fn route_retention(&self) -> RouteRetentionClient<Way> {
+        RouteRetentionClient::new(self.way())
     }
 
     pub(crate) fn routes(&self) -> RoutesClient<Way> {

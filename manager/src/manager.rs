@@ -239,13 +239,18 @@ impl Manager {
             .add_service(stores.broker_server())
             .add_service(pb::rollouts_server::RolloutsServer::new(self.control.clone()))
             .add_service(pb::routes_server::RoutesServer::new(self.control.clone()))
+            .add_service(pb::route_retention_server::RouteRetentionServer::new(
+                self.control.clone(),
+            ))
             .add_service(pb::calendar_server::CalendarServer::new(self.control.clone()))
+            .add_service(pb::backup_coverage_server::BackupCoverageServer::new(backups.clone()))
             .add_service(pb::backups_server::BackupsServer::new(backups))
             .add_service(pb::backup_broker_server::BackupBrokerServer::new(self.backups.clone()))
             .add_service(self.stacks_server())
             .add_service(pb::tenants_server::TenantsServer::new(tenants))
             .add_service(self.dispatcher_server())
             .add_service(self.dispatcher.reports_server())
+            .add_service(self.dispatcher.request_reports_server())
             .add_service(self.ca_server())
             .add_service(self.control.readmission_server())
             .add_service(self.dispatcher.relay().server())

@@ -1,5 +1,7 @@
 //! `GET /api/stores` and `POST /api/stores/query`: stores, their protection and their content.
 
+use std::time::UNIX_EPOCH;
+
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -8,7 +10,6 @@ use skep_wire::pb;
 
 use crate::api::Api;
 use crate::failure::{Failure, refused};
-use crate::rows::nanos_to_millis;
 
 /// A larger table slows a phone down. `skep store sql` prints everything.
 const CELLS_MAX: usize = 5000;
@@ -51,9 +52,11 @@ pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<Value>>, Fai
 fn backup(status: &pb::BackupStatus, store: &str) -> Value {
     let item = status.items.iter().find(|item| item.kind == "store" && item.name == store);
     let item = item.cloned().unwrap_or_default();
+    // The item's own date is only that of the last request which it is known to cover.
+    let at_secs = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(item.age_secs);
     json!({
         "enabled": status.enabled,
-        "at": item.as_of_ns.map(nanos_to_millis),
+        "at": item.as_of_ns.map(|_| at_secs * 1000),
         "current": item.current,
         "overdue": item.age_secs > item.age_limit_secs,
         "error": if item.error.is_empty() { &status.error } else { &item.error },

@@ -5,6 +5,7 @@ use std::time::Duration;
 use skep_api::{Time, format_duration};
 use skep_wire::pb;
 use tokio::time::Instant;
+use tonic::Code;
 
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
@@ -17,6 +18,10 @@ const FURTHER: &[Column] = &[("AgeSeconds", "AGE SECONDS"), ("AsOf", "AS OF"), (
 const POLL: Duration = Duration::from_millis(250);
 /// How long `now` waits for a target or an item that keeps failing. The leader retries sooner.
 const FAILING_MAX: Duration = Duration::from_secs(15);
+/// How long it waits for a leader.
+const FAILOVER_MAX: Duration = Duration::from_secs(60);
+/// The time for a last look at the status when the timeout is over.
+const CALL_TIME_MIN: Duration = Duration::from_secs(5);
 /// The items that an error names.
 const NAMED_MAX: usize = 20;
 
@@ -73,12 +78,27 @@ fn word(item: &pb::BackupItem) -> &'static str {
 
 /// Asks for a backup of everything, and waits up to `timeout` for it.
 pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliResult<()> {
-    let mut status =
-        client.backups().request_backup(pb::RequestBackupRequest {}).await?.into_inner();
+    let status = client.backups().request_backup(pb::RequestBackupRequest {}).await?.into_inner();
     let Some(timeout) = timeout else { return out::line("A backup was requested.") };
     let (requested, began) = (status.requested_ns, Instant::now());
     let mut last_hope = began;
     loop {
+        let limit = timeout.saturating_sub(began.elapsed()).clamp(CALL_TIME_MIN, FAILING_MAX);
+        let response = tokio::time::timeout(limit, Box::pin(follow(client))).await;
+        let silent = |_| Err(tonic::Status::unavailable("the leader does not respond"));
+        let (status, is_confirmed) = match response.unwrap_or_else(silent) {
+            Ok(response) => response,
+            // The next leader takes over the request.
+            Err(error)
+                if is_transient(&error)
+                    && began.elapsed() < timeout
+                    && last_hope.elapsed() < FAILOVER_MAX =>
+            {
+                tokio::time::sleep(POLL).await;
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        };
         let is_old = |item: &&pb::BackupItem| item.as_of_ns.is_none_or(|as_of| as_of < requested);
         let old = Vec::from_iter(status.items.iter().filter(is_old));
         if !status.enabled {
@@ -86,6 +106,13 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
         }
         if old.is_empty() {
             print_warnings(&status);
+            if !is_confirmed {
+                let message = "a backup was made, but a manager of Skep 0.3.0 cannot confirm that \
+                               it has the latest writes";
+                return Err(
+                    CliError::new(message).hint("upgrade all managers, and run the command again")
+                );
+            }
             return out::line("Everything is backed up.");
         }
         if status.error.is_empty() && old.iter().any(|item| item.error.is_empty()) {
@@ -95,9 +122,23 @@ pub(super) async fn request(client: &Client, timeout: Option<Duration>) -> CliRe
             return Err(incomplete(&status.error, &old));
         }
         tokio::time::sleep(POLL + POLL * (status.items.len() as u32 / 200)).await;
-        let request = pb::GetBackupStatusRequest::default();
-        status = client.backups().get_backup_status(request).await?.into_inner();
     }
+}
+
+/// The progress of the last request, and whether it is confirmed. Release 0.3.0 only estimates it.
+async fn follow(client: &Client) -> Result<(pb::BackupStatus, bool), tonic::Status> {
+    match client.backup_coverage().follow_backup(pb::FollowBackupRequest {}).await {
+        Err(error) if matches!(error.code(), Code::Unimplemented | Code::PermissionDenied) => {
+            let request = pb::GetBackupStatusRequest::default();
+            Ok((client.backups().get_backup_status(request).await?.into_inner(), false))
+        }
+        response => Ok((response?.into_inner(), true)),
+    }
+}
+
+/// Whether there is no leader, or the connection broke during the call.
+fn is_transient(error: &tonic::Status) -> bool {
+    matches!(error.code(), Code::Unavailable | Code::Unknown | Code::Cancelled)
 }
 
 fn incomplete(error: &str, old: &[&pb::BackupItem]) -> CliError {

@@ -76,7 +76,7 @@ fn each_method_admits_exactly_its_callers() {
             ("Control" | "Stacks" | "Logs", _) => &[User, Manager],
             ("Archives" | "NodeControl", _) => &[User],
             ("Dispatcher" | "LogBroker", _) | ("Blobs", "Get") => &[Manager, Worker],
-            ("NodeReports", _) => &[Manager, Worker],
+            ("NodeReports" | "RequestReports", _) => &[Manager, Worker],
             ("Stores" | "Tenants", _) => &[User],
             ("Invitations", "PreviewInvitation" | "AcceptInvitation") => &[User, Anonymous],
             ("Invitations" | "SharedImages" | "StackExpiries" | "TenantTemplates", _) => &[User],
@@ -90,11 +90,11 @@ fn each_method_admits_exactly_its_callers() {
             ("Readmission", "Reissue") => &[Anonymous],
             ("LocalStores" | "StoreCatalog" | "StoreData" | "StoreReplication", _) => &[User],
             ("StoreGroupReports" | "StoreReports", _) => &[Manager, Worker],
-            ("Backups" | "Rebuild", _) => &[User],
-            ("BackupBroker", _) => &[Manager, Worker],
+            ("Backups" | "Rebuild", _) | ("BackupCoverage", "FollowBackup") => &[User],
+            ("BackupBroker" | "BackupCoverage", _) => &[Manager, Worker],
             ("BackupPeers", _) => &[Manager],
             ("Relay", _) => &[Manager, Worker],
-            ("Rollouts" | "Routes", _) => &[User],
+            ("Rollouts" | "RouteRetention" | "Routes", _) => &[User],
             other => panic!("nobody said who may call {other:?}"),
         };
         for (classes, caller) in callers {

@@ -7,11 +7,13 @@
 //! | `state` | uploads of the swarm's state and images |
 //! | `sweep` | retention |
 //! | `status` | the age of each backup |
+//! | `coverage` | whether a requested backup is complete |
 //! | `peers` | whether the other managers see a directory target |
 //!
 //! Nothing about single backups is written to Raft. A new leader lists the target, and the nodes'
 //! next reports tell it the rest.
 
+mod coverage;
 mod peers;
 mod session;
 mod state;
@@ -127,6 +129,13 @@ impl Backups {
         Some(opened.as_ref()?.1.as_ref().ok()?.target.clone())
     }
 
+    /// Whether the last request was made before this leader opened the target. It cannot tell which
+    /// of the backups there cover such a request.
+    pub(crate) fn has_inherited_request(&self) -> bool {
+        let request = last_request(&self.view());
+        matches!(&*self.opened.borrow(), Some((_, Ok(session))) if session.inherited == request)
+    }
+
     fn view(&self) -> View {
         self.group.reader().view()
     }
@@ -139,6 +148,10 @@ impl Backups {
 fn identity(view: &View) -> Option<Identity> {
     let settings = BackupSettings::of(view)?;
     Some((settings.set.clone(), settings.secret, settings.enabled_at))
+}
+
+fn last_request(view: &View) -> Time {
+    BackupSettings::of(view).map_or(Time::ZERO, |settings| settings.requested)
 }
 
 pub(crate) fn disabled() -> Error {

@@ -11,6 +11,7 @@ use skep_manager_core::View;
 use skep_manager_core::backup::BackupSettings;
 use tokio::time::Instant;
 
+use super::coverage::Coverage;
 use super::uploads::Slots;
 use crate::storage::blocking;
 
@@ -21,12 +22,15 @@ pub(super) struct Session {
     pub(super) key: PublicKey,
     pub(super) slots: Slots,
     pub(super) known: Mutex<Known>,
+    /// The last request for a backup before this session.
+    pub(super) inherited: Time,
     last_ordinal: AtomicU64,
 }
 
 #[derive(Default)]
 pub(super) struct Known {
     pub(super) catalog: Catalog,
+    pub(super) coverage: Coverage,
     /// The snapshots that were stored since the last listing began, which it may lack.
     added: Vec<Snapshot>,
     pub(super) stores: BTreeMap<Id<StoreRecord>, StoreProgress>,
@@ -108,6 +112,7 @@ impl Session {
             key: PublicKey::parse(&settings.recipient)?,
             slots: Slots::new(),
             known: Mutex::default(),
+            inherited: settings.requested,
             last_ordinal: AtomicU64::new(0),
         };
         session.reload().await?;
@@ -133,11 +138,17 @@ impl Session {
         Snapshot::new(subject, self.last_ordinal.fetch_add(1, Ordering::Relaxed) + 1, date)
     }
 
-    /// Records a snapshot that is complete on the target.
-    pub(super) fn add(&self, snapshot: Snapshot) {
+    /// Records a snapshot that is complete on the target, and that began after `request`.
+    pub(super) fn add(&self, snapshot: Snapshot, request: Time) {
         let mut known = self.known.lock();
+        known.coverage.confirm(&snapshot, request);
         known.catalog.insert(snapshot.clone());
         known.added.push(snapshot);
+    }
+
+    /// Whether `request` was made in this session, and `snapshot` does not cover it.
+    pub(super) fn is_outdated(&self, snapshot: &Snapshot, request: Time) -> bool {
+        request > self.inherited && self.known.lock().coverage.of(Some(snapshot)) < request
     }
 
     pub(super) fn newest(&self, subject: &Subject) -> Option<Snapshot> {

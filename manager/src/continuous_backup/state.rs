@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::session::{Activity, Session};
-use super::{Backups, RETRY_AFTER, disabled};
+use super::{Backups, RETRY_AFTER, coverage, disabled, last_request};
 use crate::backup::{BackupKey, Writing};
 use crate::images::{self, Needed};
 use crate::storage::blocking;
@@ -98,6 +98,9 @@ impl Backups {
         let revived = Vec::from_iter(revived);
         session.target.delete_all(revived).await?;
 
+        let request = last_request(&view);
+        let contents =
+            coverage::contents(&view, |node| view.volumes_on(node.id).into_keys().collect());
         let began = Instant::now();
         let key = BackupKey::fresh()?;
         header.key = key.reveal();
@@ -106,9 +109,11 @@ impl Backups {
         for piece in blocking(move || Writing::begin(&view, &key, 0)).await {
             object.write(&piece.map_err(|error| Error::internal(error.to_string()))?).await?;
         }
+        self.group.read().await?;
         object.finish().await?;
         let (ordinal, took) = (snapshot.ordinal, began.elapsed());
-        session.add(snapshot);
+        session.add(snapshot, request);
+        session.known.lock().coverage.in_state = contents;
         session.known.lock().missing_images = missing;
         let expired = self.expire_blobs(session, stored, &needed, ordinal).await;
         // The state is stored, and the status shows this failure.

@@ -17,6 +17,7 @@ use skep_manager_core::{StoreName, View, replication};
 use skep_wire::pb;
 use tokio::time::Instant;
 
+use super::coverage::confirmed_date;
 use super::session::{Known, Session, StoreProgress};
 use super::{Backups, check_managers};
 
@@ -39,6 +40,15 @@ struct Now {
     date: Time,
     swarm_time: Time,
     instant: Instant,
+}
+
+/// What the dates of a status mean.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Dates {
+    /// The leader's clock, for people.
+    Estimated,
+    /// The requests that are covered, for clients that wait for one.
+    Confirmed,
 }
 
 /// How old one backup is.
@@ -67,6 +77,15 @@ impl Backups {
 
     /// The status from memory. Only the leader's is complete.
     pub(crate) fn status(&self) -> pb::BackupStatus {
+        self.status_with(Dates::Estimated)
+    }
+
+    /// The status in which an item is as new as a request exactly if it covers that request.
+    pub(crate) fn confirmed_status(&self) -> pb::BackupStatus {
+        self.status_with(Dates::Confirmed)
+    }
+
+    fn status_with(&self, dates: Dates) -> pb::BackupStatus {
         let view = self.view();
         let Some(settings) = BackupSettings::stored(&view) else { return Default::default() };
         let mut status = pb::BackupStatus {
@@ -90,7 +109,7 @@ impl Backups {
         let failure = match opened {
             Some(Ok(session)) => {
                 let known = session.known.lock();
-                status.items = items(&view, settings, &known, now);
+                status.items = items(&view, settings, &known, now, dates);
                 let missing = known.missing_images.iter();
                 status.warnings.extend(missing.map(|image| {
                     format!("image {image} is not backed up, because no manager has it")
@@ -105,7 +124,7 @@ impl Backups {
                 known.failures.values().next().cloned()
             }
             other => {
-                status.items = items(&view, settings, &Known::default(), now);
+                status.items = items(&view, settings, &Known::default(), now, dates);
                 let unlisted = || skep_api::Error::internal("the leader has not listed the target");
                 Some(other.and_then(Result::err).unwrap_or_else(unlisted))
             }
@@ -136,11 +155,24 @@ impl Backups {
     }
 }
 
-fn items(view: &View, settings: &BackupSettings, known: &Known, now: Now) -> Vec<pb::BackupItem> {
+fn items(
+    view: &View,
+    settings: &BackupSettings,
+    known: &Known,
+    now: Now,
+    dates: Dates,
+) -> Vec<pb::BackupItem> {
     let newest = |subject: Subject| known.catalog.newest(&subject, None);
     let waiting = |since: Time| now.swarm_time.since(since.max(settings.enabled_at));
     let host = |node: Id<Node>| view.node(node).map(|node| node.description.hostname.clone());
     let is_ready = |node| view.node(node).is_some_and(|it| it.status.state == NodeState::Ready);
+    let confirm = |age: Age, covered: Time| match dates {
+        Dates::Estimated => age,
+        Dates::Confirmed => {
+            let as_of = age.as_of.map(|date| confirmed_date(date, covered, settings.requested));
+            Age { as_of, ..age }
+        }
+    };
     let item =
         |kind: &str, name: String, node: Option<Id<Node>>, age: Age, error: Option<&String>| {
             let is_lost = !age.is_current && node.is_some_and(|node| !is_ready(node));
@@ -156,13 +188,17 @@ fn items(view: &View, settings: &BackupSettings, known: &Known, now: Now) -> Vec
                 error: if is_lost { "its node is not available".to_owned() } else { error },
             }
         };
-    let age = dated(newest(Subject::State).map(|it| it.time), waiting(Time::ZERO), now);
+    let state = newest(Subject::State);
+    let age = dated(state.map(|it| it.time), waiting(Time::ZERO), now);
+    let age = confirm(age, known.coverage.of_state(view, state));
     let mut items = vec![item("state", "swarm".to_owned(), None, age, None)];
     for (name, record) in StoreName::all(view) {
         let key = name.to_string();
         let written = view.record_meta::<StoreRecord>(&key).map_or(Time::ZERO, |it| it.created_at);
         let progress = known.stores.get(&record.id);
-        let age = store_age(newest(Subject::Store(key)), progress, is_ready, waiting(written), now);
+        let last = newest(Subject::Store(key));
+        let age = store_age(last, progress, is_ready, waiting(written), now);
+        let age = confirm(age, known.coverage.of_store(view, &name, record, last));
         let node = replication::serving_node(view, record).or(Some(record.home));
         let mut store = item("store", name.display(view), node, age, progress.map(|it| &it.error));
         if !store.current && !record.is_replicated() && view.node(record.home).is_none() {
@@ -173,11 +209,15 @@ fn items(view: &View, settings: &BackupSettings, known: &Known, now: Now) -> Vec
     }
     for node in view.nodes() {
         for volume in backup::chosen_volumes(view, node) {
-            let last = newest(Subject::Volume(volume.name.clone(), node.id)).map(|it| it.time);
+            let last = newest(Subject::Volume(volume.name.clone(), node.id));
             let error = known.volume_errors.get(&node.id).and_then(|all| all.get(&volume.name));
-            let age = dated(last, waiting(volume.since), now);
+            let age = dated(last.map(|it| it.time), waiting(volume.since), now);
+            let age = confirm(age, known.coverage.of(last.filter(|it| it.owner == volume.tenant)));
             items.push(item("volume", volume.name, Some(node.id), age, error));
         }
+    }
+    if dates == Dates::Confirmed {
+        items.extend(known.coverage.unreported(view, settings.requested));
     }
     items
 }

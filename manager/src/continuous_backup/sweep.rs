@@ -11,7 +11,7 @@ use skep_manager_core::View;
 use skep_manager_core::backup::BackupSettings;
 
 use super::session::{Activity, Session};
-use super::{Backups, RETRY_AFTER, disabled};
+use super::{Backups, RETRY_AFTER, disabled, last_request};
 
 /// What starts a sweep before its interval is over: the tenants, whether backups are active, the
 /// last request, and whether the original is retired.
@@ -46,7 +46,9 @@ impl Backups {
         // In this order, every generation with logs has its snapshot in the catalog, and every
         // tenant in the catalog is known to the state, even if this leader was just deposed.
         let generations = target.children(&layout::generations(set)).await?;
+        let request = last_request(&self.view());
         let mut catalog = session.reload().await?;
+        session.known.lock().coverage.listed = request;
         self.group.read().await?;
         let policy = self.policy(&catalog)?;
         let expired = Vec::from_iter(policy.expired(&catalog).iter().map(|it| it.name(set)));
@@ -115,7 +117,8 @@ impl Backups {
     fn forget_removed(&self, session: &Session) {
         let view = self.view();
         let stores = BTreeSet::from_iter(view.all::<StoreRecord>().map(|(_, record)| record.id));
-        let mut known = session.known.lock();
+        let known = &mut *session.known.lock();
+        known.coverage.prune(&view, &known.catalog);
         known.stores.retain(|id, _| stores.contains(id));
         known.volume_errors.retain(|node, _| view.node(*node).is_some());
     }

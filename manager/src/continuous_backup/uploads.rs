@@ -16,7 +16,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use skep_api::{Bytes, Error, ErrorKind, Id, Node, Result, StoreRecord, Time, excerpt};
 use skep_backup::layout::{self, Owner, Snapshot, Subject};
-use skep_manager_core::backup::{BackupSettings, ChosenVolume, chosen_volumes};
+use skep_manager_core::backup::{BackupSettings, ChosenVolume, chosen_volumes, unreported};
 use skep_manager_core::{StoreName, View, replication};
 use skep_wire::{from_status, pb, to_status};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -64,6 +64,8 @@ struct Accepted {
     /// The snapshot that it is, or that it follows.
     snapshot: Snapshot,
     date: Time,
+    /// The last request for a backup. The node reads a snapshot's data only after it is accepted.
+    request: Time,
     /// Each upload of the node holds one reference.
     slots: Arc<LargeSlots>,
 }
@@ -115,9 +117,9 @@ impl pb::backup_broker_server::BackupBroker for Backups {
 
     async fn report_backups(&self, request: Request<pb::BackupReport>) -> Answer<pb::BackupOrders> {
         let node = node(&request).map_err(|error| to_status(&error))?;
-        let received = (Instant::now(), self.date());
-        let session = self.session().await.map_err(|error| to_status(&error))?;
-        answer(self.report(&session, node, request.into_inner(), received))
+        let report =
+            pb::CoverageReport { report: Some(request.into_inner()), ..Default::default() };
+        answer(self.report(node, report).await.map(|response| response.orders.unwrap_or_default()))
     }
 }
 
@@ -156,7 +158,7 @@ impl Backups {
         } else {
             continued(&session, &view, node, &header.store, &header.generation)?
         };
-        Ok(Accepted { session, node, header, snapshot, date, slots })
+        Ok(Accepted { session, node, header, snapshot, date, request: settings.requested, slots })
     }
 
     async fn receive(
@@ -164,7 +166,7 @@ impl Backups {
         upload: Accepted,
         messages: &mut Streaming<pb::BackupUpload>,
     ) -> Result<()> {
-        let Accepted { session, node, header, snapshot, date, slots } = upload;
+        let Accepted { session, node, header, snapshot, date, request, slots } = upload;
         let is_log = header.volume.is_empty() && !header.generation.is_empty();
         let name = match is_log {
             true => layout::log(&session.set, &header.generation, header.sequence, date),
@@ -194,13 +196,17 @@ impl Backups {
             }
             message = next(messages).await?;
         }
+        if !is_log {
+            // A deposed leader's snapshot could hide one that its successor has confirmed.
+            self.group.read().await?;
+        }
         self.check_again(&session, node, &header)?;
         target_outcome(&session, writer.finish().await)?;
         match snapshot.store.filter(|_| is_log) {
             Some(store) => {
                 session.known.lock().stores.entry(store).or_default().uploaded = Some(date)
             }
-            None => session.add(snapshot),
+            None => session.add(snapshot, request),
         }
         Ok(())
     }
@@ -221,28 +227,38 @@ impl Backups {
         }
     }
 
-    fn report(
+    pub(crate) async fn report(
         &self,
-        session: &Session,
         node: Id<Node>,
-        report: pb::BackupReport,
-        (received, date): (Instant, Time),
-    ) -> Result<pb::BackupOrders> {
-        let view = self.view();
+        report: pb::CoverageReport,
+    ) -> Result<pb::CoverageOrders> {
+        let (received, date) = (Instant::now(), self.date());
+        let session = &*self.session().await?;
+        let pb::CoverageReport { report, covered_ns, inventory } = report;
+        let (view, report) = (self.view(), report.unwrap_or_default());
         let settings = BackupSettings::active(&view).ok_or_else(disabled)?;
         let mut orders = pb::BackupOrders::default();
-        for store in report.stores {
+        // No node can confirm a request in advance.
+        let request =
+            |nanos: u64| Some(Time::from_nanos(nanos)).filter(|it| *it <= settings.requested);
+        let inventory = inventory.filter(|it| is_recorded(session, &view, node, &report, it));
+        let listed = inventory.and_then(|inventory| request(inventory.requested_ns));
+        session.known.lock().coverage.inventories.extend(listed.map(|listed| (node, listed)));
+        for (index, store) in report.stores.into_iter().enumerate() {
             let Ok((id, ..)) = held_store(session, &view, node, &store.store) else { continue };
-            let is_newest =
-                continued(session, &view, node, &store.store, &store.generation).is_ok();
+            let covered = covered_ns.get(index).copied();
+            let newest = continued(session, &view, node, &store.store, &store.generation).ok();
+            let newest = newest
+                .filter(|it| covered.is_some() || !session.is_outdated(it, settings.requested));
             let mut known = session.known.lock();
             let progress = known.stores.entry(id).or_default();
             progress.error = printable(&store.error);
-            if is_newest {
+            if let Some(newest) = newest {
                 let lag = store.pending_ms.map(Duration::from_millis);
                 let lag_ns = lag.map_or(0, |lag| u64::try_from(lag.as_nanos()).unwrap_or(u64::MAX));
                 let as_of = Time::from_nanos(date.as_nanos().saturating_sub(lag_ns));
                 progress.confirmed = Some(Confirmation { node, received, lag, as_of });
+                known.coverage.confirm(&newest, covered.and_then(request).unwrap_or_default());
             } else if !store.generation.is_empty() {
                 orders.void_generations.push(store.generation);
             }
@@ -254,8 +270,23 @@ impl Backups {
         let errors = errors.map(|(name, error)| (name, printable(&error))).collect();
         session.known.lock().volume_errors.insert(node, errors);
         orders.due_volumes = due.into_iter().collect();
-        Ok(orders)
+        Ok(pb::CoverageOrders { orders: Some(orders), inventory_accepted: listed.is_some() })
     }
+}
+
+/// Whether the state knows all the data that a node lists, as far as it belongs in a backup.
+fn is_recorded(
+    session: &Session,
+    view: &View,
+    node: Id<Node>,
+    report: &pb::BackupReport,
+    inventory: &pb::BackupInventory,
+) -> bool {
+    let possible = view.node(node).map(|node| unreported(view, node)).unwrap_or_default();
+    let is_known =
+        |it: &pb::StoreBackupProgress| held_store(session, view, node, &it.store).is_ok();
+    (possible.stores.is_empty() || report.stores.iter().all(is_known))
+        && !inventory.volumes.iter().any(|name| possible.volumes.contains(name))
 }
 
 fn check_rate(series: &[Snapshot], node: Id<Node>, date: Time) -> Result<()> {
@@ -333,7 +364,9 @@ fn is_due(
     date: Time,
 ) -> bool {
     let newest = session.newest(&Subject::Volume(volume.name.clone(), node));
-    settings.is_due(newest.filter(|it| it.owner == volume.tenant).map(|it| it.time), date)
+    newest.filter(|it| it.owner == volume.tenant).is_none_or(|newest| {
+        settings.is_due(Some(newest.time), date) || session.is_outdated(&newest, settings.requested)
+    })
 }
 
 async fn next(messages: &mut Streaming<pb::BackupUpload>) -> Result<pb::BackupUpload> {

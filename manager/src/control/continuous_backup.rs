@@ -120,7 +120,17 @@ impl BackupService {
             Ok((vec![settings.admit_put(view)?], ()))
         });
         written.await?;
-        Ok(self.backups.status())
+        Ok(self.backups.confirmed_status())
+    }
+
+    async fn request(&self) -> Result<pb::BackupStatus> {
+        let view = self.control.view();
+        if BackupSettings::of(&view).is_some() && BackupSettings::active(&view).is_none() {
+            return Err(Error::new(ErrorKind::FailedPrecondition, "a rebuild is not complete")
+                .hint("run `skep backup restore` again"));
+        }
+        let date = self.control.0.group.reader().date();
+        self.update(move |settings| settings.request(date)).await
     }
 
     /// The target, if `name` is in one of this swarm's sets. Disabled backups can still be read.
@@ -236,13 +246,7 @@ impl pb::backups_server::Backups for BackupService {
         request: Request<pb::RequestBackupRequest>,
     ) -> Answer<pb::BackupStatus> {
         let this = self.called(request.extensions(), "RequestBackup").await?;
-        let view = this.control.view();
-        if BackupSettings::of(&view).is_some() && BackupSettings::active(&view).is_none() {
-            let error = Error::new(ErrorKind::FailedPrecondition, "a rebuild is not complete");
-            return answer(Err(error.hint("run `skep backup restore` again")));
-        }
-        let date = this.control.0.group.reader().date();
-        answer(this.update(move |settings| settings.requested = date).await)
+        answer(this.request().await)
     }
 
     async fn retire_original(
@@ -267,7 +271,7 @@ impl pb::backups_server::Backups for BackupService {
         let this = self.called(request.extensions(), "GetBackupStatus").await?;
         answer(Ok(match request.get_ref().check_managers {
             true => this.backups.checked_status().await,
-            false => this.backups.status(),
+            false => this.backups.confirmed_status(),
         }))
     }
 
@@ -314,6 +318,28 @@ impl pb::backups_server::Backups for BackupService {
         let (_, caller, upload) = request.into_parts();
         let this = self.called(&caller, "RestoreVolume").await?;
         answer(Box::pin(this.fill_volume(upload)).await.map(|()| pb::RestoreVolumeResponse {}))
+    }
+}
+
+#[tonic::async_trait]
+impl pb::backup_coverage_server::BackupCoverage for BackupService {
+    async fn follow_backup(
+        &self,
+        request: Request<pb::FollowBackupRequest>,
+    ) -> Answer<pb::BackupStatus> {
+        let this = self.called(request.extensions(), "FollowBackup").await?;
+        answer(match this.backups.has_inherited_request() {
+            true => this.request().await,
+            false => Ok(this.backups.confirmed_status()),
+        })
+    }
+
+    async fn report_coverage(
+        &self,
+        request: Request<pb::CoverageReport>,
+    ) -> Answer<pb::CoverageOrders> {
+        let node = crate::logs::node(&request).map_err(|error| to_status(&error))?;
+        answer(self.backups.report(node, request.into_inner()).await)
     }
 }
 

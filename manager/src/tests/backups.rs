@@ -1,6 +1,6 @@
-//! What the leader accepts from a node that lies.
+//! What the leader accepts from a node that lies, and when it calls a requested backup complete.
 
-use skep_api::StoreRecord;
+use skep_api::{StoreRecord, Time};
 use skep_backup::{Location, SecretKey, Target};
 use skep_manager_core::backup::BackupSettings;
 use skep_manager_core::{Change, Object};
@@ -25,15 +25,76 @@ async fn upload(
     Ok(stored.expect("a second response").generation)
 }
 
-#[tokio::test]
-async fn a_node_uploads_only_its_own_data() {
-    let (world, root) = (World::new().await, tempfile::tempdir().unwrap());
+/// Creates a set in `root`, and returns the settings that use it.
+async fn prepare(root: &tempfile::TempDir) -> (BackupSettings, Target) {
     let mut settings = BackupSettings::default();
     (settings.enabled, settings.set) = (true, SET.into());
     settings.target = root.path().display().to_string();
     settings.recipient = SecretKey::generate().public().to_string();
     let target = Target::open(&Location::parse(&settings.target, "", "").unwrap(), None).unwrap();
     target.create_set(SET).await.unwrap();
+    (settings, target)
+}
+
+#[tokio::test]
+async fn a_request_is_covered_only_by_a_later_snapshot_or_a_confirmed_commit() {
+    let (world, root) = (World::new().await, tempfile::tempdir().unwrap());
+    let (mut settings, _) = prepare(&root).await;
+    let Manager { backups, group, .. } = &world.manager;
+    let place = async |id| {
+        let record = StoreRecord { id: Id::from_u128(id), home: node() };
+        group
+            .propose(vec![world.manager.view().put_record("a/default", "a", &record)])
+            .await
+            .unwrap();
+        record.id.to_string()
+    };
+    let mut request = async |date| {
+        settings.request(Time::from_secs(date));
+        group.propose(vec![settings.admit_put(&world.manager.view()).unwrap()]).await.unwrap();
+        settings.requested.as_nanos()
+    };
+    let covers = |request| backups.confirmed_status().items[1].as_of_ns >= Some(request);
+    let store = place(1).await;
+    let header = pb::BackupUpload { store: store.clone(), last: true, ..Default::default() };
+    // Says that no write is pending, and returns whether the generation is void.
+    let report = async |generation: &String, covered: Option<u64>| {
+        let (store, generation) = (store.clone(), generation.clone());
+        let stores = vec![pb::StoreBackupProgress { store, generation, ..Default::default() }];
+        let report = Some(pb::BackupReport { stores, ..Default::default() });
+        let report =
+            pb::CoverageReport { report, covered_ns: Vec::from_iter(covered), inventory: None };
+        !backups.report(node(), report).await.unwrap().orders.unwrap().void_generations.is_empty()
+    };
+    let mut earlier = request(1).await;
+    let mut generation = upload(&world, node(), header.clone()).await.unwrap();
+    assert!(backups.has_inherited_request());
+
+    // The clock was far behind, far ahead, and behind again.
+    for date in [2, 9_000_000_000, 3] {
+        let first = request(date).await;
+        assert!(!backups.has_inherited_request());
+        for unconfirmed in [earlier, first + 1] {
+            assert!(!report(&generation, Some(unconfirmed)).await && !covers(first));
+        }
+        assert!(!report(&generation, Some(first)).await && covers(first));
+
+        // A node of release 0.3.0 confirms nothing.
+        let second = request(date).await;
+        assert!(report(&generation, None).await && covers(first) && !covers(second));
+        generation = upload(&world, node(), header.clone()).await.unwrap();
+        assert!(!report(&generation, None).await && covers(second));
+        earlier = second;
+    }
+    place(2).await;
+    assert!(!covers(earlier), "the store was moved or replaced");
+    world.manager.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_node_uploads_only_its_own_data() {
+    let (world, root) = (World::new().await, tempfile::tempdir().unwrap());
+    let (settings, target) = prepare(&root).await;
 
     let (view, thief) = (world.manager.view(), Id::from_u128(8));
     let mut stolen = Node { id: thief, seat: None, ..view.node(node()).unwrap().clone() };

@@ -64,8 +64,9 @@ fn lose_and_rebuild(
     let public = skep(swarm, "backup keygen -o backup.key")?.ok()?;
     skep(swarm, &format!("backup enable {target} {enable} --recipient {public}"))?.ok()?;
     populate(swarm, upload)?;
-    let stores = || skep(swarm, "store ls -q")?.ok();
-    wait_for("five stores", stores, |stores| stores.lines().count() == 5)?;
+    skep(swarm, "backup now --timeout 25s")?.ok()?;
+    assert_eq!(skep(swarm, "store ls -q")?.ok()?.lines().count(), 5);
+    get(swarm, "m1", 8082, "/default/set/last/write")?;
     skep(swarm, "backup now --timeout 25s")?.ok()?;
     skep(swarm, "backup verify --key-file backup.key")?.ok()?;
 
@@ -85,6 +86,7 @@ fn lose_and_rebuild(
     let page = get(swarm, "m1", 8086, "/")?;
     assert!(NODES.iter().all(|node| page.contains(&format!("from-{node}"))), "{page}");
     assert_eq!(get(swarm, "m1", 8082, "/default/get/n")?, "balance");
+    assert_eq!(get(swarm, "m1", 8082, "/default/get/last")?, "write");
 
     for node in ["w1", "w2"] {
         swarm.join(node, "worker", "m1")?.ok()?;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use skep_api::{BackupPlan, Error, ErrorKind, Id, Result, StoreRecord, Time};
 use skep_backup::{Encryptor, PublicKey};
 use skep_wire::pb::backup_broker_client::BackupBrokerClient;
+use skep_wire::pb::backup_coverage_client::BackupCoverageClient;
 use skep_wire::{from_status, pb};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
@@ -33,9 +34,12 @@ pub(crate) struct BackupClient(pub(super) Arc<Shared>);
 
 pub(super) struct Shared {
     pub(super) leader: BackupBrokerClient<Channel>,
+    pub(super) coverage: BackupCoverageClient<Channel>,
     pub(super) plan: watch::Sender<Option<BackupPlan>>,
     pub(super) void: watch::Sender<BTreeSet<Generation>>,
     pub(super) progress: Mutex<BTreeMap<Id<StoreRecord>, StoreProgress>>,
+    /// `progress` has every store that the node served at this request for a backup.
+    pub(super) listed: Mutex<Time>,
     /// Notified when the leader should not have to wait for the next regular report.
     pub(super) changed: Notify,
     /// The last recipient, parsed.
@@ -57,6 +61,10 @@ pub(crate) struct StoreProgress {
     pub(crate) pending_since: Option<Instant>,
     /// Why the last upload failed.
     pub(crate) error: Option<String>,
+    /// The generation has every write that returned before this request for a backup.
+    pub(crate) covered: Time,
+    /// The same for the snapshot that is being uploaded, if there is one.
+    pub(crate) successor_covers: Option<Time>,
 }
 
 /// An object that is being uploaded. Dropping it stores nothing.
@@ -77,9 +85,11 @@ impl BackupClient {
     pub(crate) fn new(managers: &Channel) -> Self {
         Self(Arc::new(Shared {
             leader: BackupBrokerClient::new(managers.clone()),
+            coverage: BackupCoverageClient::new(managers.clone()),
             plan: watch::Sender::new(None),
             void: watch::Sender::new(BTreeSet::new()),
             progress: Mutex::default(),
+            listed: Mutex::default(),
             changed: Notify::new(),
             key: Mutex::default(),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
@@ -90,6 +100,11 @@ impl BackupClient {
     /// The plan; `None` while backups are disabled.
     pub(crate) fn plan(&self) -> watch::Receiver<Option<BackupPlan>> {
         self.0.plan.subscribe()
+    }
+
+    /// Identifies the last request for a backup of everything.
+    pub(crate) fn last_request(&self) -> Time {
+        self.0.plan.borrow().as_ref().map_or(Time::ZERO, |plan| plan.requested)
     }
 
     /// The generations that the leader no longer accepts. Their stores need a new snapshot.
@@ -126,10 +141,19 @@ impl BackupClient {
     pub(crate) fn set_progress(&self, store: Id<StoreRecord>, progress: StoreProgress) {
         let mut all = self.0.progress.lock();
         let is_known = all.get(&store).is_some_and(|old| {
-            old.generation == progress.generation && old.error == progress.error
+            old.generation == progress.generation
+                && old.error == progress.error
+                && old.confirmed() == progress.confirmed()
         });
         all.insert(store, progress);
         if !is_known {
+            self.0.changed.notify_one();
+        }
+    }
+
+    /// Records that each store which the node served at `request` has a progress.
+    pub(crate) fn set_listed(&self, request: Time) {
+        if std::mem::replace(&mut *self.0.listed.lock(), request) != request {
             self.0.changed.notify_one();
         }
     }
@@ -166,6 +190,14 @@ impl BackupClient {
         };
         *cached = Some((plan.recipient.clone(), key.clone()));
         Ok((plan.set.clone(), key))
+    }
+}
+
+impl StoreProgress {
+    /// The last request that stays covered: once a snapshot is stored, restores ignore the logs of
+    /// its predecessor.
+    pub(super) fn confirmed(&self) -> Time {
+        self.successor_covers.map_or(self.covered, |next| next.min(self.covered))
     }
 }
 
@@ -221,4 +253,18 @@ fn stalled() -> Error {
 
 pub(super) fn unavailable(why: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Unavailable, why.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_began_before_a_request_delays_its_confirmation() {
+        let [before, covered, after] = [1, 2, 3].map(Time::from_secs);
+        let confirmed = [None, Some(before), Some(after)].map(|successor_covers| {
+            StoreProgress { covered, successor_covers, ..Default::default() }.confirmed()
+        });
+        assert_eq!(confirmed, [covered, before, covered]);
+    }
 }

@@ -8,11 +8,12 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{BackupPlan, ErrorKind};
+use skep_api::{BackupPlan, ErrorKind, Time};
 use skep_wire::pb;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use tonic::{Code, Status};
 
 use super::client::{BackupClient, Generation};
 use super::volumes;
@@ -85,11 +86,25 @@ impl Reporting {
     async fn report_regularly(&self) -> Infallible {
         // Reports after a change come sooner, so that `backup now` and `status` need not wait.
         let mut delay = PERIOD;
+        // The request whose inventory the leader has accepted.
+        let mut accepted = Time::ZERO;
         loop {
-            let report = self.report();
-            let pause = PAUSE_MIN + PAUSE_PER_STORE * report.stores.len() as u32;
-            if !report.stores.is_empty() || self.has_named_volume() {
-                self.send(report).await;
+            // Read first, so that the lists are newer than the request.
+            let listed = *self.client.0.listed.lock();
+            let (mut report, volumes) = (self.report(), self.named_volumes());
+            let stores = report.covered_ns.len();
+            let pause = PAUSE_MIN + PAUSE_PER_STORE * stores as u32;
+            if stores > 0 || !volumes.is_empty() || listed != accepted {
+                let inventory = pb::BackupInventory { requested_ns: listed.as_nanos(), volumes };
+                report.inventory = (listed != accepted).then_some(inventory);
+                match tokio::time::timeout(CALL_TIME_MAX, Box::pin(self.send(report))).await {
+                    Ok(Ok(response)) => {
+                        accepted = if response.inventory_accepted { listed } else { accepted };
+                        self.follow(response.orders.unwrap_or_default());
+                    }
+                    Ok(Err(status)) => tracing::debug!(%status, "cannot report on backups"),
+                    Err(_) => tracing::debug!("a report on backups timed out"),
+                }
             }
             tokio::time::sleep(pause).await;
             let changed = self.client.0.changed.notified();
@@ -100,11 +115,12 @@ impl Reporting {
         }
     }
 
-    fn has_named_volume(&self) -> bool {
-        self.volumes.list().iter().any(|volume| volume.anonymous_of.is_none())
+    fn named_volumes(&self) -> Vec<String> {
+        let named = self.volumes.list().into_iter().filter(|it| it.anonymous_of.is_none());
+        named.map(|volume| volume.name).collect()
     }
 
-    fn report(&self) -> pb::BackupReport {
+    fn report(&self) -> pb::CoverageReport {
         let brief = |error: &str| String::from_iter(error.chars().take(ERROR_CHARS_MAX));
         let progress = self.client.0.progress.lock();
         let stores = progress.iter().map(|(store, progress)| pb::StoreBackupProgress {
@@ -115,17 +131,27 @@ impl Reporting {
         });
         let failures = self.failures.lock();
         let errors = failures.iter().map(|(name, (_, error))| (name.clone(), brief(error)));
-        pb::BackupReport { stores: stores.collect(), volume_errors: errors.collect() }
+        let report = pb::BackupReport { stores: stores.collect(), volume_errors: errors.collect() };
+        let covered_ns = progress.values().map(|it| it.confirmed().as_nanos()).collect();
+        pb::CoverageReport { report: Some(report), covered_ns, inventory: None }
     }
 
-    async fn send(&self, report: pb::BackupReport) {
-        let mut leader = self.client.0.leader.clone();
-        let orders = match tokio::time::timeout(CALL_TIME_MAX, leader.report_backups(report)).await
-        {
-            Ok(Ok(orders)) => orders.into_inner(),
-            Ok(Err(status)) => return tracing::debug!(%status, "cannot report on backups"),
-            Err(_) => return tracing::debug!("a report on backups timed out"),
-        };
+    async fn send(&self, report: pb::CoverageReport) -> Result<pb::CoverageOrders, Status> {
+        let shared = &self.client.0;
+        match shared.coverage.clone().report_coverage(report.clone()).await {
+            // The manager runs release 0.3.0.
+            Err(status)
+                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+            {
+                let report = report.report.unwrap_or_default();
+                let orders = shared.leader.clone().report_backups(report).await?.into_inner();
+                Ok(pb::CoverageOrders { orders: Some(orders), inventory_accepted: false })
+            }
+            response => Ok(response?.into_inner()),
+        }
+    }
+
+    fn follow(&self, orders: pb::BackupOrders) {
         let void = BTreeSet::from_iter(orders.void_generations.into_iter().map(Generation));
         if *self.client.0.void.borrow() != void {
             self.client.0.void.send_replace(void);

@@ -5,6 +5,7 @@ mod rebuild;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod unreported;
 
 pub(crate) use self::coverage::volumes_of;
 pub use self::coverage::{ChosenVolume, chosen_volumes, images, state_inputs};
@@ -15,3 +16,4 @@ pub use self::rebuild::{
 };
 pub use self::settings::{BackupSettings, admit, fork, warnings};
 pub(crate) use self::settings::{follow_rotation, plan};
+pub use self::unreported::{Unreported, unreported};

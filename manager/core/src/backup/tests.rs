@@ -143,6 +143,42 @@ fn a_backup_is_due_after_its_interval_on_request_and_after_the_clock_went_back()
 }
 
 #[test]
+fn requests_are_ordered_whatever_the_clock_says() {
+    let mut settings = BackupSettings::default();
+    let requests = [500, 500, 20, 900].map(|date| {
+        settings.request(Time::from_nanos(date));
+        settings.requested.as_nanos()
+    });
+    assert_eq!(requests, [500, 501, 502, 900]);
+}
+
+#[test]
+fn data_that_a_task_may_have_created_is_unreported_until_it_has_a_record() {
+    let mut swarm = swarm("");
+    let node = join(&mut swarm, "n1");
+    let words = ["db", r#"label=skep.stores:{"own":{"scope":"node"}}"#];
+    let changes = with_volume(&mut swarm, &words, "data", "data");
+    swarm.apply(changes);
+    swarm.run("run");
+    let view = swarm.view();
+    let mut ready = view.node(node).unwrap().clone();
+    let store = crate::StoreName::parse(&format!("service:db/own@{node}")).unwrap();
+    let (stores, volumes) = ([store.clone()].into(), ["data".to_owned()].into());
+    assert_eq!(unreported(&view, &ready), Unreported { stores, volumes, obstacle: None });
+
+    let record = StoreRecord { id: Id::from_u128(1), home: node };
+    swarm.apply(vec![view.put_record(&store.to_string(), "", &record)]);
+    hold_volume(&mut swarm, "n1", "data");
+    assert_eq!(unreported(&swarm.view(), &ready), Unreported::default());
+
+    ready.description.level = 6;
+    assert!(unreported(&view, &ready).obstacle.unwrap().contains("upgrade"));
+    ready.status.state = skep_api::NodeState::Down;
+    let offline = unreported(&view, &ready);
+    assert!(offline.stores.contains(&store) && offline.obstacle.unwrap().contains("available"));
+}
+
+#[test]
 fn a_node_backs_up_only_chosen_volumes_that_it_could_be_using() {
     let mut swarm = swarm("node n1\nnode n2\nnode n3");
     let unmounted = with_volume(&mut swarm, &["db"], "data", "other");
@@ -154,6 +190,21 @@ fn a_node_backs_up_only_chosen_volumes_that_it_could_be_using() {
         hold_volume(&mut swarm, host, held);
         let view = swarm.view();
         assert_eq!(chosen_volumes(&view, view.find_node(host).unwrap()).len(), count, "{host}");
+    }
+}
+
+#[test]
+fn a_volume_is_backed_up_while_a_live_version_chooses_it() {
+    let mut swarm = swarm("node n1");
+    let changes = with_volume(&mut swarm, &["db"], "data", "data");
+    swarm.apply(changes);
+    hold_volume(&mut swarm, "n1", "data");
+    for (script, count) in
+        [("run\nupdate db force=1 label=skep.backup_volumes:", 1), ("run\nwait 60\nrun", 0)]
+    {
+        swarm.run(script);
+        let view = swarm.view();
+        assert_eq!(chosen_volumes(&view, view.find_node("n1").unwrap()).len(), count, "{script}");
     }
 }
 

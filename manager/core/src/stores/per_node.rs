@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{
     Error, HostedStore, Id, Node, NodeStoreGrant, Result, Service, StoreLocation, StoreScope,
-    StoreSpec, StoreTable,
+    StoreSpec, StoreTable, Task,
 };
 
 use super::copies::{STORE_CATALOG_LEVEL, host_name};
@@ -23,6 +23,20 @@ use crate::change::{Change, Key, Object};
 use crate::store::{ServiceSettings, View};
 
 impl StoreName {
+    /// The per-node stores that a task on `node` declares.
+    pub(crate) fn per_node_of<'a>(
+        view: &'a View,
+        task: &'a Task,
+        node: Id<Node>,
+    ) -> impl Iterator<Item = (Self, &'a StoreSpec)> {
+        let all = view.task_settings(task).into_iter().flat_map(|settings| &settings.stores);
+        let own = all.filter(|(_, spec)| spec.scope == Some(StoreScope::Node));
+        own.filter_map(move |(label, spec)| {
+            let owner = task_owner(view, task)?;
+            Some((Self { owner, label: label.clone(), node: Some(node) }, spec))
+        })
+    }
+
     /// Refuses to create the shared store of a label that is per node.
     pub(super) fn check_shared_use(&self, view: &View) -> Result<()> {
         let declares = |service: &&Service| {
@@ -222,12 +236,7 @@ fn declared_on(view: &View, node: Id<Node>) -> BTreeMap<String, Declared> {
     let mut declared = BTreeMap::new();
     let standbys = crate::standby::tasks_on(view, node);
     for task in view.tasks_on(node).chain(&standbys).filter(|task| may_run(task)) {
-        let Some(settings) = view.task_settings(task) else { continue };
-        for (label, spec) in
-            settings.stores.iter().filter(|(label, _)| is_per_node(settings, label))
-        {
-            let Some(owner) = task_owner(view, task) else { continue };
-            let name = StoreName { owner, label: label.clone(), node: Some(node) };
+        for (name, spec) in StoreName::per_node_of(view, task, node) {
             let key = name.to_string();
             let new = Declared { name, services: BTreeSet::new(), size_bytes: None };
             let store = declared.entry(key).or_insert(new);

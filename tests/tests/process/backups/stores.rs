@@ -69,3 +69,30 @@ fn a_store_is_restored_to_each_time_across_a_restart_and_an_outage() -> Result<(
     }
     Ok(())
 }
+
+#[test]
+fn backup_now_waits_for_the_writes_that_were_made_during_an_upload() -> Result<()> {
+    let mut old = Daemon::start_swarm()?;
+    let vault = Vault::new(&old)?;
+    let sql = |daemon: &Daemon, text: &str| daemon.skep(&["store", "sql", "a/default", text])?.ok();
+    skep(&old, &vault.enable())?.ok()?;
+    skep(&old, "store create a/default")?.ok()?;
+    sql(&old, "CREATE TABLE t (v)")?;
+    skep(&old, "backup now")?.ok()?;
+    // The outage stalls the first round, which is too large for the buffer, until both are written.
+    fs::rename(vault.path("target"), vault.path("unmounted"))?;
+    for _ in 0..2 {
+        sql(&old, &"INSERT INTO t VALUES (zeroblob(1000000));".repeat(20))?;
+    }
+    refused(&old, "backup now --timeout 1s", "store a/default")?;
+    fs::rename(vault.path("unmounted"), vault.path("target"))?;
+    skep(&old, "backup now")?.ok()?;
+    old.kill()?;
+
+    let new = Daemon::start()?;
+    let restore =
+        format!("backup restore {} {} {}", vault.path("target"), vault.key(), addresses()?);
+    skep(&new, &restore)?.ok()?;
+    assert_eq!(sql(&new, "SELECT count(*) FROM t")?.lines().last(), Some("40"));
+    Ok(())
+}

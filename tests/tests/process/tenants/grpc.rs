@@ -31,6 +31,7 @@ enum Rule {
 const RULES: &[(Rule, &str, &str)] = &[
     (Closed, "Archives", "Stat Export Import"),
     (Closed, "BackupBroker", "UploadBackup ReportBackups"),
+    (Closed, "BackupCoverage", "FollowBackup ReportCoverage"),
     (Closed, "BackupPeers", "CheckBackupDirectory"),
     (Closed, "Backups", "EnableBackups DisableBackups RequestBackup GetBackupStatus ListBackupObjects
         ReadBackupObject AdvanceRebuild RestoreVolume RetireOriginal"),
@@ -61,12 +62,14 @@ const RULES: &[(Rule, &str, &str)] = &[
     (Owned, "NodeControl", "LoadImage GetImage RemoveImage ResolveImage GetVolume RemoveVolume CheckLogin"),
     (Filtered, "NodeControl", "Info OpenPage ListImages ListVolumes"),
     (Closed, "NodeReports", "ReportVolumes ReportBusyTasks"),
+    (Closed, "RequestReports", "ReportRequests"),
     (Closed, "Raft", "Append Vote InstallSnapshot Ping Campaign"),
     (Closed, "RaftMembership", "Join Leave"),
     (Closed, "Readmission", "ReadmitNode Reissue"),
     (Closed, "Rebuild", "RebuildSwarm"),
     (Closed, "Relay", "Listen CallBack Tunnel"),
     (Owned, "Rollouts", "GetRollout PromoteRollout AbortRollout"),
+    (Filtered, "RouteRetention", "ListRetainedRoutes"),
     (Filtered, "Routes", "ListRoutes"),
     (Closed, "SharedImages", "ShareImage"),
     (Filtered, "SharedImages", "ListSharedImages"),

@@ -40,6 +40,8 @@ struct Buffer {
     log: Log,
     /// The state of the store after `log`, if that is a commit.
     mark: Option<Mark>,
+    /// The last request for a backup that is covered once `log` is uploaded.
+    covered: Time,
     /// Since when there are changes that are not collected, and that are being uploaded.
     uncollected_since: Option<Instant>,
     uploading_since: Option<Instant>,
@@ -63,8 +65,9 @@ struct Piece {
 /// Uploads logs until the generation cannot go on, and returns the reason. Notifies `snapshot_due`
 /// when a new generation should begin.
 pub(super) async fn upload(uploader: &Uploader, chain: Box<Chain>, snapshot_due: &Notify) -> Error {
-    let Chain { position, follower, is_saved } = *chain;
-    let buffer = Mutex::new(Buffer { mark: position.mark, ..Buffer::default() });
+    let Chain { position, follower, is_saved, began } = *chain;
+    let uncollected_since = Some(began);
+    let buffer = Mutex::new(Buffer { mark: position.mark, uncollected_since, ..Buffer::default() });
     let logs = Logs { uploader, buffer, filled: Notify::new(), emptied: Notify::new() };
     let generation = position.generation.clone();
     let mut void = uploader.shared.client.void();
@@ -82,20 +85,35 @@ pub(super) async fn upload(uploader: &Uploader, chain: Box<Chain>, snapshot_due:
 impl Logs<'_> {
     async fn collect(&self, mut follower: Follower) -> Result<Infallible> {
         let mut next_round = Instant::now();
+        let client = &self.uploader.shared.client;
+        let mut plan = client.plan();
         loop {
-            follower.wait().await;
-            self.update(|buffer| buffer.uncollected_since = Some(Instant::now()));
+            // A round ends at a commit no earlier than the last one before it began. So it covers a
+            // request that is known by now, however busy the store is.
+            let (request, began) = (client.last_request(), Instant::now());
+            let covered = self.update(|buffer| {
+                buffer.uncollected_since.get_or_insert(began);
+                buffer.covered
+            });
+            if request != covered {
+                follower.check_authority().await.map_err(internal)?;
+            }
             let is_changed = self.collect_round(&mut follower).await?;
             self.update(|buffer| {
                 buffer.mark = follower.mark();
+                buffer.covered = request;
                 // Changes may have arrived during the round.
-                buffer.uncollected_since = is_changed.then(Instant::now);
+                buffer.uncollected_since = is_changed.then_some(began);
             });
             self.filled.notify_one();
             if is_changed {
                 let earliest = Instant::now().checked_sub(PERIOD * ROUND_BURST_MAX);
                 next_round = earliest.map_or(next_round, |it| it.max(next_round)) + PERIOD;
                 sleep_until(next_round).await;
+            }
+            tokio::select! {
+                () = follower.wait() => {}
+                Ok(()) = plan.changed() => {}
             }
         }
     }
@@ -149,10 +167,10 @@ impl Logs<'_> {
         loop {
             self.filled.notified().await;
             let began = Instant::now();
-            let log = self.update(|buffer| {
+            let (log, covered) = self.update(|buffer| {
                 position.mark = buffer.mark;
                 buffer.uploading_since = buffer.log.since;
-                std::mem::take(&mut buffer.log)
+                (std::mem::take(&mut buffer.log), buffer.covered)
             });
             self.emptied.notify_one();
             let is_complete_round = log.pieces.last().is_some_and(|it| it.segment.is_commit());
@@ -167,6 +185,7 @@ impl Logs<'_> {
                     snapshot_due.notify_one();
                 }
             }
+            self.uploader.report(|progress| progress.covered = covered);
             if position.mark.is_some() && position.mark != saved {
                 let copy = Box::new(position.clone());
                 // Without the file, a restart costs only a new snapshot.

@@ -8,6 +8,7 @@
 //! | a store has no generation, or the leader has voided it | upload a snapshot |
 //! | it has changed | upload a log, at most once a second |
 //! | the logs outgrow the snapshot or span a day, the leader's clock went back, or the machine rebooted | upload a snapshot, and go on with logs until it is complete |
+//! | a backup is requested | upload up to the last commit, and then report the request as covered |
 //! | an upload fails | repeat it. Changes wait in bounded memory, then merge into one round. |
 //! | the daemon restarts | continue the generation if the files tell what changed since |
 //!
@@ -62,7 +63,8 @@ pub(super) fn start(stores: &Arc<NodeStores>) -> AbortOnDropHandle<Option<()>> {
         loop {
             table.mark_unchanged();
             replicated.mark_unchanged();
-            let set = plan.borrow_and_update().as_ref().map(|plan| plan.set.clone());
+            let (set, request) =
+                plan.borrow_and_update().as_ref().map(|it| (it.set.clone(), it.requested)).unzip();
             let wanted = match &set {
                 Some(_) => shared.stores.upgrade()?.backed_up(),
                 None => Default::default(),
@@ -85,6 +87,7 @@ pub(super) fn start(stores: &Arc<NodeStores>) -> AbortOnDropHandle<Option<()>> {
                     });
                 }
             }
+            shared.client.set_listed(request.unwrap_or_default());
             tokio::select! {
                 changed = plan.changed() => changed.ok()?,
                 changed = table.changed(), if set.is_some() => changed.ok()?,

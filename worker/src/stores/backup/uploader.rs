@@ -38,6 +38,8 @@ pub(super) struct Chain {
     pub(super) follower: Follower,
     /// Whether the position's file is on the disk.
     pub(super) is_saved: bool,
+    /// When the follower began. Later writes may be missing from the snapshot.
+    pub(super) began: Instant,
 }
 
 /// Dates moments by the leader's clock, so that this node's may be wrong.
@@ -52,11 +54,12 @@ pub(super) struct Retry(Duration);
 
 impl Uploader {
     pub(super) fn new(shared: Arc<Shared>, id: Id<StoreRecord>, set: String) -> Self {
-        Self { shared, id, set, progress: Mutex::default() }
+        let uploader = Self { shared, id, set, progress: Mutex::default() };
+        uploader.report(|progress| progress.pending_since = Some(Instant::now()));
+        uploader
     }
 
     pub(super) async fn run(self) {
-        self.report(|progress| progress.pending_since = Some(Instant::now()));
         let mut chain = Box::pin(self.resume()).await;
         let mut delay = Duration::ZERO;
         loop {
@@ -111,7 +114,7 @@ impl Uploader {
         let mark = position.mark.filter(|_| position.set == self.set)?;
         let home = self.shared.stores.upgrade()?.home.clone();
         let follower = home.resume(self.id, mark).await.ok()??;
-        Some(Box::new(Chain { position, follower, is_saved: true }))
+        Some(Box::new(Chain { position, follower, is_saved: true, began: Instant::now() }))
     }
 
     /// Uploads logs until the generation cannot go on. `delay` keeps a lasting fault from causing
@@ -121,6 +124,7 @@ impl Uploader {
         self.report(|progress| {
             progress.generation = Some(chain.position.generation.clone());
             progress.error = None;
+            (progress.covered, progress.successor_covers) = (Time::ZERO, None);
         });
         let reason = Box::pin(logs::upload(self, chain, due)).await;
         tracing::info!(store = %self.id, %reason, "a store's backup needs a new snapshot");
@@ -147,7 +151,9 @@ impl Uploader {
 
     async fn upload_snapshot(&self) -> Result<Box<Chain>> {
         let mut upload = self.shared.client.snapshot(self.id).await?;
-        let clock = LeaderClock::of(&upload);
+        let (clock, began) = (LeaderClock::of(&upload), Instant::now());
+        let request = self.shared.client.last_request();
+        self.report(|progress| progress.successor_covers = Some(request));
         let stores =
             self.shared.stores.upgrade().ok_or_else(|| internal("the node is stopping"))?;
         let mut follower = Box::pin(stores.follow(self.id)).await.map_err(internal)?;
@@ -182,7 +188,7 @@ impl Uploader {
             log_bytes: 0,
             mark: follower.mark(),
         };
-        Ok(Box::new(Chain { position, follower, is_saved: false }))
+        Ok(Box::new(Chain { position, follower, is_saved: false, began }))
     }
 }
 

@@ -108,6 +108,14 @@ impl Follower {
         Ok(self.ready.take())
     }
 
+    /// Fails if another node may have taken over the store before this call.
+    pub(in crate::stores) async fn check_authority(&self) -> StoreResult<()> {
+        match &self.commit_gate {
+            Some(gate) if !gate.is_authoritative().await => Err(failed(CLOSED)),
+            _ => Ok(()),
+        }
+    }
+
     /// Waits until [`Self::poll`] may have something new.
     pub(in crate::stores) async fn wait(&mut self) {
         if self.is_drained {

@@ -40,6 +40,11 @@ pub(super) trait CheckpointGate: Send + Sync {
 
     /// The database file now holds all of them.
     async fn after(&self, file: StoreFile);
+
+    /// Whether these files have every transaction that any node committed before this call.
+    async fn is_authoritative(&self) -> bool {
+        true
+    }
 }
 
 /// The capture that a follower reads. Its positions are that follower's; a later capture of the same

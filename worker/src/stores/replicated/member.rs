@@ -287,6 +287,10 @@ impl CheckpointGate for Following {
     }
 
     async fn after(&self, _: StoreFile) {}
+
+    async fn is_authoritative(&self) -> bool {
+        self.0.is_authoritative().await
+    }
 }
 
 impl Drop for Following {

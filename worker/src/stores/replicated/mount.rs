@@ -414,6 +414,10 @@ impl CheckpointGate for Mount {
         }
     }
 
+    async fn is_authoritative(&self) -> bool {
+        self.member.group.read_barrier(self.term).await.is_ok() && !self.end.is_cancelled()
+    }
+
     async fn after(&self, file: StoreFile) {
         let (copy, holder) = (self.copy.clone(), Holder::Leading(self.term.number));
         let dropped = self.member.machine.run(move |copies| {
