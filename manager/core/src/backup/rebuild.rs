@@ -22,7 +22,7 @@ use skep_api::{
     Result, Service, StorageGrant, StoreRecord, capability, excerpt,
 };
 
-use super::coverage::{chosen_volumes, may_run_on, named_volumes};
+use super::coverage::{chosen_volumes, live_volumes, may_run_on};
 use crate::change::{Change, Key, Object};
 use crate::store::View;
 use crate::stores::StoreName;
@@ -250,7 +250,7 @@ impl Hold {
                 }
             }
         }
-        for name in named_volumes(&service.spec) {
+        for name in live_volumes(view, service) {
             for lost in state.lost.values() {
                 let Some(volume) = lost.volumes.get(name) else { continue };
                 hold.barred.extend(state.heirs(lost).into_iter().chain(volume.destination));
@@ -499,7 +499,7 @@ impl<'a> State<'a> {
         is_active(node)
             && self.view.services().any(|service| {
                 !is_global(service)
-                    && named_volumes(&service.spec).any(|name| name == volume)
+                    && live_volumes(self.view, service).contains(volume)
                     && may_run_on(self.view, service, node)
             })
     }
