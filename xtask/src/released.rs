@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 
 use crate::command::{self, cargo, repository, target_folder};
 
-/// The latest release, 0.2.0.
-pub(crate) const LATEST: &str = "a78b6a10";
+/// The latest release, 0.3.0.
+pub(crate) const LATEST: &str = "609ef7a0";
 /// All releases, oldest first.
-pub(crate) const ALL: [&str; 2] = ["9f6a239", LATEST];
+pub(crate) const ALL: [&str; 3] = ["9f6a239", "a78b6a10", LATEST];
 
 /// Extracts a fresh copy of a commit's files, and returns its directory.
 pub(crate) fn source(commit: &str) -> Result<PathBuf> {

@@ -9,7 +9,7 @@ use crate::{Error, ErrorKind, NodeRole, Protocol, Time};
 
 /// The latest feature level: what this version can read, and writes once all managers can. It
 /// rises with every release that writes what the one before could not read or would leave out.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 
 /// The default ports of the control plane and the mesh.
 pub const SWARM_PORTS: [(Protocol, u16); 3] =
@@ -17,6 +17,11 @@ pub const SWARM_PORTS: [(Protocol, u16); 3] =
 
 /// The request header with which a joining node says that it cannot be a manager.
 pub const WORKER_ONLY_HEADER: &str = "skep-worker-only";
+
+/// Begins the warning in the info of a node that returned to its previous settings. The reason
+/// follows. Clients of other releases look for this text.
+pub const RELOAD_FAILED: &str =
+    "WARNING: the reload failed, and the daemon runs with its previous settings: ";
 
 /// The smallest step of a clock that counts. Anything less may be the delay of a message.
 pub const CLOCK_STEP_MIN: Duration = Duration::from_secs(2);
