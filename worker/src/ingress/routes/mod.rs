@@ -100,6 +100,17 @@ impl Routes {
         let changed: Vec<_> = wanted.routes().values().filter(is_changed).collect();
         let removed: Vec<_> =
             self.services.extract_if(.., |id, _| !wanted.routes().contains_key(id)).collect();
+        // A request that passed the earlier routes may still be waiting for a task. It keeps the
+        // earlier backend, so that it never reaches a task that the new protection is for.
+        for item in &changed {
+            if let Some(service) = self.services.get_mut(&item.service)
+                && adds_protection(&service.routes_item.routes, &item.routes)
+            {
+                let (tasks, changes) = watch::channel(service.backend.route());
+                service.tasks = tasks;
+                service.backend = Arc::new(Requests::new(&self.entrance, changes));
+            }
+        }
         for service in self.services.values_mut() {
             if let Some(item) = wanted.backend(service.id)
                 && !Arc::ptr_eq(item, &service.backend_item)
@@ -211,6 +222,16 @@ impl RoutedService {
             self.entries.push(entry);
         }
     }
+}
+
+/// Whether a path has a password or an address list in `new` that it lacks in `old`.
+fn adds_protection(old: &[RouteSpec], new: &[RouteSpec]) -> bool {
+    let old: HashMap<_, _> = old.iter().map(|it| ((&it.host, &it.path), it)).collect();
+    new.iter().filter(|route| route.is_protected()).any(|route| {
+        let known = old.get(&(&route.host, &route.path));
+        known
+            .is_none_or(|it| it.basic_auth != route.basic_auth || it.allow_from != route.allow_from)
+    })
 }
 
 fn backend(entrance: &Entrance, item: &RouteBackend) -> Arc<Route> {

@@ -89,6 +89,19 @@ async fn no_spelling_of_a_path_gets_around_its_protection() {
 }
 
 #[tokio::test]
+async fn no_spelling_of_a_path_gets_around_its_rate_limit_or_maintenance() {
+    for setting in [r#""maintenance": true"#, r#""rate_limit": "1/h""#] {
+        let label = format!(r#"["a.test", {{"host": "a.test/pay", {setting}}}]"#);
+        let mut site = Site::new(&[("web", &label)]);
+        let requests =
+            ["//pay", "/PAY", "/pay;x", "/x/..%2Fpay"].map(|it| format!("POST a.test{it}"));
+        check(&site, &requests.each_ref().map(|it| (it.as_str(), "400\n"))).await;
+        site.assign(vec![routes(1, r#"{"host": "a.test", "rate_limit": "9/s"}"#)], Vec::new());
+        check(&site, &requests.each_ref().map(|it| (it.as_str(), "200\n"))).await;
+    }
+}
+
+#[tokio::test]
 async fn passwords_follow_their_secret_and_nobody_passes_without_it() {
     let label = r#"{"host": "a.test", "basic_auth": {"secret": "users", "realm": "Staff"}}"#;
     let version = |id: u128, hash: &str| {

@@ -1,4 +1,5 @@
-//! Keeps requests for a protected path from entering by another route of its host.
+//! Keeps requests for a protected path from entering by another route of its host. Here, a rate limit
+//! and maintenance protect a path as a password and an address list do.
 //!
 //! Routes match `//admin`, `/ADMIN` and `/x/..%2Fadmin` literally, but many servers read each as
 //! `/admin`. So paths are compared again in a *loose* form: decoded, in lower case, and without empty
@@ -17,14 +18,14 @@ pub(super) struct Protected(HashMap<Box<str>, HashMap<Vec<u8>, usize>>);
 
 impl Protected {
     pub(super) fn insert(&mut self, route: &RouteSpec) {
-        if route.is_protected() {
+        if restricts(route) {
             let paths = self.0.entry(key(route).into()).or_default();
             *paths.entry(loosen(&route.path).unwrap_or_default()).or_default() += 1;
         }
     }
 
     pub(super) fn remove(&mut self, route: &RouteSpec) {
-        let Some(paths) = self.0.get_mut(key(route)).filter(|_| route.is_protected()) else {
+        let Some(paths) = self.0.get_mut(key(route)).filter(|_| restricts(route)) else {
             return;
         };
         let path = loosen(&route.path).unwrap_or_default();
@@ -47,6 +48,11 @@ impl Protected {
         if exact.is_none() && wildcard.is_none() {
             return false;
         }
+        // No spelling gets past a limit on the whole host, if the request is already under it.
+        let count: usize = exact.into_iter().chain(wildcard).map(HashMap::len).sum();
+        if count == 1 && matched.path.is_empty() && restricts(matched) && !matched.is_protected() {
+            return false;
+        }
         // Servers differ in whether they drop parameters before or after decoding.
         let bare = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
         let bare = Vec::from_iter(bare).join("/");
@@ -62,6 +68,10 @@ impl Protected {
                 || wildcard.is_some_and(|paths| has_prefix(paths, longer))
         })
     }
+}
+
+fn restricts(route: &RouteSpec) -> bool {
+    route.is_protected() || route.rate_limit.is_some() || route.maintenance.is_some()
 }
 
 /// `None` if the path hides a `..`, whose effect depends on the server.

@@ -133,3 +133,22 @@ async fn other_nodes_reach_only_the_ports_that_routes_name() {
         assert_eq!(site.world.fabric.take_call(Id::from_u128(2), &call).await.err(), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_request_does_not_reach_a_task_that_arrives_with_a_protection() {
+    for (label, status) in
+        [("a.test,b.test", 200), (r#"{"host": "a.test", "allow_from": "::1"}"#, 503)]
+    {
+        let mut site = Site::new(&[("web", "a.test")]);
+        let patient = PortRoute { wait: std::time::Duration::from_secs(60), ..route(0, &[]) };
+        site.assign(vec![RouteBackend::from(patient).to_item()], Vec::new());
+        let body = Full::<Bytes>::default().map_err(|never| match never {}).boxed_unsync();
+        let request = Request::get("/").header("host", "a.test").body(body).unwrap();
+        let source = Source { addr: ([192, 0, 2, 1], 1).into(), is_https: true, is_proxied: false };
+        let router = site.world.publisher.router();
+        let (response, _) = tokio::join!(biased; router.respond(request, source), async {
+            site.assign(vec![routes(1, label), tasks(1, &[1])], Vec::new())
+        });
+        assert_eq!(response.status(), status);
+    }
+}
