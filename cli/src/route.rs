@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 
 use skep_api::{RouteSpec, Time};
 use skep_wire::pb;
+use tonic::Code;
 
 use crate::args::{self, ListArgs};
 use crate::client::Client;
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
 use crate::filter;
 use crate::out::{self, Column, List, row};
 
@@ -61,6 +62,35 @@ async fn declared(client: &Client) -> CliResult<BTreeMap<String, (String, Vec<Ro
     Ok(all)
 }
 
+/// Each route as nodes serve it, with the text for its options, by `SERVICE-ID ROUTE`.
+async fn in_force(client: &Client) -> CliResult<BTreeMap<String, (RouteSpec, String)>> {
+    let mut all = BTreeMap::new();
+    let mut add = |service: &str, spec: RouteSpec, note: &str| {
+        let text = format!("{} {note}", options(&spec)).trim().to_owned();
+        all.insert(format!("{service} {spec}"), (spec, text));
+    };
+    for (id, (_, routes)) in declared(client).await? {
+        routes.into_iter().for_each(|spec| add(&id, spec, ""));
+    }
+    let mut rows =
+        match client.route_retention().list_retained_routes(pb::ListRoutesRequest {}).await {
+            // An earlier release retains none.
+            Err(status)
+                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+            {
+                return Ok(all);
+            }
+            response => response?.into_inner(),
+        };
+    while let Some(row) = rows.message().await? {
+        let spec = serde_json::from_str(&row.spec_json).map_err(|error| {
+            CliError::new(format!("the manager sent an invalid route: {error}"))
+        })?;
+        add(&row.service_id, spec, "(retained)");
+    }
+    Ok(all)
+}
+
 async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     let filters = filter::pairs(&args.filters, &["host", "service", "stack", "status"])?;
     let is_status = |value: &str| {
@@ -69,17 +99,13 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
     if let Some((_, value)) =
         filters.iter().find(|(key, value)| *key == "status" && !is_status(value))
     {
-        return Err(crate::error::CliError::new(format!("invalid filter 'status={value}'"))
+        return Err(CliError::new(format!("invalid filter 'status={value}'"))
             .hint("a route's status is `ready`, `asleep`, `maintenance` or `failing`"));
     }
-    let services = declared(client).await?;
-    let specs = services.iter().flat_map(|(id, (_, routes))| {
-        routes.iter().map(move |spec| (format!("{id} {spec}"), spec))
-    });
-    let specs = BTreeMap::from_iter(specs);
-    let spec = |route: &pb::RouteStatus| {
-        specs.get(&format!("{} {}{}", route.service_id, route.host, route.path)).copied()
-    };
+    let specs = in_force(client).await?;
+    let entry =
+        |it: &pb::RouteStatus| specs.get(&format!("{} {}{}", it.service_id, it.host, it.path));
+    let spec = |route: &pb::RouteStatus| entry(route).map(|(spec, _)| spec);
     let matches = |route: &pb::RouteStatus, key: &str, value: &str| match key {
         "host" => route.host.eq_ignore_ascii_case(value),
         "service" => route.service_name == value || route.service_id == value,
@@ -102,7 +128,7 @@ async fn ls(client: &Client, args: &ListArgs) -> CliResult<()> {
         row([
             ("Route", format!("{}{}", route.host, route.path).into()),
             ("Status", status(&route, spec(&route)).into()),
-            ("Options", text(spec(&route).map(options)).into()),
+            ("Options", text(entry(&route).map(|(_, options)| options)).into()),
             ("Service", route.service_name.into()),
             ("Weight", text(route.weight).into()),
             ("Tasks", route.tasks.to_string().into()),

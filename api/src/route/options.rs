@@ -73,6 +73,32 @@ impl ClientNetworks {
         let addr = addr.to_canonical();
         self.0.iter().any(|network| network.contains(&addr))
     }
+
+    /// The addresses in both lists, as far as one list can hold them. A list cannot be empty, so
+    /// without any it has an address of the discard prefix (RFC 6666), which no client has.
+    #[must_use]
+    pub fn intersection(&self, other: &Self) -> Self {
+        let mut all = Vec::from_iter(self.0.iter().map(|network| (network.trunc(), 0)));
+        all.extend(other.0.iter().map(|network| (network.trunc(), 1)));
+        // Each network then follows those that contain it.
+        all.sort_unstable();
+        let mut widest: [Option<IpNet>; 2] = [None; 2];
+        let mut common = Vec::new();
+        for (network, side) in all {
+            let is_in = |outer: Option<IpNet>| outer.is_some_and(|it| it.contains(&network));
+            if is_in(widest[1 - side]) && !is_in(common.last().copied()) {
+                common.push(network);
+            }
+            if !is_in(widest[side]) {
+                widest[side] = Some(network);
+            }
+        }
+        common.truncate(NETWORKS_MAX);
+        if common.is_empty() {
+            common.push(IpNet::from(IpAddr::from([0x100_u16, 0, 0, 0, 0, 0, 0, 0])));
+        }
+        Self(common)
+    }
 }
 
 impl TryFrom<String> for ClientNetworks {

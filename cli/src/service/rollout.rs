@@ -28,6 +28,7 @@ pub(super) async fn run(client: &Client, verb: ServiceRollout) -> CliResult<()> 
             (client.rollouts().abort_rollout(request).await?, After::Rollback, waiting)
         }
     };
+    skep_wire::warnings_of(&rollout).iter().flat_map(|text| text.lines()).for_each(out::note);
     let pb::Rollout { service_id, service_name, .. } = rollout.into_inner();
     out::line(&service_name)?;
     super::wait(client, &service_id, &service_name, after, waiting).await

@@ -127,7 +127,11 @@ async fn submit(
     request: pb::RollbackStackRequest,
 ) -> CliResult<Vec<pb::Action>> {
     let actions = match history.is_legacy {
-        false => client.stacks().rollback_stack(request).await?.into_inner().actions,
+        false => {
+            let done = client.stacks().rollback_stack(request).await?.into_inner();
+            done.warnings.iter().for_each(|warning| out::note(warning));
+            done.actions
+        }
         true => submit_singly(client, history, request).await?,
     };
     for pb::Action { verb, name, id, .. } in &actions {

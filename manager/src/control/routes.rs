@@ -34,6 +34,25 @@ impl pb::routes_server::Routes for Control {
     }
 }
 
+#[tonic::async_trait]
+impl pb::route_retention_server::RouteRetention for Control {
+    type ListRetainedRoutesStream = Messages<pb::RetainedRoute>;
+
+    async fn list_retained_routes(
+        &self,
+        request: Request<pb::ListRoutesRequest>,
+    ) -> Answer<Self::ListRetainedRoutesStream> {
+        let caller = self.current_for_caller(request.extensions(), "ListRetainedRoutes").await?;
+        let (visible, view) = (caller.view(), self.0.group.reader().view());
+        let retained = route_statuses(&view, &visible).into_iter().filter(|it| it.is_retained);
+        let rows = Vec::from_iter(retained.map(|status| pb::RetainedRoute {
+            service_id: status.service.id.to_string(),
+            spec_json: serde_json::json!(status.route).to_string(),
+        }));
+        answer(Ok(stream::iter(rows).map(Ok).boxed()))
+    }
+}
+
 /// The rows that show the certificates of hosts without a route.
 fn swarm_rows(view: &View) -> impl Iterator<Item = pb::RouteStatus> {
     let settings = view.swarm_settings();

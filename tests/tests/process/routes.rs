@@ -147,3 +147,45 @@ fn a_routed_request_wakes_a_service_from_zero() -> Result<()> {
     ensure!(response.body.starts_with("Hello from web"), "{response:?}");
     Ok(())
 }
+
+#[test]
+fn a_failed_release_names_and_keeps_the_password_that_it_drops() -> Result<()> {
+    let (daemon, port, _) = start()?;
+    let write_users = |verb: &str, hash: &str| {
+        let users = format!("ann:{{SHA}}{hash}");
+        daemon.skep_input(&["secret", verb, "staff", "-"], users.as_bytes())?.ok()
+    };
+    let deploy = |flag: &str, service: &str| {
+        let file = format!("services: {{web: {{image: 'web:1', {service}}}}}");
+        daemon.skep_input(&["stack", "deploy", flag, "-c", "-", "shop"], file.as_bytes())
+    };
+    let expect = |login: &str, status: u16| {
+        let headers = [("Host", "a.test"), ("Authorization", login)];
+        let send =
+            || http::exchange(TcpStream::connect(("127.0.0.1", port))?, "GET", "/", &headers, b"");
+        wait_for(login, send, |response| response.status == status).map(drop)
+    };
+    // `ann:secret` and `ann:changed`.
+    let (first, second) = ("Basic YW5uOnNlY3JldA==", "Basic YW5uOmNoYW5nZWQ=");
+    write_users("create", "5en6G6MezRroT3XKqkdPOmY/BfQ=")?;
+    deploy("--detach=false", "x-skep: {routes: [{host: a.test, basic_auth: staff}]}")?.ok()?;
+
+    // The node rejects a task with a bind mount.
+    let release = "volumes: ['/srv:/srv'], deploy: {update_config: {order: start-first}}, \
+                   x-skep: {routes: [a.test]}";
+    for flag in ["--dry-run", "--detach"] {
+        let said = deploy(flag, release)?.stderr;
+        ensure!(said.contains("removes the password (`basic_auth: staff`)"), "{said}");
+    }
+    wait_for_output(&daemon, &["service", "inspect", "shop_web"], "paused")?;
+    wait_for_output(&daemon, &["route", "ls"], "basic_auth (retained)")?;
+    expect(first, 200)?;
+    ensure!(get(port, "a.test", "/")?.status == 401);
+    ensure!(daemon.skep(&["secret", "rm", "staff"])?.stderr.contains("in use by route a.test"));
+
+    write_users("rotate", "N8bFe+30MF70EknBeUdgtcuPrRc=")?;
+    expect(second, 200)?;
+    daemon.skep(&["service", "rollback", "shop_web"])?.ok()?;
+    expect(second, 200)?;
+    expect(first, 401)
+}

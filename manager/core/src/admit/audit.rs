@@ -8,8 +8,10 @@ use skep_api::{Author, Deed, IdGen, Meta, Record};
 use crate::change::{Change, Key, Object};
 use crate::rollback_workload::RollbackWorkload;
 use crate::rollout::Rollout;
+use crate::routes::retention::RetainedRoutes;
 use crate::store::View;
 use crate::triggers::ServiceTriggers;
+use crate::volumes::claims::ScopedVolumes;
 use crate::volumes::inventory::NodeVolumes;
 
 /// The entries of the swarm's log: months of manual use, or days of a script that deploys every few
@@ -105,8 +107,15 @@ fn describe(view: &View, change: &Change) -> Option<String> {
             && let Some((kind, key)) = name.split_once('/') =>
         {
             // These only accompany the change that the user asked for.
-            if [NodeVolumes::KIND, RollbackWorkload::KIND, Rollout::KIND, ServiceTriggers::KIND]
-                .contains(&kind)
+            if [
+                NodeVolumes::KIND,
+                RetainedRoutes::KIND,
+                RollbackWorkload::KIND,
+                Rollout::KIND,
+                ScopedVolumes::KIND,
+                ServiceTriggers::KIND,
+            ]
+            .contains(&kind)
             {
                 return None;
             }

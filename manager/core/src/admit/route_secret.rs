@@ -7,6 +7,7 @@ use super::version::{self, Version};
 use crate::certificates::wildcard_refusal;
 use crate::change::{Change, Key, Object};
 use crate::routes::passwords;
+use crate::routes::retention::{needed, needed_by};
 use crate::store::View;
 
 /// Refuses changes that leave a route without a usable certificate source or password file. `stack`
@@ -33,9 +34,11 @@ pub fn admit_route_secrets(
     draft.add(changes.to_vec());
     let after = draft.view();
     passwords::check(view, &after, stack)?;
-    for (service, route) in after.routes() {
+    for (service, route) in needed(&after) {
         let existed = || {
             view.routes_at(&route.host).any(|(s, old)| s.id == service.id && old.tls == route.tls)
+                || needed_by(view, service.id)
+                    .any(|old| old.host == route.host && old.tls == route.tls)
         };
         let acme = &view.swarm_settings().acme;
         if route.tls == RouteTls::Acme
@@ -57,7 +60,9 @@ pub fn admit_route_secrets(
             Some(secret) => check(&route.host, secret)?,
             None if existed => {
                 return Err(Error::invalid(format!("secret '{name}' is in use by route {route}"))
-                    .hint("remove the route or change its `tls` first"));
+                    .hint(
+                        "remove the route or change its `tls` first, and let that update complete",
+                    ));
             }
             None => {
                 return Err(Error::invalid(format!("route {route}: secret not found: {name}"))
@@ -87,13 +92,13 @@ pub(crate) fn resolve_in<'a>(view: &'a View, stack: &str, name: &str) -> Option<
 /// Routes use a secret's newest version, so going back to earlier content must create a new one.
 pub(super) fn reuse_only_newest(view: &View, versions: &mut [Version]) {
     let Some((newest, older)) = versions.split_first_mut() else { return };
-    let mut used = view.routes().flat_map(|(service, route)| {
+    let mut used = needed(view).flat_map(|(service, route)| {
         let certificate = match &route.tls {
             RouteTls::Secret(name) => Some(name.as_str()),
             _ => None,
         };
-        let names = certificate.into_iter().chain(passwords::secret_name(route));
-        names.filter_map(move |name| resolve(view, service, name))
+        let names = certificate.into_iter().chain(passwords::secret_name(&route));
+        Vec::from_iter(names.filter_map(|name| resolve(view, service, name)))
     });
     if older.iter().any(|old| old.same) && used.any(|used| Key::Secret(used.id) == newest.key) {
         older.iter_mut().for_each(|old| old.same = false);

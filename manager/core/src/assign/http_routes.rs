@@ -9,7 +9,7 @@ use skep_api::{
 };
 
 use super::{peer, route};
-use crate::routes::passwords;
+use crate::routes::{passwords, retention};
 use crate::store::View;
 use crate::tenancy::policy::allows_host;
 
@@ -21,6 +21,12 @@ pub(super) fn items(view: &View, service: &Service) -> Vec<Item> {
     if tenant.is_some_and(|tenant| tenant.suspended) {
         return Vec::new();
     }
+    let served = retention::served(view, service);
+    let routes = match served.len() {
+        0 => return Vec::new(),
+        count if count == routes.routes.len() => routes.clone(),
+        _ => Arc::new(ServiceRoutes::new(service.id, served.into_iter().cloned().collect())),
+    };
     let tasks = routed_tasks(view, service).collect();
     let mut backend =
         RouteBackend::from(route::port_route(view, service, &PortConfig::default(), tasks));
@@ -28,8 +34,8 @@ pub(super) fn items(view: &View, service: &Service) -> Vec<Item> {
     let mut items = peer::places(view, backend.nodes().collect::<BTreeSet<_>>());
     items.push(Item::Backend(Arc::new(backend)));
     match routes.routes.iter().any(RouteSpec::has_options) {
-        true => items.extend(with_options(view, service, tenant, ServiceRoutes::clone(routes))),
-        false => items.push(Item::Routes(routes.clone())),
+        true => items.extend(with_options(view, service, tenant, ServiceRoutes::clone(&routes))),
+        false => items.push(Item::Routes(routes)),
     }
     items
 }

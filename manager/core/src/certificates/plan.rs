@@ -24,6 +24,7 @@ use super::wanted::{Wanted, choice, tenant_wildcard, wanted};
 use super::{date, renew_at, seconds_up, time};
 use crate::calendar::Calendar;
 use crate::change::Change;
+use crate::routes::retention::RetainedRoutes;
 use crate::store::View;
 
 /// How many orders run at once; ACME servers limit requests per second too.
@@ -55,7 +56,8 @@ pub fn inputs(view: &View) -> Vec<u64> {
     let services = view.routed_services().map(|service| service.meta.version);
     let secrets = view.secrets().map(|secret| secret.meta.version);
     let records = versions::<RouteCertificate>(view).chain(versions::<Renewal>(view));
-    let records = records.chain(versions::<DnsChallenge>(view));
+    let records =
+        records.chain(versions::<DnsChallenge>(view)).chain(versions::<RetainedRoutes>(view));
     let settings = view.record_meta::<SwarmSettings>(SwarmSettings::KEY).map(|meta| meta.version);
     let calendar = versions::<Calendar>(view);
     services.chain(secrets).chain(records).chain(settings).chain(calendar).collect()

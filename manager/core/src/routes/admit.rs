@@ -50,7 +50,7 @@ pub fn admit_routes(view: &View, visible: &View, changes: &[Change]) -> Result<(
     let mut added = Vec::new();
     for (service, routes) in outcome.written.values().flatten() {
         outcome.check_published(service)?;
-        let stored = view.routes_of(service.id).iter();
+        let stored = view.declared_routes(service.id).iter();
         let stored: BTreeMap<_, _> = stored.map(|old| ((&old.host, &old.path), old)).collect();
         for route in routes {
             hosts.entry(&route.host).or_default().push((*service, route));
@@ -62,7 +62,11 @@ pub fn admit_routes(view: &View, visible: &View, changes: &[Change]) -> Result<(
     let Some((_, first)) = added.first() else { return Ok(()) };
     outcome.check_swarm(first)?;
     for (host, routes) in &mut hosts {
-        routes.extend(view.routes_at(host).filter(|(other, _)| outcome.is_unchanged(other.id)));
+        routes.extend(
+            view.declared_routes_at(host).filter(|(other, _)| outcome.is_unchanged(other.id)),
+        );
+        // A route that only an earlier version has still reserves its host against other owners.
+        routes.extend(view.routes_at(host).filter(|(other, _)| !outcome.is_visible(other)));
     }
     added.iter().try_for_each(|(service, route)| {
         outcome.check_wildcards(service, route)?;
@@ -163,7 +167,7 @@ impl Outcome<'_> {
             ))
             .hint("replace many host names with a wildcard, such as `*.example.com`"));
         }
-        for (port, flag) in self.route_ports() {
+        for (port, flag) in route_ports(self.view) {
             let stored =
                 self.view.publishers(Protocol::Tcp, port).filter(|(_, id)| self.is_unchanged(*id));
             let stored = stored.filter_map(|(_, id)| self.view.service(id));
@@ -187,7 +191,7 @@ impl Outcome<'_> {
         let stored = self.view.service(service.id);
         let is_new =
             |port| publishes(service, port) && !stored.is_some_and(|old| publishes(old, port));
-        let Some((port, flag)) = self.route_ports().into_iter().find(|(port, _)| is_new(*port))
+        let Some((port, flag)) = route_ports(self.view).into_iter().find(|(port, _)| is_new(*port))
         else {
             return Ok(());
         };
@@ -207,13 +211,7 @@ impl Outcome<'_> {
     fn route_counts(&self) -> impl Iterator<Item = usize> {
         let stored = self.view.routed_services().filter(|service| self.is_unchanged(service.id));
         let written = self.written.values().flatten().map(|(_, routes)| routes.len());
-        stored.map(|service| self.view.routes_of(service.id).len()).chain(written)
-    }
-
-    fn route_ports(&self) -> BTreeSet<(u16, &'static str)> {
-        let nodes =
-            self.view.nodes().filter(|node| node.description.has(skep_api::capability::ROUTES));
-        nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
+        stored.map(|service| self.view.declared_routes(service.id).len()).chain(written)
     }
 
     fn is_unchanged(&self, service: Id<Service>) -> bool {
@@ -230,6 +228,12 @@ impl Outcome<'_> {
             false => "another service".to_owned(),
         }
     }
+}
+
+/// The ports on which nodes serve routes, each with the daemon's flag.
+pub(super) fn route_ports(view: &View) -> BTreeSet<(u16, &'static str)> {
+    let nodes = view.nodes().filter(|node| node.description.has(skep_api::capability::ROUTES));
+    nodes.flat_map(|node| RoutePorts::of(&node.description).enabled()).collect()
 }
 
 fn publishes(service: &Service, number: u16) -> bool {

@@ -44,7 +44,7 @@ pub(super) fn warning(spec: &ServiceSpec, routes: &[RouteSpec]) -> Option<String
 }
 
 /// The prefix of the paths that the service sees.
-fn served_prefix(route: &RouteSpec) -> &str {
+pub(super) fn served_prefix(route: &RouteSpec) -> &str {
     if route.strip_prefix { "" } else { &route.path }
 }
 

@@ -1,14 +1,21 @@
-//! HTTP routes: which ones may be written, and why one is failing.
+//! HTTP routes: which ones may be written, which are in force, and why one is failing.
 
 mod admit;
 mod bypass;
 pub(crate) mod maintenance;
+pub(crate) mod merge;
 pub(crate) mod passwords;
+mod removals;
+pub(crate) mod retention;
+#[cfg(test)]
+mod retention_tests;
+pub(crate) mod rollback;
 mod status;
 #[cfg(test)]
 mod tests;
 
 pub use self::admit::admit_routes;
+pub use self::removals::removal_warnings;
 pub use self::status::{RouteStatus, route_statuses, route_warnings};
 
 use skep_api::RouteSpec;

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Error, PasswordFile, Result, RouteSpec, Secret, Service};
 
+use super::retention::{needed, needed_by};
 use crate::admit::route_secret::resolve;
 use crate::store::View;
 
@@ -17,13 +18,13 @@ use crate::store::View;
 /// only stack that the caller may use.
 pub(crate) fn check(before: &View, after: &View, scope: Option<&str>) -> Result<()> {
     let mut checked = BTreeSet::new();
-    for (service, route) in after.routes() {
-        let Some(name) = secret_name(route).filter(|name| checked.insert((service.id, *name)))
+    for (service, route) in needed(after) {
+        let Some(name) =
+            secret_name(&route).filter(|name| checked.insert((service.id, (*name).to_owned())))
         else {
             continue;
         };
-        let was_named =
-            before.routes_of(service.id).iter().any(|old| secret_name(old) == Some(name));
+        let was_named = needed_by(before, service.id).any(|old| secret_name(&old) == Some(name));
         let old = find(before, service, name).filter(|_| was_named);
         let new = find(after, service, name);
         if was_named && old.map(|old| old.id) == new.map(|new| new.id) {
@@ -33,7 +34,7 @@ pub(crate) fn check(before: &View, after: &View, scope: Option<&str>) -> Result<
         if let Some(old) = old.filter(|old| after.secret(old.id).is_none() && !has_successor) {
             let name = &old.spec.name;
             return Err(Error::invalid(format!("secret '{name}' is in use by route {route}"))
-                .hint("remove the route or its `basic_auth` first"));
+                .hint("remove the route or its `basic_auth` first, and let that update complete"));
         }
         let is_in_scope =
             |secret: &&Secret| scope.is_none_or(|own| before.is_in_scope(own, &secret.meta.stack));

@@ -1,10 +1,10 @@
 //! Explains why a route is failing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_api::{Node, NodeState, RoutePorts, RouteSpec, Service, ServiceSpec, capability};
 
-use super::{bypass, conflict, passwords, protections_differ};
+use super::{bypass, conflict, passwords, protections_differ, retention};
 use crate::admit::open_port;
 use crate::assign::routed_tasks;
 use crate::explain::name_some;
@@ -24,6 +24,8 @@ pub struct RouteStatus<'a> {
     pub service: &'a Service,
     /// How many tasks receive its requests.
     pub tasks: usize,
+    /// Whether an earlier version of the service keeps it, or adds to its protection.
+    pub is_retained: bool,
     /// Why it is failing, apart from its certificate.
     pub errors: Vec<String>,
 }
@@ -34,13 +36,21 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
     let outdated = [false, true].map(|is_closed| outdated_nodes(view, is_closed));
     // Nodes resolve a conflict in favour of the first service.
     let mut first = BTreeMap::new();
-    for (service, route) in view.routes() {
-        first.entry((&route.host, &route.path)).or_insert((service.id, route));
+    let mut served = BTreeSet::new();
+    for service in view.routed_services() {
+        for route in retention::served(view, service) {
+            first.entry((&route.host, &route.path)).or_insert((service.id, route));
+            served.insert((service.id, &route.host, &route.path));
+        }
     }
     let mut all = Vec::new();
     for service in visible.routed_services() {
         let (tasks, name) = (routed_tasks(view, service).count(), &service.spec.name);
-        for route in visible.routes_of(service.id) {
+        for (index, route) in visible.routes_of(service.id).iter().enumerate() {
+            if !served.contains(&(service.id, &route.host, &route.path)) {
+                continue;
+            }
+            let declared = visible.declared_routes(service.id).get(index);
             let mut errors = of_nodes.clone();
             if route.has_options() {
                 errors.extend_from_slice(&outdated[usize::from(route.needs_options())]);
@@ -56,20 +66,31 @@ pub fn route_statuses<'a>(view: &View, visible: &'a View) -> Vec<RouteStatus<'a>
                 errors.push(format!("no healthy task; see `skep service ps {name}`"));
             }
             let sharing = || {
-                let on_host = view.routes_at(&route.host).map(|(_, other)| other);
-                on_host.filter(|other| other.path == route.path)
+                let on_host = view.routes_at(&route.host).filter(|(owner, other)| {
+                    served.contains(&(owner.id, &other.host, &other.path))
+                });
+                on_host.map(|(_, other)| other).filter(|other| other.path == route.path)
             };
             if route.is_protected() && sharing().any(|other| protections_differ(route, other)) {
                 errors.push("another service shares this route without its protection".to_owned());
             }
             if needs_task && route.weight == Some(0) && sharing().all(|it| it.weight == Some(0)) {
-                errors.push("all its weights are 0; raise one".to_owned());
+                errors.push(match declared {
+                    Some(_) => "all its weights are 0; raise one".to_owned(),
+                    None => "closed while the service has more than one version".to_owned(),
+                });
             }
             let winner = first.get(&(&route.host, &route.path));
             if winner.is_some_and(|(id, other)| *id != service.id && conflict(route, other)) {
                 errors.push("another service has this route; remove one of the two".to_owned());
             }
-            all.push(RouteStatus { route, service, tasks, errors });
+            all.push(RouteStatus {
+                route,
+                service,
+                tasks,
+                is_retained: declared != Some(route),
+                errors,
+            });
         }
     }
     all.sort_by_key(|&RouteStatus { route, service, .. }| {

@@ -123,7 +123,6 @@ pub(crate) fn held_until(task: &Task) -> Option<Time> {
 
 impl Indexes {
     pub(crate) fn add_service(&mut self, service: &Service, settings: &ServiceSettings) {
-        self.routes.add(service);
         for (address, network) in vips(service) {
             self.addresses.add((address, network));
         }
@@ -154,7 +153,7 @@ impl Indexes {
     }
 
     pub(crate) fn remove_service(&mut self, service: &Service) {
-        self.routes.take(service);
+        self.routes.take(service.id);
         for (address, network) in vips(service) {
             self.addresses.take(&(address, network));
         }

@@ -1,35 +1,46 @@
-//! The index of HTTP routes. A service's label is parsed once per write of the service.
+//! The index of the HTTP routes in force. A service's label is parsed once per write of the service.
 
 use std::sync::Arc;
 
-use skep_api::{Id, RouteSpec, Service, ServiceRoutes};
+use skep_api::{Id, RouteSpec, Service, ServiceRoutes, ServiceSpec, SpecVersion};
 
-use super::View;
 use super::map::{Map, Set};
+use super::{Tables, View};
+use crate::routes::merge::merge;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RouteIndex {
     services: Map<Id<Service>, Arc<ServiceRoutes>>,
+    /// The routes in the spec of each service that has retained routes.
+    declared: Map<Id<Service>, Arc<[RouteSpec]>>,
     /// Each route's host, service and position in the service's list.
     hosts: Set<(Arc<str>, Id<Service>, usize)>,
 }
 
 impl RouteIndex {
-    pub(super) fn add(&mut self, service: &Service) {
-        let declared = ServiceRoutes::new(service.id, RouteSpec::declared(&service.spec.labels));
-        if declared.routes.is_empty() {
-            return;
+    pub(super) fn take(&mut self, service: Id<Service>) {
+        self.declared.remove(&service);
+        let Some(item) = self.services.remove(&service) else { return };
+        for (index, route) in item.routes.iter().enumerate() {
+            self.hosts.take(&(route.host.as_str().into(), service, index));
         }
-        for (index, route) in declared.routes.iter().enumerate() {
-            self.hosts.add((route.host.as_str().into(), service.id, index));
-        }
-        self.services.insert(service.id, Arc::new(declared));
     }
+}
 
-    pub(super) fn take(&mut self, service: &Service) {
-        let Some(declared) = self.services.remove(&service.id) else { return };
-        for (index, route) in declared.routes.iter().enumerate() {
-            self.hosts.take(&(route.host.as_str().into(), service.id, index));
+impl Tables {
+    /// Indexes the routes of a service, after a write of it or of its retained routes.
+    pub(super) fn index_routes(&mut self, id: Id<Service>) {
+        self.index.routes.take(id);
+        let Some(service) = self.services.get(id) else { return };
+        let mut routes = RouteSpec::declared(&service.spec.labels);
+        if let Some(merged) = self.retained_routes(id).map(|it| merge(&routes, &it.versions)) {
+            self.index.routes.declared.insert(id, std::mem::replace(&mut routes, merged).into());
+        }
+        for (index, route) in routes.iter().enumerate() {
+            self.index.routes.hosts.add((route.host.as_str().into(), id, index));
+        }
+        if !routes.is_empty() {
+            self.index.routes.services.insert(id, Arc::new(ServiceRoutes::new(id, routes)));
         }
     }
 }
@@ -40,9 +51,34 @@ impl View {
         self.tables().index.routes.services.iter().filter_map(|(id, _)| self.service(*id))
     }
 
-    /// The routes of a service.
+    /// The routes of a service, with what its earlier live versions add. Declared ones come first.
     pub fn routes_of(&self, service: Id<Service>) -> &[RouteSpec] {
-        self.routes_item(service).map_or(&[], |declared| declared.routes.as_slice())
+        self.routes_item(service).map_or(&[], |item| item.routes.as_slice())
+    }
+
+    /// The routes in the current spec of a service.
+    pub(crate) fn declared_routes(&self, service: Id<Service>) -> &[RouteSpec] {
+        match self.tables().index.routes.declared.get(&service) {
+            Some(declared) => declared,
+            None => self.routes_of(service),
+        }
+    }
+
+    /// Like [`Self::routes_at`], for the routes in current specs.
+    pub(crate) fn declared_routes_at(
+        &self,
+        host: &str,
+    ) -> impl Iterator<Item = (&Service, &RouteSpec)> {
+        let keys = self.tables().index.routes.hosts.from(&(host.into(), Id::from_u128(0), 0));
+        keys.take_while(move |key| *key.0 == *host).filter_map(|(_, id, index)| {
+            Some((self.service(*id)?, self.declared_routes(*id).get(*index)?))
+        })
+    }
+
+    /// The specs that a service, its tasks or its roll-out refer to.
+    pub(crate) fn specs_of(&self, service: Id<Service>) -> impl Iterator<Item = &Arc<ServiceSpec>> {
+        let specs = self.tables().specs.from(&(service, SpecVersion(0)));
+        specs.take_while(move |(key, _)| key.0 == service).map(|(_, shared)| &shared.spec)
     }
 
     /// All routes, sorted by host.

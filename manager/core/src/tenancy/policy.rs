@@ -59,13 +59,14 @@ pub(super) fn check_task(view: &View, tenant: &Tenant, task: &Task) -> Result<()
         TaskState::New => own.as_ref().unwrap_or(&service.endpoint.ports),
         _ => &task.ports,
     };
-    Check { view, tenant, spec }.resources(ports, view.routes_of(service.id))
+    Check { view, tenant, spec }.resources(ports, view.declared_routes(service.id))
 }
 
 /// The warning for a service that its tenant's policy no longer allows.
 pub(super) fn warning(view: &View, tenant: &Tenant, service: &Service) -> Option<String> {
     let spec = &*service.spec;
-    match (Check { view, tenant, spec }).resources(&spec.endpoint.ports, view.routes_of(service.id))
+    match (Check { view, tenant, spec })
+        .resources(&spec.endpoint.ports, view.declared_routes(service.id))
     {
         Err(error) => Some(format!("{error}; it is stopped until it or the policy is updated")),
         Ok(()) => {

@@ -7,6 +7,8 @@
 //! | a node | its tasks' | its tasks' | itself; all if it holds a store |
 //! | any of these | | | the home nodes of the stores that those services may open |
 //! | a service with standby tasks, their record or their node | itself | its own | those in the record |
+//! | a service or a node | also those with retained routes, which may give way to it | | |
+//! | retained routes | all that have or had some | their tasks' | their tasks' |
 //! | a new secret | those with `basic_auth` | | |
 //! | a record | | | as its kind declares, in `store/records/kinds.rs` |
 //! | anything else | all | all | all |
@@ -15,6 +17,7 @@ use std::collections::BTreeSet;
 
 use skep_api::{Id, Network, Node, Service, Task};
 
+use crate::routes::retention;
 use crate::standby::Standby;
 use crate::store::{Difference, Recompute, View, networks};
 use crate::stores::{self, StoreName};
@@ -50,6 +53,7 @@ impl Stale {
             }
         }
         stale.add_standbys(view, difference);
+        stale.add_retained_routes(view, difference);
         if records.contains(&Recompute::Triggers) {
             for service in crate::triggers::changed(before, view) {
                 stale.nodes.extend(view.tasks_of(service).filter_map(|task| task.node));
@@ -86,6 +90,19 @@ impl Stale {
             stale.nodes.extend(stores::homes_serving(before, view, &stale.services));
         }
         stale
+    }
+
+    fn add_retained_routes(&mut self, view: &View, difference: &Difference<'_>) {
+        let Difference { before, nodes, services, records, .. } = difference;
+        if records.contains(&Recompute::Routes) {
+            let recorded = retention::recorded(before).chain(retention::recorded(view));
+            for service in recorded {
+                self.services.insert(service);
+                view.tasks_of(service).for_each(|task| self.add(task));
+            }
+        } else if !(services.is_empty() && nodes.is_empty()) {
+            self.services.extend(retention::recorded(view));
+        }
     }
 
     fn add_standbys(&mut self, view: &View, difference: &Difference<'_>) {
