@@ -19,7 +19,7 @@ export function say(text, is = "good") {
  * in words. */
 export async function post(path, body) {
   const sent = body instanceof Blob ? { body } : { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
-  const answer = await fetch(api(path), { method: "POST", ...sent }).catch(() => {
+  const answer = await api(path, { method: "POST", ...sent }).catch(() => {
     throw Object.assign(new Error("the manager is not responding – check your connection and try again"), { status: 0 });
   });
   if (answer.status === 401) restart();

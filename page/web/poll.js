@@ -51,7 +51,7 @@ export function expire() {
  * @returns {Promise<any>}
  */
 export async function get(path) {
-  const response = await fetch(api(path)).catch(() => null);
+  const response = await api(path).catch(() => null);
   if (response?.status === 401) restart();
   const body = await response?.json().catch(() => null);
   if (!response?.ok) throw new Error(body?.message ?? "the manager is not responding");

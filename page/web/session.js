@@ -28,11 +28,16 @@ let secret = attempt(() => sessionStorage.getItem("secret"));
 let isClosing = false;
 
 /**
- * The URL of an API path. The query has the credentials.
+ * Calls the API. The credentials stay out of the URL, which proxies log; `page/src/auth/credentials.rs` describes their header.
  * @param {string} path
- * @returns {string}
+ * @param {RequestInit} [options]
+ * @returns {Promise<Response>}
  */
-export const api = (path) => `${path}${path.includes("?") ? "&" : "?"}key=${key}${secret ? `&session=${secret}` : ""}`;
+export function api(path, options = {}) {
+  const headers = new Headers(options.headers);
+  headers.set("last-event-id", `key=${key}${secret ? `&session=${secret}` : ""};${headers.get("last-event-id") ?? ""}`);
+  return fetch(path, { ...options, headers });
+}
 
 /**
  * Keeps the session's secret if `response` has it.
@@ -68,7 +73,7 @@ export function restart() {
 export async function signOut() {
   clear();
   renewKey();
-  await fetch(api("/api/session"), { method: "DELETE", keepalive: true, signal: AbortSignal.timeout(5000) }).catch(() => null);
+  await api("/api/session", { method: "DELETE", keepalive: true, signal: AbortSignal.timeout(5000) }).catch(() => null);
   location.replace("/");
 }
 

@@ -68,8 +68,8 @@ export function subscribe(path, { event, failed, resumes }) {
     let isFirst = true;
     let status = 0;
     try {
-      const url = isPoll ? `${api(path)}&poll=true` : api(path);
-      const response = await fetch(url, { signal, headers: lastId ? { "last-event-id": lastId } : {} });
+      const url = isPoll ? `${path}${path.includes("?") ? "&" : "?"}poll=true` : path;
+      const response = await api(url, { signal, headers: lastId ? { "last-event-id": lastId } : {} });
       for await (const fields of response.ok && response.body ? events(response.body) : []) {
         if (signal.aborted) return;
         lastId = fields.id ?? lastId;

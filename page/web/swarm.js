@@ -48,7 +48,7 @@ export function connect(changed) {
 
 /** Whether this browser may look; nothing if nobody answers. */
 export async function isSignedIn() {
-  const answer = await fetch(api("/api/session")).catch(() => null);
+  const answer = await api("/api/session").catch(() => null);
   if (!answer?.ok) return undefined;
   remember(answer);
   const session = await answer.json();

@@ -40,7 +40,7 @@ export function things(kind, changed) {
 }
 
 async function load(kind, changed) {
-  const answer = await fetch(api(`/api/${kind}`)).catch(() => null);
+  const answer = await api(`/api/${kind}`).catch(() => null);
   const got = await answer?.json().catch(() => null);
   if (read.kind !== kind) return;
   read.trouble = answer?.ok ? null : (got?.message ?? "the manager is not responding");

@@ -18,10 +18,26 @@ export const skep = (line) => execFileSync(SKEP, line.split(" "), { encoding: "u
 
 export const launch = (...args) => chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox", "--no-proxy-server", ...args] });
 
+/**
+ * Fails the test if a tab requests or shows a URL with the key or the secret of a session.
+ * @param {import("playwright-core").BrowserContext} context
+ */
+export function forbidSecretsInUrls(context) {
+  const secrets = new Set(["key=", "session="]);
+  /** @param {{url: () => string}} source */
+  const check = (source) => secrets.forEach((secret) => assert.ok(!source.url().includes(secret), `a secret in ${source.url()}`));
+  context.on("request", (request) => {
+    for (const [, secret] of (request.headers()["last-event-id"] ?? "").matchAll(/=([^&;]+)/g)) secrets.add(secret);
+    check(request);
+  });
+  context.on("page", (page) => page.on("framenavigated", check).on("download", check));
+}
+
 /** Opens `url` as a new user. An exception in any of its tabs fails the test. */
 export async function open(browser, url, options) {
   const context = await browser.newContext({ reducedMotion: "reduce", ...options });
   context.setDefaultTimeout(LIMIT_MS);
+  forbidSecretsInUrls(context);
   context.on("page", (page) => page.on("pageerror", assert.ifError));
   const page = await context.newPage();
   await page.goto(url);

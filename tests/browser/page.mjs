@@ -8,6 +8,8 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 
+import { forbidSecretsInUrls } from "./harness.mjs";
+
 const { PACKAGES, SHOTS, SAMPLE, TODO_PORT, DESK_URL, PHONE_URL, VIEWER_URL, SKEP } = process.env;
 /** A daemon that is in no swarm yet. */
 const { OTHER_HOST, OTHER_PID, OTHER_ADDR } = process.env;
@@ -25,6 +27,7 @@ const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", arg
 /** A page that takes down every complaint of the browser, and every request to somewhere else. */
 async function open(url, options) {
   const context = await browser.newContext({ reducedMotion: "reduce", ...options });
+  forbidSecretsInUrls(context);
   const page = await context.newPage();
   page.setDefaultTimeout(LIMIT_MS);
   page.on("pageerror", (error) => problems.push(`an exception: ${error.stack}`));

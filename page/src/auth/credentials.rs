@@ -8,12 +8,18 @@
 //! | the `key` parameter | the UI's local storage | A secret works only with the key that it was issued for, so a stolen or planted cookie is useless. |
 //! | the `session` parameter | the tab's session storage | The secret. A request that has it ignores cookies. |
 //! | the cookie | the browser's cookie jar | The same secret, for new tabs and other clients. Every value is tried. |
+//!
+//! Proxies log URLs, so the web UI sends its parameters as `Last-Event-ID: key=K&session=S;ID`.
+//! A header of their own would be lost at the swarm's `--ui-host`, where nodes of 0.3.0 pass on only
+//! a fixed list. The parameters are also accepted in the query.
 
-use axum::http::{HeaderMap, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use sha2::{Digest, Sha256};
 
 use super::{Hash, SECRET_LENGTH, hash};
 use crate::guard::{Transport, port};
+
+const CARRIER: &str = "last-event-id";
 
 /// The session secrets in one request.
 pub(super) struct Credentials {
@@ -27,8 +33,10 @@ pub(super) struct Credentials {
 
 impl Credentials {
     pub(super) fn of(headers: &HeaderMap, uri: &Uri, transport: Transport) -> Self {
+        let lists = [split_carrier(headers).map(|(parameters, _)| parameters), uri.query()];
         let parameter = |prefix: &str| {
-            uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix(prefix))
+            let mut pairs = lists.into_iter().flatten().flat_map(|list| list.split('&'));
+            pairs.find_map(|pair| pair.strip_prefix(prefix))
         };
         let prefix = format!("{}=", cookie_name(headers, transport));
         // As bytes, because another cookie in the same header need not be ASCII.
@@ -59,6 +67,19 @@ impl Credentials {
     pub(super) fn session_id(&self, secret: &str) -> Hash {
         Sha256::new().chain_update(self.key).chain_update(secret).finalize().into()
     }
+}
+
+/// Removes the parameters from their header, which leaves the ID of the last event, if any.
+pub(super) fn strip_parameters(headers: &mut HeaderMap) {
+    let Some((_, id)) = split_carrier(headers) else { return };
+    match HeaderValue::from_str(id).ok().filter(|id| !id.is_empty()) {
+        Some(id) => headers.insert(CARRIER, id),
+        None => headers.remove(CARRIER),
+    };
+}
+
+fn split_carrier(headers: &HeaderMap) -> Option<(&str, &str)> {
+    headers.get(CARRIER)?.to_str().ok()?.split_once(';')
 }
 
 /// The `Set-Cookie` value for a session's secret.

@@ -14,7 +14,7 @@ use skep_wire::pb;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use super::credentials::{Credentials, set_cookie};
+use super::credentials::{Credentials, set_cookie, strip_parameters};
 use super::{Door, Session, TOKEN_PREFIX, User, hash};
 use crate::api::Api;
 use crate::failure::{Failure, refused};
@@ -103,8 +103,9 @@ pub(crate) async fn sign_out(
 }
 
 /// Serves any other API request with the rights of its session, for as long as that lasts.
-pub(crate) async fn serve(State((door, transport)): Auth, request: Request) -> Response {
+pub(crate) async fn serve(State((door, transport)): Auth, mut request: Request) -> Response {
     let client = Credentials::of(request.headers(), request.uri(), transport);
+    strip_parameters(request.headers_mut());
     let Some((_, session)) = door.find(&client) else { return signed_out() };
     let Session { backend, ended } = session.value;
     let Some(response) = ended.run_until_cancelled(backend.router().oneshot(request)).await else {

@@ -166,3 +166,24 @@ async fn an_idle_session_expires_and_ends_its_streams() {
     assert_eq!(guest(&door, &with_cookie(&secret)), None);
     assert!(door.sessions.lock().is_empty());
 }
+
+#[tokio::test]
+async fn a_header_carries_the_credentials_beside_an_event_id() {
+    let door = door();
+    let secret = sign_in(&door, ADMIN);
+    for (value, expected, id) in [
+        (format!("key=k&session={secret};17"), Some(ADMIN), Some("17")),
+        (format!("key=other&session={secret};"), None, None),
+        ("key=k;".to_owned(), Some(ADMIN), None),
+        ("key=k&session=ended;".to_owned(), None, None),
+        ("17".to_owned(), None, Some("17")),
+    ] {
+        let mut headers = HeaderMap::new();
+        headers.insert("last-event-id", value.parse().unwrap());
+        headers.insert(header::COOKIE, format!("skep-0={secret}").parse().unwrap());
+        let client = Credentials::of(&headers, &"/?poll=true".parse().unwrap(), Transport::Clear);
+        assert_eq!((guest(&door, &client), client.is_poll), (expected, true), "{value}");
+        credentials::strip_parameters(&mut headers);
+        assert_eq!(headers.get("last-event-id").map(|id| id.to_str().unwrap()), id);
+    }
+}
