@@ -22,6 +22,10 @@ pub struct StorageGrant {
     /// compiled code serves them all.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_image_shared: bool,
+    /// Whether a stack-scoped credential chose the task's volumes, so that none may belong to a stack
+    /// with an overlapping name.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_scoped_volumes: bool,
 }
 
 impl StorageGrant {

@@ -52,14 +52,13 @@ pub(crate) async fn prune_volumes(
             continue;
         }
         let bytes = size_of(volume.mountpoint.clone()).await;
-        match volumes.remove(&volume.name).await {
+        match swarm.remove_volume(&volume.name).await {
             Ok(()) => {
                 pruned.removed.push(volume.name);
                 pruned.freed_bytes += bytes;
             }
-            // A task has started using it.
+            // A task has started using it, or an update may return to it.
             Err(error) => {
-                let error = Error::from(error);
                 tracing::debug!(volume = volume.name, %error, "cannot prune a volume");
             }
         }

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 use skep_api::Role::{self, Admin, Config, Operator, Viewer};
-use skep_tests::{Daemon, Setup, Visitor, free_port, http, repository};
+use skep_tests::{Daemon, Setup, Visitor, free_port, http, repository, wait_for};
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
@@ -339,5 +339,39 @@ fn people_of_a_stack_see_and_use_what_is_theirs_by_every_way() -> Result<()> {
     }
     let by_ann = |line: &str| line.contains(" ann (uid ") || line.contains(" ann (127.0.0.1 at ");
     assert_eq!(log.lines().filter(|line| by_ann(line)).count(), 2, "{log}");
+    Ok(())
+}
+
+#[test]
+fn a_credential_reaches_no_volume_of_a_stack_with_a_longer_name() -> Result<()> {
+    let daemon = Daemon::start_swarm()?;
+    daemon.load("hello-http", "shop/web:1")?;
+    let admin = |line: &str| daemon.run(daemon.client().args(line.split(' ')))?.ok();
+    let token = admin("access create --role operator --stack shop ann")?;
+    let ann = |line: &str| {
+        daemon.run(daemon.client().env("SKEP_TOKEN", token.trim()).args(line.split(' ')))
+    };
+    let create = |name: &str, volume: &str| {
+        let mount = format!("--mount type=volume,source={volume},target=/data");
+        ann(&format!("service create -d --replicas 0 --name {name} {mount} shop/web:1"))
+    };
+    // The managers learn of the volume only after they have admitted the service.
+    create("shop_early", "shop_eu_data")?.ok()?;
+    create("shop_own", "shop_db_data")?.ok()?;
+    admin("volume create --label com.docker.stack.namespace=shop_eu shop_eu_data")?;
+    admin("service scale -d shop_early=1 shop_own=1")?;
+    let tasks = || admin("service ps --no-trunc shop_early");
+    wait_for("the node's refusal", tasks, |text| text.contains("belongs to another owner"))?;
+    daemon.wait_running("shop_own", 1)?;
+    let update = || Ok(ann("service update -d --force shop_early")?.stderr);
+    wait_for("the managers' refusal", update, |text| text.contains("not part of the stack"))?;
+    let refusal = create("shop_late", "shop_e{{.Service.Labels.none}}u_data")?.refused()?;
+    assert!(refusal.contains("volume `shop_eu_data`"), "{refusal}");
+    for verb in ["inspect", "rm", "export"] {
+        ann(&format!("volume {verb} shop_eu_data"))?.refused()?;
+    }
+    for line in ["volume ls", "volume ls --all"] {
+        assert!(!ann(line)?.stdout.contains("shop_eu"), "{line}");
+    }
     Ok(())
 }

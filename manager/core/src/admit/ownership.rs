@@ -10,7 +10,7 @@
 //! | make services, networks, secrets, configs | they are called `STACK_...`, and their label names no other stack |
 //! | write and remove them, kill tasks | they belong to the stack |
 //! | give a service secrets, configs, networks | these belong to the stack |
-//! | give it volumes | they are called `STACK_...` |
+//! | give it volumes | they are called `STACK_...`; [`crate::admit_volumes`] then checks their owners |
 //! | give it an image that was loaded | it is called `STACK_...` or `STACK/...`, or runs in the stack |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ use skep_api::{Digest, Error, ErrorKind, Image, MountKind, Result, STACK_LABEL, 
 
 use crate::change::{Change, Key, Object};
 use crate::store::{View, is_record, networks};
+use crate::volumes::claims::{Claims, mounted};
 
 /// The level from which on objects say whose they are.
 const OWNERS_LEVEL: u32 = 2;
@@ -135,9 +136,18 @@ impl Own<'_> {
         if let Some(need) = needs.find(|need| is_tenant && !self.is_named(&need.service)) {
             return Err(self.refusal(&format!("the dependency `{}`", need.service)));
         }
+        for (name, _) in mounted(self.view, service) {
+            // A stack keeps its volumes when one with a longer name appears.
+            if !self.is_named(&name) && !Claims::on(self.view, &service.meta.stack).is_own(&name) {
+                return Err(self.refusal(&format!("volume `{name}`")));
+            }
+        }
         for mount in &component.mounts {
             match &mount.kind {
-                MountKind::Volume { source: Some(name), .. } if !self.is_named(name) => {
+                // No template may supply the prefix, because it can expand differently later.
+                MountKind::Volume { source: Some(name), .. }
+                    if !has_prefix(name, &service.meta.stack) && !self.is_named(name) =>
+                {
                     return Err(self.refusal(&format!("volume `{name}`")));
                 }
                 // A tenant's policy decides about its bind mounts.
@@ -158,7 +168,7 @@ impl Own<'_> {
     fn check_image(&self, image: &str) -> Result<()> {
         let (name, digest) = image.split_once('@').unwrap_or((image, ""));
         let loaded = self.view.images();
-        let is_named = |loaded: &Image| self.is_named(&loaded.name);
+        let is_named = |loaded: &Image| self.owns_image(loaded);
         let is_free = match digest.parse::<Digest>() {
             Ok(digest) => {
                 let mut same = loaded.filter(|loaded| loaded.info.digest == digest).peekable();
@@ -174,6 +184,20 @@ impl Own<'_> {
             true => Ok(()),
             false => Err(self.refusal(&format!("image `{name}`"))),
         }
+    }
+
+    /// Only a tenant's image records its stack. `shop_eu/web` is never `shop`'s, and `shop_eu-web`,
+    /// which a build produces, is not while `shop_eu` exists or has volumes.
+    fn owns_image(&self, image: &Image) -> bool {
+        let is_closer = |other: &str| {
+            let rest = image.name.strip_prefix(other).filter(|_| other.len() > self.stack.len());
+            rest.is_some_and(|rest| rest.starts_with(['_', '-', ':']))
+        };
+        self.is_named(&image.name)
+            && (image.meta.stack.is_empty() || image.meta.stack == self.stack)
+            && image.name.split_once('/').is_none_or(|(first, _)| first == self.stack)
+            && !self.view.stacks().any(is_closer)
+            && !Claims::on(self.view, self.stack).stacks().any(is_closer)
     }
 
     fn expect(&self, key: Key) -> Result<()> {
@@ -309,7 +333,14 @@ mod tests {
     #[test]
     fn images_that_were_loaded_are_told_apart_by_name_and_digest_alike() {
         let mut swarm = swarm();
-        for (name, digest) in [("web:1", 1), ("shop/web:1", 2), ("old:1", 3)] {
+        for (name, digest) in [
+            ("web:1", 1),
+            ("shop/web:1", 2),
+            ("old:1", 3),
+            ("shop_eu-web:1", 4),
+            ("shop_us/web:1", 5),
+            ("shop_web_app:1", 6),
+        ] {
             let info = ImageInfo {
                 tags: Vec::new(),
                 digest: Digest([digest; 32]),
@@ -331,6 +362,9 @@ mod tests {
             (pinned("shop/web:1", 2), true),
             (pinned("registry.example/web:1", 9), true),
             (old, true),
+            (pinned("shop_eu-web:1", 4), false),
+            (pinned("shop_us/web:1", 5), false),
+            (pinned("shop_web_app:1", 6), true),
             (pinned("web:1", 1), false),
             (pinned("registry.example/other", 1), false),
             ("web:1".to_owned(), false),

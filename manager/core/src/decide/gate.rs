@@ -60,7 +60,7 @@ pub(crate) fn waits_for(view: &View, service: &Service) -> Vec<String> {
     let describe = |need: Dependency| {
         let name = need.service;
         match need.condition {
-            _ if view.service_named(&name).is_none() => format!("{name}, which does not exist"),
+            _ if awaited(view, service, &name).is_none() => format!("{name}, which does not exist"),
             DependencyCondition::Started => format!("{name} to start"),
             DependencyCondition::Healthy => format!("{name} to be healthy"),
             DependencyCondition::CompletedSuccessfully => format!("{name} to complete"),
@@ -107,7 +107,7 @@ fn unmet_needs(view: &View, service: &Service) -> Vec<Dependency> {
     }
     let settings = view.service_settings(service);
     let mut unmet: Vec<_> =
-        settings.depends_on.iter().filter(|need| !is_met(view, need)).cloned().collect();
+        settings.depends_on.iter().filter(|need| !is_met(view, service, need)).cloned().collect();
     if unmet.is_empty() {
         return unmet;
     }
@@ -129,8 +129,24 @@ fn unmet_needs(view: &View, service: &Service) -> Vec<Dependency> {
     unmet
 }
 
-fn is_met(view: &View, need: &Dependency) -> bool {
-    let Some(service) = view.service_named(&need.service) else { return false };
+/// The service that `waiter` depends on under `name`. The tenant `shop` may name `shop_eu_db` before
+/// the stack `shop_eu` exists, and must not learn that service's state.
+fn awaited<'a>(view: &'a View, waiter: &Service, name: &str) -> Option<&'a Service> {
+    let service = view.service_named(name)?;
+    let owner = &service.meta.stack;
+    let overlaps = |own: &String| {
+        [(own, owner), (owner, own)].iter().any(|(short, long)| {
+            long.strip_prefix(short.as_str()).is_some_and(|rest| rest.starts_with('_'))
+        })
+    };
+    let tenant = view.tenant_of_stack(&waiter.meta.stack);
+    let is_hidden =
+        tenant.is_some_and(|it| !it.stacks.contains(owner) && it.stacks.iter().any(overlaps));
+    (!is_hidden).then_some(service)
+}
+
+fn is_met(view: &View, waiter: &Service, need: &Dependency) -> bool {
+    let Some(service) = awaited(view, waiter, &need.service) else { return false };
     let is_in = |states: &[TaskState]| {
         view.tasks_of(service.id).any(|task| states.contains(&task.status.state))
     };
@@ -196,4 +212,29 @@ fn is_abandoned(view: &View, service: &Service, task: &Task) -> bool {
         && !was_let_in(task)
         && view.task_settings(task).is_some_and(|settings| settings.has_migrations())
         && Outdated::new(view, service).is_outdated(task)
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::Tenant;
+
+    use super::*;
+    use crate::testing::cluster;
+
+    #[test]
+    fn a_tenant_awaits_no_service_of_a_stack_with_an_overlapping_name() {
+        let mut swarm = cluster("node n1\nsvc shop_web\nsvc shop_eu_db");
+        let view = swarm.view();
+        let mut changes = vec![view.put_record("shop", "shop", &Tenant::new("1".into(), "shop"))];
+        for mut service in view.services().cloned() {
+            service.meta.stack = service.spec.name.rsplit_once('_').unwrap().0.to_owned();
+            changes.push(crate::Change::Update(crate::Object::Service(service)));
+        }
+        swarm.apply(changes);
+        let view = swarm.view();
+        let sees =
+            |waiter, name| awaited(&view, view.service_named(waiter).unwrap(), name).is_some();
+        assert!(!sees("shop_web", "shop_eu_db"));
+        assert!(sees("shop_web", "shop_web") && sees("shop_eu_db", "shop_web"));
+    }
 }

@@ -5,6 +5,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | [`mounts`] | The volumes that a slot mounts |
+//! | [`claims`] | The stack that each belongs to |
 //! | [`home`] | The node on which a slot last used them |
 //! | [`inventory`] | The volumes that each node reports |
 //! | [`copies`] | The nodes that may have the data of a slot without a usable home |
@@ -13,6 +14,7 @@
 //!
 //! The scheduler applies these in [`crate::decide::affinity`].
 
+pub(crate) mod claims;
 pub(crate) mod copies;
 pub(crate) mod home;
 pub(crate) mod inventory;
@@ -20,5 +22,6 @@ pub(crate) mod mounts;
 pub(crate) mod restored;
 pub(crate) mod warning;
 
+pub use self::claims::admit_volumes;
 pub use self::inventory::{HeldVolume, admit_volume_report};
 pub use self::warning::volume_warnings;

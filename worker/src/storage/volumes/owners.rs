@@ -1,7 +1,8 @@
 //! The owners of volumes, and tenants' disk quotas.
 //!
 //! A volume records the stack and the tenant of the task that created it. An older volume belongs to
-//! the stack in its label, or else to the administrator. A stack that was not handed over to its tenant
+//! the stack in its label, or else to the administrator until a stack that it is named after mounts it.
+//! A stack that was not handed over to its tenant
 //! has another name here ([`Tenant::volume_stack`]), so it matches no volume of an earlier stack.
 //!
 //! | volume | task | result |
@@ -9,6 +10,7 @@
 //! | of a tenant | of another tenant, even with the same name or stack | refused |
 //! | of the task's stack | any | opened, and owned by the stack's current tenant |
 //! | of a tenant | of that tenant, or outside any stack | opened |
+//! | of another stack, and named after it | with volumes that a stack-scoped credential chose | refused |
 //! | of no tenant | of no tenant | opened |
 //! | any other | | refused |
 
@@ -128,7 +130,7 @@ impl Volumes {
         let tenant = grant.tenant.as_ref().map(|tenant| tenant.id.clone());
         let stored = state.volumes.get(name).cloned();
         if tenant.as_ref().is_some_and(|id| state.tenants.removed.contains(id))
-            || stored.as_ref().is_some_and(|volume| !volume.admits(grant))
+            || stored.as_ref().is_some_and(|volume| !volume.admits(name, grant))
         {
             let message = format!("volume {name} belongs to another owner; use another name");
             return Err(Error::new(ErrorKind::PermissionDenied, message));
@@ -144,7 +146,7 @@ impl Volumes {
                 self.note_change(&volume);
                 state.volumes.insert(name.to_owned(), volume);
             }
-            Some(old) if old.tenant != tenant && old.stack() == stack.as_deref() => {
+            Some(old) if old.passes_to(name, stack.as_deref(), tenant.as_deref()) => {
                 let volume = Metadata { stack, tenant, ..old };
                 write_metadata(&self.0.root.join(name), &volume)
                     .map_err(io_error("claim", name))?;
@@ -221,9 +223,21 @@ impl Metadata {
     }
 
     /// See the module's table.
-    fn admits(&self, grant: &StorageGrant) -> bool {
+    fn admits(&self, name: &str, grant: &StorageGrant) -> bool {
+        let is_other = |of: &str| grant.stack.as_deref() != Some(of) && is_named_after(name, of);
         grant.may_open(self.stack(), self.tenant.as_deref())
+            && !(grant.has_scoped_volumes && self.stack().is_some_and(is_other))
     }
+
+    /// Whether the volume records a new owner when it admits a task of this stack and tenant.
+    fn passes_to(&self, name: &str, stack: Option<&str>, tenant: Option<&str>) -> bool {
+        (self.tenant.as_deref() != tenant && self.stack() == stack)
+            || (self.stack().is_none() && stack.is_some_and(|stack| is_named_after(name, stack)))
+    }
+}
+
+fn is_named_after(volume: &str, stack: &str) -> bool {
+    volume.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
 }
 
 #[cfg(test)]
@@ -280,6 +294,26 @@ mod tests {
         assert_eq!(left, ["new_data", "shop_ambiguous", "shop_eu_data"]);
         assert!(!mounts(&volumes, "shop_late", "shop", "shop:1"));
         assert!(mounts(&volumes, "lab_data", "lab", "blog:1"));
+    }
+
+    #[tokio::test]
+    async fn a_scoped_task_opens_no_volume_of_a_stack_with_an_overlapping_name() {
+        let root = tempfile::tempdir().unwrap();
+        let open = || Volumes::open(root.path(), DiskReserve::DEFAULT).unwrap();
+        open().create("shop_eu_imported", BTreeMap::new()).unwrap();
+        for (volume, owner, other) in [
+            ("shop_eu_data", "shop_eu", "shop"),
+            ("shop_eu_imported", "shop_eu", "shop"),
+            ("shop_eu_orders", "shop", "shop_eu"),
+        ] {
+            for stack in [owner, other, owner] {
+                let mut grant = StorageGrant::default();
+                (grant.stack, grant.has_scoped_volumes) = (Some(stack.to_owned()), true);
+                let claimed = open().claim_one(volume, None, &grant);
+                assert_eq!(claimed.is_ok(), stack == owner, "{volume} {stack}");
+                assert!(mounts(&open(), volume, other, ""), "an administrator may share it");
+            }
+        }
     }
 
     #[tokio::test]
