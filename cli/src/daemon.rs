@@ -3,12 +3,14 @@
 mod config_file;
 mod join;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::Deserialize;
-use skep_api::Bytes;
-use skep_node::{DiskReserve, Ending, Listen, NodeConfig, NodeOptions, TlsFiles};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use skep_api::{Bytes, RoutePorts};
+use skep_node::{DiskReserve, Ending, Listen, NodeConfig, NodeOptions, TlsFiles, reload};
 
 use crate::args::{Connect, Daemon};
 use crate::client::Address;
@@ -16,7 +18,7 @@ use crate::error::{CliError, CliResult};
 use crate::out;
 
 /// The keys of a settings file: the flags' names. A flag that is given wins; lists add up.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 struct Settings {
     #[serde(default)]
@@ -24,11 +26,13 @@ struct Settings {
     data_root: Option<PathBuf>,
     node_name: Option<String>,
     join: Option<join::Managers>,
+    /// A restart passes the other settings on in the environment.
+    #[serde(skip_serializing)]
     join_token: Option<String>,
     join_token_file: Option<PathBuf>,
     advertise_addr: Option<String>,
     listen_addr: Option<String>,
-    ingress_addr: Option<std::net::IpAddr>,
+    ingress_addr: Option<IpAddr>,
     metrics_addr: Option<std::net::SocketAddr>,
     otlp: Option<String>,
     log_format: Option<String>,
@@ -67,13 +71,72 @@ struct Settings {
     tlskey: Option<PathBuf>,
 }
 
+impl Settings {
+    fn from_json(settings: &Value) -> CliResult<Self> {
+        Self::deserialize(settings)
+            .map_err(|error| CliError::new(format!("invalid node settings: {error}")))
+    }
+
+    /// Only the keys that are set, because another release may not know the rest.
+    fn to_json(&self) -> Value {
+        let mut json = serde_json::to_value(self).unwrap_or_default();
+        let unset = [Value::Null, Value::Bool(false), Value::Array(Vec::new())];
+        if let Some(keys) = json.as_object_mut() {
+            keys.retain(|_, value| !unset.contains(value));
+        }
+        json
+    }
+
+    fn ingress(&self, args: &Daemon) -> (IpAddr, RoutePorts) {
+        let mut ports = RoutePorts::default();
+        ports.http = args.http_port.or(self.http_port).unwrap_or(ports.http);
+        ports.https = args.https_port.or(self.https_port).unwrap_or(ports.https);
+        let ip = args.ingress_addr.or(self.ingress_addr);
+        (ip.unwrap_or_else(NodeConfig::default_ingress_addr), ports)
+    }
+}
+
 /// Runs a node until SIGTERM or SIGINT.
 pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
     if args.check_socket_handover {
         return Ok(());
     }
-    let file: Settings =
-        args.config.as_deref().map(config_file::read).transpose()?.unwrap_or_default();
+    start(connect, args).inspect_err(|error| {
+        let hint = error.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+        reload::fall_back(&format!("{}{hint}", error.message));
+    })
+}
+
+/// The settings file, or after a failed restart the settings from before it.
+fn load_settings(args: &Daemon) -> CliResult<Settings> {
+    let file = args.config.as_deref().map_or_else(|| Ok(Settings::default()), config_file::read);
+    match (reload::previous_settings().map(Settings::from_json), reload::failure()) {
+        (Some(Ok(mut previous)), Some(_)) => {
+            let joins = previous.join.is_some() || !args.join.join.is_empty();
+            if joins && previous.join_token_file.is_none() {
+                let is_valid = |token: &String| {
+                    token.trim().parse::<skep_api::membership::JoinToken>().is_ok()
+                };
+                previous.join_token = file.ok().and_then(|file| file.join_token).filter(is_valid);
+            }
+            Ok(previous)
+        }
+        (Some(Ok(previous)), None) => {
+            let file = file?;
+            reload::check_ingress(previous.ingress(args), file.ingress(args))
+                .map_err(node_error)?;
+            Ok(file)
+        }
+        (Some(Err(error)), Some(reason)) => {
+            Err(CliError::new(format!("{reason}; {}", error.message)))
+        }
+        _ => file,
+    }
+}
+
+fn start(connect: &Connect, args: Daemon) -> CliResult<()> {
+    let file = load_settings(&args)?;
+    let in_force = file.to_json();
     let format = args.log_format.clone().or_else(|| file.log_format.clone());
     // openraft tells of a member that can't be reached fifty times a second: the manager tells it once.
     log_to_stderr(format.as_deref().unwrap_or("text"), "info,openraft=off")?;
@@ -84,34 +147,34 @@ pub(crate) fn run(connect: &Connect, args: Daemon) -> CliResult<()> {
         options.validate(&config).map_err(node_error)?;
         return out::line("configuration OK");
     }
-    run_node(config, options)
+    run_node(config, options, || reload::restart(&in_force))
 }
 
 /// Runs the node of `skep up`, which logs only errors. `settings` has the keys of a settings file.
-pub(crate) fn run_with_settings(host: String, settings: serde_json::Value) -> CliResult<()> {
+pub(crate) fn run_with_settings(host: String, settings: Value) -> CliResult<()> {
     log_to_stderr("text", "error,openraft=off")?;
     let (config, options) = read_settings(host, settings)?;
-    run_node(config, options)
+    run_node(config, options, skep_node::start_anew)
 }
 
 /// Checks the same settings, as `--validate` does.
-pub(crate) fn check_settings(host: String, settings: serde_json::Value) -> CliResult<()> {
+pub(crate) fn check_settings(host: String, settings: Value) -> CliResult<()> {
     let (config, options) = read_settings(host, settings)?;
     options.validate(&config).map_err(node_error)
 }
 
-fn read_settings(
-    host: String,
-    settings: serde_json::Value,
-) -> CliResult<(NodeConfig, NodeOptions)> {
-    let file: Settings = serde_json::from_value(settings)
-        .map_err(|error| CliError::new(format!("invalid node settings: {error}")))?;
+fn read_settings(host: String, settings: Value) -> CliResult<(NodeConfig, NodeOptions)> {
+    let file = Settings::from_json(&settings)?;
     let args = Daemon::default();
     let options = node_options(&args, &file)?;
     Ok((node_config(&Connect::to(host), args, file)?, options))
 }
 
-fn run_node(config: NodeConfig, options: NodeOptions) -> CliResult<()> {
+fn run_node(
+    config: NodeConfig,
+    options: NodeOptions,
+    restart: impl FnOnce() -> std::io::Error,
+) -> CliResult<()> {
     // For the node's own work, and the connections of http tasks: guests have threads of their own.
     // Files are read and compiled code is made on threads that come and go.
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -122,13 +185,15 @@ fn run_node(config: NodeConfig, options: NodeOptions) -> CliResult<()> {
         .build()?;
     let ending = runtime.block_on(async {
         skep_node::run_with(config, options, skep_node::stop_signal()?).await.map_err(node_error)
-    })?;
-    match ending {
+    });
+    if !matches!(ending, Ok(Ending::Stopped)) {
+        // Just before an exec, SIGPIPE becomes fatal again, so no connection may still be written.
+        runtime.shutdown_timeout(Duration::from_secs(1));
+    }
+    match ending? {
         Ending::Stopped => Ok(()),
         Ending::Returns => {
-            // Just before the exec, SIGPIPE becomes fatal again, so no connection may still be written.
-            runtime.shutdown_timeout(Duration::from_secs(1));
-            let error = skep_node::start_anew();
+            let error = restart();
             Err(CliError::new(format!("cannot restart the daemon: {error}")))
         }
     }
@@ -147,9 +212,7 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
     for text in args.allow_devices.iter().chain(&file.allow_device) {
         options.serial_ports.push(text.parse::<skep_api::SerialPort>()?);
     }
-    let ports = &mut options.route_ports;
-    ports.http = args.http_port.or(file.http_port).unwrap_or(ports.http);
-    ports.https = args.https_port.or(file.https_port).unwrap_or(ports.https);
+    options.route_ports = file.ingress(args).1;
     if let Some(path) = args.access_log.as_ref().or(file.access_log.as_ref()) {
         let invalid =
             |error: std::io::Error| CliError::flag("--access-log", &path.to_string_lossy(), &error);
@@ -159,6 +222,7 @@ fn node_options(args: &Daemon, file: &Settings) -> CliResult<NodeOptions> {
 }
 
 fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<NodeConfig> {
+    let (ingress_addr, _) = file.ingress(&args);
     let hosts = if connect.hosts.is_empty() { &file.host } else { &connect.hosts };
     // Only the daemon itself has the activated sockets.
     let hosts = hosts.iter().filter(|host| !(args.validate && *host == "fd://"));
@@ -189,10 +253,7 @@ fn node_config(connect: &Connect, args: Daemon, file: Settings) -> CliResult<Nod
         data_root: args.data_root.or(file.data_root).unwrap_or_else(skep_node::default_data_root),
         listen,
         node_name: args.node_name.or(file.node_name),
-        ingress_addr: args
-            .ingress_addr
-            .or(file.ingress_addr)
-            .unwrap_or_else(NodeConfig::default_ingress_addr),
+        ingress_addr,
         metrics_addr: args.metrics_addr.or(file.metrics_addr),
         otlp: args.otlp.or(file.otlp),
         group: args.group.or(file.group),
@@ -302,6 +363,14 @@ fn log_to_stderr(format: &str, filter: &str) -> CliResult<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restart_passes_on_the_keys_that_are_set_except_the_token() {
+        let text = "join = 'm:2377'\njoin-token = 'SWMTKN-1-x'\nhttp-port = 0";
+        let json = toml::from_str::<Settings>(text).unwrap().to_json();
+        assert_eq!(json.to_string(), r#"{"join":"m:2377","http-port":0}"#);
+        assert_eq!(Settings::from_json(&json).unwrap().to_json(), json);
+    }
 
     #[test]
     fn settings_have_the_flags_names() {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use skep_api::membership::RELOAD_FAILED;
 use skep_wire::pb;
 
 use crate::client::Client;
@@ -32,6 +33,10 @@ pub(crate) async fn run(client: &Client) -> CliResult<()> {
             }
         };
         if now.start != before.start {
+            if let Some(failure) = now.warnings.iter().find(|it| it.starts_with(RELOAD_FAILED)) {
+                return Err(CliError::new(failure.trim_start_matches("WARNING: "))
+                    .hint("correct the cause and restart again; the next start reads the file"));
+            }
             return out::line(&match now.version == before.version {
                 true => format!("{} restarted with version {}", now.node_name, now.version),
                 false => {

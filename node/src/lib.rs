@@ -49,6 +49,7 @@ mod metrics;
 mod port;
 #[cfg(manager)]
 mod rebuild;
+pub mod reload;
 mod remotes;
 mod restart;
 #[cfg(manager)]

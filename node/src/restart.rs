@@ -4,6 +4,7 @@
 //! that it knew are new. The program is found as it was the first time, by the name that the daemon was
 //! started by, so that a link or a file that was exchanged leads to the new one.
 
+use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -13,7 +14,10 @@ use std::time::Duration;
 
 use skep_api::{Error, ErrorKind, Result};
 use skep_worker::sockets;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+
+use crate::reload;
 
 /// How long a program has to say which version it is.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,6 +26,10 @@ const ANSWER_PAUSE: Duration = Duration::from_millis(100);
 /// Succeeds only with a binary that adopts sockets. Any other would find its ports taken by the
 /// sockets that it inherited.
 const PROBE: [&str; 2] = ["daemon", "--check-socket-handover"];
+/// The running binary, even if its file was replaced or deleted.
+pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
+/// The `--version` of the releases that cannot return to their previous settings.
+const WITHOUT_FALLBACK: [&[u8]; 3] = [b"skep 0.1.", b"skep 0.2.", b"skep 0.3."];
 
 /// What a node does after it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +48,8 @@ pub(crate) struct Restart {
     hands_over: AtomicBool,
     /// Another one with each start: who asked knows by it that the node is back.
     pub(crate) start: String,
+    /// Cancelled once the start can no longer fail.
+    pub(crate) started: CancellationToken,
 }
 
 impl Restart {
@@ -48,12 +58,28 @@ impl Restart {
         getrandom::fill(&mut random)
             .map_err(|error| Error::internal(format!("cannot generate random numbers: {error}")))?;
         let start = format!("{:016x}", u64::from_le_bytes(random));
-        Ok(Self { asked: CancellationToken::new(), hands_over: AtomicBool::new(false), start })
+        Ok(Self {
+            asked: CancellationToken::new(),
+            hands_over: AtomicBool::new(false),
+            start,
+            started: CancellationToken::new(),
+        })
     }
 
     /// Comes back when somebody wants it.
     pub(crate) async fn asked(&self) {
         self.asked.cancelled().await;
+    }
+
+    /// Requests a restart for each signal.
+    pub(crate) async fn ask_on(&self, mut hangups: Option<Signal>) -> Infallible {
+        while let Some(signal) = &mut hangups
+            && signal.recv().await.is_some()
+        {
+            // A refusal is logged.
+            let _ = self.ask().await;
+        }
+        std::future::pending().await
     }
 
     /// Stops accepting connections and keeps the sockets open, if the next binary adopts them.
@@ -71,8 +97,13 @@ impl Restart {
     /// Asks for it, if there is a program that could be started: one that can't run would take the node
     /// down.
     pub(crate) async fn ask(&self) -> Result<()> {
+        self.check_and_ask().await.inspect_err(|error| tracing::error!("{error}"))
+    }
+
+    async fn check_and_ask(&self) -> Result<()> {
         let (program, _) = command_line();
-        let trouble = match try_binary(["--version"]).await {
+        let version = try_binary(&program, ["--version"]).await;
+        let trouble = match &version {
             Ok(Output { status, .. }) => (!status.success()).then(|| status.to_string()),
             Err(error) => Some(error.to_string()),
         };
@@ -83,10 +114,17 @@ impl Restart {
             return Err(Error::new(ErrorKind::FailedPrecondition, message)
                 .hint("install a binary that runs on this machine, then try again"));
         }
-        let adopts = try_binary(PROBE).await.is_ok_and(|ran| ran.status.success());
+        let adopts = try_binary(&program, PROBE).await.is_ok_and(|ran| ran.status.success());
         if adopts {
-            validate_settings().await?;
+            validate_settings(&program).await?;
         }
+        let is_older =
+            version.is_ok_and(|ran| WITHOUT_FALLBACK.iter().any(|it| ran.stdout.starts_with(it)));
+        if is_older {
+            // That binary checks less, and would stop the node.
+            validate_settings(OWN_BINARY.as_ref()).await?;
+        }
+        reload::NEXT_FALLS_BACK.store(!is_older, Ordering::Relaxed);
         self.hands_over.store(adopts, Ordering::Relaxed);
         let asked = self.asked.clone();
         tokio::spawn(async move {
@@ -100,21 +138,40 @@ impl Restart {
 /// Becomes the program that this process was started as, with the same arguments. Comes back only if that
 /// fails.
 pub fn start_anew() -> io::Error {
-    let (program, args) = command_line();
-    let mut command = Command::new(program);
+    execute(&command_line().0, None)
+}
+
+/// Replaces this process with `binary`, under the same name and with the same arguments.
+pub(crate) fn execute(binary: &OsStr, fallback: Option<&str>) -> io::Error {
+    let (name, args) = command_line();
+    let mut command = Command::new(binary);
     sockets::pass_on(&mut command);
-    command.args(args).exec()
+    command.env_remove(reload::VARIABLE).envs(fallback.map(|value| (reload::VARIABLE, value)));
+    if is_daemon() {
+        skep_runtime::ignore_hangup();
+    }
+    command.arg0(name).args(args).exec()
+}
+
+/// The SIGHUPs of `skep daemon`. In any other program, the signal keeps its meaning.
+pub(crate) fn hangups() -> Result<Option<Signal>> {
+    let hangups = is_daemon().then(|| signal(SignalKind::hangup())).transpose();
+    hangups.map_err(|error| Error::internal(format!("cannot handle SIGHUP: {error}")))
+}
+
+fn is_daemon() -> bool {
+    command_line().1.any(|arg| arg == "daemon")
 }
 
 /// Refuses settings that would end the next daemon as it starts. A binary that adopts sockets also has
 /// `daemon --validate`.
-async fn validate_settings() -> Result<()> {
+async fn validate_settings(binary: &OsStr) -> Result<()> {
     let mut args = Vec::from_iter(command_line().1);
-    if !args.iter().any(|arg| arg == "daemon") {
+    if !is_daemon() {
         return Ok(());
     }
     args.push("--validate".into());
-    let reason = match try_binary(args).await {
+    let reason = match try_binary(binary, args).await {
         Ok(ran) if ran.status.success() => return Ok(()),
         Ok(ran) => String::from_utf8_lossy(&ran.stderr).trim().to_owned(),
         Err(error) => error.to_string(),
@@ -124,15 +181,17 @@ async fn validate_settings() -> Result<()> {
     Err(Error::new(ErrorKind::FailedPrecondition, message))
 }
 
-/// Runs the binary that a restart would execute.
-async fn try_binary(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> io::Result<Output> {
-    let mut command = tokio::process::Command::new(command_line().0);
+async fn try_binary(
+    binary: &OsStr,
+    args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+) -> io::Result<Output> {
+    let mut command = tokio::process::Command::new(binary);
     command.args(args).stdin(Stdio::null());
     let ran = tokio::time::timeout(VERSION_TIMEOUT, command.kill_on_drop(true).output()).await;
     ran.map_err(|_| io::Error::other("it does not respond"))?
 }
 
-fn command_line() -> (OsString, impl Iterator<Item = OsString>) {
+pub(crate) fn command_line() -> (OsString, impl Iterator<Item = OsString>) {
     let mut args = std::env::args_os();
     (args.next().unwrap_or_default(), args)
 }

@@ -1,9 +1,12 @@
 //! The node's life: start, serve, stop.
 
 use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt;
 use skep_api::Result;
+use skep_api::membership::RELOAD_FAILED;
 use skep_images::{ImageStore, ImagesConfig, RegistryOptions, default_docker_config};
 use skep_runtime::{Runtime, RuntimeConfig};
 use skep_worker::{Binds, Exporter, Parting, sockets};
@@ -19,7 +22,7 @@ use crate::swarm::{Machine, Swarm, addressing, auto_join};
 use crate::ui::Ui;
 #[cfg(not(manager))]
 use crate::worker_only::Ui;
-use crate::{disk_probe, garbage_collection, listen, metrics, system};
+use crate::{disk_probe, garbage_collection, listen, metrics, reload, system};
 
 /// Completes when the process is told to stop, by SIGTERM or SIGINT.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
@@ -47,6 +50,7 @@ pub async fn run_with(
     stop: impl Future<Output = ()>,
 ) -> Result<Ending> {
     sockets::inherit();
+    let hangups = crate::restart::hangups()?;
     options.check_consistency(&config)?;
     metrics::panics::install_hook();
     system::set_limits();
@@ -72,26 +76,22 @@ pub async fn run_with(
         conditions: skep_api::NodeConditions::default(),
         config: config.clone(),
     };
-    let swarm = Swarm::start(machine, routes.clone()).await?;
-    routes.set_metrics(metrics::router(swarm.clone()));
-
-    let mut places = listen::open(&config, &routes, &serving).await?;
-    if let Some(address) = config.metrics_addr {
-        places.push(listen::open_metrics(address, &routes, &serving).await?);
-    }
-    swarm.machine().ui.open_stated().await?;
-    for place in &places {
-        tracing::info!("listening on {place}");
-    }
-    swarm.set_listening(places);
-    system::notify("READY=1");
-    tokio::spawn(sockets::expire_unclaimed());
     // It is asked for again after it came.
     let stop = stop.fuse();
     tokio::pin!(stop);
+    let swarm = match Box::pin(start(machine, &routes, &serving)).await {
+        Err(error) if reload::can_fall_back() && stop.as_mut().now_or_never().is_some() => {
+            tracing::error!(%error, "the reload failed, and the daemon was told to stop");
+            return Ok(Ending::Stopped);
+        }
+        started => started?,
+    };
+    announce_start(&swarm);
+    tokio::spawn(sockets::expire_unclaimed());
     let mut ending = tokio::select! {
         () = &mut stop => Ending::Stopped,
         () = swarm.restart().asked() => Ending::Returns,
+        never = swarm.restart().ask_on(hangups) => match never {},
         never = auto_join::run(&swarm) => match never {},
         error = addressing::follow_machine(&swarm) => return Err(error),
         never = crate::clock::report_unset(&swarm.machine().conditions) => match never {},
@@ -110,6 +110,57 @@ pub async fn run_with(
     }
     remove_sockets(&config, ending);
     Ok(ending)
+}
+
+/// Resumes the membership and opens the listeners. A failed restart leaves the sockets open and the
+/// stored addresses as they were.
+async fn start(
+    machine: Machine,
+    routes: &Routes,
+    serving: &CancellationToken,
+) -> Result<Arc<Swarm>> {
+    let stored = machine.folder.place()?;
+    let swarm = Swarm::new(machine, routes.clone())?;
+    let Err(error) = resume_and_listen(&swarm, routes, serving).await else { return Ok(swarm) };
+    if reload::can_fall_back() {
+        sockets::begin_handover();
+        sockets::finish_connections().await;
+        serving.cancel();
+        swarm.stop(Parting::Returns).await;
+        if let (Ok(Some(moved)), Some(stored)) = (swarm.machine().folder.place(), stored) {
+            swarm.store_move(&moved, &stored);
+        }
+    }
+    Err(error)
+}
+
+async fn resume_and_listen(
+    swarm: &Arc<Swarm>,
+    routes: &Routes,
+    serving: &CancellationToken,
+) -> Result<()> {
+    swarm.start().await?;
+    routes.set_metrics(metrics::router(swarm.clone()));
+    let config = &swarm.machine().config;
+    let mut places = listen::open(config, routes, serving).await?;
+    if let Some(address) = config.metrics_addr {
+        places.push(listen::open_metrics(address, routes, serving).await?);
+    }
+    swarm.machine().ui.open_stated().await?;
+    for place in &places {
+        tracing::info!("listening on {place}");
+    }
+    swarm.set_listening(places);
+    Ok(())
+}
+
+fn announce_start(swarm: &Swarm) {
+    if let Some(reason) = reload::failure() {
+        tracing::error!("{}{reason}", RELOAD_FAILED.trim_start_matches("WARNING: "));
+    }
+    reload::HAS_STARTED.store(true, Ordering::Relaxed);
+    swarm.restart().started.cancel();
+    system::notify("READY=1");
 }
 
 /// Notifies the service manager, and hands the sockets over before a restart.

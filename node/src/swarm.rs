@@ -70,11 +70,9 @@ pub(crate) enum State {
 }
 
 impl Swarm {
-    /// Goes on where the node was when it stopped.
-    pub(crate) async fn start(machine: Machine, routes: Routes) -> Result<Arc<Self>> {
+    pub(crate) fn new(machine: Machine, routes: Routes) -> Result<Arc<Self>> {
         let mut description = system::describe(&machine.config);
         description.offer_serial_ports(&crate::serial_ports::paths(&machine.options.serial_ports));
-        let place = machine.folder.place()?;
         let swarm = Arc::new(Self {
             machine: Arc::new(machine),
             description,
@@ -85,11 +83,16 @@ impl Swarm {
             join_warning: watch::Sender::default(),
         });
         swarm.show(Part::None);
-        if let Some(place) = place {
-            let mut state = swarm.state.write().await;
-            *state = swarm.go_on(place, None).await?;
-        }
         Ok(swarm)
+    }
+
+    /// Goes on where the node was when it stopped.
+    pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
+        if let Some(place) = self.machine.folder.place()? {
+            let mut state = self.state.write().await;
+            *state = self.go_on(place, None).await?;
+        }
+        Ok(())
     }
 }
 

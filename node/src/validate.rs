@@ -3,6 +3,8 @@
 //! A running daemon calls this before it restarts, so nothing here locks the data directory,
 //! creates a file or holds a port.
 
+mod running;
+
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
@@ -12,6 +14,7 @@ use skep_api::{Error, Result};
 use skep_images::ImageStore;
 use skep_worker::{Binds, Exporter};
 
+pub use self::running::check_ingress;
 use crate::config::{Listen, NodeConfig, NodeOptions};
 use crate::swarm::{addressing, auto_join};
 use crate::tls::Tls;
@@ -25,13 +28,13 @@ impl NodeOptions {
             let message = format!("{} is not a directory", config.data_root.display());
             return Err(Error::invalid(message).hint("choose another one with --data-root"));
         }
-        check_listeners(config)?;
+        let listeners = check_listeners(config)?;
         self.check_swarm_addresses(config)?;
         let (images, registries) = run::image_settings(config, self);
         ImageStore::check_settings(&images, &registries)?;
         config.otlp.as_deref().map(Exporter::check_address).transpose()?;
         config.seal_key_file.as_deref().map(seal_key::load_file).transpose()?;
-        Ok(())
+        running::check_for_parent(config, self, listeners)
     }
 
     /// The checks that a starting daemon makes first. It makes the others when it uses a setting,
@@ -74,7 +77,8 @@ fn check_hook(path: &Path) -> Result<()> {
         .hint("give the full path of a program with mode 755"))
 }
 
-fn check_listeners(config: &NodeConfig) -> Result<()> {
+/// Returns each TCP listener's flag and address.
+fn check_listeners(config: &NodeConfig) -> Result<Vec<(&'static str, SocketAddr)>> {
     let mut addresses = Vec::new();
     for listen in &config.listen {
         match listen {
@@ -99,7 +103,7 @@ fn check_listeners(config: &NodeConfig) -> Result<()> {
                 .hint("give each its own port"));
         }
     }
-    Ok(())
+    Ok(addresses)
 }
 
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {

@@ -1,6 +1,6 @@
 //! The daemon's settings for joining a swarm, and for its addresses there.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use skep_api::SecretBytes;
 use skep_node::NodeOptions;
 
@@ -8,7 +8,7 @@ use super::Settings;
 use crate::args::JoinFlags;
 
 /// The value of `join` in a config file.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged, expecting = "`join` must be a manager's address or a list of them")]
 pub(super) enum Managers {
     One(String),

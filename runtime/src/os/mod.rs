@@ -7,3 +7,4 @@ pub(crate) mod kernel;
 pub(crate) mod panic;
 pub(crate) mod resolver;
 pub(crate) mod secret;
+pub(crate) mod signal;

@@ -1,10 +1,11 @@
 //! Restarts and upgrades keep the listening sockets, including those from systemd.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{MetadataExt, symlink};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use skep_tests::load::Load;
 use skep_tests::{Daemon, Setup, binary, free_port, http, wait_for};
 
@@ -94,7 +95,11 @@ fn a_restart_with_invalid_settings_is_refused_and_the_node_keeps_serving() -> Re
     fs::write(&file, "")?;
     let args = vec!["--config".to_owned(), file.display().to_string()];
     let daemon = serve(Setup { args, ..Setup::default() }, port)?;
+    let taken = TcpListener::bind("127.0.0.1:0")?;
+    let at = taken.local_addr()?;
     for (settings, reason) in [
+        (format!("metrics-addr = '{at}'").as_str(), "in use"),
+        (format!("listen-addr = '{at}'").as_str(), "in use"),
         ("log-maximum = '1g'", "log-maximum"),
         ("guest-memory = 'much'", "much"),
         ("http-port = 81\nhttps-port = 81", "both 81"),
@@ -122,4 +127,38 @@ fn a_restart_with_invalid_settings_is_refused_and_the_node_keeps_serving() -> Re
     }
     fs::write(&file, "log-max = '1g'")?;
     daemon.skep(&["daemon", "restart"])?.ok().map(drop)
+}
+
+#[test]
+fn a_restart_that_fails_after_validation_returns_to_the_previous_settings() -> Result<()> {
+    let (directory, port, metrics) = (tempfile::tempdir()?, free_port()?, free_port()?);
+    let file = directory.path().join("skep.toml");
+    let working = format!("metrics-addr = '127.0.0.1:{metrics}'");
+    fs::write(&file, &working)?;
+    let args = vec!["--config".to_owned(), file.display().to_string()];
+    let daemon = serve(Setup { args, ..Setup::default() }, port)?;
+    let join_command = || daemon.skep(&["swarm", "join-token", "worker"])?.ok();
+    let before = join_command()?;
+    let load = Load::start(&[([127, 0, 0, 1], port).into()], |it| Ok(std::thread::spawn(it)))?;
+    let (taken, moved) = (TcpListener::bind("127.0.0.1:0")?, free_port()?);
+    for settings in [
+        // The last step of the start fails, when the node has stored its new address.
+        format!("listen-addr = '127.0.0.1:{moved}'\nui-addr = '127.0.0.1:{moved}'"),
+        format!("http-port = {}", taken.local_addr()?.port()),
+    ] {
+        fs::write(&file, settings)?;
+        let failure = daemon.skep(&["daemon", "restart"])?.refused()?;
+        ensure!(failure.contains("previous settings") && failure.contains("in use"), "{failure}");
+        ensure!(http::get(metrics, "/metrics")?.status == 200);
+        wait_for("the previous address", join_command, |now| *now == before)?;
+        load.go_on()?;
+    }
+    assert_eq!(daemon.log().matches("the reload failed").count(), 2);
+
+    fs::write(&file, format!("{working}\nnode-name = 'reloaded'"))?;
+    kill_process(Pid::from_raw(daemon.pid()?.try_into()?).context("a PID")?, Signal::HUP)?;
+    let info = || daemon.skep(&["info"]).map(|info| info.stdout + info.stderr.as_str());
+    let info = wait_for("the new settings", info, |text| text.contains("Name: reloaded"))?;
+    ensure!(!info.contains("previous settings"), "{info}");
+    load.end().map(drop)
 }
