@@ -14,6 +14,7 @@
 //! | a paused node | none: what fails there is not restarted until the node is active |
 //! | several live tasks of one spec version on a node | all but the most advanced: desired SHUTDOWN |
 //! | an open node has an out-of-date task, and the service's update is over | it is told to stop, a new one waits for that |
+//! | ... and that update stated start-first | a new one starts beside it |
 //! | ... and the update is under way or paused | none: [`super::update`] sets the pace |
 //!
 //! A slot was *given up* if the restart policy lets no other task follow its newest one; only another
@@ -39,6 +40,7 @@ use super::restart::{self, shut};
 use super::{PASS_CHANGES_MAX, constraint, disconnect, gate, prefetch, update};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
+use crate::live::rotation::Rotation;
 use crate::rollout;
 use crate::store::View;
 
@@ -147,7 +149,7 @@ fn one_node(
         Eligibility::Closed => {
             wanted.into_iter().filter(|task| !disconnect::stays(view, task)).map(shut).collect()
         }
-        Eligibility::Paused => surplus(&wanted).into_iter().map(shut).collect(),
+        Eligibility::Paused => surplus(view, &wanted).into_iter().map(shut).collect(),
         Eligibility::Open if wanted.is_empty() => {
             let newest = view.newest_in(service.id, slot);
             let given_up = newest.is_some_and(|newest| {
@@ -158,9 +160,12 @@ fn one_node(
             if stays_empty { Vec::new() } else { vec![fill(view, service, slot, now, ids)] }
         }
         Eligibility::Open => {
-            let mut changes: Vec<_> = surplus(&wanted).into_iter().map(shut).collect();
+            let mut changes: Vec<_> = surplus(view, &wanted).into_iter().map(shut).collect();
             // One that is up to date beside an older one is about to take over from it.
             if wanted.iter().all(|task| is_replaced(view, service, outdated, task)) {
+                if states_start_first(service) && !prefetch::stops_first(view, service) {
+                    return update::replace(view, service, slot, UpdateOrder::StartFirst, now, ids);
+                }
                 if prefetch::kept(view, service, slot, &service.spec).is_some() {
                     return update::replace(view, service, slot, UpdateOrder::StopFirst, now, ids);
                 }
@@ -170,6 +175,16 @@ fn one_node(
             changes
         }
     }
+}
+
+/// Whether the update that is over stated that order. The default is not enough, because only an
+/// update in progress can fall back to stop-first on a full node.
+fn states_start_first(service: &Service) -> bool {
+    let config = match service.update_status.as_ref().map(|status| status.state) {
+        Some(UpdateState::RollbackCompleted) => &service.spec.rollback,
+        _ => &service.spec.update,
+    };
+    config.as_ref().is_some_and(|config| config.order == Some(UpdateOrder::StartFirst))
 }
 
 /// Whether a task is out of date and no update will replace it any more: its node was paused while
@@ -192,7 +207,11 @@ fn is_replaced(view: &View, service: &Service, outdated: &Outdated<'_>, task: &T
 }
 
 /// The tasks of a slot that another one of the same spec version makes superfluous.
-fn surplus<'a>(wanted: &[&'a Task]) -> Vec<&'a Task> {
+fn surplus<'a>(view: &View, wanted: &[&'a Task]) -> Vec<&'a Task> {
+    let [first, _, ..] = wanted else { return Vec::new() };
+    // A task with rotated content starts beside the one that it replaces.
+    let rotation = view.record_meta::<Rotation>(&first.service.to_string());
+    let is_rotated = |task: &Task| rotation.is_some_and(|it| task.meta.created_at > it.updated_at);
     let mut order = wanted.to_vec();
     let rank = |task: &Task| {
         let ended = task.status.state.is_terminal();
@@ -200,7 +219,7 @@ fn surplus<'a>(wanted: &[&'a Task]) -> Vec<&'a Task> {
     };
     order.sort_by_key(|task| rank(task));
     let mut kept = BTreeSet::new();
-    order.retain(|task| !kept.insert(task.spec_version));
+    order.retain(|task| !kept.insert((task.spec_version, is_rotated(task))));
     order
 }
 
