@@ -2,7 +2,7 @@
 //!
 //! A service may also stay short of it if somebody who looks is told why: a task waits for a place
 //! and says for which, the policy gave a slot up, the image can't be had, an update is paused, a
-//! stage has nothing to observe.
+//! stage has nothing to observe or waits for its promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -221,7 +221,11 @@ fn is_explained(view: &View, service: &Service, slot: Slot) -> bool {
         && view.tasks_of(service.id).any(|task| waits(task) || is_unavailable(view, task));
     paused
         || blocked
-        || (updating && rollout_status(view, service, view.time()).state == "blocked")
+        || (updating
+            && matches!(
+                rollout_status(view, service, view.time()).state,
+                "blocked" | "awaiting_promotion"
+            ))
         || view.tasks_in(service.id, slot).any(|task| waits(task) || is_unavailable(view, task))
         || gave_up(view, service, slot)
 }

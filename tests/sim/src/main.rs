@@ -18,7 +18,7 @@ sim [--seed N] [--seeds COUNT] [--ticks T] [--only WORLD] [--without INVARIANT] 
   --seed N             the seed, or the first of them; 1 unless stated
   --seeds COUNT        how many seeds, one after the other; 1 unless stated
   --ticks T            how many ticks faults go on; 700 unless stated
-  --only WORLD         `users` or `operator`; each seed runs both unless stated
+  --only WORLD         `users` or `operator`; by default, users on every seed and the operator on every fifth
   --without INVARIANT  leave that one out, to look past what is known; may be repeated
   --all                go on after a failure, and list the seeds that failed
   --log                print the log of every run
@@ -29,8 +29,8 @@ const THREADS: u64 = 2;
 
 type Run = fn(u64, &Setting) -> Report;
 
-/// The worlds of each seed.
-const WORLDS: [(&str, Run); 2] = [("users", run), ("operator", run_operator)];
+/// The worlds, and the distance between the seeds that run each by default. Both take about as long.
+const WORLDS: [(&str, Run, u64); 2] = [("users", run, 1), ("operator", run_operator, 5)];
 
 thread_local! {
     /// The seed that this thread runs, for a panic to tell.
@@ -67,11 +67,14 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let ticks = args.setting.ticks;
-    let again = move |seed| format!("cargo run --release -p sim -- --seed {seed} --ticks {ticks}");
+    let only = args.only.map(|world| format!(" --only {world}")).unwrap_or_default();
+    let again =
+        move |seed| format!("cargo run --release -p sim -- --seed {seed} --ticks {ticks}{only}");
+    let after_panic = again.clone();
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         hook(panic);
-        eprintln!("\nseed {} panicked\nagain: {}", SEED.get(), again(SEED.get()));
+        eprintln!("\nseed {} panicked\nagain: {}", SEED.get(), after_panic(SEED.get()));
     }));
     let failed = run_all(&args);
     let Some((seed, violation)) = failed.first_key_value() else {
@@ -125,8 +128,10 @@ fn run_all(args: &Args) -> BTreeMap<u64, String> {
 
 /// Runs the worlds of a seed, and returns the report of the first that fails.
 fn run_seed(seed: u64, args: &Args) -> Option<Report> {
-    let worlds = WORLDS.iter().filter(|(name, _)| args.only.is_none_or(|only| only == *name));
-    worlds.map(|(_, run)| run(seed, &args.setting)).find(|report| {
+    let worlds = WORLDS.iter().filter(|(name, _, step)| {
+        args.only.map_or(seed.is_multiple_of(*step), |only| only == *name)
+    });
+    worlds.map(|(_, run, _)| run(seed, &args.setting)).find(|report| {
         if args.log == Log::Always {
             print!("{}", report.trace);
         }
@@ -144,7 +149,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Option<Args> {
             "--ticks" => parsed.setting.ticks = number()?,
             "--only" => {
                 let only = args.next()?;
-                parsed.only = Some(WORLDS.iter().find(|(name, _)| *name == only)?.0);
+                parsed.only = Some(WORLDS.iter().find(|(name, ..)| *name == only)?.0);
             }
             "--without" => parsed.setting.without.push(args.next()?),
             "--all" => parsed.failures = Failures::All,

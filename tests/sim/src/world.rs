@@ -10,6 +10,7 @@ mod tests;
 mod words;
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use skep_api::{ClusterSpec, Id, IdGen, NanoCpus, Node, Time};
@@ -173,7 +174,9 @@ impl World {
     }
 
     fn report(mut self, setting: &Setting) -> Report {
-        let violation = self.live(setting.ticks).err();
+        // The trace shows what led to a panic, too.
+        let violation = catch_unwind(AssertUnwindSafe(|| self.live(setting.ticks).err()))
+            .unwrap_or_else(|_| Some(Violation::new("panic", "see its message above".to_owned())));
         if let Some(violation) = &violation {
             self.note(format!("VIOLATION {violation}"));
         }

@@ -280,7 +280,7 @@ fn may_be_suspended(applied: &Applied, service: Id<Service>) -> bool {
     };
     let is_active = view.tenant(stack).is_some_and(|tenant| !tenant.suspended)
         && view.record_meta::<Tenant>(stack).is_some_and(|meta| meta.version <= applied.seen);
-    !stack.is_empty() && !is_active
+    !stack.is_empty() && stack != crate::operator::STACK && !is_active
 }
 
 /// Whether a node lost its tasks: it is gone or down.

@@ -16,7 +16,7 @@ pub(super) fn check(applied: &Applied) -> Checked {
         // Users name a tenant's services after it.
         let service = view.service(task.service).map(|service| service.spec.name.as_str());
         let Some((owner, _)) = service.and_then(|name| name.split_once('_')) else { continue };
-        if task.meta.stack != owner {
+        if task.meta.stack != owner && owner != crate::operator::STACK {
             return Err(format!("{} runs without its tenant", name(view, task)));
         }
         let limit = view.tenant(owner).and_then(|tenant| tenant.quotas.limit(Quota::Tasks));

@@ -12,7 +12,8 @@ use skep_api::{
 use crate::chance::Chance;
 use crate::sandbox::Image;
 
-pub(super) const STACK: &str = "shop";
+/// The only stack without a tenant.
+pub(crate) const STACK: &str = "shop";
 pub(super) const WEB: &str = "shop_web";
 const MIGRATION: &str = "shop_migrate";
 /// The routes' password file.
@@ -199,4 +200,15 @@ pub(super) fn exposure(routes: &[RouteSpec]) -> Exposure {
         open.extend(route.allow_from.is_none().then_some((page, "address list")));
     }
     open
+}
+
+/// What an edit asks to expose, through the routes as a whole or through one that it adds or changes.
+pub(super) fn opened(before: &[RouteSpec], after: &[RouteSpec]) -> Exposure {
+    let alone = |route| exposure(std::slice::from_ref(route));
+    let mut opened = &exposure(after) - &exposure(before);
+    for new in after {
+        let old = before.iter().find(|old| (&old.host, &old.path) == (&new.host, &new.path));
+        opened.extend(&alone(new) - &old.map(alone).unwrap_or_default());
+    }
+    opened
 }

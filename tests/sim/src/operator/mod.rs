@@ -22,7 +22,7 @@ use skep_api::{Compat, Id, IdGen, Node};
 use skep_manager_core::{Change, View};
 
 use self::app::Policy;
-pub(crate) use self::app::is_password_file;
+pub(crate) use self::app::{STACK, is_password_file};
 use self::commands::{Action, Context};
 use self::model::Intent;
 pub(crate) use self::model::Model;

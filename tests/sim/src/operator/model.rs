@@ -70,6 +70,8 @@ pub(super) struct KnownTask {
     /// The oldest content of its secret that it may get.
     pub(super) serial_min: u64,
     pub(super) progress: Option<Progress>,
+    /// Whether an update to another spec has completed without it.
+    was_left_behind: bool,
 }
 
 impl Model {
@@ -118,6 +120,10 @@ impl Model {
         self.tasks.get(&task).is_some_and(|task| task.progress >= Some(Progress::Started))
     }
 
+    pub(super) fn was_left_behind(&self, task: Id<Task>) -> bool {
+        self.tasks.get(&task).is_some_and(|task| task.was_left_behind)
+    }
+
     /// Follows a message to a node.
     pub(crate) fn sent(&mut self, node: Id<Node>, message: &Message) {
         if let Message::Assign(_, _, assignments) = message {
@@ -138,17 +144,32 @@ impl Model {
             && before.is_none_or(|before| before.meta.version != web.meta.version)
         {
             self.written(view, before.map(|before| &*before.spec), &web.spec, intent);
+            if web.update_status.as_ref().is_some_and(|status| status.completed_at.is_some()) {
+                for task in view.tasks_of(web.id).filter(|it| it.spec_version != web.spec_version) {
+                    self.tasks.entry(task.id).and_modify(|known| known.was_left_behind = true);
+                }
+            }
         }
         for task in applied.tasks().filter_map(|(_, after)| after) {
             self.has_served |= task.status.state == TaskState::Running;
             let Some(spec) = view.spec_of(task) else { continue };
             let Some(release) = Release::number_of(spec) else { continue };
+            if task.status.state == TaskState::Failed {
+                // New content that may have caused the failure is not forced on other tasks.
+                self.releases[release].serial_min = 0;
+            }
             let known = &self.releases[release];
+            // A rotation's own update may have stages, which keep slots on the earlier spec.
+            let is_held_back = self.current(view).is_some_and(|(web, current)| {
+                current.release.number == release && task.spec_version != web.spec_version
+            });
+            let is_bound = known.rotated_at <= applied.seen && !is_held_back;
             self.tasks.entry(task.id).or_insert(KnownTask {
                 release,
                 slot: (spec.name == WEB).then_some(task.slot),
-                serial_min: if known.rotated_at <= applied.seen { known.serial_min } else { 0 },
+                serial_min: if is_bound { known.serial_min } else { 0 },
                 progress: None,
+                was_left_behind: false,
             });
         }
     }
@@ -162,12 +183,12 @@ impl Model {
         intent: Option<Intent>,
     ) {
         let Some(number) = Release::number_of(spec) else { return };
-        let declared = |spec: &ServiceSpec| app::exposure(&RouteSpec::declared(&spec.labels));
-        let exposure = declared(spec);
+        let routes = RouteSpec::declared(&spec.labels);
+        let exposure = app::exposure(&routes);
         let same_release = before.filter(|before| Release::number_of(before) == Some(number));
         // An edit of the routes alone applies at once, to the tasks of all releases.
         if let Some(before) = same_release {
-            let opened = &exposure - &declared(before);
+            let opened = app::opened(&RouteSpec::declared(&before.labels), &routes);
             self.releases.iter_mut().for_each(|known| known.exposure.extend(&opened));
         }
         let known = &mut self.releases[number];

@@ -39,7 +39,7 @@ pub(crate) fn sent(model: &Model, view: &View, node: Id<Node>) -> Verdicts {
     vec![
         ("protected", protected::routes(model, view, wanted)),
         ("protected", protected::logins(model, wanted)),
-        ("whole", whole::on_node(model, wanted)),
+        ("whole", whole::on_node(model, view, wanted)),
         ("truthful", truthful::rotation(model, view, wanted)),
     ]
 }

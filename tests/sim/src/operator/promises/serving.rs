@@ -5,7 +5,7 @@
 //! | its node is lost or drained | always |
 //! | the service is scaled down | and another task has run and stays |
 //! | another task of its slot has run | always |
-//! | the order is stop-first, or only the default on a full node | and the next image exists, and has not taken `parallelism` slots down |
+//! | the order is stop-first, or not stated and its node is full or missed the update | and the next image exists, and has not taken `parallelism` slots down |
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ pub(super) fn stops(model: &Model, applied: &Applied) -> Checked {
             let has_image = next.is_none_or(|next| next.release.image != Image::Missing);
             others(view, task).any(took_over)
                 || (has_image
-                    && may_stop_first(model, node)
+                    && may_stop_first(model, task, node)
                     && !spreads_failure(model, applied, task))
         };
         if !is_allowed {
@@ -94,13 +94,14 @@ fn is_left(node: &Node) -> bool {
     node.status.state == NodeState::Down || node.spec.availability == Availability::Drain
 }
 
-fn may_stop_first(model: &Model, node: &Node) -> bool {
+fn may_stop_first(model: &Model, task: &Task, node: &Node) -> bool {
     match model.policy.update.order {
         Some(order) => order == UpdateOrder::StopFirst,
         None => {
             // Each of at most four slots may have two tasks, beside one migration.
             let may_be_full = node.description.tasks_max.is_some_and(|max| max < 9);
-            model.policy.kind == WorkloadKind::Command || may_be_full
+            let catches_up = task.slot.node().is_some() && model.was_left_behind(task.id);
+            catches_up || model.policy.kind == WorkloadKind::Command || may_be_full
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Nothing that a live version needs is deleted: its image, login, secret and password file.
 
-use skep_api::{ErrorKind, FileSource, TaskState};
+use skep_api::{ErrorKind, FileSource, Task};
 use skep_manager_core::View;
 use skep_worker_core::WantedSet;
 
@@ -32,9 +32,9 @@ pub(super) fn in_store(model: &Model, view: &View) -> Checked {
 }
 
 /// A node has everything that its tasks and routes need.
-pub(super) fn on_node(model: &Model, wanted: &WantedSet) -> Checked {
-    for task in wanted.tasks().filter(|task| task.desired <= TaskState::Running) {
-        let known = model.release_of(task.task).filter(|_| !task.status.state.is_terminal());
+pub(super) fn on_node(model: &Model, view: &View, wanted: &WantedSet) -> Checked {
+    for task in wanted.tasks().filter(|task| view.task(task.task).is_some_and(Task::is_active)) {
+        let known = model.release_of(task.task);
         let Some(release) = known.map(|known| &known.release) else { continue };
         let has_secret = task.grant.files.iter().any(
             |file| matches!(file.source, FileSource::Secret(id) if wanted.secret(id).is_some()),
