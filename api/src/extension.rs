@@ -55,6 +55,9 @@ pub struct GrantExtension {
     /// The task's serial ports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<crate::Device>,
+    /// Whether the node reports the task's [outcomes](crate::RequestOutcomes), for a roll-out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reports_requests: bool,
 }
 
 /// The files of a task that its node renders as Go templates.

@@ -129,7 +129,7 @@ pub use object::{
 pub use options::{OptionChange, PlacementStrategy, ServiceOption, ServiceOptions};
 pub use record::Record;
 pub use reference::Reference;
-pub use rollout::{Portion, RolloutStage};
+pub use rollout::{Portion, RequestOutcomes, RolloutStage};
 pub use route::{
     BasicAuth, ClientNetworks, Maintenance, PasswordFile, PasswordHash, PasswordScheme, RateLimit,
     RouteBackend, RoutePorts, RouteSpec, RouteTls, ServiceRoutes, normalize_url_path,

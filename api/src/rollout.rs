@@ -1,8 +1,10 @@
 //! The stages in which an update reaches a service's tasks: `x-skep.rollout`.
 
 use std::fmt;
+use std::ops::AddAssign;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::option_fields::Fields;
@@ -12,7 +14,10 @@ use crate::{Error, Result, ServiceOption, ServiceSpec, excerpt, format_duration,
 const STAGES_MAX: usize = 20;
 /// 100% in hundredths of a percent.
 const WHOLE: u64 = 10_000;
-const KEYS: [&str; 6] = ["constraint", "count", "percent", "watch", "max_failures", "manual"];
+const KEYS: [&str; 7] =
+    ["constraint", "count", "percent", "watch", "max_failures", "max_failed_requests", "manual"];
+/// The default of `max_failed_requests`, in percent.
+const FAILED_REQUESTS_DEFAULT: f64 = 5.0;
 
 /// One stage of a roll-out, with its defaults resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +31,8 @@ pub struct RolloutStage {
     pub watch: Duration,
     /// How many of the stage's nodes or replicas may fail.
     pub max_failures: Portion,
+    /// The share of requests that may fail, if this stage or an earlier one states it.
+    pub max_failed_requests: Option<Portion>,
     /// Whether the next stage waits for a promotion.
     pub manual: bool,
 }
@@ -39,6 +46,30 @@ pub struct Portion {
     is_share: bool,
 }
 
+/// How a task's requests and events have ended. Health checks are not included.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RequestOutcomes {
+    /// All of them.
+    pub total: u64,
+    /// Those that trapped, timed out or got a status of 500 or above.
+    pub failed: u64,
+}
+
+impl RequestOutcomes {
+    /// `failed` of `total` requests, and at most all of them.
+    pub fn new(failed: u64, total: u64) -> Self {
+        Self { total, failed: failed.min(total) }
+    }
+}
+
+impl AddAssign for RequestOutcomes {
+    fn add_assign(&mut self, other: Self) {
+        self.total = self.total.saturating_add(other.total);
+        self.failed = self.failed.saturating_add(other.failed);
+    }
+}
+
 impl RolloutStage {
     /// The service label that holds the stages.
     pub const LABEL: &'static str = "skep.rollout";
@@ -48,19 +79,22 @@ impl RolloutStage {
     pub fn of(spec: &ServiceSpec) -> Result<Vec<Self>> {
         let Some(text) = spec.labels.get(Self::LABEL) else { return Ok(Vec::new()) };
         let update = spec.update.clone().unwrap_or_default();
-        let rest = Self {
+        let mut rest = Self {
             constraint: None,
             size: Some(Portion::share(100.0)),
             watch: update.monitor,
             max_failures: Portion::share(f64::from(update.max_failure_ratio) * 100.0),
+            max_failed_requests: None,
             manual: false,
         };
         let entries = entries(text)?.into_iter().zip(1..);
         let stages = entries.map(|(entry, number)| {
-            rest.with(&entry).map_err(|error| {
+            let stage = rest.with(&entry).map_err(|error| {
                 let message = error.message.replacen(": ", &format!(", stage {number}: "), 1);
                 Error { message, ..error }
-            })
+            })?;
+            rest.max_failed_requests = stage.max_failed_requests;
+            Ok(stage)
         });
         let mut stages = stages.collect::<Result<Vec<_>>>()?;
         check_growth(&stages)?;
@@ -73,6 +107,11 @@ impl RolloutStage {
     /// Whether the stage is open to every node or replica.
     pub fn covers_all(&self) -> bool {
         self.size == Some(Portion::share(100.0))
+    }
+
+    /// The share of a task's requests that may fail, beyond that of the previous version.
+    pub fn failed_requests_limit(&self) -> Portion {
+        self.max_failed_requests.unwrap_or_else(|| Portion::share(FAILED_REQUESTS_DEFAULT))
     }
 
     /// Validates a label value without the rest of its spec.
@@ -110,12 +149,16 @@ impl RolloutStage {
         let max_failures = fields.get("max_failures", rule, |text| {
             text.strip_suffix('%').map_or_else(|| Portion::count(text), Portion::percent)
         })?;
+        let rule = "a percentage from `0%` to `100%`";
+        let max_failed_requests = fields
+            .get("max_failed_requests", rule, |text| Portion::percent(text.strip_suffix('%')?))?;
         let manual = fields.get("manual", "`true` or `false`", |text| text.parse().ok())?;
         Ok(Self {
             constraint,
             size: count.or(percent),
             watch: watch.unwrap_or(self.watch),
             max_failures: max_failures.unwrap_or(self.max_failures),
+            max_failed_requests: max_failed_requests.or(self.max_failed_requests),
             manual: manual.unwrap_or(false),
         })
     }
@@ -129,6 +172,9 @@ impl fmt::Display for RolloutStage {
             (constraint, None) => f.write_str(constraint.as_deref().unwrap_or_default())?,
         }
         write!(f, ", watch {}, max failures {}", format_duration(self.watch), self.max_failures)?;
+        if let Some(share) = self.max_failed_requests {
+            write!(f, ", max failed requests {share}")?;
+        }
         f.write_str(if self.manual { ", manual" } else { "" })
     }
 }
@@ -225,6 +271,13 @@ mod tests {
             ("", &[][..]),
             ("100%", &[REST]),
             (
+                r#"[{"count": 1, "max_failed_requests": "20%"}]"#,
+                &[
+                    "count 1, watch 5s, max failures 0%, max failed requests 20%",
+                    "100%, watch 5s, max failures 0%, max failed requests 20%",
+                ],
+            ),
+            (
                 "node.labels.ring == a, 0.5%",
                 &[
                     "node.labels.ring == a, watch 5s, max failures 0%",
@@ -265,6 +318,7 @@ mod tests {
             (r#"[{"count": 1, "percent": 5}]"#, "exactly one of"),
             (r#"[{"count": 1, "watch": 5}]"#, "`watch` must be a duration"),
             (r#"[{"count": 1, "max_failures": 0.1}]"#, "`max_failures` must be"),
+            (r#"[{"count": 1, "max_failed_requests": 5}]"#, "must be a percentage"),
             (r#"[{"count": 1, "pause": true}]"#, "unknown key `pause`"),
             (r#"{"count": 1}"#, "is not a list"),
             ("5,10%,5", "stage 3 is not larger than stage 1"),

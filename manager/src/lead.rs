@@ -86,6 +86,7 @@ impl Duties {
         tasks.spawn(abort_on_panic(self.dispatcher.clone().watch_beats(end.clone())));
         tasks.spawn(abort_on_panic(self.dispatcher.clone().follow_store(end.clone())));
         tasks.spawn(abort_on_panic(self.dispatcher.clone().repeat_loads(end.clone())));
+        tasks.spawn(abort_on_panic(self.dispatcher.clone().judge_requests(end.clone())));
         tasks.spawn(abort_on_panic(crate::certificates::run(self.group.clone(), end.clone())));
         tasks.spawn(abort_on_panic(self.group.clone().follow_addresses(end.clone())));
         self.begun.send_replace(term);

@@ -15,13 +15,14 @@ const PREFIX_BYTES: usize = 5;
 /// A request that sends nothing for this long has stalled.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The services that accept large or nested messages. The others have flat requests of at most 4 MiB.
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "/skep.v1.Invitations/CreateInvitation",
     "/skep.v1.StackExpiries/",
     "/skep.v1.Control/",
     "/skep.v1.Stacks/",
     "/skep.v1.Dispatcher/",
     "/skep.v1.NodeReports/",
+    "/skep.v1.RequestReports/",
 ];
 
 /// Middleware that rejects a request with too many bytes or fields.

@@ -188,7 +188,7 @@ impl Worker {
         let stores = NodeStores::new(&config, links.as_ref(), &channel, &volumes, tenants.clone());
         stores.use_conditions(&options.conditions);
         let (asker, asks) = mpsc::channel(ASKS_MAX);
-        let node_reports = NodeReports::new(node, &channel, &volumes, &fabric);
+        let node_reports = NodeReports::new(node, &channel, &volumes, &fabric, &present);
         let (ends, assignments) =
             connect_agent(&config, &options, &reports, node_reports, &fabric, contact);
         let standings = ends.standing.subscribe();

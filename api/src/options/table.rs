@@ -219,13 +219,15 @@ pub(super) const TABLE: &[ServiceOption] = &[
                 "percent": {"type": ["number", "string"], "maximum": 100},
                 "watch": {"type": "string"},
                 "max_failures": {"type": ["integer", "string"], "minimum": 0},
+                "max_failed_requests": {"type": "string"},
                 "manual": {"type": ["boolean", "string"]}}, "additionalProperties": false}"#,
             check: crate::RolloutStage::check,
         },
         example: r#"[{"count": 1, "manual": true}, {"percent": 25, "watch": "1h"}]"#,
         help: "Update in stages. Each has a `constraint`, a `count` or a `percent`, and optionally \
-               a time to `watch`, `max_failures` and `manual` promotion. Until its stage opens, a \
-               node or replica runs the previous version. See [Staged roll-outs](rollouts.md).",
+               a time to `watch`, `max_failures`, `max_failed_requests` and `manual` promotion. \
+               Until its stage opens, a node or replica runs the previous version. See \
+               [Staged roll-outs](rollouts.md).",
         restricts: true,
         ..ROW
     },

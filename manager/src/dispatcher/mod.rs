@@ -72,6 +72,7 @@ struct Inner {
     relay: Relay,
     uses: Mutex<Uses>,
     busy: node_reports::BusyTasks,
+    requests: Mutex<skep_manager_core::RequestTally>,
     /// A node with a long heartbeat period reported load.
     slow_load: Notify,
     /// Cancelled when the manager stops, which closes the streams.
@@ -87,6 +88,7 @@ impl Dispatcher {
             relay: Relay::new(group.clone()),
             uses: Mutex::default(),
             busy: node_reports::BusyTasks::default(),
+            requests: Mutex::default(),
             slow_load: Notify::new(),
             group,
             sessions: Mutex::default(),

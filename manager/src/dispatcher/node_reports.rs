@@ -1,19 +1,25 @@
-//! Receives the nodes' reports of their volumes and their busy tasks.
+//! Receives the nodes' reports of their volumes, their busy tasks and their tasks' requests.
 //!
-//! Volumes are stored. Busy tasks change too often for that, and only guide a scale-down, so the
-//! leader keeps them in memory.
+//! Volumes are stored. The others change too often for that, so the leader keeps them in memory, and
+//! stores only what the requests mean for a roll-out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Id, Node, Result, Task, VolumeReport};
-use skep_manager_core::{View, admit_volume_report};
+use skep_api::{Id, Node, RequestOutcomes, Result, Task, VolumeReport};
+use skep_manager_core::{RequestTally, View, admit_volume_report};
 use skep_wire::pb;
 use skep_wire::pb::node_reports_server::{NodeReports, NodeReportsServer};
+use skep_wire::pb::request_reports_server::{RequestReports, RequestReportsServer};
+use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
 use super::{Dispatcher, peer};
 use crate::response::{Answer, answer};
+
+/// How often the requests are judged during a roll-out: as often as a node may report them.
+const JUDGE_EVERY: Duration = Duration::from_millis(500);
 
 /// The tasks with open requests or connections, by node.
 #[derive(Default)]
@@ -40,6 +46,34 @@ impl BusyTasks {
 impl Dispatcher {
     pub(crate) fn reports_server(&self) -> NodeReportsServer<Self> {
         NodeReportsServer::new(self.clone())
+    }
+
+    pub(crate) fn request_reports_server(&self) -> RequestReportsServer<Self> {
+        RequestReportsServer::new(self.clone())
+    }
+
+    /// Records the tasks that fail too many requests for their stage, until `end`.
+    pub(crate) async fn judge_requests(self, end: CancellationToken) {
+        let mut moved = self.0.group.reader().watch();
+        let judging = async {
+            loop {
+                let view = self.0.group.reader().view();
+                let changes = self.0.requests.lock().judge(&view, self.0.now());
+                let is_idle = RequestTally::is_idle(&view);
+                drop(view);
+                if !changes.is_empty()
+                    && let Err(error) = self.0.group.propose(changes).await
+                {
+                    tracing::debug!(%error, "cannot record failed requests");
+                }
+                tokio::time::sleep(JUDGE_EVERY).await;
+                if is_idle && moved.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        end.run_until_cancelled(Box::pin(judging)).await;
+        *self.0.requests.lock() = RequestTally::default();
     }
 
     /// Whether the task's node last reported it as busy.
@@ -76,6 +110,25 @@ impl NodeReports for Dispatcher {
         answer(peer(&request).map(|peer| {
             self.0.busy.set(&self.0.group.reader().view(), peer.node, &request.get_ref().tasks);
             pb::ReportBusyTasksResponse {}
+        }))
+    }
+}
+
+#[tonic::async_trait]
+impl RequestReports for Dispatcher {
+    async fn report_requests(
+        &self,
+        request: Request<pb::ReportRequestsRequest>,
+    ) -> Answer<pb::ReportRequestsResponse> {
+        answer(peer(&request).map(|peer| {
+            let (view, mut tally) = (self.0.group.reader().view(), self.0.requests.lock());
+            for row in &request.get_ref().tasks {
+                let Ok(task) = row.task.parse() else { continue };
+                let all = RequestOutcomes::new(row.failed, row.total);
+                let earlier = RequestOutcomes::new(row.earlier_failed, row.earlier_total);
+                tally.report(&view, peer.node, task, all, earlier);
+            }
+            pb::ReportRequestsResponse {}
         }))
     }
 }

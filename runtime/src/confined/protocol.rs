@@ -162,6 +162,7 @@ pub(super) enum Event {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Status {
     counters: [u64; 10],
+    outcomes: skep_api::RequestOutcomes,
     #[serde(deserialize_with = "bounded")]
     latencies: Vec<u64>,
     waits_to_write: bool,
@@ -196,6 +197,7 @@ impl Status {
         let latencies = requests.took.counts.to_vec();
         Self {
             counters,
+            outcomes: stats.outcomes,
             latencies,
             waits_to_write: stats.waits_to_write,
             trigger_notice,
@@ -217,6 +219,7 @@ impl Status {
             requests: crate::RequestCounts { served, failed, refused, waiting, took },
             waits_to_write: self.waits_to_write,
             events,
+            outcomes: self.outcomes,
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_api::{Bytes, Probe, TriggerGrant, WorkloadKind};
+use skep_api::{Bytes, Probe, RequestOutcomes, TriggerGrant, WorkloadKind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
@@ -62,6 +62,8 @@ pub struct SandboxStats {
     pub waits_to_write: bool,
     /// The events of Redis, MQTT and cron triggers that wait or run.
     pub events: u64,
+    /// How its requests and events have ended.
+    pub outcomes: RequestOutcomes,
 }
 
 impl Sandbox {
@@ -214,6 +216,8 @@ impl Sandbox {
 impl Sandbox {
     /// All its counters.
     pub fn stats(&self) -> SandboxStats {
+        let mut outcomes = RequestOutcomes::default();
+        self.triggers.iter().for_each(|trigger| outcomes += trigger.outcomes());
         SandboxStats {
             cpu: self.cpu_time(),
             throttled: self.throttled_time(),
@@ -222,6 +226,7 @@ impl Sandbox {
             requests: self.requests(),
             waits_to_write: self.waits_to_write(),
             events: self.triggers.iter().map(|trigger| trigger.events_in_flight()).sum(),
+            outcomes,
         }
     }
 

@@ -28,7 +28,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use skep_api::{App, Error, Probe, TriggerGrant, TriggerKind, WorkloadKind};
+use skep_api::{App, Error, Probe, RequestOutcomes, TriggerGrant, TriggerKind, WorkloadKind};
 
 use self::component::{Component, Loaded};
 use self::events::EventTrigger;
@@ -95,6 +95,12 @@ pub(crate) trait Running: Any + Send + Sync {
 
     /// Its load signal: the invocations so far, and those that wait.
     fn load(&self) -> RequestCounts;
+
+    /// How its invocations have ended.
+    fn outcomes(&self) -> RequestOutcomes {
+        let load = self.load();
+        RequestOutcomes::new(load.failed, load.served)
+    }
 
     /// Whether the task could be unloaded until its next HTTP request without missing anything.
     fn is_idle(&self) -> bool;

@@ -130,6 +130,7 @@ async fn a_request_that_fails_is_answered_told_and_counted_and_the_task_lives() 
         assert!(told.contains(text), "no `{text}` in:\n{told}");
     }
     assert_eq!(sandbox.requests().failed, 3);
+    assert_eq!(sandbox.stats().outcomes, skep_api::RequestOutcomes::new(3, 4));
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ mod grpc;
 mod hosting;
 mod names;
 mod revocation;
+mod rollouts;
 mod routes;
 mod sessions;
 

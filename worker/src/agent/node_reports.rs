@@ -1,21 +1,25 @@
-//! Reports the node's volumes and its busy tasks, each when it changes.
+//! Reports the node's volumes, its busy tasks and the requests of tasks in a roll-out, each when it
+//! changes.
 //!
-//! Both only guide placement, so a failure never ends the session. Released managers accept neither.
+//! A failure never ends the session. Managers of earlier releases do not accept every report.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use skep_api::{Id, Node};
+use skep_api::{Id, Node, Task};
 use skep_wire::pb::node_reports_client::NodeReportsClient;
+use skep_wire::pb::request_reports_client::RequestReportsClient;
 use skep_wire::{from_status, pb};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::fabric::Fabric;
 use crate::storage::volumes::{Inventory, Volumes};
+use crate::tasks::inventory::{Present, WatchedRequests};
 
 /// How long the first session waits for the report of the volumes.
 const FIRST_REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -26,10 +30,14 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// A report must stay below the managers' limit on fields. Further tasks count as idle.
 const BUSY_TASKS_MAX: usize = 10_000;
+/// For the same limit. Further tasks follow in the next report.
+const REQUEST_ROWS_MAX: usize = 1_000;
 
-/// The node's side of the `NodeReports` service.
+/// The node's side of the `NodeReports` and `RequestReports` services.
 pub(crate) struct NodeReports {
     client: NodeReportsClient<Channel>,
+    requests: RequestReportsClient<Channel>,
+    present: Arc<Present>,
     inventory: Inventory,
     fabric: Arc<Fabric>,
     is_first_session: AtomicBool,
@@ -41,10 +49,18 @@ impl NodeReports {
         channel: &Channel,
         volumes: &Volumes,
         fabric: &Arc<Fabric>,
+        present: &Arc<Present>,
     ) -> Self {
         let inventory = Inventory::new(volumes.clone(), node);
         let client = NodeReportsClient::new(channel.clone());
-        Self { client, inventory, fabric: fabric.clone(), is_first_session: AtomicBool::new(true) }
+        Self {
+            client,
+            requests: RequestReportsClient::new(channel.clone()),
+            present: present.clone(),
+            inventory,
+            fabric: fabric.clone(),
+            is_first_session: AtomicBool::new(true),
+        }
     }
 
     /// Reports the volumes before the node first becomes ready, so that the managers know them when
@@ -58,7 +74,11 @@ impl NodeReports {
 
     /// Runs for the length of a session. `period` gives the node's heartbeat period.
     pub(super) async fn run(&self, period: impl Fn() -> Duration) -> Infallible {
-        tokio::join!(self.follow_volumes(), self.follow_busy_tasks(period));
+        tokio::join!(
+            self.follow_volumes(),
+            self.follow_busy_tasks(&period),
+            self.follow_requests(&period)
+        );
         std::future::pending().await
     }
 
@@ -109,6 +129,50 @@ impl NodeReports {
                 }
             }
         }
+    }
+
+    /// Reports a rise in failures at once, and other changes once per heartbeat period.
+    async fn follow_requests(&self, period: impl Fn() -> Duration) {
+        let mut reported = BTreeMap::<Id<Task>, WatchedRequests>::new();
+        let mut due_at = Instant::now();
+        loop {
+            let (tasks, is_running) = self.present.watched_requests();
+            reported.retain(|task, _| tasks.contains_key(task));
+            let known = |task: &Id<Task>| reported.get(task).copied().unwrap_or_default();
+            let mut changed = Vec::from_iter(tasks.into_iter().filter(|(id, it)| known(id) != *it));
+            // A steady trickle of failures soon stops being urgent.
+            let is_urgent = |(task, now): &(Id<Task>, WatchedRequests)| {
+                let before = known(task).all.failed;
+                now.all.failed.saturating_sub(before) > before / 8
+            };
+            changed.sort_by_key(|row| !is_urgent(row));
+            changed.truncate(REQUEST_ROWS_MAX);
+            if changed.first().is_some_and(|row| is_urgent(row) || Instant::now() >= due_at) {
+                due_at = Instant::now() + period();
+                match self.send_requests(&changed).await {
+                    Ok(()) => reported.extend(changed),
+                    Err(status) if is_unsupported(&status) => return,
+                    Err(status) => {
+                        tracing::debug!(error = %from_status(&status), "cannot report requests");
+                    }
+                }
+            } else if changed.is_empty() && !is_running {
+                self.present.watch_began().await;
+                continue;
+            }
+            sleep(PAUSE_MIN).await;
+        }
+    }
+
+    async fn send_requests(&self, rows: &[(Id<Task>, WatchedRequests)]) -> Result<(), Status> {
+        let tasks = Vec::from_iter(rows.iter().map(|(task, requests)| pb::TaskRequests {
+            task: task.to_string(),
+            total: requests.all.total,
+            failed: requests.all.failed,
+            earlier_total: requests.earlier.total,
+            earlier_failed: requests.earlier.failed,
+        }));
+        self.requests.clone().report_requests(pb::ReportRequestsRequest { tasks }).await.map(drop)
     }
 }
 

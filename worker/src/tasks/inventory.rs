@@ -7,8 +7,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use skep_api::{Assignment, Bytes, Id, Service, Task};
+use skep_api::{Assignment, Bytes, Id, RequestOutcomes, Service, Task};
 use skep_runtime::{RequestCounts, SandboxStats};
+use tokio::sync::Notify;
 
 use crate::tasks::engine::Running;
 
@@ -71,9 +72,21 @@ impl AddAssign for ServiceLoad {
     }
 }
 
+/// The requests of a task in a roll-out.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct WatchedRequests {
+    pub(crate) all: RequestOutcomes,
+    /// Those that preceded the roll-out.
+    pub(crate) earlier: RequestOutcomes,
+}
+
 /// See the module.
 #[derive(Default)]
-pub(crate) struct Present(Mutex<State>);
+pub(crate) struct Present {
+    state: Mutex<State>,
+    /// Signals that a watched task may have begun to run.
+    watch_began: Notify,
+}
 
 #[derive(Default)]
 struct State {
@@ -85,6 +98,8 @@ struct State {
     services: BTreeMap<Id<Task>, Id<Service>>,
     /// What is over of these services.
     past: BTreeMap<Id<Service>, Box<Past>>,
+    /// The tasks whose requests are reported, with the counts of their runs that have ended.
+    watched: BTreeMap<Id<Task>, WatchedRequests>,
 }
 
 #[derive(Default)]
@@ -113,6 +128,9 @@ impl Present {
     pub(crate) fn started(&self, task: Id<Task>, running: &Arc<dyn Running>) {
         let mut state = self.lock();
         state.running.insert(task, Arc::downgrade(running));
+        if state.watched.contains_key(&task) {
+            self.watch_began.notify_one();
+        }
         if let Some(past) = state.past_of(task) {
             past.load.starts += 1;
         }
@@ -127,6 +145,7 @@ impl Present {
             && let Some(past) = state.past_of(task)
         {
             past.load.add_used(sandbox);
+            state.watched.entry(task).and_modify(|watched| watched.all += sandbox.outcomes);
         }
     }
 
@@ -139,10 +158,36 @@ impl Present {
     pub(crate) fn forget(&self, task: Id<Task>) {
         let mut state = self.lock();
         state.images.remove(&task);
+        state.watched.remove(&task);
         let Some(service) = state.services.remove(&task) else { return };
         if state.services.values().all(|other| *other != service) {
             state.past.remove(&service);
         }
+    }
+
+    /// Includes a task in [`Self::watched_requests`], until it is unwatched or forgotten.
+    pub(crate) fn watch(&self, task: Id<Task>) {
+        let mut state = self.lock();
+        let earlier = state.outcomes(task);
+        state.watched.entry(task).or_insert(WatchedRequests { earlier, ..Default::default() });
+        self.watch_began.notify_one();
+    }
+
+    pub(crate) fn unwatch(&self, task: Id<Task>) {
+        self.lock().watched.remove(&task);
+    }
+
+    /// The requests of the watched tasks, and whether any of these tasks runs.
+    pub(crate) fn watched_requests(&self) -> (BTreeMap<Id<Task>, WatchedRequests>, bool) {
+        let state = self.lock();
+        let mut tasks = state.watched.clone();
+        tasks.iter_mut().for_each(|(task, watched)| watched.all += state.outcomes(*task));
+        (tasks, state.watched.keys().any(|task| state.running.contains_key(task)))
+    }
+
+    /// Completes when a watched task may have begun to run since the last call.
+    pub(crate) async fn watch_began(&self) {
+        self.watch_began.notified().await;
     }
 
     /// The node stops.
@@ -195,11 +240,17 @@ impl Present {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.state.lock()
     }
 }
 
 impl State {
+    /// How the requests of a task's current run have ended.
+    fn outcomes(&self, task: Id<Task>) -> RequestOutcomes {
+        let stats = self.running.get(&task).and_then(|running| running.upgrade()?.stats());
+        stats.unwrap_or_default().outcomes
+    }
+
     fn loads(&self) -> BTreeMap<Id<Service>, ServiceLoad> {
         let past = self.past.iter().map(|(id, past)| (*id, past.load.clone()));
         let mut loads: BTreeMap<Id<Service>, ServiceLoad> = past.collect();

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use skep_api::{
     Assignment, AssignmentItem, Assignments, AssignmentsKind, Error, ErrorKind, GrantExtension,
-    HealthGrant, Id, Node, NodeConditions, Service, Task, TaskReport, TaskStatus, Time,
+    HealthGrant, Id, Node, NodeConditions, Service, Task, TaskReport, TaskState, TaskStatus, Time,
     WorkloadKind,
 };
 use skep_runtime::{Outcome, PlanDir, lock_secret};
@@ -251,6 +251,12 @@ impl<E: Engine> Supervisor<E> {
                 self.parts.fabric.outside().close_denied(*id, &task.grant, task.desired);
                 if !task.status.state.is_terminal() {
                     self.parts.present.wanted(task);
+                }
+                // A task that stops loses its extension, and its counts may not be reported yet.
+                if self.wanted.extension(*id).is_ok_and(|it| it.reports_requests) {
+                    self.parts.present.watch(*id);
+                } else if task.desired <= TaskState::Running {
+                    self.parts.present.unwatch(*id);
                 }
             }
             self.watch_cpu(*id);

@@ -37,6 +37,10 @@ pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
         check_level(view, RolloutStage::LABEL, ROLLOUTS_LEVEL)?;
         crate::rollout::check_stages(spec, &stages)?;
     }
+    if stages.iter().any(|stage| stage.max_failed_requests.is_some()) {
+        let label = format!("{} with `max_failed_requests`", RolloutStage::LABEL);
+        check_level(view, &label, crate::rollout::failed_requests::LEVEL)?;
+    }
     if spec.stays_on_disconnect() {
         check_level(view, "skep.stay_on_disconnect", RECORDS_LEVEL)?;
     }

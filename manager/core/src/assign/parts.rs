@@ -94,6 +94,7 @@ pub(super) fn own(view: &View, node: Id<Node>, ingress: &[PortAddress]) -> Own {
         if task.is_active()
             || super::finish::idle_stop_grace(view, task).is_some()
             || has_triggers()
+            || crate::rollout::failed_requests::is_reported(view, task)
         {
             own.items.extend(extension::item(view, task));
         }

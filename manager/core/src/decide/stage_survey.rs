@@ -11,8 +11,9 @@
 //! | ... that earlier stages have reached | nothing | all with the new version |
 //!
 //! A slot has *failed* if a task of the new version failed, was rejected by its node, was restarted
-//! there after a failure, or missed its start deadline. A task that managers or a user stopped has
-//! not failed. Everything is read from the stored tasks, in one scan of the service.
+//! there after a failure, missed its start deadline, or failed too many requests. A
+//! task that managers or a user stopped has not failed. Everything else is
+//! read from the stored tasks, in one scan of the service.
 
 use std::time::Duration;
 
@@ -257,6 +258,8 @@ impl<'a> Surveyor<'a, '_> {
         let old = all.clone().find(|task| task.is_wanted() && outdated.is_outdated(task));
         let live = new.clone().filter(|task| task.is_wanted()).max_by_key(age);
         let failure = new.clone().filter(|task| is_failure(view, task)).max_by_key(age);
+        let failure = failure
+            .or_else(|| record.requests.failure_of(slot).and_then(|_| new.clone().max_by_key(age)));
         let newest = all.clone().max_by_key(age);
         let ends_with_new = old.is_none() && newest.is_some_and(|it| record.is_new(outdated, it));
         let has_new = live.is_some() || failure.is_some() || ends_with_new;

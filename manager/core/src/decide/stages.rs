@@ -14,14 +14,14 @@
 //!
 //! The open stage and its times are in the [`Rollout`] record, so a new leader continues them.
 
-use skep_api::{Mode, RolloutStage, Service, Task, Time, format_duration};
+use skep_api::{Mode, RequestOutcomes, RolloutStage, Service, Task, Time, format_duration};
 
 use super::order_fallback;
 use super::outdated::Outdated;
 use super::stage_survey::{Survey, Surveyor};
 use super::update::{Next, STEP_SLOTS_MAX, UpdateReason, UpdateWait, disconnected};
 use super::update_progress::Pace;
-use crate::rollout::Rollout;
+use crate::rollout::{Rollout, failed_requests};
 use crate::store::View;
 
 /// What an update with stages does next. If it waits until some time, it does something then.
@@ -89,6 +89,9 @@ pub(crate) fn describe(
             let seconds = at.since(now).as_secs_f64().ceil();
             let time = format_duration(std::time::Duration::from_secs(seconds as u64));
             ("watching", format!("watches the new version for {time} more"))
+        }
+        _ if record.requests.has_suspects() => {
+            ("watching", "compares failed requests with the previous version".to_owned())
         }
         _ if left > 0 => ("updating", format!("has {left} more to update")),
         _ if survey.is_reconnecting => ("updating", "waits for nodes to reconnect".to_owned()),
@@ -169,9 +172,12 @@ impl<'a> Stage<'a> {
 
     /// When the stage passes, unless a slot fails.
     fn passes_at(&self) -> Option<Time> {
-        let is_open = !self.record.passed && !self.survey.is_reconnecting;
+        let is_open = !self.record.passed
+            && !self.survey.is_reconnecting
+            && !self.record.requests.has_suspects();
         let since = self.record.watched_since.filter(|_| is_open)?;
-        Some(self.view.deadline(since, self.rules.watch).max(self.survey.observed_at?))
+        let end = self.view.deadline(since, self.rules.watch).max(self.survey.observed_at?);
+        Some(end.after(failed_requests::report_delay(self.view, self.service, self.rules.watch)))
     }
 
     /// Why the stage has failed, if it has.
@@ -184,7 +190,15 @@ impl<'a> Stage<'a> {
         has_failed.then(|| {
             let unit = if self.service.spec.mode == Mode::Global { "nodes" } else { "replicas" };
             let size = failed.max(*size);
-            format!("in {} because {failed} of {size} {unit} failed", self.name())
+            let mut requests = RequestOutcomes::default();
+            for task in &self.survey.failed {
+                requests += self.record.requests.failure_of(task.slot).unwrap_or_default();
+            }
+            let detail = match requests.failed {
+                0 => String::new(),
+                some => format!(" ({some} of {} requests failed)", requests.total),
+            };
+            format!("in {} because {failed} of {size} {unit} failed{detail}", self.name())
         })
     }
 

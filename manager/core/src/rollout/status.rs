@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skep_api::{Id, Service, SpecVersion, Task, TaskState, Time, UpdateState};
 
 use super::{Rollout, is_previous, state};
-use crate::decide::{Difference, Outdated, gate, global, is_failure, stages, tasks_differ};
+use crate::decide::{Difference, Outdated, gate, global, is_failure, proof, stages, tasks_differ};
 use crate::store::View;
 
 /// The failures that are listed. The rest are only counted.
@@ -16,7 +16,8 @@ const FAILURES_MAX: usize = 100;
 #[non_exhaustive]
 pub struct RolloutStatus {
     /// `none` or the [name](UpdateState::name) of the update's state. During stages, `updating`
-    /// gives way to `watching`, `awaiting_promotion` or `blocked`.
+    /// gives way to `watching`, `awaiting_promotion` or `blocked`. Any update or rollback is
+    /// `blocked` while it has no task to observe.
     pub state: &'static str,
     /// What the update waits for, or how it ended.
     pub message: String,
@@ -77,13 +78,14 @@ pub fn rollout_status(view: &View, service: &Service, now: Time) -> RolloutStatu
             needs => Some(("updating", format!("waits for {}", needs.join(", and for ")))),
         }
     });
+    let described = described.or_else(|| Some(("blocked", proof::obstacle(view, service, now)?)));
     let plain = status.map(|status| (status.state.name(), status.message.clone()));
     let (state, message) = described.or(plain).unwrap_or(("none", String::new()));
 
     let tasks = view.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove);
     let tasks: Vec<_> = tasks.collect();
     let mut failed = failed_tasks(view, service, &tasks);
-    // Those that missed their start deadline.
+    // Those that missed their start deadline, or failed requests.
     let counted = staged.map(|record| stages::failed(view, service, record, now));
     failed.extend(counted.into_iter().flatten().filter(|task| !is_failure(view, task)));
     RolloutStatus {
@@ -93,7 +95,11 @@ pub fn rollout_status(view: &View, service: &Service, now: Time) -> RolloutStatu
         stage: staged.map(|record| record.stage),
         can_abort: Rollout::of(view, service).is_some(),
         versions: versions(view, service, &tasks),
-        failures: failed.iter().take(FAILURES_MAX).map(|task| failure(view, task)).collect(),
+        failures: failed
+            .iter()
+            .take(FAILURES_MAX)
+            .map(|task| failure(view, staged, task))
+            .collect(),
         failed: failed.len() as u64,
     }
 }
@@ -163,7 +169,7 @@ fn failed_tasks<'a>(view: &View, service: &Service, tasks: &[&'a Task]) -> Vec<&
     slots.collect()
 }
 
-fn failure(view: &View, task: &Task) -> RolloutFailure {
+fn failure(view: &View, record: Option<&Rollout>, task: &Task) -> RolloutFailure {
     let status = &task.status;
     let what = match status.state {
         TaskState::Failed | TaskState::Rejected if !status.err.is_empty() => None,
@@ -172,7 +178,10 @@ fn failure(view: &View, task: &Task) -> RolloutFailure {
             Some(format!("failed while the node had no manager (restarts: {})", status.failures))
         }
         TaskState::Complete => Some("exited with 0 right after its start".to_owned()),
-        state => Some(format!("still {} at its start deadline", state.name())),
+        state => Some(match record.and_then(|it| it.requests.failure_of(task.slot)) {
+            Some(requests) => format!("{} of {} requests failed", requests.failed, requests.total),
+            None => format!("still {} at its start deadline", state.name()),
+        }),
     };
     let err = Some(status.err.clone()).filter(|err| !err.is_empty());
     let node = task.home().and_then(|node| view.node(node));

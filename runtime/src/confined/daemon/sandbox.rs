@@ -248,6 +248,7 @@ impl State {
         stats.cpu += self.past.cpu;
         stats.throttled += self.past.throttled;
         stats.requests += self.past.requests;
+        stats.outcomes += self.past.outcomes;
         stats.memory_limit = stats.memory_limit.max(self.past.memory_limit);
         stats
     }

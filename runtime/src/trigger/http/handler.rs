@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
-use skep_api::Durations;
+use skep_api::{Durations, RequestOutcomes};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -26,6 +26,7 @@ use super::body::{FailureFlag, GuestBody};
 use super::delivery::{Delivery, Phase};
 use super::headers::{Forwarded, set_forwarded};
 use super::instances::Instances;
+use super::outcomes::Outcomes;
 use super::request_log::{RequestName, Stopwatch};
 use super::routes::{Routes, Target};
 #[cfg(feature = "wasi-0-3")]
@@ -100,6 +101,7 @@ pub(crate) struct Handler {
     failed: AtomicU64,
     refused: AtomicU64,
     took: Durations,
+    outcomes: Outcomes,
 }
 
 #[async_trait]
@@ -121,6 +123,10 @@ impl Running for Handler {
     /// Whether it has started, and no request or guest is in progress.
     fn is_idle(&self) -> bool {
         self.slots.available_permits() > 0 && self.open.is_empty() && self.responses.is_empty()
+    }
+
+    fn outcomes(&self) -> RequestOutcomes {
+        self.outcomes.read()
     }
 
     fn load(&self) -> RequestCounts {
@@ -159,6 +165,7 @@ impl Handler {
             failed: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             took: Durations::default(),
+            outcomes: Outcomes::default(),
         }
     }
 
@@ -246,7 +253,9 @@ impl Handler {
         peer: SocketAddr,
     ) -> Result<HttpResponse, Request<WasiBody>> {
         let began = Instant::now();
-        let name = RequestName::of(&request);
+        let mut name = RequestName::of(&request);
+        name.is_traffic = lane == Lane::Traffic;
+        let counted = self.outcomes.open(&name, began);
         // A health check reports its own result.
         let stopwatch =
             (lane != Lane::HealthCheck).then(|| Stopwatch::new(&name, &*self.task.output, began));
@@ -266,6 +275,7 @@ impl Handler {
             self.fail(&name, PANICKED);
             failure()
         });
+        counted.responded(response.status());
         if let Some(stopwatch) = stopwatch {
             stopwatch.responded(response.status());
         }
@@ -467,6 +477,7 @@ impl Handler {
 
     pub(super) fn fail(&self, name: &RequestName, reason: &str) {
         self.failed.fetch_add(1, Ordering::Relaxed);
+        self.outcomes.count_fault(name);
         name.log_failure(&*self.task.output, reason);
     }
 }

@@ -11,6 +11,7 @@ mod inbound;
 mod instance;
 mod instances;
 mod memory_waits;
+mod outcomes;
 #[cfg(feature = "wasi-0-3")]
 mod p3;
 mod permit;

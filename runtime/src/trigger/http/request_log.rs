@@ -10,18 +10,21 @@ use skep_api::excerpt;
 use crate::{Output, OutputStream};
 
 /// A request is logged if its response begins later than this, which is when users notice.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A request's method and path. The query is not shown, because it often holds credentials.
 #[derive(Clone)]
 pub(super) struct RequestName {
     method: Method,
     target: Option<PathAndQuery>,
+    /// Whether a client sent it, rather than a health check or a component of the same app.
+    pub(super) is_traffic: bool,
 }
 
 impl RequestName {
     pub(super) fn of<B>(request: &Request<B>) -> Self {
-        Self { method: request.method().clone(), target: request.uri().path_and_query().cloned() }
+        let target = request.uri().path_and_query().cloned();
+        Self { method: request.method().clone(), target, is_traffic: true }
     }
 
     pub(super) fn log_failure(&self, log: &dyn Output, reason: &str) {
