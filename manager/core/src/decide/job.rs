@@ -10,6 +10,7 @@
 //! | ... of a recent run of a scheduled job | told to stop, and kept as history |
 //! | a scheduled job is between two runs ([`super::schedule`]) | no new tasks |
 //! | a replicated job has fewer active slots than it may have at once, and slots left | tasks in the lowest of these, desired COMPLETE |
+//! | ... and many of its tasks wait for a node | only as those are placed: see [`super::backlog`] |
 //! | a global job, an open and READY node whose slot is neither done, active nor given up | a task there, desired COMPLETE |
 //! | a task of an older iteration still runs in such a slot | the new one is held until that ended |
 //! | a slot is done, and another task of it is wanted | that one is told to stop |
@@ -29,7 +30,7 @@ use skep_api::{
 
 use super::global::{Eligibility, eligibility, fill};
 use super::replicated::removed;
-use super::{PASS_CHANGES_MAX, SlotKey, restart, schedule};
+use super::{PASS_CHANGES_MAX, SlotKey, backlog, restart, schedule};
 use crate::change::Change;
 use crate::store::View;
 
@@ -98,8 +99,14 @@ pub(crate) fn reconcile(
         _ => left,
     };
     let free = open_slots(view, service, part).filter(|slot| is_free(view, service, *slot, now));
-    let free: Vec<_> = free.take(more.min(left)).collect();
-    changes.extend(free.into_iter().map(|slot| fill(view, service, slot, now, ids)));
+    let room = backlog::room(view, service);
+    // A later pass would not return to a gap, unless the job has a schedule: see `open_slots`.
+    let last = view
+        .last_head(id, service.spec_version)
+        .filter(|_| !view.service_settings(service).is_scheduled);
+    let free = free.take(more.min(left)).enumerate();
+    let free = free.take_while(|(nth, slot)| *nth < room || Some(*slot) <= last);
+    changes.extend(free.map(|(_, slot)| fill(view, service, slot, now, ids)));
     changes
 }
 

@@ -7,10 +7,12 @@
 //! |---|---|
 //! | the service is gone | every task: desired REMOVE |
 //! | fewer slots stand than replicas | tasks in the lowest numbers where no slot stands, to run at once |
+//! | ... and many of its tasks wait for a node | only as those are placed: see [`super::backlog`] |
 //! | ... and the service waits for others before its first start ([`super::gate`]) | the same, held |
 //! | ... or the slot's previous task still uses its named volumes | the same, held until that stops |
 //! | ... and an update is paused, or has stages | the same, with the previous version: see [`crate::rollout`] |
 //! | more slots stand than replicas | every task of the surplus slots, idle ones first: desired REMOVE (part 3.3) |
+//! | ... and an update is not over | the slots that do not serve go first |
 //! | ... and the service has named volumes | the highest slots are the surplus, so that the rest keep their data |
 //! | a dead slot that gets no new task | its tasks: desired REMOVE |
 //!
@@ -26,7 +28,7 @@ use std::collections::BTreeMap;
 
 use skep_api::{Compat, Id, IdGen, Origin, Service, Slot, Task, TaskState, Time};
 
-use super::{IsBusy, PASS_CHANGES_MAX, gate, restart};
+use super::{IsBusy, PASS_CHANGES_MAX, backlog, gate, restart};
 use crate::change::Change;
 use crate::draft::{Making, new_task};
 use crate::rollout;
@@ -54,17 +56,28 @@ pub(crate) fn reconcile(
     let is_skep = view.compat() == Compat::Skep;
     let has_data = is_skep && has_volumes(&service.spec);
     if standing.len() > wanted {
+        let is_updated = is_skep && rollout::Rollout::of(view, service).is_some();
         let surplus = match has_data {
             true => standing.keys().skip(wanted).rev().copied().collect(),
-            false => surplus(&standing, wanted, &|task| is_skep && is_busy(task)),
+            false => surplus(&standing, wanted, &|task| is_skep && is_busy(task), |tasks| {
+                is_updated && !serves(view, tasks)
+            }),
         };
         for slot in surplus {
             let tasks = standing.remove(&slot).unwrap_or_default();
             changes.extend(tasks.iter().copied().filter_map(removed));
         }
     }
+    let mut room = backlog::room(view, service);
+    if standing.len() < wanted {
+        for task in backlog::superseded(view, service) {
+            standing.remove(&task.slot);
+            changes.extend(removed(task));
+            room += 1;
+        }
+    }
     let free = (1..).map(Slot::Number).filter(|slot| !standing.contains_key(slot));
-    let missing = wanted.saturating_sub(standing.len()).min(PASS_CHANGES_MAX);
+    let missing = wanted.saturating_sub(standing.len()).min(room);
     let held = missing > 0 && gate::is_closed(view, service);
     for slot in free.take(missing) {
         dead.remove(&slot);
@@ -102,10 +115,23 @@ fn stands(view: &View, tasks: &[&Task], now: Time) -> bool {
     })
 }
 
+/// Whether a slot runs the previous version, or another one that has not just failed there.
+fn serves(view: &View, tasks: &[&Task]) -> bool {
+    let mut running =
+        tasks.iter().filter(|task| task.is_wanted() && task.status.state == TaskState::Running);
+    running.any(|task| task.origin != Origin::Restart || rollout::is_previous(view, task))
+}
+
 /// The slots to give up (semantics part 3.3): those without exactly one live task on a node go
 /// first, then those on the most crowded nodes, there the ones that do not run yet, then the higher
-/// numbers. Unlike in Swarm, all idle slots go before any busy one.
-fn surplus(standing: &Slots<'_>, wanted: usize, is_busy: IsBusy<'_>) -> Vec<Slot> {
+/// numbers. Unlike in Swarm, all idle slots go before any busy one, and those that `goes_first`
+/// selects before all others.
+fn surplus(
+    standing: &Slots<'_>,
+    wanted: usize,
+    is_busy: IsBusy<'_>,
+    goes_first: impl Fn(&[&Task]) -> bool,
+) -> Vec<Slot> {
     let is_idle = |tasks: &[&Task]| !tasks.iter().any(|task| task.is_wanted() && is_busy(task));
     let runs = |tasks: &[&Task]| tasks.iter().any(|t| t.status.state == TaskState::Running);
     let order = standing.iter().map(|(slot, tasks)| (is_idle(tasks), *slot, *tasks));
@@ -125,7 +151,7 @@ fn surplus(standing: &Slots<'_>, wanted: usize, is_busy: IsBusy<'_>) -> Vec<Slot
             *count += 1;
             *count
         });
-        ranked.push((is_idle, nth, place, slot));
+        ranked.push((goes_first(tasks), is_idle, nth, place, slot));
     }
     ranked.sort_unstable();
     // The last ones first, so that a pass that gets no further leaves the same ones standing.

@@ -57,6 +57,10 @@ pub fn explain_service(view: &View, service: &Service, now: Time) -> Explanation
         }
     }
     tasks.sort();
+    let waits = |id: Id<Task>| view.task(id).is_some_and(|it| it.is_wanted() && it.node.is_none());
+    if let Some((.., lines)) = tasks.iter_mut().find(|(_, _, id, _)| waits(*id)) {
+        lines.extend(crate::decide::backlog::describe(view, service));
+    }
     let tasks = tasks.into_iter().map(|(_, _, id, lines)| (id, lines)).collect();
     let settings = view.service_settings(service);
     let egress =

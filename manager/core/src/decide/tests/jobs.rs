@@ -2,8 +2,8 @@ use expect_test::expect;
 
 use skep_api::Slot;
 
-use crate::decide::PASS_CHANGES_MAX;
 use crate::decide::job::{self, Part};
+use crate::decide::{PASS_CHANGES_MAX, endpoint, place};
 use crate::testing::{Cluster, check, cluster};
 
 #[test]
@@ -380,19 +380,22 @@ fn a_job_that_fails_for_ever_keeps_a_bounded_history() {
 
 #[test]
 fn a_large_job_is_begun_step_by_step_and_removed_before_it_starts_over() {
-    let mut cluster = cluster("svc batch mode=job:20000/20000");
+    let mut cluster = cluster("node n1\nsvc batch mode=job:20000/20000");
     let step = |cluster: &mut Cluster| {
         let view = cluster.view();
         let job = view.service_named("batch").expect("a job").id;
         let changes = job::reconcile(&view, (job, &Part::All), cluster.now, &mut cluster.ids);
         cluster.apply(changes.clone());
+        let view = cluster.view();
+        cluster.apply(place::schedule(&view, endpoint::allocate_tasks(&view), cluster.now).changes);
         changes.len()
     };
-    let steps: Vec<_> = (0..3).map(|_| step(&mut cluster)).collect();
-    assert_eq!(steps, [PASS_CHANGES_MAX, PASS_CHANGES_MAX, 0]);
+    let steps: Vec<_> = (0..7).map(|_| step(&mut cluster)).collect();
+    let growth = [1000, 1000, 2000, 4000, 8000, 4000, 0];
+    assert_eq!(steps, growth);
     cluster.run("update batch");
-    let steps: Vec<_> = (0..5).map(|_| step(&mut cluster)).collect();
-    assert_eq!(steps, [[PASS_CHANGES_MAX; 4].as_slice(), &[0]].concat());
+    let steps: Vec<_> = (0..9).map(|_| step(&mut cluster)).collect();
+    assert_eq!(steps, [[PASS_CHANGES_MAX; 2].as_slice(), &growth].concat());
     let view = cluster.view();
     let wanted = view.tasks().filter(|task| task.is_wanted());
     assert!(wanted.clone().all(|task| task.job_iteration == 1));
