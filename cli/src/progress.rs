@@ -31,7 +31,7 @@ mod stall;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use skep_api::{Mode, Service, Task, UpdateConfig, UpdateState};
 
@@ -187,16 +187,20 @@ impl<'a> Waiter<'a> {
             return Some(End::Job);
         }
         let since = *self.stable_since.get_or_insert(now);
-        let monitor = monitor(service, way);
-        let left = monitor.saturating_sub(now.saturating_duration_since(since));
+        let config = config(service, way);
+        let left = config.monitor.saturating_sub(now.saturating_duration_since(since));
         if !left.is_zero() {
             let seconds = left.as_secs_f64().ceil() as u64;
             let text = format!("Waiting {seconds} seconds to verify that tasks are stable...");
             lines.push(Line::told("verify", text));
             return None;
         }
-        // The slots of a global service that the update has not reached are not counted.
-        if service.spec.mode == Mode::Global && current::is_updating(service) {
+        // Managers know which slots are left, and whether the tasks' nodes were online to report. A
+        // replicated service does not wait out a long delay after its last task.
+        let is_delayed = !config.delay.is_zero() && config.delay >= config.monitor;
+        if current::is_updating(service)
+            && service.replicas().is_none_or(|replicas| replicas > 0 && !is_delayed)
+        {
             return None;
         }
         lines.push(Line::told("verify", format!("Service {} converged", self.called)));
@@ -221,13 +225,13 @@ fn counter_for(service: &Service) -> Counter {
     }
 }
 
-/// How long tasks are watched: zero is not at all. Docker takes the update's time for rollbacks too.
-fn monitor(service: &Service, way: Way) -> Duration {
+/// The config that says how long tasks are watched. Docker takes the update's for rollbacks too.
+fn config(service: &Service, way: Way) -> UpdateConfig {
     let config = match way {
         Way::Forward => service.spec.update.as_ref(),
         Way::Back => service.spec.rollback.as_ref(),
     };
-    config.map_or_else(|| UpdateConfig::default().monitor, |config| config.monitor)
+    config.cloned().unwrap_or_default()
 }
 
 fn error_line(name: String, task: &Task) -> Line {

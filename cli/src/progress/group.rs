@@ -138,7 +138,8 @@ impl Group<'_> {
             return Ok(true);
         }
         let reason = member.explain(self.client, &service, &tasks).await?;
-        let stage = Box::pin(member.stages.look(self.client, &service)).await?;
+        let stage =
+            Box::pin(member.stages.look(self.client, &service, &tasks, &member.waits)).await?;
         let has_stages = stage.is_some();
         match stage {
             Some(Progress::Held(text)) => {

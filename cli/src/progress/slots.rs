@@ -45,7 +45,8 @@ impl Slots {
             lines.push(overall(running, wanted, way));
             self.done = running == wanted;
         }
-        Step { lines, converged: running == wanted }
+        // A global service that has lost all its nodes runs nowhere.
+        Step { lines, converged: running == wanted && (replicas.is_some() || wanted > 0) }
     }
 
     fn slot_line(&mut self, task: &Task, wanted: u64) -> Option<Line> {

@@ -5,14 +5,18 @@
 //! | updates or watches | goes on |
 //! | waits for its promotion | ends well |
 //! | has nothing to observe | fails after [`BLOCKED_MAX`] |
+//!
+//! The last row also applies to an update without stages that has no task on any node.
 
 use std::time::{Duration, Instant};
 
-use skep_api::{RolloutStage, Service, UpdateState};
+use skep_api::{RolloutStage, Service, Task, UpdateState};
 use skep_wire::pb;
 
+use super::current::is_updating;
 use crate::client::Client;
 use crate::error::{CliError, CliResult};
+use crate::waits::Waits;
 
 /// Each reading costs the leader a scan of the service.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -37,34 +41,46 @@ pub(super) struct Stages {
 }
 
 impl Stages {
-    /// The progress of `service`, if an update with stages is in progress.
+    /// The progress of `service`, if its update has stages or is blocked. `tasks` are up to date.
     pub(super) async fn look(
         &mut self,
         client: &Client,
         service: &Service,
+        tasks: &[Task],
+        waits: &Waits,
     ) -> CliResult<Option<Progress>> {
         let state = service.update_status.as_ref().map(|status| status.state);
-        if state != Some(UpdateState::Updating)
-            || !service.spec.labels.contains_key(RolloutStage::LABEL)
-            || service.replicas() == Some(0)
-        {
+        let has_stages = state == Some(UpdateState::Updating)
+            && service.spec.labels.contains_key(RolloutStage::LABEL);
+        let may_be_blocked = is_updating(service)
+            && service.replicas().is_none()
+            && (!tasks.iter().any(Task::is_active) || !waits.disconnected_nodes.is_empty());
+        if !(has_stages || may_be_blocked) || service.replicas() == Some(0) {
+            *self = Self::default();
             return Ok(None);
         }
         let now = Instant::now();
         if self.last.as_ref().is_none_or(|(at, _)| now - *at >= READ_EVERY) {
             let request = pb::GetRolloutRequest { service: service.id.to_string() };
-            self.last = Some((now, client.rollouts().get_rollout(request).await?.into_inner()));
+            let rollout = match client.rollouts().get_rollout(request).await {
+                // Managers that predate stages lack the call.
+                Err(_) if !has_stages => pb::Rollout::default(),
+                response => response?.into_inner(),
+            };
+            self.last = Some((now, rollout));
         }
-        let Some((_, rollout)) = self.last.as_ref().filter(|(_, it)| it.stage > 0) else {
-            return Ok(None);
-        };
+        let Some((_, rollout)) = &self.last else { return Ok(None) };
         let is_blocked = rollout.state == "blocked";
         self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
+        if rollout.stage == 0 && !is_blocked {
+            return Ok(None);
+        }
         let pb::Rollout { message, stage, stages, service_name: name, .. } = rollout;
         Ok(Some(match rollout.state.as_str() {
             "awaiting_promotion" => Progress::Held(message.clone()),
             _ if self.blocked_since.is_some_and(|since| now - since >= BLOCKED_MAX) => {
                 let (action, verb) = match *stage as usize == stages.len() {
+                    _ if *stage == 0 => ("follow it", "status"),
                     true => ("undo it", "abort"),
                     false => ("skip the stage", "promote --force"),
                 };

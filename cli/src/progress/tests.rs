@@ -1,6 +1,7 @@
 //! What is shown and how it ends, look by look.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use skep_api::{
     Id, JobStatus, Node, RestartCondition, ServiceSpec, Slot, TaskState, Time, UpdateConfig,
@@ -140,6 +141,8 @@ fn behaviour_190_each_end_of_an_update_is_told() {
     let bad = |text: &str| Some(End::Failed(text.to_owned()));
     let cases = [
         (After::Change, UpdateState::Updating, TaskState::Starting, None),
+        (After::Change, UpdateState::Updating, TaskState::Running, None),
+        (After::Rollback, UpdateState::RollbackStarted, TaskState::Running, None),
         (
             After::Change,
             UpdateState::Paused,
@@ -357,4 +360,14 @@ fn a_global_service_does_not_wait_for_a_drained_node() {
     let tasks = [(1, TaskState::Running), (2, TaskState::Shutdown)]
         .map(|(node, state)| task(&service, Slot::Node(Id::from_u128(node)), state));
     assert_eq!(look(&mut Waiter::new("g", After::Change), &service, &tasks).1, Some(End::Silent));
+}
+
+#[test]
+fn a_global_service_that_lost_its_only_node_has_not_converged() {
+    let service = with_monitor(service(Mode::Global), Duration::ZERO);
+    let mut waiter = Waiter::new("web", After::Change);
+    let mut only = [task(&service, Slot::Node(Id::from_u128(3)), TaskState::Preparing)];
+    assert_eq!(look(&mut waiter, &service, &only).1, None);
+    only[0].desired = TaskState::Shutdown;
+    assert_eq!(look(&mut waiter, &service, &only).1, None);
 }

@@ -62,7 +62,7 @@ pub(crate) fn open_port(port: u16) -> String {
 
 /// Checks a service's ports against those of all other services. Two services may publish a port in
 /// host mode: the scheduler keeps them on different nodes.
-pub(super) fn check_conflicts(view: &View, id: Id<Service>, spec: &ServiceSpec) -> Result<()> {
+pub(crate) fn check_conflicts(view: &View, id: Id<Service>, spec: &ServiceSpec) -> Result<()> {
     let ports = &spec.endpoint.ports;
     let wants_ingress = ports.iter().any(|port| port.mode == PublishMode::Ingress);
     if wants_ingress && view.network_named(INGRESS_NETWORK).is_none() {

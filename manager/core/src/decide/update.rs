@@ -515,6 +515,8 @@ fn stop(
         (is_update, action, &rollout::rollback_target(view, service))
     {
         let mut back = revise(view, service, Arc::clone(previous));
+        // An earlier step of this pass may have written the service, with the draft's own version.
+        back.spec_version = SpecVersion(service.meta.version.min(view.version() - 1));
         // There is nothing to go back to from here: doing it again would be an update.
         back.previous = None;
         back.workload = rollout::restored_workload(view, service, previous)

@@ -23,6 +23,7 @@ use skep_api::{
 };
 
 use super::restart::{Fate, STOP_WAIT_MAX, fate, is_finished, is_thrown_out};
+use super::update::UpdateReason;
 use crate::store::{Progress, View};
 
 /// How an update goes on: its config, with what is implied spelt out.
@@ -87,11 +88,28 @@ impl Pace {
             .map(|deadline| view.deadline(begin(view, task).max(progressed(task)), deadline))
     }
 
+    /// The same for a task that may have waited long for its node to return, or for a restart delay.
+    pub(super) fn stalls_at(&self, view: &View, task: &Task) -> Option<Time> {
+        let is_held = (task.desired, task.status.state) == (TaskState::Ready, TaskState::Ready);
+        let unchanged = view.deadline(task.meta.updated_at, self.deadline.filter(|_| !is_held)?);
+        Some(self.gives_up(view, task)?.max(unchanged))
+    }
+
     /// Whether so many failures are more than the config allows.
-    #[expect(clippy::cast_precision_loss, reason = "a ratio of a million slots is precise enough")]
     fn is_too_much(&self, failures: usize) -> bool {
+        self.is_too_much_of(failures, self.slots)
+    }
+
+    /// The same if `slots` have the new version, which may be more than were out of date.
+    #[expect(clippy::cast_precision_loss, reason = "a ratio of a million slots is precise enough")]
+    pub(super) fn is_too_much_of(&self, failures: usize, slots: u64) -> bool {
         self.action != UpdateFailureAction::Continue
-            && failures as f32 / self.slots as f32 > self.ratio
+            && failures as f32 / self.slots.max(slots) as f32 > self.ratio
+    }
+
+    /// Whether the update goes on even if every slot fails.
+    pub(super) fn tolerates_all(&self) -> bool {
+        self.action == UpdateFailureAction::Continue || self.ratio >= 1.0
     }
 
     /// How long a slot keeps the update from being complete after its new task ran.
@@ -189,9 +207,14 @@ impl<'a> Flights<'a> {
         self.starting.iter().map(|start| start.task)
     }
 
-    /// All tasks that are waited for.
-    pub(super) fn waited_for(&self) -> impl Iterator<Item = Id<Task>> + Clone {
-        self.all_starting().map(|start| start.task.id)
+    /// What the update waits for.
+    pub(super) fn reason(&self, now: Time) -> UpdateReason {
+        let mut tasks = self.all_starting();
+        match (tasks.next(), self.busy(now)) {
+            (Some(first), _) => UpdateReason::Tasks { first: first.task.id, more: tasks.count() },
+            (None, 0) => UpdateReason::Monitor,
+            (None, _) => UpdateReason::Delay,
+        }
     }
 
     fn all_starting(&self) -> impl Iterator<Item = &Start<'a>> + Clone {
@@ -272,7 +295,7 @@ impl Start<'_> {
 }
 
 /// Whether a task that ended speaks against the spec that it was made from.
-fn is_failure(view: &View, task: &Task, pace: &Pace) -> bool {
+pub(super) fn is_failure(view: &View, task: &Task, pace: &Pace) -> bool {
     let by_managers = fate(task) == Fate::Moved || is_thrown_out(task);
     if (by_managers && view.compat() == Compat::Skep) || is_finished(view, task) {
         return false;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_api::{Id, Service, Task, Time, UpdateState, format_duration};
 
 use super::task::left;
-use crate::decide::{UpdateReason, UpdateWait, disconnect, gate, stages, waits_for};
+use crate::decide::{UpdateReason, UpdateWait, disconnect, gate, proof, stages, waits_for};
 use crate::rollout::Rollout;
 use crate::store::View;
 
@@ -21,6 +21,9 @@ pub(super) fn lines(view: &View, service: &Service, now: Time) -> Vec<String> {
             let staged = Rollout::staged(view, service);
             if let Some((_, line)) = staged.and_then(|it| stages::describe(view, service, it, now))
             {
+                return vec![line];
+            }
+            if let Some(line) = proof::obstacle(view, service, now) {
                 return vec![line];
             }
             return waits_for(view, service, now)

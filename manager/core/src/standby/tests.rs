@@ -106,7 +106,7 @@ fn a_standby_task_follows_its_service_and_node_in_incremental_assignments() {
         ("forget", false),
         ("update web env=A=1\nrun", false),
         ("record", false),
-        ("wait 100\nrun", true),
+        ("wait 6\nrun\nwait 100\nrun", true),
         ("rm web", false),
     ] {
         let view = swarm.view();

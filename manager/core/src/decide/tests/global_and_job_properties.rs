@@ -128,11 +128,15 @@ fn check_global(view: &View, service: &Service) {
 }
 
 #[test]
-fn an_update_ends_when_the_last_task_that_it_watches_goes_with_its_node() {
-    let steps = ["update some restart=on-failure", "run", "node n3 gone", "run"].map(str::to_owned);
-    let view = play(&steps).view();
-    let update = view.service_named("some").and_then(|service| service.update_status.clone());
-    assert_eq!(update.map(|update| update.state), Some(UpdateState::Completed));
+fn only_in_swarm_an_update_ends_when_the_last_task_that_it_watches_goes_with_its_node() {
+    for (compat, expected) in
+        [("compat swarm", UpdateState::Completed), ("compat skep", UpdateState::Updating)]
+    {
+        let steps = [compat, "update some restart=on-failure", "run", "node n3 gone", "run"];
+        let view = play(&steps.map(str::to_owned)).view();
+        let update = view.service_named("some").and_then(|service| service.update_status.clone());
+        assert_eq!(update.map(|update| update.state), Some(expected));
+    }
 }
 
 proptest! {

@@ -180,6 +180,7 @@ fn a_deploy_retries_a_failed_migration_and_writes_it_first() {
 #[test]
 fn a_service_that_is_scaled_to_zero_wakes_although_a_later_migration_failed() {
     let mut swarm = deployed("restart=none", "migrate.1", "label=skep.scale_to_zero:idle=60s");
+    swarm.run("wait 6\nrun");
     swarm.run("wait 600\nrun\nupdate migrate image=migrate:2\nrun\nstate migrate.1 failed\nrun");
     assert_eq!(running(&swarm), [""; 0]);
     let view = swarm.view();

@@ -1,0 +1,255 @@
+//! The end of an update or rollback without stages: it completes only once its version has run.
+//!
+//! [`super::update_progress`] follows the tasks that an update created. They may all be lost with
+//! their nodes, and a service that sleeps or is offline has none. So once no slot is left to replace,
+//! every task of the version counts, whatever created it.
+//!
+//! | situation | result |
+//! |---|---|
+//! | a task has run for the monitoring period on a node that is online, or finished as a one-shot | proven; offline nodes catch up later |
+//! | a task has started, and the config watches nothing or tolerates every failure | proven |
+//! | a replica got the version on a node without the update, as after a move | it is waited for and watched too |
+//! | more slots have failed than may | the failure action |
+//! | it is not proven, and a task misses its start deadline or was restarted by its node | that slot has failed |
+//! | ... and the restart policy has given up all its slots | the failure action; `continue` pauses |
+//! | ... otherwise, also while it is scaled to 0 | it waits, and keeps its previous version |
+//! | a write resumes an update that has failed | it needs the proof before it takes another slot |
+//! | `--compat=swarm` | it needs no proof |
+
+use skep_api::{Compat, NodeState, Origin, Service, Task, TaskState, Time, UpdateState};
+
+use super::global;
+use super::outdated::{Difference, Outdated};
+use super::restart::{self, Fate};
+use super::scale_to_zero::{reports_due_at, silence_max};
+use super::update::{Next, UpdateReason, UpdateWait, waits_for};
+use super::update_progress::{Flights, Pace, is_failure};
+use crate::rollout::Rollout;
+use crate::store::View;
+
+/// Whether the service's version has yet to succeed one that has run, even if no task is out of date.
+pub(super) fn is_owed(view: &View, service: &Service) -> bool {
+    is_required(view)
+        && Rollout::of(view, service).is_some_and(|record| {
+            !record.is_ahead_of(service)
+                && Outdated::new(view, service).difference(record.previous()) == Difference::Task
+        })
+}
+
+/// What an update does once it has no slot left to replace.
+pub(super) fn conclude(
+    view: &View,
+    service: &Service,
+    pace: &Pace,
+    flights: &Flights<'_>,
+    now: Time,
+) -> Next {
+    let evidence = Evidence::of(view, service, pace);
+    let proven_at = evidence.settled_at(view, pace);
+    let failure = evidence.failure(pace);
+    if let Some((_, task)) = failure.filter(|(at, _)| *at <= now) {
+        return Next::Stop(task.id, pace.action);
+    }
+    let over_at = if flights.is_over(pace, now) { Some(now) } else { flights.over_at(pace) };
+    if over_at == Some(now) && proven_at.is_some_and(|at| at <= now) {
+        return Next::Complete;
+    }
+    let completes_at = over_at.zip(proven_at).map(|(over, proven)| over.max(proven));
+    let moments = [completes_at, flights.fails_at(pace), failure.map(|(at, _)| at)];
+    let reason = match (flights.reason(now), evidence.starting.as_slice()) {
+        (UpdateReason::Monitor, [first, more @ ..]) => {
+            UpdateReason::Tasks { first: first.id, more: more.len() }
+        }
+        (reason, _) => reason,
+    };
+    Next::Wait(UpdateWait { reason, until: moments.into_iter().flatten().min() })
+}
+
+/// What a resumed update does instead of taking its first slot, while its version has only failed.
+pub(super) fn retrial(
+    view: &View,
+    service: &Service,
+    pace: &Pace,
+    flights: &Flights<'_>,
+    now: Time,
+) -> Option<Next> {
+    let record = Rollout::of(view, service)
+        .filter(|_| flights.farthest().is_none() && is_owed(view, service))?;
+    let outdated = Outdated::new(view, service);
+    let failed = view.tasks_of(service.id).filter(|task| {
+        // The failed task itself may have been reaped.
+        (task.origin == Origin::Restart || super::is_failure(view, task))
+            && task.desired < TaskState::Remove
+            && record.is_new(&outdated, task)
+            && global::is_open(view, service, task.slot)
+            && view.newest_in(service.id, task.slot).is_some_and(|it| !outdated.is_outdated(it))
+    });
+    let mut slots = Vec::from_iter(failed.map(|task| task.slot));
+    slots.dedup();
+    let next =
+        pace.is_too_much_of(slots.len(), 0).then(|| conclude(view, service, pace, flights, now));
+    next.filter(|next| !matches!(next, Next::Complete))
+}
+
+/// Why an update without stages has no task to observe, if it has none.
+pub(crate) fn obstacle(view: &View, service: &Service, now: Time) -> Option<String> {
+    let wait = waits_for(view, service, now)?;
+    let why = match view.replicas(service) {
+        Some(0) => "the service is scaled to 0",
+        _ => "no node that is online has a task of it",
+    };
+    (wait == UpdateWait { reason: UpdateReason::Monitor, until: None })
+        .then(|| format!("waits for its version to run: {why}"))
+}
+
+fn is_required(view: &View) -> bool {
+    #[cfg(feature = "planted-bugs")]
+    if crate::planted::is_planted(crate::planted::Bug::LostTaskPasses) {
+        return false;
+    }
+    view.compat() == Compat::Skep
+}
+
+/// What the tasks of the current version show. It does not depend on the time.
+#[derive(Default)]
+struct Evidence<'a> {
+    proven_at: Option<Time>,
+    /// The tasks that are waited for to run.
+    starting: Vec<&'a Task>,
+    /// For each slot that has failed, or will at a start deadline: when, and with which task.
+    failures: Vec<(Time, &'a Task)>,
+    /// The tasks that replace a replica without the update, in slots without a failure.
+    substitutes: Vec<&'a Task>,
+    /// The slots that have the version.
+    slots: u64,
+    /// The last task of each slot that the restart policy has given up.
+    given_up: Vec<&'a Task>,
+}
+
+impl<'a> Evidence<'a> {
+    fn of(view: &'a View, service: &Service, pace: &Pace) -> Self {
+        let is_owed = is_owed(view, service);
+        let status = service.update_status.as_ref().filter(|status| {
+            let waits_for_replicas = is_owed && status.state == UpdateState::Updating;
+            is_required(view) && (view.replicas(service) != Some(0) || waits_for_replicas)
+        });
+        let Some(status) = status else {
+            return Self { proven_at: Some(Time::ZERO), ..Self::default() };
+        };
+        let outdated = Outdated::new(view, service);
+        let tasks = Vec::from_iter(
+            view.tasks_of(service.id)
+                .filter(|task| task.desired < TaskState::Remove && !outdated.is_outdated(task)),
+        );
+        // The ended tasks of an earlier attempt at the same version say nothing.
+        let counts = |task: &&Task| {
+            task.spec_version == service.spec_version
+                || task.is_wanted()
+                || (task.status.at > status.started_at && restart::fate(task) != Fate::Moved)
+        };
+        let proofs = tasks.iter().copied().filter(counts).filter_map(|task| {
+            // A return to a version finds the tasks that ran all along.
+            let ran_before = task.status.started_at.is_some_and(|at| at < status.started_at);
+            if ran_before && !is_owed { Some(Time::ZERO) } else { proves_at(view, task, pace) }
+        });
+        let mut evidence = Self { proven_at: proofs.min(), ..Self::default() };
+        let reported_at = evidence.proven_at.is_none().then(|| reports_due_at(view));
+        for slot in tasks.chunk_by(|a, b| a.slot == b.slot) {
+            evidence.add(view, pace, slot.iter().copied().filter(counts), reported_at);
+            let newest =
+                view.newest_in(service.id, slot[0].slot).filter(|it| !outdated.is_outdated(it));
+            let is_over = slot.iter().all(|task| !task.is_wanted());
+            let last = newest.filter(|it| is_over && !restart::is_restarted(view, it, view.time()));
+            match last {
+                Some(task) if restart::is_finished(view, task) => {
+                    evidence.proven_at = Some(Time::ZERO)
+                }
+                _ => evidence.given_up.extend(last),
+            }
+        }
+        evidence.failures.sort_by_key(|(at, task)| (*at, task.id));
+        evidence
+    }
+
+    /// Adds the tasks of one slot. `reported_at` is when all nodes have had time to report, and is
+    /// given only while no task is on its way to prove the version.
+    fn add(
+        &mut self,
+        view: &View,
+        pace: &Pace,
+        tasks: impl Iterator<Item = &'a Task> + Clone,
+        reported_at: Option<Time>,
+    ) {
+        let is_unproven = reported_at.is_some();
+        let failures = tasks.clone().filter_map(|task| {
+            let has_failed = if task.status.state.is_terminal() {
+                is_failure(view, task, pace) && (is_unproven || task.origin != Origin::Restart)
+            } else {
+                is_unproven && task.status.failures > 0
+            };
+            if has_failed {
+                return Some((Time::ZERO, task));
+            }
+            let is_awaited = is_unproven || is_substitute(view, task);
+            if !is_awaited || !task.is_active() || task.status.started_at.is_some() {
+                return None;
+            }
+            self.starting.push(task);
+            Some((pace.stalls_at(view, task)?.max(reported_at.unwrap_or(Time::ZERO)), task))
+        });
+        let first = failures.min_by_key(|(at, _)| *at);
+        if first.is_none_or(|(at, _)| at > Time::ZERO) {
+            self.substitutes.extend(tasks.filter(|task| is_substitute(view, task)));
+        }
+        self.failures.extend(first);
+        self.slots += 1;
+    }
+
+    /// When the version is proven and each substitute has been watched or is late, if nothing happens.
+    fn settled_at(&self, view: &View, pace: &Pace) -> Option<Time> {
+        self.substitutes.iter().try_fold(self.proven_at?, |latest, task| {
+            let watched_at = task.status.started_at.map(|at| at.after(pace.watch));
+            Some(latest.max(watched_at.or_else(|| pace.stalls_at(view, task))?))
+        })
+    }
+
+    /// When there are too many failures if nothing happens, and the last of them.
+    fn failure(&self, pace: &Pace) -> Option<(Time, &'a Task)> {
+        if self.proven_at.is_none() && self.given_up.len() as u64 == self.slots {
+            return self.given_up.last().map(|task| (Time::ZERO, *task));
+        }
+        let mut failures = self.failures.iter().zip(1..);
+        failures.find(|(_, count)| pace.is_too_much_of(*count, self.slots)).map(|(it, _)| *it)
+    }
+}
+
+/// A global service has none: nodes that keep returning would never let its update end.
+fn is_substitute(view: &View, task: &Task) -> bool {
+    let is_new_on_node = || {
+        task.node.is_some()
+            && view.service(task.service).is_some_and(|it| it.spec_version == task.spec_version)
+    };
+    matches!(task.origin, Origin::Move | Origin::Fill)
+        && task.slot.node().is_none()
+        && task.is_active()
+        && view
+            .tasks_in(task.service, task.slot)
+            .any(|other| other.id != task.id && (other.is_wanted() || is_new_on_node()))
+}
+
+/// When a task proves its version, if nothing happens.
+fn proves_at(view: &View, task: &Task, pace: &Pace) -> Option<Time> {
+    let status = &task.status;
+    let has_started = status.started_at.is_some() || restart::fate(task) == Fate::Ended;
+    if restart::is_finished(view, task)
+        || (has_started && pace.tolerates_all())
+        || (status.started_at.is_some() && pace.watch.is_zero())
+    {
+        return Some(Time::ZERO);
+    }
+    let node = view.node(task.node?).filter(|node| node.status.state == NodeState::Ready)?;
+    let since = status.started_at.filter(|_| task.is_active() && status.failures == 0)?;
+    // A node that returns is ready before it has reported what happened meanwhile.
+    let reported_at = node.status.since.after(pace.watch.min(silence_max(view)));
+    Some(view.deadline(since, pace.watch).max(reported_at))
+}
