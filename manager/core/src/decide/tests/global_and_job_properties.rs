@@ -128,9 +128,9 @@ fn check_global(view: &View, service: &Service) {
 }
 
 #[test]
-fn only_in_swarm_an_update_ends_when_the_last_task_that_it_watches_goes_with_its_node() {
+fn an_update_does_not_complete_when_the_last_task_that_it_watches_goes_with_its_node() {
     for (compat, expected) in
-        [("compat swarm", UpdateState::Completed), ("compat skep", UpdateState::Updating)]
+        [("compat swarm", UpdateState::Paused), ("compat skep", UpdateState::Updating)]
     {
         let steps = [compat, "update some restart=on-failure", "run", "node n3 gone", "run"];
         let view = play(&steps.map(str::to_owned)).view();

@@ -216,7 +216,7 @@ fn behaviour_36_continue_goes_on_though_every_task_fails() {
         "node n1
          svc web replicas=2 restart=none update.action=continue
          run
-         update web force=0
+         update web force=9
          decide
          state web.1/a shutdown
          state web.1 rejected \"no such image\"

@@ -10,7 +10,7 @@ fn behaviour_19_a_failing_update_goes_back_by_itself() {
         "node n1
          svc web replicas=3 delay=0 update.action=rollback rollback.parallelism=0
          run
-         update web force=0
+         update web force=9
          decide
          state web.1/a shutdown
          state web.1 failed \"task: non-zero exit (1)\"
