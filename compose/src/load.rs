@@ -150,6 +150,16 @@ fn swarm(
     for file in files {
         let root = &parse::parse(file.text).map_err(|error| error.in_file(file.name))?;
         let project = loader.file(root.value()).map_err(|error| place(error, file.name, root))?;
+        if options.compat != Compat::Swarm
+            && let Some(path) = root.marks().keys().next()
+        {
+            loader.decoder.notices.push(format!(
+                "{}: {}: Docker's dialect ignores `!reset` and `!override`. Apply them with \
+                 --compat=spec.",
+                file.name,
+                path.join(".")
+            ));
+        }
         merged = Some(match merged {
             None => project,
             Some(base) => merge::merge(base, project).map_err(|e| e.in_file(file.name))?,
