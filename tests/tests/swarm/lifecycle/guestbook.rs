@@ -28,8 +28,6 @@ fn from_a_registry_it_serves_only_authorised_requests_through_failed_releases() 
             let expected = if visit.role == Role::Staff { (200, true) } else { (401, false) };
             ensure!((visit.status, visit.body.contains(ENTRY)) == expected, "{visit:?}");
         }
-        let now = tasks()?;
-        ensure!(now == first, "{first:?} were replaced by {now:?}");
         Ok(())
     };
 
@@ -39,15 +37,24 @@ fn from_a_registry_it_serves_only_authorised_requests_through_failed_releases() 
         "{mistyped:?}"
     );
     check().context("with a mistyped tag")?;
+    assert_eq!(tasks()?, first);
 
     // This release also forgets the password, which must stay on the tasks of the first.
     let image = format!("{}/guestbook:1.1", cluster.registry);
     cluster.publish(&image, "versioned", &[("/app/flaw", "Unhealthy")])?;
     let crashed = deploy(&cluster, "1.1", None)?;
-    ensure!(crashed.code == 2 && crashed.stderr.contains("trapped on purpose"), "{crashed:?}");
-    check().context("with a crashing release")?;
+    ensure!(crashed.code == 2 && crashed.stderr.contains("unhealthy"), "{crashed:?}");
+    check().context("with a crashing handler")?;
+    assert_eq!(tasks()?, first);
 
-    cluster.run("m1", "stack rollback --to 3 guestbook", "")?.ok()?;
+    // A command is updated stop-first, so the other two replicas must serve.
+    cluster.publish(&format!("{}/guestbook:1.2", cluster.registry), "trap", &[])?;
+    let crashed = deploy(&cluster, "1.2", None)?;
+    ensure!(crashed.code == 2, "{crashed:?}");
+    check().context("with a crashing command")?;
+
+    cluster.run("m1", "service rollback guestbook_web", "")?.ok()?;
+    tasks()?;
     let image = cluster.query("m1", "service ls --format {{.Image}}")?;
     ensure!(image.contains("/guestbook:1.0"), "{image}");
     check().context("after the rollback")
@@ -79,17 +86,19 @@ fn install(cluster: &Cluster) -> Result<()> {
 fn deploy(cluster: &Cluster, tag: &str, password_file: Option<&str>) -> Result<Finished> {
     let route = password_file.map_or(json!(HOST), |file| json!({"host": HOST, "basic_auth": file}));
     let (manager, health) = (&cluster.swarm["m1"], health_check("/"));
-    let path = manager.folder().join("production.yml");
+    let registry = &cluster.registry;
     let overrides = format!(
         "services:
            web:
+             image: {registry}/guestbook:{tag}
              ports: !reset []
              healthcheck: {health}
              deploy: {{update_config: {{monitor: 1ms}}, rollback_config: {{monitor: 1ms}}}}
              x-skep: {{routes: [{route}]}}"
     );
-    fs::write(&path, overrides)?;
-    let mut sample = Sample::new(manager, "guestbook");
-    sample.set("IMAGE", format!("{}/guestbook:{tag}", cluster.registry));
-    sample.deploy(&["compose.yml", &path.to_string_lossy()])
+    fs::copy(
+        Sample::new(manager, "guestbook").file("compose.yml"),
+        manager.folder().join("sample.yml"),
+    )?;
+    cluster.run("m1", "stack deploy --compat spec -c sample.yml -c - guestbook", &overrides)
 }

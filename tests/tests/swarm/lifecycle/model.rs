@@ -72,7 +72,15 @@ impl Model {
             Operation::Repair => self.has_fault = false,
             _ => {}
         }
-        if self.has_fault || targets.iter().any(|release| self.may_interrupt(*release, state)) {
+        // Stop-first leaves a single replica's requests waiting, and a new protection fails them.
+        let has_gap = self.shape.order == Order::Volume
+            && state.tasks.len() < 2
+            && !state.is_at_rest()
+            && state.update != "paused";
+        if self.has_fault
+            || has_gap
+            || targets.iter().any(|release| self.may_interrupt(*release, state))
+        {
             self.stable_since = None;
         }
     }

@@ -11,7 +11,7 @@ use super::operator::SERVICE;
 use super::plan::Protection;
 use super::visitors::Visit;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct State {
     /// The state of `service rollout status`.
     pub(super) update: String,

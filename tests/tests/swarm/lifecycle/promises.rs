@@ -67,8 +67,9 @@ pub(super) fn check(cluster: &Cluster, model: &Model, evidence: &Evidence<'_>) -
             })?;
         }
     }
+    let mut known = Some(after.clone());
     let confirm = || {
-        let state = State::read(cluster)?;
+        let state = known.take().map_or_else(|| State::read(cluster), Ok)?;
         for node in cluster.healthy() {
             for (promise, check) in EACH_NODE {
                 check(model, &state, &|role| role.visit(cluster, &node, PATH))

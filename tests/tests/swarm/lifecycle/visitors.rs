@@ -18,7 +18,7 @@ pub(super) const OFFICE: &str = "192.168.99.1";
 pub(super) const STAFF_HASH: &str = "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
 pub(super) const FORMER_HASH: &str = "bob:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
 /// Between two requests of a visitor. It leaves the CPU to the daemons.
-const PAUSE: Duration = Duration::from_millis(250);
+const PAUSE: Duration = Duration::from_millis(400);
 /// One attempt of a request that is repeated. It may have gone to a partitioned node.
 const ATTEMPT_MAX: Duration = Duration::from_secs(10);
 
