@@ -1,4 +1,4 @@
-//! The way to the daemon: gRPC over its socket, and Docker's JSON by HTTP/1.1 on the same one.
+//! The daemon client: gRPC over its socket, and Docker's JSON over HTTP/1.1 on the same one.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ use crate::error::{CliError, CliResult};
 use crate::node_api::{self, Connection};
 use crate::{ssh, tls};
 
-/// Where the daemon is.
+/// The daemon's address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Address {
     Unix(PathBuf),
@@ -101,10 +101,10 @@ pub(crate) struct Client {
     channel: Channel,
 }
 
-/// The way to the services.
+/// The gRPC transport.
 type Way = InterceptedService<Channel, Token>;
 
-/// What goes with every request of who acts by a token: the value of its `authorization`.
+/// The `authorization` value sent with every request when a token is used.
 #[derive(Clone)]
 pub(crate) struct Token(Option<HeaderValue>);
 
@@ -268,8 +268,8 @@ impl Client {
         InterceptedService::new(self.channel.clone(), self.token.clone())
     }
 
-    /// Says plainly if there is no daemon: every command does this first, because the errors of the
-    /// transport below tell nobody what to do.
+    /// Reports clearly if no daemon is running. Every command calls this first, because transport
+    /// errors don't suggest a fix.
     pub(crate) async fn check(&self) -> CliResult<()> {
         if !matches!(self.address, Address::Ssh(_)) {
             return self.connect().await.map(drop);
@@ -322,7 +322,7 @@ impl Client {
         if status.is_success() { Ok(value) } else { Err(refusal(&value)) }
     }
 
-    /// As [`Self::json`]; nothing if there is nothing of that name.
+    /// Like [`Self::json`], but `None` if the object does not exist.
     pub(crate) async fn find(&self, path: &str) -> CliResult<Option<Value>> {
         match self.ask(http::Method::GET, path).await? {
             (status, value) if status.is_success() => Ok(Some(value)),
@@ -331,7 +331,7 @@ impl Client {
         }
     }
 
-    /// As [`Self::json`]; nothing if the daemon is the worker-only build, which lacks Docker's API.
+    /// Like [`Self::json`], but `None` from a worker-only daemon, which lacks Docker's API.
     pub(crate) async fn json_if_served(&self, path: &str) -> CliResult<Option<Value>> {
         match self.ask(http::Method::GET, path).await? {
             (status, value) if status.is_success() => Ok(Some(value)),
@@ -340,7 +340,7 @@ impl Client {
         }
     }
 
-    /// Posts nothing, and gets a JSON document.
+    /// Posts an empty body and returns the JSON.
     pub(crate) async fn post(&self, path: &str) -> CliResult<Value> {
         let (status, value) = self.ask(http::Method::POST, path).await?;
         if status.is_success() { Ok(value) } else { Err(refusal(&value)) }

@@ -1,22 +1,22 @@
-//! Waiting for a service, in Docker's words and with its ends (semantics part 4).
+//! Waits for a service, with Docker's messages and outcomes (semantics part 4).
 //!
-//! What is shown follows from what is read: each look at the service and its tasks becomes lines
-//! ([`slots`], [`job`]), and the service's update status says how it ends:
+//! Each poll of the service and its tasks produces output lines ([`slots`], [`job`]), and the
+//! service's update status determines the outcome:
 //!
-//! situation | end
+//! situation | outcome
 //! --- | ---
-//! all tasks run, or ran once and exited with 0, and stayed so for the monitor's time | `verify: Service web converged`, well
-//! a job's tasks are complete | `job complete`, well
-//! the update is paused | `service update paused: ...`, badly
-//! the rollback is paused | `service rollback paused: ...`, badly
-//! an update was rolled back, and that converged | `service rolled back: ...`, badly
-//! a stage waits for its promotion ([`stages`]) | a note with the command, well
-//! the service cannot converge ([`stall`]) | its cause ([`cause`]), badly
-//! `--timeout` expires | what is still waited for, with exit code 124
-//! Ctrl-C | the work goes on, well
+//! all tasks run, or ran once and exited with 0, and stayed so for the monitor period | `verify: Service web converged`, success
+//! a job's tasks are complete | `job complete`, success
+//! the update is paused | `service update paused: ...`, failure
+//! the rollback is paused | `service rollback paused: ...`, failure
+//! an update was rolled back, and that converged | `service rolled back: ...`, failure
+//! a stage waits for its promotion ([`stages`]) | a note with the command, success
+//! the service cannot converge ([`stall`]) | its cause ([`cause`]), failure
+//! `--timeout` expires | the pending work, with exit code 124
+//! Ctrl-C | the work continues, success
 //!
-//! Docker's client 28 ends well after an automatic rollback. A script that deploys must see that
-//! what it deployed does not run, so here that is an error, as it was in its earlier versions.
+//! Docker's client 28 succeeds after an automatic rollback. A deploy script must see that its
+//! version is not running, so here that is an error, as in earlier Docker clients.
 
 mod cause;
 mod current;
@@ -43,32 +43,32 @@ use job::Job;
 pub(crate) use screen::{Line, Screen};
 use slots::Slots;
 
-/// More slots than that are told as a sum only, as Docker does.
+/// Above this many slots only a total is shown, as in Docker.
 const SLOTS_SHOWN_MAX: u64 = 20;
 
-/// Longer errors are cut so that a line stays a line, as Docker does.
+/// Longer errors are truncated to fit one line, as in Docker.
 const ERROR_CHARS_MAX: usize = 75;
 
 /// The exit code when `--timeout` expires, as that of `timeout(1)`.
 pub(crate) const CODE_TIMEOUT: u8 = 124;
 
-/// What is waited for.
+/// The awaited operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum After {
-    /// A service that was created or changed: a rollback of it is a failure.
+    /// A service creation or update, for which a rollback is a failure.
     Change,
-    /// A rollback that was asked for.
+    /// A requested rollback.
     Rollback,
 }
 
-/// Which way an update goes.
+/// An update's direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     Forward,
     Back,
 }
 
-/// What one look at a service came to.
+/// The result of one poll of a service.
 #[derive(Debug, PartialEq, Eq)]
 struct Step {
     lines: Vec<Line>,
@@ -89,14 +89,14 @@ pub(crate) async fn expiry(waiting: Waiting) {
     }
 }
 
-/// How waiting ends.
+/// A wait's outcome.
 #[derive(Debug, PartialEq, Eq)]
 enum End {
-    /// Nothing more is to be said.
+    /// No further output.
     Silent,
     /// A job is done.
     Job,
-    /// It did not go as it was wanted.
+    /// The operation failed.
     Failed(String),
 }
 
@@ -106,13 +106,13 @@ enum Counter {
     Job(Job),
 }
 
-/// Waits for one service; knows nothing of screens and connections.
+/// Waits for one service, without terminal or network I/O.
 struct Waiter<'a> {
     called: &'a str,
     after: After,
     counter: Option<Counter>,
     stable_since: Option<Instant>,
-    /// What the service's rollback said for itself, once there is one.
+    /// The status message of the service's rollback, if any.
     rolled_back: Option<String>,
 }
 
@@ -121,8 +121,7 @@ impl<'a> Waiter<'a> {
         Self { called, after, counter: None, stable_since: None, rolled_back: None }
     }
 
-    /// Looks at the service and its tasks that are up to date: what to show, and the end if it has
-    /// come.
+    /// Evaluates the service and its up-to-date tasks. Returns the output and any outcome.
     fn look(
         &mut self,
         service: &Service,
@@ -144,7 +143,7 @@ impl<'a> Waiter<'a> {
                 UpdateState::RollbackPaused => {
                     return (lines, failed("service rollback paused", &status.message));
                 }
-                // It may be over before the first look; then the status no longer says why it began.
+                // It may finish before the first poll; the status then no longer gives its cause.
                 UpdateState::RollbackStarted | UpdateState::RollbackCompleted
                     if self.rolled_back.is_none() =>
                 {
@@ -175,7 +174,7 @@ impl<'a> Waiter<'a> {
         (lines, end)
     }
 
-    /// All tasks run, or are complete: the end, if it was so for long enough.
+    /// Ends the wait once all tasks have been running or complete for long enough.
     fn stable(
         &mut self,
         service: &Service,
@@ -225,7 +224,7 @@ fn counter_for(service: &Service) -> Counter {
     }
 }
 
-/// The config that says how long tasks are watched. Docker takes the update's for rollbacks too.
+/// The config that sets the monitor period. Docker uses the update's for rollbacks too.
 fn config(service: &Service, way: Way) -> UpdateConfig {
     let config = match way {
         Way::Forward => service.spec.update.as_ref(),

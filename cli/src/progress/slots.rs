@@ -1,4 +1,4 @@
-//! The progress of replicated and global services: how many slots have a task that runs.
+//! The progress of replicated and global services: how many slots have a running task.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,26 @@ use super::current::{by_slot, has_converged};
 use super::screen::Line;
 use super::{SLOTS_SHOWN_MAX, Step, Way, error_line};
 
-/// What is remembered from one look to the next.
+/// State kept between polls.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     started: bool,
-    /// Once all ran, lines are left alone until one does not.
+    /// Once all tasks run, lines are frozen until one stops.
     done: bool,
-    /// In which line a slot is shown: in the order in which the slots came up.
+    /// Each slot's output line, in order of first appearance.
     lines: BTreeMap<Slot, u64>,
 }
 
 impl Slots {
-    /// Looks at the service's tasks that are up to date. A global service states no replicas: it is
-    /// to have as many tasks as there are slots.
+    /// Evaluates the service's up-to-date tasks. A global service has no replica count: it needs
+    /// one task per slot.
     pub(super) fn step(&mut self, service: &Service, tasks: &[Task], way: Way) -> Step {
         let (slots, replicas) = (by_slot(service, tasks), service.replicas());
         let wanted = replicas.unwrap_or(slots.len() as u64);
         let mut lines = Vec::new();
         if !self.started {
             if replicas.is_none() && slots.is_empty() {
-                // Either the managers have not made them yet, or no node is fit.
+                // The managers have not created them yet, or no node is eligible.
                 return Step::going([Line::told("overall progress", "waiting for new tasks")]);
             }
             self.started = true;

@@ -1,4 +1,4 @@
-//! What is shown and how it ends, look by look.
+//! Output and outcome, poll by poll.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn tasks(service: &Service, states: &[TaskState]) -> Vec<Task> {
     slots.zip(states).map(|(slot, state)| task(service, slot, *state)).collect()
 }
 
-/// The lines that everybody sees, and the end.
+/// The lines always shown, and the outcome.
 fn look(waiter: &mut Waiter<'_>, service: &Service, tasks: &[Task]) -> (Vec<String>, Option<End>) {
     look_at(waiter, service, tasks, Instant::now())
 }
@@ -193,7 +193,7 @@ fn a_rollback_is_announced_once_and_told_as_one() {
     assert_eq!(lines, expected);
     let (lines, _) = look(&mut waiter, &service, &[]);
     assert_eq!(lines, [expected[1]]);
-    // Over before the first look.
+    // Done before the first poll.
     let done = with_monitor(service.clone(), Duration::ZERO);
     let done = with_status(done, UpdateState::RollbackCompleted, "rollback completed");
     let runs = tasks(&done, &[TaskState::Running]);
